@@ -1,4 +1,4 @@
-"""The structure that the design promises: who may import what, and what may lie at the top of the repository."""
+"""Tests of the repository's structure: import rules, top-level files, the version and the lock file."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ ONLY_IN = {
     "joblib": ("simulations/trials.py",),
     "dask": ("simulations/trials.py",),
 }
-"""Third parties and the places that know them. A place that ends with a slash is everything under it."""
+"""The files that may import each third-party package. A path that ends with a slash includes everything under it."""
 
 CORES = {
     "gossip": ("swim", "member", "probe", "suspicion", "dissemination", "antientropy", "messages", "view"),
@@ -47,7 +47,7 @@ CORES = {
     "gary": ("core",),
 }
 NOT_IN_CORES = {"asyncio", "socket", "time", "threading", "secrets", "subprocess", "sqlite3", "datetime"}
-"""Clocks, randomness and IO are arguments of a core."""
+"""A core receives clocks, randomness and IO as arguments, so it must not import these modules."""
 
 TOP_LEVEL = {
     *("pyproject.toml", "gary", "crdt", "gossip", "tests", "simulations", "docs"),
@@ -57,7 +57,7 @@ TOP_LEVEL = {
 
 @functools.cache
 def _imports(file: Path) -> frozenset[str]:
-    """Every module that ``file`` names in an import, wherever in it; relative ones made absolute."""
+    """Return every module that ``file`` imports anywhere, with relative imports made absolute."""
     package = file.relative_to(REPOSITORY).parent.parts
     found: set[str] = set()
     for node in ast.walk(ast.parse(file.read_text())):
@@ -76,7 +76,7 @@ def _sources(package: str) -> list[Path]:
 def _tracked() -> list[Path]:
     listed = subprocess.run(["git", "ls-files", "-z"], cwd=REPOSITORY, capture_output=True, check=False)
     if listed.returncode != 0:
-        pytest.skip("this is not a checkout with its history")
+        pytest.skip("not a Git checkout")
     return [Path(name) for name in listed.stdout.decode().split("\0") if name]
 
 
@@ -96,12 +96,12 @@ def test_a_third_party_is_known_in_one_place_only(module: str) -> None:
         if any(name == module or name.startswith(f"{module}.") for name in _imports(file))
     }
     assert users
-    strangers = {
+    violations = {
         user
         for user in users
         if not any(user == place or (place[-1] == "/" and user.startswith(place)) for place in ONLY_IN[module])
     }
-    assert not strangers
+    assert not violations
 
 
 def test_cores_have_no_clock_no_randomness_of_their_own_and_no_io() -> None:
@@ -139,7 +139,7 @@ def _place(module: str) -> Path | None:
     return next((file for file in (path.with_suffix(".py"), path / "__init__.py") if file.exists()), None)
 
 
-def test_the_core_knows_of_the_world_only_the_interfaces_to_it() -> None:
+def test_the_core_imports_only_the_interfaces_of_adapters() -> None:
     for file in _sources("gary/core"):
         for name in _modules_named(file):
             assert not name.startswith(NOT_OF_THE_CORE), f"{file} imports {name}"
@@ -147,7 +147,7 @@ def test_the_core_knows_of_the_world_only_the_interfaces_to_it() -> None:
 
 
 @pytest.mark.parametrize("folder", ["gary", "gary/core", "gary/core/commands"])
-def test_packages_that_lie_side_by_side_do_not_import_each_other_in_a_circle(folder: str) -> None:
+def test_there_is_no_import_cycle_between_sibling_packages(folder: str) -> None:
     packages = {path.parent.name: path.parent for path in (REPOSITORY / folder).glob("*/__init__.py")}
     prefix = folder.replace("/", ".") + "."
     imports = {
@@ -160,7 +160,7 @@ def test_packages_that_lie_side_by_side_do_not_import_each_other_in_a_circle(fol
         & packages.keys() - {name}
         for name, place in packages.items()
     }
-    TopologicalSorter(imports).prepare()  # It raises ``CycleError`` with the cycle.
+    TopologicalSorter(imports).prepare()  # Raises ``CycleError``, which names the cycle.
 
 
 def test_there_is_no_import_cycle_between_modules() -> None:
@@ -184,7 +184,7 @@ def test_the_agent_s_process_does_not_load_what_an_agent_has_no_use_for() -> Non
     assert ended.stdout == "[]\n"
 
 
-def test_nothing_else_lies_at_the_top() -> None:
+def test_the_top_level_has_only_the_expected_entries() -> None:
     entries = {path.parts[0] for path in _tracked()}
     assert {entry for entry in entries if not entry.startswith(".")} <= TOP_LEVEL
 
@@ -208,7 +208,7 @@ def test_the_lock_file_names_versions_and_hashes_and_no_hosts() -> None:
     assert names <= set(pinned)
 
 
-def test_no_file_has_a_path_of_the_machine_it_was_written_on() -> None:
+def test_no_file_contains_a_path_from_a_developer_machine() -> None:
     for path in _tracked():
         file = REPOSITORY / path
         if file.is_file() and file != Path(__file__):

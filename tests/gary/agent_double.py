@@ -1,4 +1,4 @@
-"""An agent without a core: answers prepared beforehand, over the real API on a real unix socket."""
+"""A fake agent that serves prepared responses over the real API on a real Unix socket."""
 
 from __future__ import annotations
 
@@ -15,15 +15,18 @@ from gary.config import ControlSocket
 
 CLUSTER = b"c" * 16
 FIRST_QUESTIONS: dict[str, Answer] = {"version": {"cluster": CLUSTER.hex()}, "holders": {"here": True, "holders": []}}
-"""What the command line asks before a command about a deployment; answered even if nothing is prepared."""
+"""Default responses to the requests that the CLI sends before a command about a deployment."""
 
 
 @dataclass
 class PreparedCommands:
-    """``answers``: per operation, one answer for every call, or a list of which the last one repeats.
+    """Prepared responses for the API, and a record of the requests.
 
-    An exception in place of an answer is raised. ``asked`` has every call in order. Of the operations in ``endless`` a
-    stream stays open after its items, and a call is not answered; ``closed`` has those whose streams were closed.
+    ``answers`` maps each operation to one response for every call, or to a list whose last response repeats. An
+    exception in place of a response is raised. ``asked`` lists every request in order.
+
+    For operations in ``endless``, a stream stays open after its items and a call never returns. ``closed`` lists the
+    operations whose streams were closed.
     """
 
     answers: dict[str, object] = field(default_factory=dict)
@@ -33,7 +36,7 @@ class PreparedCommands:
 
     @property
     def given(self) -> list[tuple[str, Arguments]]:
-        """The commands in order, without the questions that came before them."""
+        """The requests in order, without the CLI's preliminary requests unless those have a prepared response."""
         return [(op, args) for op, args in self.asked if op not in FIRST_QUESTIONS or op in self.answers]
 
     async def call(self, op: str, args: Arguments) -> Answer:
@@ -67,7 +70,7 @@ class PreparedCommands:
 
 
 class AgentDouble:
-    """A context manager that serves ``commands`` at ``socket_path`` from a thread of its own."""
+    """A context manager that serves ``commands`` at ``socket_path`` in a background thread."""
 
     def __init__(
         self,

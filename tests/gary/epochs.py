@@ -1,4 +1,4 @@
-"""Copies of a document that go on from epoch to epoch, and meet there."""
+"""Test helpers that move copies of a document to new epochs (compaction) and sync them."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def blank(node: NodeId) -> Document:
 
 
 def begin(copy: Copy, slots: frozenset[str] = frozenset()) -> None:
-    """``copy`` goes on in an epoch that it begins itself."""
+    """Let ``copy`` begin the next epoch."""
     document = blank(copy.node)
     document.commit_all(facts_to_copy(copy.document, document, slots))
     assert document.epoch == copy.document.epoch + 1
@@ -29,7 +29,7 @@ def begin(copy: Copy, slots: frozenset[str] = frozenset()) -> None:
 
 
 def follow(copy: Copy, leader: Copy, slots: frozenset[str] = frozenset()) -> None:
-    """``copy`` goes on in the later epoch that ``leader`` is in."""
+    """Move ``copy`` to the later epoch that ``leader`` is in."""
     document = blank(copy.node)
     hear(document, leader.document)
     document.commit_all(facts_to_copy(copy.document, document, slots))
@@ -37,13 +37,14 @@ def follow(copy: Copy, leader: Copy, slots: frozenset[str] = frozenset()) -> Non
 
 
 def hear(document: Document, other: Document) -> None:
+    """Apply all changes of ``other`` to ``document``."""
     applied = document.replica.apply(other.replica.changes_since(()), permit_in(other.epoch))
     assert not applied.refused
     assert not applied.waiting
 
 
 def meet(*copies: Copy) -> None:
-    """All of them get to the latest epoch among them, and hear everything that the others say there."""
+    """Move all copies to the latest epoch among them, and exchange all their changes."""
     leader = max(copies, key=lambda copy: copy.document.epoch)
     for copy in copies:
         if copy.document.epoch < leader.document.epoch:
@@ -52,7 +53,7 @@ def meet(*copies: Copy) -> None:
         hear(one.document, other.document)
 
 
-def write(copy: Copy, say: Callable[[Draft], None]) -> None:
+def write(copy: Copy, fill_draft: Callable[[Draft], None]) -> None:
     draft = copy.draft()
-    say(draft)
+    fill_draft(draft)
     copy.write(draft)

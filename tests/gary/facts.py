@@ -1,4 +1,4 @@
-"""Makes facts of a deployment for tests: nodes, specs, promises, views, and documents that merge through ``permit``."""
+"""Test factories for nodes, specs, promises, views, and document copies that merge with permission checks."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ def room(node: NodeId = A, **fields: Any) -> AvailableResources:
 
 
 class Copy:
-    """One node's copy of a document. What it writes goes to nobody by itself; ``log`` has every change it made."""
+    """One node's copy of a document. Changes are not sent automatically; ``log`` lists every change that it wrote."""
 
     def __init__(self, node: NodeId) -> None:
         self.node = node
@@ -85,18 +85,18 @@ class Copy:
         return change
 
     def write_raw(self, name: str, key: str, value: bytes) -> bytes:
-        """Write what no honest node would."""
+        """Write a raw value, without the checks of ``Draft``."""
         change = self.document.replica.put({(name, key): value})
         self.log.append(change)
         return change
 
     def hear(self, changes: Sequence[bytes]) -> tuple[str, ...]:
-        """Take in changes; why some were refused."""
+        """Apply changes and return the reasons for those that were rejected."""
         return tuple(refusal.reason for refusal in self.document.replica.apply(changes, permit).refused)
 
 
 def merge_all(copies: Sequence[Copy]) -> None:
-    """Everybody hears everything, lost or not before."""
+    """Apply the changes of every copy to every other copy."""
     changes = [change for copy in copies for change in copy.document.replica.changes_since(())]
     for copy in copies:
         copy.hear(changes)

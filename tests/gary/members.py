@@ -1,4 +1,4 @@
-"""Members of one deployment whose words, disks and engines are the test's: no network, no clock, no runtime."""
+"""Members of one deployment whose messages, disks, clocks and engines are controlled by the test."""
 
 from __future__ import annotations
 
@@ -52,10 +52,13 @@ _actors = itertools.count(1)
 
 @dataclass
 class Member:
-    """A node with one deployment, ``gary.core.deployments.node.MemberNode``. What it sends waits in ``sent``.
+    """A fake ``gary.core.deployments.node.MemberNode`` with one deployment. Outgoing messages collect in ``sent``.
 
-    ``has_disk``: ``talk`` lets it write. ``has_engine``: its runtime answers; it has ``here``, and never does anything.
-    ``away_since``: since when it does not, if it did; ``runs_on``: the programs of ``here`` are seen to live meanwhile.
+    - ``has_disk``: ``talk`` completes its writes.
+    - ``has_engine``: its engine responds and reports the containers in ``here``, but never carries out an operation.
+    - ``away_since``: when the engine stopped responding, if it did.
+    - ``runs_on``: the processes of ``here`` are alive while the engine is down.
+    - ``told``: the events that it has logged.
     """
 
     node: NodeId
@@ -95,7 +98,7 @@ class Member:
         self.rng = random.Random(self.node)
         self._numbers = itertools.count(1)
         self.settings = Settings(self.node[-2:], {}, changes_per_epoch=self.changes_per_epoch)
-        self.clock, self.events, self.outbox = _Clock(self), _Events(self), _Mail(self)
+        self.clock, self.events, self.outbox = _Clock(self), _Events(self), _Outbox(self)
         self.cluster, self.engines = _Cluster(self), _Engines(self)
         self.advertising, self.upgrade = _Advertising(self), _Upgrade(self)
         self.retained_data = RetainedData({})
@@ -106,34 +109,35 @@ class Member:
         self.enrolment = SimpleNamespace(former=self.former)
         self.deployment = Deployment(ID, self.blank_document(), self, self.now, is_restored=False)
 
-    # What it does in the tests
+    # Methods for tests
 
     @property
     def document(self) -> Document:
         return self.deployment.document
 
-    def write(self, say: Callable[[Draft], object]) -> bytes:
+    def write(self, fill_draft: Callable[[Draft], object]) -> bytes:
         draft = self.document.draft()
-        say(draft)
+        fill_draft(draft)
         return self.deployment.write(draft, self.now)
 
     def fill(self) -> None:
-        """Write changes that mean nothing until it is time for the next epoch."""
+        """Write dummy changes until the next epoch is due."""
         while self.document.replica.change_count < self.changes_per_epoch + len(self.present):
             given = replace(self.keeps, reason=f"change {next(self._numbers)}")
             self.write(lambda draft, given=given: draft.promise(given))  # type: ignore[misc]
 
     @property
     def keeps(self) -> Promise:
-        """What it promises: every member keeps one slot."""
+        """This member's default promise. Every member runs one slot."""
         index = NODES.index(self.node) + 1
         return promise(self.node, f"web/{index}", lamport=index)
 
     def hold(self, snapshot: bytes) -> None:
-        """Begin with a document that came with an invitation."""
+        """Replace the deployment with one that starts from ``snapshot``, as after an invitation."""
         self.deployment = Deployment(ID, self.open_document(snapshot), self, self.now, is_restored=False)
 
     def hear(self, sender: NodeId, message: Message) -> None:
+        """Deliver a message from ``sender``, after checking that it survives encoding and decoding."""
         again = decode(encode(message))
         assert again == message
         match message:
@@ -159,18 +163,18 @@ class Member:
                 self.deployment.received_dismissed(sender, message, self.now)
 
     def flush(self) -> None:
-        """The disk takes what it was given."""
+        """Complete all pending disk writes."""
         while self.unwritten:
             effect = self.unwritten.pop(0)
             self.disk.extend(write for write in effect.writes if isinstance(write, AppendChanges | PutSnapshot))
             self.deployment.replication.persisted(effect.token, self.now)
 
     def fail(self) -> None:
-        """The disk takes nothing."""
+        """Fail all pending disk writes."""
         while self.unwritten:
             self.deployment.replication.persist_failed(self.unwritten.pop(0).token, "no space left")
 
-    # What its deployment asks of it
+    # The interface that the deployment calls
 
     @property
     def counters(self) -> Counter[str]:
@@ -202,14 +206,14 @@ class Member:
         self.left_deployments.append(deployment)
 
 
-class _Role:
-    """A collaborator of the node: what it says is the member's to choose."""
+class _Collaborator:
+    """Base class for fake parts of the node, which take their results from the ``Member``."""
 
     def __init__(self, member: Member) -> None:
         self._member = member
 
 
-class _Cluster(_Role):
+class _Cluster(_Collaborator):
     owners = staticmethod(lambda deployment: ())
     advertised = room = staticmethod(lambda node: None)
     knows = staticmethod(lambda node: True)
@@ -254,7 +258,7 @@ class _Cluster(_Role):
 
 
 class _Supply:
-    """Nothing is ever missing."""
+    """A fake content manager for which no image or blob is ever missing."""
 
     def __init__(self, engines: _Engines) -> None:
         self._engines = engines
@@ -278,7 +282,7 @@ class _Supply:
         pass
 
 
-class _Networks(_Role):
+class _Networks(_Collaborator):
     mtu = 1420
     space = SPACE
     shared = staticmethod(lambda state: {})
@@ -295,7 +299,7 @@ class _Networks(_Role):
         return self._member.occupied
 
 
-class _Engines(_Role):
+class _Engines(_Collaborator):
     ports_in_use = staticmethod(lambda runtime: ())
 
     def containers(self, deployment: DeploymentId) -> Sequence[Container]:
@@ -322,22 +326,22 @@ class _Engines(_Role):
         self._member.stopped.append(container)
 
 
-class _Mail(_Role):
+class _Outbox(_Collaborator):
     def send(self, node: NodeId, message: Message) -> None:
         self._member.sent.append((node, message))
 
 
-class _Events(_Role):
+class _Events(_Collaborator):
     def tell(self, kind: str, message: str, *, deployment: str = "", slot: Slot = "") -> None:
         self._member.told.append(f"{kind}: {message}")
 
 
-class _Clock(_Role):
+class _Clock(_Collaborator):
     def wall_s(self) -> float:
         return self._member.now
 
 
-class _Advertising(_Role):
+class _Advertising(_Collaborator):
     publish_soon = staticmethod(lambda: None)
     objection = staticmethod(lambda service: "")
 
@@ -349,7 +353,7 @@ class _Advertising(_Role):
         return room(self._member.node, accepting=not self._member.is_draining)
 
 
-class _Upgrade(_Role):
+class _Upgrade(_Collaborator):
     needs = staticmethod(lambda format: ())
 
     @property
@@ -358,7 +362,7 @@ class _Upgrade(_Role):
 
 
 def group(*nodes: NodeId) -> dict[NodeId, Member]:
-    """Members that hold one document; each keeps the slot."""
+    """Return members that share one document and run one slot each."""
     members = {node: Member(node, list(nodes)) for node in nodes}
     founder = members[nodes[0]]
     founder.write(lambda draft: draft.deploy(G1, spec(service(replicas=len(nodes)), resilience=1)))
@@ -369,32 +373,36 @@ def group(*nodes: NodeId) -> dict[NodeId, Member]:
     for member in list(members.values())[1:]:
         member.hold(founder.document.replica.save())
     for member in members.values():
-        member.write(lambda draft, it=member: (draft.stay(it.node), draft.promise(it.keeps)))  # type: ignore[misc]
+        member.write(lambda draft, own=member: (draft.stay(own.node), draft.promise(own.keeps)))  # type: ignore[misc]
         talk(members)
     assert len({member.document.replica.heads() for member in members.values()}) == 1
     return members
 
 
 def talk(members: Mapping[NodeId, Member], lose: Callable[[Message], bool] = lambda message: False) -> list[Message]:
-    """Let all disks write and all messages arrive that ``lose`` lets through, until there is silence."""
-    heard: list[Message] = []
+    """Complete all writes and deliver messages until none are left, and return the delivered messages.
+
+    Messages for which ``lose`` returns True are dropped.
+    """
+    delivered: list[Message] = []
     while True:
         for member in members.values():
             if member.has_disk:
                 member.flush()
         waiting = [(member, to, message) for member in members.values() for to, message in member.sent]
         if not waiting:
-            return heard
-        assert len(heard) < 10_000
+            return delivered
+        assert len(delivered) < 10_000
         for member in members.values():
             member.sent.clear()
         for member, to, message in waiting:
             if to in members and not lose(message):
-                heard.append(message)
+                delivered.append(message)
                 members[to].hear(member.node, message)
 
 
 def later(members: Mapping[NodeId, Member], seconds: float) -> None:
+    """Advance every member's clock by ``seconds`` and let it evaluate its deployment."""
     for member in members.values():
         member.now += seconds
         member.deployment.evaluate(member.now)
@@ -405,4 +413,5 @@ def epochs(members: Mapping[NodeId, Member]) -> set[int]:
 
 
 def is_level(members: Mapping[NodeId, Member]) -> bool:
+    """Whether all members have the same changes."""
     return len({member.document.replica.heads() for member in members.values()}) == 1

@@ -1,4 +1,4 @@
-"""Real agents without an engine: each a process with a directory and a pair of ports of its own."""
+"""Real agents that use the process runtime. Each is a subprocess with its own directory and pair of ports."""
 
 from __future__ import annotations
 
@@ -23,9 +23,9 @@ WAIT_S = 30.0
 
 
 class RealAgent:
-    """A context manager. All that it writes by itself is under ``directory``, its state in ``state_dir`` there.
+    """A context manager that runs an agent. The agent writes only under ``directory``; its state is in ``state_dir``.
 
-    ``port``: of the probe lane; the bulk lane has the next one.
+    ``port`` is the port of the probe lane. The bulk lane uses the next port.
     """
 
     def __init__(self, directory: Path, *flags: str, umask: int = 0o022) -> None:
@@ -52,7 +52,7 @@ class RealAgent:
         self.stop()
 
     def start(self) -> None:
-        """Return when it answers. It may have run before."""
+        """Start or restart the agent and wait until it responds."""
         for name in ("home", "tmp"):
             (self.directory / name).mkdir(parents=True, exist_ok=True)
         with self.log.open("ab") as log:
@@ -67,29 +67,29 @@ class RealAgent:
                 start_new_session=True,
             )
         try:
-            self.until(self._answers, "it does not answer")
+            self.until(self._answers, "the agent does not respond")
         except BaseException:
             self._end(signal.SIGKILL)
             raise
 
     def stop(self) -> None:
-        """End it in order; its containers run on."""
+        """Stop the agent gracefully. Its containers keep running."""
         self._end(signal.SIGTERM)
 
     def lose_host(self) -> None:
-        """What the death of a host does: the agent and its containers are gone, nobody says goodbye."""
+        """Simulate a host failure: kill the agent and its containers without notifying peers."""
         self._end(signal.SIGKILL)
         ProcessEngine().destroy("", self.state_dir)
 
     def containers_count(self) -> int:
-        """How many containers there are, whatever the agent says."""
+        """Return the number of containers, without asking the agent."""
         return ProcessEngine().count("", self.state_dir)
 
     def listening(self) -> set[str]:
-        """``host:port`` of every TCP socket on which the agent listens."""
+        """Return ``host:port`` of every TCP socket on which the agent listens."""
         own, found = set(), set()
         for path in Path(f"/proc/{self.pid}/fd").iterdir():
-            with suppress(FileNotFoundError):  # It was closed meanwhile.
+            with suppress(FileNotFoundError):  # The descriptor was closed in the meantime.
                 own.add(path.readlink().name)
         for table, family in (("tcp", socket.AF_INET), ("tcp6", socket.AF_INET6)):
             file = Path(f"/proc/{self.pid}/net/{table}")
@@ -102,7 +102,7 @@ class RealAgent:
         return found
 
     def gary(self, *words: str, given: str | None = None) -> subprocess.CompletedProcess[str]:
-        """Run ``gary words`` for this agent; ``given``: its standard input."""
+        """Run ``gary`` with the arguments ``words`` against this agent. ``given`` is its standard input."""
         command = self._command("--socket", str(self.client.socket_path), *words)
         return subprocess.run(
             command,
@@ -122,7 +122,7 @@ class RealAgent:
             assert self._process is not None
             is_hopeless = self._process.poll() is not None or time.monotonic() > deadline
             assert not is_hopeless, f"{complaint}\n{self.log.read_text()}"
-            time.sleep(0.02)  # The interval between two looks.
+            time.sleep(0.02)  # Polling interval.
 
     def _answers(self) -> bool:
         try:
@@ -141,7 +141,7 @@ class RealAgent:
         return [sys.executable, "-m", "gary", *words]
 
     def environment(self) -> dict[str, str]:
-        """Of its own process, and of the commands that are given to it."""
+        """Return the environment for the agent and for the CLI commands that are run against it."""
         kept = {name: value for name, value in os.environ.items() if not name.startswith("GARY_")}
         return kept | {"HOME": str(self.directory / "home"), "TMPDIR": str(self.directory / "tmp"), "NO_COLOR": "1"}
 

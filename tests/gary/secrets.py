@@ -1,7 +1,7 @@
-"""That secrets are seen nowhere: what has to be looked for, and where.
+"""Test helpers that search files, logs and processes for leaked secrets.
 
-A secret is bytes; it is looked for as it is, in hexadecimal, in base64 at any offset, and as Python and JSON would show
-it. What is found is reported by the names of the secret and of the place, never by its value.
+A secret is searched for as raw bytes, in hexadecimal, in base64 at any offset, and as Python and JSON would print it. A
+leak is reported by the names of the secret and the place, never by its value.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from gary.runtime import linux_processes
 from gary.storage.sqlite import FILE_NAME
 
 LENGTH_MIN = 12
-"""Anything shorter is found by chance."""
+"""A shorter secret could match by chance."""
 LOOK_INTERVAL_S = 0.05
 
 Secrets = Mapping[str, bytes]
@@ -30,7 +30,7 @@ Places = Mapping[str, bytes]
 
 
 def assert_unseen(secrets: Secrets, places: Places) -> None:
-    """That no place has any secret in any form."""
+    """Assert that no place contains any secret in any encoding."""
     assert secrets
     assert places
     names = {secret: name for name, secret in reversed(list(secrets.items()))}
@@ -47,10 +47,10 @@ def assert_unseen(secrets: Secrets, places: Places) -> None:
 
 
 def forms(secret: bytes) -> dict[str, bytes]:
-    """All ways in which a secret might be written somewhere."""
+    """Return the encodings in which a secret might appear, by name."""
     assert len(secret) >= LENGTH_MIN
     found = {
-        "it is": secret,
+        "raw bytes": secret,
         "hexadecimal": secret.hex().encode(),
         "HEXADECIMAL": secret.hex().upper().encode(),
         "Python bytes": repr(secret)[2:-1].encode(),
@@ -58,7 +58,7 @@ def forms(secret: bytes) -> dict[str, bytes]:
         "JSON text": json.dumps(secret.decode("latin-1"))[1:-1].encode(),
     }
     for offset in range(3):
-        # The characters that hold nothing of what stands before and after it.
+        # Keep only the characters that do not depend on the surrounding bytes.
         coded = base64.b64encode(b"\0" * offset + secret + b"\0\0")
         whole = coded[(offset * 8 + 5) // 6 : (offset + len(secret)) * 8 // 6]
         found[f"base64 at {offset}"] = whole
@@ -67,15 +67,15 @@ def forms(secret: bytes) -> dict[str, bytes]:
 
 
 def of_pem(name: str, pem: str) -> dict[str, bytes]:
-    """What is secret in a PEM: each of its whole lines, and what they mean."""
+    """Return the secrets in a PEM file: each line that is long enough, and the decoded bytes."""
     lines = [line for line in pem.strip().splitlines() if not line.startswith("-----")]
     coded = {f"{name}, line {number}": line.encode() for number, line in enumerate(lines) if len(line) >= LENGTH_MIN}
     return coded | {name: base64.b64decode("".join(lines))}
 
 
 def records(state_dir: Path, table: str) -> dict[str, bytes]:
-    """What an agent's database has in ``table``, while the agent runs or when it has ended."""
-    with tempfile.TemporaryDirectory() as copy:  # The agent holds the lock of its own.
+    """Return the records in ``table`` of an agent's database, whether or not the agent is running."""
+    with tempfile.TemporaryDirectory() as copy:  # The agent holds a lock on the original.
         for file in state_dir.glob(f"{FILE_NAME}*"):
             shutil.copy(file, copy)
         with closing(sqlite3.connect(Path(copy) / FILE_NAME)) as database:
@@ -83,13 +83,13 @@ def records(state_dir: Path, table: str) -> dict[str, bytes]:
 
 
 def unpacked(value: bytes) -> list[str]:
-    """A record that is a list."""
+    """Decode a record that is a msgpack list."""
     found: list[str] = msgpack.unpackb(value)
     return found
 
 
 def files_under(*directories: Path, but: Path) -> dict[str, bytes]:
-    """All files with their names, apart from those under ``but``."""
+    """Return the name and contents of every file under ``directories``, except those under ``but``."""
     return {
         str(file): str(file).encode() + b"\n" + file.read_bytes()
         for directory in directories
@@ -99,28 +99,28 @@ def files_under(*directories: Path, but: Path) -> dict[str, bytes]:
 
 
 def processes(pid: int) -> dict[str, bytes]:
-    """The arguments and the environment of ``pid`` and of its descendants, as every other process might read them."""
+    """Return the command line and environment of ``pid`` and its descendants, as other processes can read them."""
     found = {}
     for each in [pid, *_descendants(pid)]:
         for name in ("cmdline", "environ"):
-            with suppress(OSError):  # It has ended.
+            with suppress(OSError):  # The process has exited.
                 found[f"{name} of {each}"] = Path(f"/proc/{each}/{name}").read_bytes()
     return found
 
 
 def _descendants(pid: int) -> list[int]:
-    """All children of ``pid``, and theirs."""
-    everybody = [int(entry.name) for entry in Path("/proc").iterdir() if entry.name.isdecimal()]
-    parents = {each: status.parent for each in everybody if (status := linux_processes.status(each)) is not None}
+    """Return all descendants of ``pid``."""
+    all_pids = [int(entry.name) for entry in Path("/proc").iterdir() if entry.name.isdecimal()]
+    parents = {each: status.parent for each in all_pids if (status := linux_processes.status(each)) is not None}
     found = [pid]
-    for ancestor in found:  # It grows meanwhile.
+    for ancestor in found:  # The list grows during the loop.
         found += [each for each, parent in parents.items() if parent == ancestor]
     return found[1:]
 
 
 @contextmanager
 def watched(*pids: int) -> Iterator[dict[str, bytes]]:
-    """``processes`` of all ``pids``, gathered again and again while the body runs."""
+    """Collect ``processes`` for all ``pids`` repeatedly while the ``with`` block runs."""
     seen: dict[str, bytes] = {}
     is_over = threading.Event()
 

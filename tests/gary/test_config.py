@@ -1,4 +1,4 @@
-"""Settings: where they come from, and how all that is wrong is said in one go."""
+"""Tests of the agent's settings (sources, precedence and validation) and of its log formats."""
 
 from __future__ import annotations
 
@@ -35,14 +35,14 @@ from gary.errors import ConfigError
 from tests.examples import examples
 
 
-def test_without_anything_the_defaults_hold(tmp_path: Path) -> None:
+def test_defaults_apply_when_nothing_is_set(tmp_path: Path) -> None:
     config = resolve({"state_dir": str(tmp_path)}, {})
     assert config == AgentConfig(state_dir=tmp_path, name=socket.gethostname())
     assert config.bind == "0.0.0.0:7946"
     assert config.control == ControlSocket(tmp_path / "agent.sock")
 
 
-def test_a_flag_wins_over_the_environment_and_that_over_the_file(tmp_path: Path) -> None:
+def test_a_flag_overrides_the_environment_which_overrides_the_file(tmp_path: Path) -> None:
     file = tmp_path / "gary.toml"
     file.write_text('name = "file"\nbind = "127.0.0.1:1"\nadvertise = "10.0.0.1:1"\n[labels]\nzone = "a"\n')
     flags = {"config": str(file), "name": "flag", "labels": None}
@@ -52,7 +52,7 @@ def test_a_flag_wins_over_the_environment_and_that_over_the_file(tmp_path: Path)
     assert config.state_dir == tmp_path
 
 
-def test_lists_can_be_given_in_each_source_s_own_way(tmp_path: Path) -> None:
+def test_lists_can_be_given_as_flags_variables_or_in_the_file(tmp_path: Path) -> None:
     file = tmp_path / "gary.toml"
     file.write_text('runtimes = ["docker", "process"]\nlabels = {b = "2", a = "1"}\n')
     expected = ((("a", "1"), ("b", "2")), ("docker", "process"))
@@ -65,7 +65,7 @@ def test_lists_can_be_given_in_each_source_s_own_way(tmp_path: Path) -> None:
         assert (config.labels, config.runtimes) == expected
 
 
-def test_all_that_is_wrong_is_said_at_once_with_its_source(tmp_path: Path) -> None:
+def test_all_problems_are_reported_at_once_with_their_sources(tmp_path: Path) -> None:
     file = tmp_path / "gary.toml"
     file.write_text('log_level = "loud"\nport = 7946\ncontainers_max = -1\n')
     with pytest.raises(ConfigError) as caught:
@@ -125,14 +125,14 @@ def test_a_broken_file_is_refused(content: bytes, tmp_path: Path) -> None:
         resolve({"config": str(tmp_path / "gary.toml"), "state_dir": str(tmp_path)}, {})
 
 
-def test_the_socket_may_be_for_others_where_they_can_reach_it(tmp_path: Path) -> None:
+def test_the_socket_may_belong_to_other_users_outside_the_state_directory(tmp_path: Path) -> None:
     others = {"socket_owner": os.geteuid() + 1, "socket_group": "0"}
     config = resolve({"state_dir": str(tmp_path / "state"), "socket": str(tmp_path / "run" / "s"), **others}, {})
     assert config.control == ControlSocket(tmp_path / "run" / "s", os.geteuid() + 1, 0)
     assert decode(encode(config)) == config
 
 
-def test_a_link_into_the_state_directory_is_seen_through(tmp_path: Path) -> None:
+def test_a_symlink_into_the_state_directory_is_detected(tmp_path: Path) -> None:
     (tmp_path / "state" / "run").mkdir(parents=True)
     (tmp_path / "run").symlink_to(tmp_path / "state" / "run")
     socket_there = {"socket": str(tmp_path / "run" / "s"), "socket_group": os.getegid() + 1}
@@ -140,12 +140,12 @@ def test_a_link_into_the_state_directory_is_seen_through(tmp_path: Path) -> None
         resolve({"state_dir": str(tmp_path / "state"), **socket_there}, {})
 
 
-def test_the_agent_s_own_user_and_group_need_no_other_place(tmp_path: Path) -> None:
+def test_the_agents_own_user_and_group_may_keep_the_socket_in_the_state_directory(tmp_path: Path) -> None:
     own = {"socket_owner": os.geteuid(), "socket_group": os.getegid()}
     assert resolve({"state_dir": str(tmp_path), **own}, {}).control.path == tmp_path / "agent.sock"
 
 
-def test_the_configuration_survives_the_way_to_the_agent_s_process(tmp_path: Path) -> None:
+def test_the_configuration_survives_encoding_and_decoding(tmp_path: Path) -> None:
     flags = {"labels": ["a=1"], "runtimes": ["process"], "bind": "[::1]:7000", "metrics_bind": "127.0.0.1:9000"}
     config = resolve({"state_dir": str(tmp_path), **flags}, {})
     assert decode(encode(config)) == config
@@ -179,7 +179,7 @@ def test_the_client_looks_where_the_agent_would_put_its_socket(tmp_path: Path) -
     assert resolve({"state_dir": str(tmp_path)}, {"GARY_SOCKET": "/x"}).control.path == Path("/x")
 
 
-def test_the_client_takes_the_shared_socket_where_the_user_has_none(tmp_path: Path) -> None:
+def test_the_client_uses_the_shared_socket_if_the_user_has_none(tmp_path: Path) -> None:
     own, shared = tmp_path / "state" / "agent.sock", tmp_path / "run" / "agent.sock"
     assert nearest_socket(own, shared) == own
     shared.parent.mkdir()
@@ -215,7 +215,7 @@ def test_a_log_line_can_be_read_and_cannot_be_forged() -> None:
 
 
 @pytest.mark.usefixtures("_restored_logging")
-def test_json_logs_are_one_object_a_line_with_the_exception_inside() -> None:
+def test_json_logs_are_one_object_per_line_and_include_the_exception() -> None:
     stream = io.StringIO()
     configure_logging("json", "debug", stream)
     try:

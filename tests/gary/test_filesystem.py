@@ -1,4 +1,4 @@
-"""A path that cannot be examined is not taken for a missing one."""
+"""Tests that a path that cannot be examined is not mistaken for a missing one."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ import pytest
 from gary.filesystem import exists
 
 UNEXAMINABLE = "x" * 300
-"""Too long for a name. Unlike a denied permission, this fails for root as well."""
+"""Too long for a file name. Unlike a permission error, this also fails for root."""
 
 
-def test_only_a_path_that_leads_to_something_exists(tmp_path: Path) -> None:
+def test_only_a_path_that_resolves_to_a_file_or_directory_exists(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     (tmp_path / "loop").symlink_to("loop")
     names = ("file", ".", "missing", "file/below", "loop", "null\0byte")

@@ -1,4 +1,4 @@
-"""A cluster on a transport that is no part of Gary: the example under ``docs/extending/grpc``, installed beside it."""
+"""Tests a real cluster on a third-party transport: the gRPC example in ``docs/extending/grpc``."""
 
 from __future__ import annotations
 
@@ -34,27 +34,29 @@ def test_five_agents_deploy_lose_a_node_and_heal(tmp_path: Path) -> None:
         first = agents[0]
         for agent in agents[1:]:
             gary(agent, "join", "--token-file", "-", given=json.loads(gary(first, "invite", "--json"))["token"])
-        first.until(lambda: alive(first) == len(agents), "not every node is seen")
+        first.until(lambda: alive(first) == len(agents), "not every node is alive")
         for agent in agents:
-            assert agent.listening() == {f"::ffff:{agent.address}"}, "one port is enough, which is not so with nng"
+            assert agent.listening() == {f"::ffff:{agent.address}"}, "gRPC needs only one port, unlike nng"
 
         gary(first, "deploy", "-", "--detach", given=APPLICATION)
-        first.until(lambda: len(keepers(first)) == REPLICAS, "not every slot is healthy")
-        lost = next(agent for agent in agents[1:] if agent.directory.name in keepers(first).values())
+        first.until(lambda: len(healthy_slots(first)) == REPLICAS, "not every slot is healthy")
+        lost = next(agent for agent in agents[1:] if agent.directory.name in healthy_slots(first).values())
         lost.lose_host()
         first.until(
-            lambda: len(keepers(first)) == REPLICAS and lost.directory.name not in keepers(first).values(),
-            "not every slot is kept elsewhere",
+            lambda: len(healthy_slots(first)) == REPLICAS and lost.directory.name not in healthy_slots(first).values(),
+            "not every slot has failed over",
         )
         others = [agent for agent in agents if agent is not lost]
-        first.until(lambda: alive(first) == len(others), "not exactly those are seen that are left")
-        first.until(lambda: containers_count(others) == REPLICAS, "there are more containers than slots, or fewer")
+        first.until(lambda: alive(first) == len(others), "the number of live nodes is wrong")
+        first.until(
+            lambda: containers_count(others) == REPLICAS, "the number of containers differs from the number of slots"
+        )
         gary(first, "remove", "shop")
         first.until(lambda: containers_count(others) == 0, "containers were left")
 
 
 def alive(agent: RealAgent) -> int:
-    """How many nodes are alive in the eyes of ``agent``."""
+    """Return the number of nodes that ``agent`` considers alive."""
     return sum(node["status"] == "alive" for node in agent.client.call("nodes")["nodes"])
 
 
@@ -62,8 +64,8 @@ def containers_count(agents: Iterable[RealAgent]) -> int:
     return sum(agent.containers_count() for agent in agents)
 
 
-def keepers(agent: RealAgent) -> dict[str, str]:
-    """The names of the nodes that keep the slots, as ``agent`` sees it: those that are healthy."""
+def healthy_slots(agent: RealAgent) -> dict[str, str]:
+    """Return the node name for each slot that ``agent`` reports as healthy."""
     slots = agent.client.call("status", app="shop")["slots"]
     return {slot["slot"]: slot["node_name"] for slot in slots if slot["state"] == "healthy"}
 

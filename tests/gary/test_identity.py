@@ -1,4 +1,4 @@
-"""Ids, generations, clocks, claims, and the hash that orders nodes."""
+"""Tests of ids, generations, clocks, claims and rendezvous hashing."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def test_a_generation_is_read_back_from_its_text(generation: Generation) -> None
 
 
 @given(st.one_of(st.text(), st.text("abc019.-+_ ", max_size=90), generations.map(lambda g: f" {g}")))
-def test_any_other_text_is_no_generation(text: str) -> None:
+def test_a_parsed_generation_prints_as_the_same_string(text: str) -> None:
     try:
         generation = Generation.parse(text)
     except ValueError:
@@ -52,7 +52,7 @@ def test_only_the_canonical_text_is_a_generation(text: str) -> None:
 
 
 @given(st.lists(st.tuples(st.sampled_from(NODES[:4]), st.integers(-3600, 3600)), min_size=1, max_size=30))
-def test_a_later_generation_is_higher_whatever_the_clocks_say(deploys: list[tuple[str, int]]) -> None:
+def test_a_later_generation_is_higher_despite_clock_skew(deploys: list[tuple[str, int]]) -> None:
     latest = Generation("life", 0, A)
     for second, (author, skew_s) in enumerate(deploys):
         following = Generation("life", next_clock(1_700_000_000 + second * 0.001 + skew_s, latest.clock), author)
@@ -61,13 +61,13 @@ def test_a_later_generation_is_higher_whatever_the_clocks_say(deploys: list[tupl
         latest = following
 
 
-def test_a_clock_an_hour_behind_goes_on_from_what_was_seen() -> None:
+def test_a_clock_an_hour_behind_continues_from_the_highest_value_seen() -> None:
     ahead = next_clock(1_700_003_600, 0)
     assert next_clock(1_700_000_000, ahead) == ahead + 1
 
 
 @given(st.sets(st.sampled_from(NODES), min_size=2), st.text(max_size=20), st.data())
-def test_taking_a_node_out_leaves_the_order_of_the_others(nodes: set[str], key: str, data: st.DataObject) -> None:
+def test_removing_a_node_keeps_the_order_of_the_others(nodes: set[str], key: str, data: st.DataObject) -> None:
     order = rendezvous(key, nodes)
     assert order == rendezvous(key, sorted(nodes, reverse=True))
     gone = data.draw(st.sampled_from(sorted(nodes)))
@@ -103,7 +103,7 @@ def test_a_deployments_id_depends_on_its_name_the_cluster_and_the_clusters_secre
     assert deployment_id(pseudonym("shop", b"c" * 16), b"1" * 32) in ids
 
 
-def test_a_pseudonym_shows_nothing_of_the_name_and_no_name_is_one() -> None:
+def test_a_pseudonym_has_its_own_syntax_and_is_not_its_own_pseudonym() -> None:
     known = pseudonym("shop", b"c" * 16)
     assert known.startswith("~")
     assert is_node_id(known[1:])
@@ -111,5 +111,5 @@ def test_a_pseudonym_shows_nothing_of_the_name_and_no_name_is_one() -> None:
 
 
 @pytest.mark.parametrize("value", ["", "0" * 31, "0" * 33, "G" * 32, "A" * 32, b"0" * 32, 5, None, ["0"] * 32])
-def test_anything_else_is_no_node_id(value: object) -> None:
+def test_invalid_node_ids_are_rejected(value: object) -> None:
     assert not is_node_id(value)

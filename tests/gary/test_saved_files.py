@@ -1,4 +1,4 @@
-"""Every file that people write gives the same result however it was saved, or an error that names the cause."""
+"""Tests that hand-written files parse the same in any encoding and line ending, or fail with a clear cause."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ READERS: dict[str, tuple[str, Callable[[Path], object]]] = {
     "token": ("gary1-first\nsecond\n", lambda file: _token(None, file)),
 }
 SAVED: dict[str, Callable[[str], bytes]] = {
-    "with a mark": lambda text: text.encode("utf-8-sig"),
+    "with a BOM": lambda text: text.encode("utf-8-sig"),
     "by Notepad": lambda text: text.replace("\n", "\r\n").encode("utf-8-sig"),
     "by PowerShell": lambda text: codecs.BOM_UTF16_LE + text.replace("\n", "\r\n").encode("utf-16-le"),
     "big-endian": lambda text: codecs.BOM_UTF16_BE + text.encode("utf-16-be"),
@@ -82,7 +82,7 @@ def test_a_file_that_is_not_text_is_refused_with_the_cause(kind: str, tmp_path: 
 
 @pytest.mark.parametrize("kind", ["compose", "scenario", "token"])
 @pytest.mark.parametrize("data", [b"", codecs.BOM_UTF8, codecs.BOM_UTF16_LE, b" \r\n"])
-def test_an_empty_file_is_refused_where_it_cannot_be_meant(kind: str, data: bytes, tmp_path: Path) -> None:
+def test_an_empty_file_is_refused_where_content_is_required(kind: str, data: bytes, tmp_path: Path) -> None:
     with pytest.raises(REFUSALS, match="is empty"):
         _read(kind, data, tmp_path)
 
@@ -112,7 +112,7 @@ def test_a_token_may_be_piped_as_powershell_saved_it(monkeypatch: pytest.MonkeyP
     ],
     ids=lambda value: value[:30],
 )
-def test_a_mistake_of_typing_or_copying_is_named(kind: str, line: str, cause: str, tmp_path: Path) -> None:
+def test_a_typing_or_pasting_mistake_is_named_in_the_error(kind: str, line: str, cause: str, tmp_path: Path) -> None:
     with pytest.raises(REFUSALS, match=cause):
         _read(kind, f"{line}\n".encode(), tmp_path)
 

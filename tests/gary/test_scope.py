@@ -1,6 +1,6 @@
-"""Who gets a document and whose word counts in it: members among themselves, and a stranger among them.
+"""Tests that only members receive a deployment's document, and that only members can change it.
 
-``X`` is a node of the cluster that guessed the deployment's id, and says whatever it likes.
+``X`` is a cluster node that is not a member. It has guessed the deployment's id and sends arbitrary messages.
 """
 
 from __future__ import annotations
@@ -38,28 +38,28 @@ from tests.gary.members import ID, Member, group, is_level, later, talk
 X = NODES[7]
 KEY = b"k" * 32
 _numbers = itertools.count(100)
-TELLING = (Sync, Snapshot, Invitation)
-"""The messages that a document travels in."""
+WITH_DOCUMENT = (Sync, Snapshot, Invitation)
+"""The message types that carry document contents."""
 
 
 def stranger() -> Member:
-    """A node with a document of its own making, under the same name."""
-    made = Member(X, [A, B, C, X])
-    made.write(lambda draft: draft.deploy(Generation("forged", 99 << 16, X), spec(service(image="evil"))))
-    made.write(lambda draft: draft.stay(X))
-    made.flush()
-    made.sent.clear()
-    return made
+    """Return a non-member that has created its own document under the same name."""
+    member = Member(X, [A, B, C, X])
+    member.write(lambda draft: draft.deploy(Generation("forged", 99 << 16, X), spec(service(image="evil"))))
+    member.write(lambda draft: draft.stay(X))
+    member.flush()
+    member.sent.clear()
+    return member
 
 
 def heads_of(member: Member, purpose: HeadsPurpose = HeadsPurpose.PROBE) -> bytes:
-    """What a member says of what it knows."""
+    """Return the encoded message in which a member reports the heads of its document."""
     return Heads(purpose, member.document.replica.heads(), ()).encode()
 
 
 def is_acknowledgement(message: Message) -> bool:
-    told = decode_message(message.body, MessageLimits()) if isinstance(message, Sync) else None
-    return isinstance(told, Heads) and told.purpose is HeadsPurpose.ACKNOWLEDGE
+    decoded = decode_message(message.body, MessageLimits()) if isinstance(message, Sync) else None
+    return isinstance(decoded, Heads) and decoded.purpose is HeadsPurpose.ACKNOWLEDGE
 
 
 def forgeries() -> dict[str, Message]:
@@ -70,7 +70,7 @@ def forgeries() -> dict[str, Message]:
         "heads": Sync(ID, 0, heads_of(evil)),
         "changes": Sync(ID, 0, Push(PushPurpose.PUBLISH, tuple(changes)).encode()),
         "changes of a later epoch": Sync(ID, 1, Push(PushPurpose.REPAIR, tuple(changes)).encode()),
-        "a question for the document": Behind(ID, 0),
+        "a request for the document": Behind(ID, 0),
         "a later document": Snapshot(ID, 1, snapshot),
         "an invitation": Invitation(1, ID, ("web/1",), b""),
         "an invitation with a document": Invitation(1, ID, ("web/1",), snapshot),
@@ -96,16 +96,16 @@ def test_whatever_a_stranger_says_it_gets_nothing_and_nothing_changes(forgery: s
     assert member.document.replica.heads() == heads
     assert member.document.state == state
     assert len(member.disk) == written
-    assert not [sent for to, sent in member.sent if to == X and isinstance(sent, TELLING)]
+    assert not [sent for to, sent in member.sent if to == X and isinstance(sent, WITH_DOCUMENT)]
     assert member.counted["strangers_refused"] == (0 if forgery == "an acceptance" else 3)
     assert member.left_deployments == []
     later(members, COMPARE_S * 2)
     talk(members)
-    assert not [sent for to, sent in member.sent if to == X and isinstance(sent, TELLING)]
+    assert not [sent for to, sent in member.sent if to == X and isinstance(sent, WITH_DOCUMENT)]
     assert is_level(members)
 
 
-def test_who_says_that_it_holds_the_deployment_has_to_show_it_and_is_told_of_once() -> None:
+def test_a_node_that_claims_the_deployment_without_a_proof_is_rejected_and_logged_once() -> None:
     members = group(A, B, C)
     evil = stranger()
     members[A].present = [A, B, C, X]
@@ -120,7 +120,7 @@ def test_who_says_that_it_holds_the_deployment_has_to_show_it_and_is_told_of_onc
         talk(members)
     assert X not in members[A].document.state.members
     assert A not in evil.document.state.members
-    assert len([words for words in members[A].told if words.startswith("stranger:")]) == 1
+    assert len([event for event in members[A].told if event.startswith("stranger:")]) == 1
 
 
 def test_what_a_stranger_learns_from_a_proof_proves_nothing_to_others() -> None:
@@ -134,17 +134,17 @@ def test_what_a_stranger_learns_from_a_proof_proves_nothing_to_others() -> None:
     members[B].hear(X, Behind(ID, 0))
     later(members, 2 * COMPARE_S)
     members[B].flush()
-    assert not [message for to, message in members[B].sent if to == X and isinstance(message, TELLING)]
+    assert not [message for to, message in members[B].sent if to == X and isinstance(message, WITH_DOCUMENT)]
 
 
-def test_a_member_that_left_gets_no_further_changes_and_is_told_that_it_is_known() -> None:
+def test_a_member_that_left_is_sent_a_dismissal_and_no_further_changes() -> None:
     members = group(A, B, C)
     members[C].deployment.leave(members[C].now)
     talk(members)
     assert members[A].document.state.members[C].role is Role.LEFT
     members[A].write(lambda draft: draft.deploy(replace(G1, clock=9 << 16), spec(service(image="secret"))))
     members[A].flush()
-    assert C not in {to for to, message in members[A].sent if isinstance(message, TELLING)}
+    assert C not in {to for to, message in members[A].sent if isinstance(message, WITH_DOCUMENT)}
     members[A].sent.clear()
     for message in (Behind(ID, 0), Sync(ID, 0, heads_of(members[C]))):
         members[A].hear(C, message)
@@ -152,8 +152,8 @@ def test_a_member_that_left_gets_no_further_changes_and_is_told_that_it_is_known
     assert {type(message) for to, message in members[A].sent if to == C} == {Dismissed}
 
 
-def test_who_leaves_goes_though_nobody_exchanges_with_it_any_more() -> None:
-    """Its goodbye arrived; the acknowledgements got lost."""
+def test_a_leaving_member_finishes_leaving_after_its_peers_stop_syncing_with_it() -> None:
+    """The other members received its departure, but their acknowledgements were lost."""
     members = group(A, B, C)
     members[C].deployment.leave(members[C].now)
     talk(
@@ -164,8 +164,8 @@ def test_who_leaves_goes_though_nobody_exchanges_with_it_any_more() -> None:
     )
     assert not members[C].left_deployments
     later(members, 2.0)
-    heard = talk(members)
-    assert any(isinstance(message, Dismissed) for message in heard)
+    delivered = talk(members)
+    assert any(isinstance(message, Dismissed) for message in delivered)
     later(members, 2.0)
     assert members[C].left_deployments
 
@@ -182,13 +182,13 @@ def test_who_was_forgotten_and_returns_is_dismissed_and_keeps_nothing_of_the_doc
     for member in members.values():
         member.present, member.missing_since = [A, B, C], member.now
         member.deployment.members_changed(C if member.node != C else A, NodeChange.CAME, member.now)
-    heard = talk(members)
+    delivered = talk(members)
     assert members[C].left_deployments[0] == ID
-    assert any(isinstance(message, Dismissed) for message in heard)
+    assert any(isinstance(message, Dismissed) for message in delivered)
     assert {len(s.services) and s.services["web"].image for s in [members[C].document.state]} == {"shop/web:1"}
 
 
-def test_a_dismissal_that_is_older_than_an_invitation_is_not_followed() -> None:
+def test_a_dismissal_older_than_the_invitation_is_ignored() -> None:
     members = group(A, B, C)
     mine = members[C].document.facts["members", C]
     members[C].hear(A, Dismissed(ID, mine.epoch, mine.counter - 1))
@@ -200,8 +200,8 @@ def test_a_dismissal_that_is_older_than_an_invitation_is_not_followed() -> None:
     assert members[C].left_deployments == []
 
 
-def test_who_had_left_and_stayed_alone_is_a_member_when_the_others_are_there_again() -> None:
-    """Its goodbye arrived, their acknowledgements did not: for all that it knew it was the last one."""
+def test_a_member_that_left_but_stayed_on_alone_is_a_member_again_after_the_partition_heals() -> None:
+    """The others received its departure but their acknowledgements were lost, so it believed it was the last member."""
     members = group(A, B, C)
     alone = members[C]
     alone.deployment.leave(alone.now)
@@ -226,7 +226,7 @@ def test_who_had_left_and_stayed_alone_is_a_member_when_the_others_are_there_aga
 
 @pytest.mark.parametrize("is_forgotten", [False, True])
 @pytest.mark.parametrize("is_same_operator", [True, False])
-def test_who_was_a_member_and_deploys_that_name_anew_where_nobody_knew_of_it_loses_nothing(
+def test_a_new_deploy_by_a_former_member_merges_only_if_the_operator_is_the_same(
     is_same_operator: bool, is_forgotten: bool
 ) -> None:
     members = group(A, B, C)
@@ -239,12 +239,12 @@ def test_who_was_a_member_and_deploys_that_name_anew_where_nobody_knew_of_it_los
     else:
         members[C].deployment.leave(members[C].now)
     talk(members)
-    watchword = (b"w" if is_same_operator else b"x") * VERIFICATION_SECRET_SIZE_BYTES
+    secret = (b"w" if is_same_operator else b"x") * VERIFICATION_SECRET_SIZE_BYTES
     reset = members[C] = Member(C, [A, B, C])
     generation = Generation("life2", 99 << 16, C)
     draft = reset.document.draft()
     draft.deploy(generation, spec(service(image="anew")))
-    draft.grant(generation.instance, KEY, watchword)
+    draft.grant(generation.instance, KEY, secret)
     draft.stay(C)
     draft.invite(A)
     reset.deployment.write(draft, reset.now)
@@ -262,8 +262,8 @@ def test_who_was_a_member_and_deploys_that_name_anew_where_nobody_knew_of_it_los
     assert [member.document.replica.change_count for member in members.values()] == changes
 
 
-def test_who_was_invited_while_another_was_away_shows_that_it_is_a_member() -> None:
-    """All whom the one that returns knows are gone; the one that came meanwhile has the document."""
+def test_a_member_invited_while_another_was_down_proves_its_membership() -> None:
+    """Every member that the returning node knows is gone. Only the member that joined meanwhile has the document."""
     members = group(A, B)
     away = members.pop(B)
     away.present = [B]
@@ -287,15 +287,17 @@ def test_who_was_invited_while_another_was_away_shows_that_it_is_a_member() -> N
 
 
 @pytest.mark.parametrize("is_same_operator", [True, False])
-def test_two_that_founded_one_name_apart_merge_if_one_operator_did_it(is_same_operator: bool) -> None:
+def test_deployments_created_separately_under_one_name_merge_only_if_the_operator_is_the_same(
+    is_same_operator: bool,
+) -> None:
     members = {}
     for number, node in enumerate((A, B)):
         member = members[node] = Member(node, [A, B])
-        watchword = bytes([0 if is_same_operator else number]) * VERIFICATION_SECRET_SIZE_BYTES
+        secret = bytes([0 if is_same_operator else number]) * VERIFICATION_SECRET_SIZE_BYTES
         generation = Generation(f"life{number}", (number + 1) << 16, node)
         draft = member.document.draft()
         draft.deploy(generation, spec())
-        draft.grant(generation.instance, KEY, watchword)
+        draft.grant(generation.instance, KEY, secret)
         draft.stay(node)
         member.deployment.write(draft, member.now)
         member.flush()
@@ -306,10 +308,10 @@ def test_two_that_founded_one_name_apart_merge_if_one_operator_did_it(is_same_op
     talk(members)
     assert is_level(members) is is_same_operator
     assert [len(member.document.state.holders) for member in members.values()] == [1 + is_same_operator] * 2
-    assert any("cannot prove that it is the same one" in words for words in members[A].told) is not is_same_operator
+    assert any("cannot prove that it is the same one" in event for event in members[A].told) is not is_same_operator
 
 
-def test_an_expelled_node_does_not_contradict_what_is_said_of_it_again_and_again() -> None:
+def test_an_expelled_node_does_not_keep_rewriting_its_membership() -> None:
     members = group(A, B)
     alone = members[A]
     alone.present, alone.is_expelled, alone.expelled = [A], True, (A,)
@@ -325,7 +327,7 @@ def test_an_expelled_node_does_not_contradict_what_is_said_of_it_again_and_again
 # OrphanQuery: containers without a document
 
 
-def test_orphans_are_answered_to_who_runs_containers_of_this_life_only() -> None:
+def test_an_orphan_query_is_answered_only_with_a_proof_of_the_current_instance() -> None:
     members = group(A, B, C)
     member = members[A]
     member.present = [A, B, C, D]
@@ -342,7 +344,7 @@ def test_orphans_are_answered_to_who_runs_containers_of_this_life_only() -> None
 # Acceptances
 
 
-def test_only_the_node_that_was_invited_vouches_for_the_document() -> None:
+def test_only_the_invited_node_can_acknowledge_the_document() -> None:
     host = group(A, B)[A]
     host.present = [A, B, C, X]
     replication = Replication(ID, host.document, host, frozenset, host.now, is_restored=False)

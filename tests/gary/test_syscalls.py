@@ -1,4 +1,4 @@
-"""Gary uses only those calls of the system that every build of Python has, and its own behave as those of ``os``."""
+"""Tests that Gary uses only system calls that every Python build has, and that its own wrappers behave like ``os``."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ WRITE = os.O_WRONLY | os.O_CREAT
 
 
 def test_this_python_has_every_name_that_gary_uses_of_the_modules_that_vary_by_build() -> None:
-    """``tests/installing/test_pythons.py`` runs this with builds that lack some."""
+    """``tests/installing/test_pythons.py`` runs this test on Python builds that lack some of the names."""
     used = {
         name
         for package in ("crdt", "gary", "gossip", "simulations")
@@ -48,7 +48,7 @@ def test_a_memory_file_is_on_no_disk_and_is_not_inherited() -> None:
         assert not os.get_inheritable(file.fileno())
 
 
-def test_a_pidfd_becomes_readable_when_the_process_ends() -> None:
+def test_a_pidfd_becomes_readable_when_the_process_exits() -> None:
     pid = spawn_session(["/bin/sleep", "60"], {}, {}, ())
     with os.fdopen(pidfd_open(pid), "rb") as process:
         readable_before = select.select([process], [], [], 0)[0]
@@ -59,12 +59,12 @@ def test_a_pidfd_becomes_readable_when_the_process_ends() -> None:
         pidfd_open(pid)
 
 
-def test_a_file_that_is_no_namespace_is_refused() -> None:
+def test_setns_rejects_a_file_that_is_not_a_namespace() -> None:
     with Path(os.devnull).open("rb") as file, pytest.raises(OSError, match="Invalid argument"):
         setns(file.fileno(), 0)
 
 
-def test_a_program_leads_a_session_with_default_signals_and_only_what_it_was_given(tmp_path: Path) -> None:
+def test_a_program_leads_a_session_with_default_signals_and_only_the_given_environment(tmp_path: Path) -> None:
     output = tmp_path / "output"
     blocked = signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])
     try:
@@ -77,12 +77,12 @@ def test_a_program_leads_a_session_with_default_signals_and_only_what_it_was_giv
     status = {name: value.split() for name, _, value in (line.decode().partition(":") for line in lines)}
     assert status["NSsid"][-1] == str(pid)
     assert int(status["SigBlk"][0], 16) == 0
-    assert not int(status["SigIgn"][0], 16) & 1 << signal.SIGPIPE - 1, "Python ignores it"
+    assert not int(status["SigIgn"][0], 16) & 1 << signal.SIGPIPE - 1, "Python ignores SIGPIPE, but the child must not"
     assert environment == "A=é=".encode() + b"\xff\0"
     assert output.stat().st_mode & 0o777 == 0o600
 
 
-def test_a_program_does_not_get_the_descriptors_that_are_closed_for_it() -> None:
+def test_a_program_does_not_inherit_the_descriptors_listed_as_closed() -> None:
     with Path(os.devnull).open("rb") as file:
         os.set_inheritable(file.fileno(), True)
         command = ["/bin/sh", "-c", f"test -e /proc/self/fd/{file.fileno()}"]
@@ -98,6 +98,6 @@ def test_a_missing_program_is_named() -> None:
 @pytest.mark.parametrize(
     ("argument", "environment"), [("a\0b", {}), ("a", {"A": "a\0b"}), ("a", {"A=B": "c"}), ("a", {"": "c"})]
 )
-def test_text_that_c_would_read_differently_is_refused(argument: str, environment: dict[str, str]) -> None:
+def test_strings_that_c_would_misread_are_rejected(argument: str, environment: dict[str, str]) -> None:
     with pytest.raises(ValueError, match=r"null byte|variable name"):
         spawn_session(["/bin/true", argument], environment, {}, ())

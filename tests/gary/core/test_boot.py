@@ -1,4 +1,4 @@
-"""Who a node is when it starts, from any disk."""
+"""Tests of how a starting node derives its identity from its disk, whatever the disk contains."""
 
 from __future__ import annotations
 
@@ -28,52 +28,52 @@ def stored(**node: bytes) -> Stored:
     return storage.load()
 
 
-def test_a_new_disk_makes_a_new_node_in_a_cluster_of_its_own() -> None:
-    made, writes = boot(stored(), entropy)
-    assert is_node_id(made.node)
-    assert (made.epoch, len(made.cluster), len(made.secret)) == (1, 16, 32)
-    assert (made.former, made.peers) == ((), ())
-    assert not made.is_founded
+def test_an_empty_disk_creates_a_new_node_in_its_own_cluster() -> None:
+    booted, writes = boot(stored(), entropy)
+    assert is_node_id(booted.node)
+    assert (booted.epoch, len(booted.cluster), len(booted.secret)) == (1, 16, 32)
+    assert (booted.former, booted.peers) == ((), ())
+    assert not booted.is_founded
     storage = MemoryStorage()
-    storage.write([*writes, *founded(made.key)])
+    storage.write([*writes, *founded(booted.key)])
     again, _ = boot(storage.load(), lambda count: b"?" * count)
     assert again.is_founded
-    assert (again.node, again.cluster, again.secret) == (made.node, made.cluster, made.secret)
+    assert (again.node, again.cluster, again.secret) == (booted.node, booted.cluster, booted.secret)
 
 
-def test_a_node_without_a_standing_in_its_cluster_begins_one_of_its_own() -> None:
+def test_a_node_with_incomplete_trust_records_creates_its_own_cluster() -> None:
     storage = MemoryStorage()
-    made, writes = boot(storage.load(), entropy)
-    half = [write for write in founded(made.key) if not isinstance(write, PutRecord) or write.key != "tls"]
+    booted, writes = boot(storage.load(), entropy)
+    half = [write for write in founded(booted.key) if not isinstance(write, PutRecord) or write.key != "tls"]
     storage.write([*writes, *half])
     again, writes = boot(storage.load(), lambda count: b"?" * count)
-    assert (again.node, again.is_founded) == (made.node, False)
-    assert again.cluster != made.cluster
+    assert (again.node, again.is_founded) == (booted.node, False)
+    assert again.cluster != booted.cluster
     storage.write(writes)
     assert storage.load().records[Table.TRUST] == {}
 
 
-def test_every_start_has_a_higher_epoch_that_is_durable_first() -> None:
+def test_every_start_writes_a_higher_boot_epoch() -> None:
     storage = MemoryStorage()
     for start in range(1, 5):
-        made, writes = boot(storage.load(), entropy)
-        assert made.epoch == start
+        booted, writes = boot(storage.load(), entropy)
+        assert booted.epoch == start
         assert PutRecord(Table.NODE, "epoch", msgpack.packb(start)) in writes
         storage.write(writes)
 
 
 def test_the_cluster_that_was_joined_the_peers_and_the_former_ids_are_read_back() -> None:
     storage = MemoryStorage()
-    made, writes = boot(storage.load(), entropy)
-    storage.write(writes + founded(made.key) + put_cluster(b"c" * 16, b"s" * 32) + [put_ids((made.node, B, C))])
-    storage.write(peer_writes({}, {A: "10.0.0.1:7", B: "10.0.0.2:7", made.node: "10.0.0.3:7"}))
+    booted, writes = boot(storage.load(), entropy)
+    storage.write(writes + founded(booted.key) + put_cluster(b"c" * 16, b"s" * 32) + [put_ids((booted.node, B, C))])
+    storage.write(peer_writes({}, {A: "10.0.0.1:7", B: "10.0.0.2:7", booted.node: "10.0.0.3:7"}))
     again, _ = boot(storage.load(), entropy)
     assert (again.cluster, again.secret) == (b"c" * 16, b"s" * 32)
     assert again.former == (B, C)
     assert [(peer.node, peer.address) for peer in again.peers] == [(A, "10.0.0.1:7"), (B, "10.0.0.2:7")]
 
 
-def test_peers_are_written_as_they_come_move_and_go() -> None:
+def test_peers_are_written_when_they_join_move_or_leave() -> None:
     storage = MemoryStorage()
     before = {A: "1:1", B: "2:2"}
     after = {B: "2:3", C: "3:3"}
@@ -83,38 +83,38 @@ def test_peers_are_written_as_they_come_move_and_go() -> None:
     assert peer_writes(after, after) == []
 
 
-def test_a_node_whose_epoch_cannot_be_read_is_a_new_one() -> None:
-    """With a lower epoch than before nobody would believe it."""
+def test_a_node_whose_boot_epoch_is_unreadable_gets_a_new_id() -> None:
+    """Peers would ignore a node whose boot epoch is lower than before."""
     storage = MemoryStorage()
-    made, writes = boot(storage.load(), entropy)
+    booted, writes = boot(storage.load(), entropy)
     storage.write([*writes, PutRecord(Table.NODE, "epoch", b"\xc1")])
     again, _ = boot(storage.load(), lambda size: b"n" * size)
-    assert again.node != made.node
-    assert again.former == (made.node,)
+    assert again.node != booted.node
+    assert again.former == (booted.node,)
 
 
 @pytest.mark.parametrize("seed", [b"", b"damaged", b"d" * 32])
-def test_a_host_whose_key_is_damaged_knows_who_it_was(seed: bytes) -> None:
+def test_a_host_with_a_damaged_key_remembers_its_previous_id(seed: bytes) -> None:
     storage = MemoryStorage()
-    made, writes = boot(storage.load(), entropy)
+    booted, writes = boot(storage.load(), entropy)
     storage.write([*writes, PutRecord(Table.NODE, "seed", seed)])
     again, writes = boot(storage.load(), lambda size: b"n" * size)
-    assert again.node != made.node
-    assert again.former == (made.node,)
+    assert again.node != booted.node
+    assert again.former == (booted.node,)
     storage.write(writes)
-    assert boot(storage.load(), entropy)[0].former == (made.node,)
+    assert boot(storage.load(), entropy)[0].former == (booted.node,)
 
 
 @given(st.dictionaries(st.sampled_from(["seed", "epoch", "cluster", "secret", "ids"]), st.binary(max_size=40)))
-def test_any_bytes_on_the_disk_make_a_node(records: dict[str, bytes]) -> None:
-    made, writes = boot(stored(**records), entropy)
-    assert is_node_id(made.node)
-    assert made.epoch >= 1
-    assert (len(made.cluster), len(made.secret)) == (16, 32)
-    assert all(map(is_node_id, made.former))
+def test_a_node_boots_from_any_bytes_on_disk(records: dict[str, bytes]) -> None:
+    booted, writes = boot(stored(**records), entropy)
+    assert is_node_id(booted.node)
+    assert booted.epoch >= 1
+    assert (len(booted.cluster), len(booted.secret)) == (16, 32)
+    assert all(map(is_node_id, booted.former))
     storage = MemoryStorage()
     storage.write(writes)
-    assert boot(storage.load(), entropy)[0].epoch == made.epoch + 1
+    assert boot(storage.load(), entropy)[0].epoch == booted.epoch + 1
 
 
 @pytest.mark.parametrize(
@@ -130,7 +130,7 @@ def test_the_host_epoch_is_that_of_the_first_start_after_a_reboot(
 ) -> None:
     storage, found = MemoryStorage(), []
     for boot_id in boot_ids:
-        made, writes = boot(storage.load(), entropy, boot_id)
+        booted, writes = boot(storage.load(), entropy, boot_id)
         storage.write(writes)
-        found.append(made.host_epoch)
+        found.append(booted.host_epoch)
     assert found == host_epochs

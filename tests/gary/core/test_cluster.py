@@ -1,4 +1,4 @@
-"""The cluster as one node sees it: what is told of whom, when, and who counts as alive, missing or draining."""
+"""Tests of one node's view of the cluster: which nodes are alive, missing or draining, and the events it logs."""
 
 from __future__ import annotations
 
@@ -29,10 +29,10 @@ def profile(node: NodeId, name: str, **fields: object) -> Profile:
 
 
 @dataclass
-class Seen:
-    """What node A sees; ``advertising`` is its own."""
+class Observer:
+    """Node A's view of the cluster. ``advertising`` is A's own, and ``logged`` collects its event messages."""
 
-    told: list[str] = field(default_factory=list)
+    logged: list[str] = field(default_factory=list)
 
     def __post_init__(self) -> None:
         engines = Engines((), lambda: 1, lambda effects: None, lambda kind, message: None)
@@ -50,142 +50,142 @@ class Seen:
             RetainedData({}),
         )
         self.cluster = Cluster(
-            A, 1, make_swim(node=A), engines, self.advertising, lambda kind, message: self.told.append(message)
+            A, 1, make_swim(node=A), engines, self.advertising, lambda kind, message: self.logged.append(message)
         )
         self.cluster.start((B,), (), 10.0)
         self._statuses: dict[NodeId, Status] = {}
 
-    def news(self, node: NodeId, status: Status, now: float, epoch: int = 1) -> NodeChange:
+    def set_status(self, node: NodeId, status: Status, now: float, epoch: int = 1) -> NodeChange:
         change = self.cluster.update(node, status, epoch, now)
         self.cluster.log_status_change(node, status, self._statuses.get(node))
         self._statuses[node] = status
         return change
 
 
-def test_only_coming_going_and_restarting_are_a_change() -> None:
-    seen = Seen()
-    assert seen.news(B, ALIVE, 11.0) is NodeChange.CAME
-    assert seen.news(B, SUSPECT, 12.0) is NodeChange.NONE
-    assert seen.news(B, ALIVE, 13.0) is NodeChange.NONE
-    assert seen.news(B, ALIVE, 14.0, epoch=2) is NodeChange.CAME
-    assert dict(seen.cluster.alive.items()) == {A: 1, B: 2}
-    assert seen.news(B, DEAD, 15.0) is NodeChange.WENT
-    assert seen.news(B, LEFT, 16.0) is NodeChange.NONE
-    assert dict(seen.cluster.alive.items()) == {A: 1}
+def test_only_joining_leaving_and_restarting_count_as_a_change() -> None:
+    observer = Observer()
+    assert observer.set_status(B, ALIVE, 11.0) is NodeChange.CAME
+    assert observer.set_status(B, SUSPECT, 12.0) is NodeChange.NONE
+    assert observer.set_status(B, ALIVE, 13.0) is NodeChange.NONE
+    assert observer.set_status(B, ALIVE, 14.0, epoch=2) is NodeChange.CAME
+    assert dict(observer.cluster.alive.items()) == {A: 1, B: 2}
+    assert observer.set_status(B, DEAD, 15.0) is NodeChange.WENT
+    assert observer.set_status(B, LEFT, 16.0) is NodeChange.NONE
+    assert dict(observer.cluster.alive.items()) == {A: 1}
 
 
-def test_a_node_is_missing_since_it_went_or_since_this_one_started() -> None:
-    seen = Seen()
-    assert seen.cluster.missing_since(B) == seen.cluster.missing_since(C) == 10.0
-    seen.news(B, ALIVE, 11.0)
-    seen.news(B, DEAD, 20.0)
-    seen.news(B, DEAD, 30.0)
-    assert seen.cluster.missing_since(B) == 20.0
+def test_a_node_is_missing_since_it_went_down_or_since_this_node_started() -> None:
+    observer = Observer()
+    assert observer.cluster.missing_since(B) == observer.cluster.missing_since(C) == 10.0
+    observer.set_status(B, ALIVE, 11.0)
+    observer.set_status(B, DEAD, 20.0)
+    observer.set_status(B, DEAD, 30.0)
+    assert observer.cluster.missing_since(B) == 20.0
 
 
-def test_who_is_awaited_and_given_up_is_missing_from_then_on() -> None:
-    seen = Seen()
-    seen.news(B, ALIVE, 11.0)
-    seen.news(B, DEAD, 20.0)
-    seen.cluster.wait_for(B)
-    assert seen.cluster.awaited == seen.cluster.view(state()).awaited == {B}
-    assert seen.cluster.missing_since(B) == 20.0
-    seen.cluster.give_up(B, 50.0)
-    assert not seen.cluster.awaited
-    assert seen.cluster.given_up == {B}
-    assert seen.cluster.missing_since(B) == 50.0
-    seen.news(B, ALIVE, 60.0, epoch=2)
-    assert seen.cluster.given_up == frozenset()
+def test_an_awaited_node_is_missing_from_the_moment_the_wait_ends() -> None:
+    observer = Observer()
+    observer.set_status(B, ALIVE, 11.0)
+    observer.set_status(B, DEAD, 20.0)
+    observer.cluster.wait_for(B)
+    assert observer.cluster.awaited == observer.cluster.view(state()).awaited == {B}
+    assert observer.cluster.missing_since(B) == 20.0
+    observer.cluster.give_up(B, 50.0)
+    assert not observer.cluster.awaited
+    assert observer.cluster.given_up == {B}
+    assert observer.cluster.missing_since(B) == 50.0
+    observer.set_status(B, ALIVE, 60.0, epoch=2)
+    assert observer.cluster.given_up == frozenset()
 
 
 @pytest.mark.parametrize("status", [ALIVE, SUSPECT, LEFT, None])
-def test_nobody_waits_for_who_is_back_or_out(status: Status | None) -> None:
-    seen = Seen()
-    seen.news(B, DEAD, 20.0)
-    seen.cluster.wait_for(B)
+def test_a_node_that_returns_leaves_or_is_expelled_is_no_longer_awaited(status: Status | None) -> None:
+    observer = Observer()
+    observer.set_status(B, DEAD, 20.0)
+    observer.cluster.wait_for(B)
     if status is None:
-        seen.cluster.expel(B)
+        observer.cluster.expel(B)
     else:
-        seen.news(B, status, 21.0, epoch=2)
-    assert seen.cluster.awaited == frozenset()
+        observer.set_status(B, status, 21.0, epoch=2)
+    assert observer.cluster.awaited == frozenset()
 
 
-def test_who_goes_after_this_ones_restart_did_not_vanish_with_all_that_were_there_before() -> None:
-    seen = Seen()
-    seen.cluster.start((B, C, D), (), 10.0)
-    assert seen.cluster.vanished_with(B) == {B, C, D}
-    seen.news(B, ALIVE, 11.0)
-    assert seen.cluster.vanished_with(C) == {B, C, D}, "the others may return one after the other"
-    seen.news(C, ALIVE, 11.0)
-    seen.news(B, DEAD, 13.0)
-    assert seen.cluster.vanished_with(B) == {B}
-    seen.news(C, DEAD, 14.0)
-    assert seen.cluster.vanished_with(B) == {B, C}
+def test_a_node_that_fails_after_our_restart_is_not_grouped_with_nodes_missing_since_then() -> None:
+    observer = Observer()
+    observer.cluster.start((B, C, D), (), 10.0)
+    assert observer.cluster.vanished_with(B) == {B, C, D}
+    observer.set_status(B, ALIVE, 11.0)
+    assert observer.cluster.vanished_with(C) == {B, C, D}, "the others may return one after the other"
+    observer.set_status(C, ALIVE, 11.0)
+    observer.set_status(B, DEAD, 13.0)
+    assert observer.cluster.vanished_with(B) == {B}
+    observer.set_status(C, DEAD, 14.0)
+    assert observer.cluster.vanished_with(B) == {B, C}
 
 
-def test_who_is_forgotten_leaves_nothing_behind_unless_it_is_out_for_ever() -> None:
-    seen = Seen()
+def test_a_forgotten_node_leaves_no_record_unless_it_was_expelled() -> None:
+    observer = Observer()
     for node in (B, C):
-        seen.news(node, ALIVE, 11.0)
-        seen.news(node, LEFT, 12.0)
-    seen.cluster.expel(C)
+        observer.set_status(node, ALIVE, 11.0)
+        observer.set_status(node, LEFT, 12.0)
+    observer.cluster.expel(C)
     for node in (B, C):
-        seen.cluster.forget(node)
-    assert seen.cluster.left == seen.cluster.expelled == {C}
+        observer.cluster.forget(node)
+    assert observer.cluster.left == observer.cluster.expelled == {C}
 
 
-def test_who_is_forgotten_before_it_has_introduced_itself_is_not_told_of_any_more() -> None:
-    seen = Seen()
-    seen.news(B, ALIVE, 11.0)
-    seen.cluster.forget(B)
-    seen.cluster.update_profile(B, profile(B, "rack1-b"))
-    assert seen.told == []
+def test_no_event_is_logged_for_a_node_forgotten_before_its_profile_arrived() -> None:
+    observer = Observer()
+    observer.set_status(B, ALIVE, 11.0)
+    observer.cluster.forget(B)
+    observer.cluster.update_profile(B, profile(B, "rack1-b"))
+    assert observer.logged == []
 
 
 @pytest.mark.parametrize("is_introduced_first", [True, False])
-def test_a_node_that_came_is_told_of_once_and_by_its_name(is_introduced_first: bool) -> None:
-    seen = Seen()
+def test_a_new_node_is_logged_once_and_by_name(is_introduced_first: bool) -> None:
+    observer = Observer()
     if is_introduced_first:
-        seen.cluster.update_profile(B, profile(B, "rack1-b"))
-    seen.news(B, ALIVE, 11.0)
-    seen.cluster.update_profile(B, profile(B, "rack1-b"))
-    seen.news(B, SUSPECT, 12.0)
-    seen.news(B, ALIVE, 13.0)
-    seen.news(B, DEAD, 14.0)
-    assert seen.told == ["node rack1-b is alive", "node rack1-b is dead"]
+        observer.cluster.update_profile(B, profile(B, "rack1-b"))
+    observer.set_status(B, ALIVE, 11.0)
+    observer.cluster.update_profile(B, profile(B, "rack1-b"))
+    observer.set_status(B, SUSPECT, 12.0)
+    observer.set_status(B, ALIVE, 13.0)
+    observer.set_status(B, DEAD, 14.0)
+    assert observer.logged == ["node rack1-b is alive", "node rack1-b is dead"]
 
 
-def test_a_node_that_went_before_it_introduced_itself_is_told_of_by_its_id() -> None:
-    seen = Seen()
-    seen.news(B, ALIVE, 11.0)
-    seen.news(B, DEAD, 12.0)
-    seen.cluster.update_profile(B, profile(B, "rack1-b"))
-    assert seen.told == [f"node {B[:8]} is dead"]
+def test_a_node_that_dies_before_its_profile_arrives_is_logged_by_id() -> None:
+    observer = Observer()
+    observer.set_status(B, ALIVE, 11.0)
+    observer.set_status(B, DEAD, 12.0)
+    observer.cluster.update_profile(B, profile(B, "rack1-b"))
+    assert observer.logged == [f"node {B[:8]} is dead"]
 
 
-def test_only_another_room_is_news_and_draining_is_seen_by_both_sides() -> None:
-    seen = Seen()
-    seen.news(B, ALIVE, 11.0)
-    assert seen.cluster.update_profile(B, profile(B, "b"))
-    assert not seen.cluster.update_profile(B, replace(profile(B, "b"), containers=7))
-    assert seen.cluster.update_profile(B, profile(B, "b", accepting=False))
-    assert seen.cluster.view(state()).draining == {B}
-    seen.advertising.is_draining = True
-    assert seen.cluster.view(state()).draining == {A, B}
-    seen.cluster.update_profile(B, profile(B, "b"))
-    assert seen.cluster.view(state()).draining == {A}
-    seen.cluster.update_profile(B, profile(B, "b", accepting=False))
-    seen.cluster.forget(B)
-    assert seen.cluster.view(state()).draining == {A}
-    assert seen.cluster.advertised(B) is None
+def test_only_changed_resources_count_as_a_change_and_draining_is_tracked_for_all_nodes() -> None:
+    observer = Observer()
+    observer.set_status(B, ALIVE, 11.0)
+    assert observer.cluster.update_profile(B, profile(B, "b"))
+    assert not observer.cluster.update_profile(B, replace(profile(B, "b"), containers=7))
+    assert observer.cluster.update_profile(B, profile(B, "b", accepting=False))
+    assert observer.cluster.view(state()).draining == {B}
+    observer.advertising.is_draining = True
+    assert observer.cluster.view(state()).draining == {A, B}
+    observer.cluster.update_profile(B, profile(B, "b"))
+    assert observer.cluster.view(state()).draining == {A}
+    observer.cluster.update_profile(B, profile(B, "b", accepting=False))
+    observer.cluster.forget(B)
+    assert observer.cluster.view(state()).draining == {A}
+    assert observer.cluster.advertised(B) is None
 
 
-def test_a_global_service_is_for_nodes_that_introduced_themselves_and_have_an_engine_for_it() -> None:
-    seen = Seen()
+def test_a_global_service_runs_on_nodes_with_a_profile_and_a_matching_engine() -> None:
+    observer = Observer()
     everywhere = state(specs={G1: spec(service(mode=Mode.GLOBAL))})
     for node in (B, C):
-        seen.news(node, ALIVE, 11.0)
-    assert seen.cluster.view(everywhere).eligible == {"web": ()}
-    seen.cluster.update_profile(B, profile(B, "b"))
-    seen.cluster.update_profile(C, profile(C, "c", runtimes=("process",)))
-    assert seen.cluster.view(everywhere).eligible == {"web": (B,)}
+        observer.set_status(node, ALIVE, 11.0)
+    assert observer.cluster.view(everywhere).eligible == {"web": ()}
+    observer.cluster.update_profile(B, profile(B, "b"))
+    observer.cluster.update_profile(C, profile(C, "c", runtimes=("process",)))
+    assert observer.cluster.view(everywhere).eligible == {"web": (B,)}

@@ -1,4 +1,4 @@
-"""Who takes a copy, and which variant of an image a host runs."""
+"""Tests of which nodes store a copy of an image or blob, and which image variant a host runs."""
 
 from __future__ import annotations
 
@@ -14,15 +14,15 @@ from gary.spec import Origin, Pin, Variant
 
 
 @given(st.lists(st.sampled_from(Holding), max_size=8), st.integers(1, 5))
-def test_those_who_can_take_just_the_copies_that_are_missing(holdings: list[Holding], wanted: int) -> None:
-    guardians = {str(rank): {"key": holding} for rank, holding in enumerate(holdings)}
-    answers = {**guardians, "leaving": {"key": Holding.HELD}}
-    able = [node for node, said in guardians.items() if said["key"] in (Holding.ABSENT, Holding.COMING)]
-    takers = [node for node in able if share(["key"], node, list(guardians), wanted, answers).keys]
+def test_capable_nodes_take_exactly_the_missing_copies(holdings: list[Holding], wanted: int) -> None:
+    candidates = {str(rank): {"key": holding} for rank, holding in enumerate(holdings)}
+    answers = {**candidates, "leaving": {"key": Holding.HELD}}
+    able = [node for node, held in candidates.items() if held["key"] in (Holding.ABSENT, Holding.COMING)]
+    takers = [node for node in able if share(["key"], node, list(candidates), wanted, answers).keys]
     assert len(takers) == min(len(able), max(0, wanted - holdings.count(Holding.HELD)))
 
 
-def test_who_does_not_answer_has_no_copy_that_counts() -> None:
+def test_a_node_that_does_not_answer_does_not_count_as_a_copy() -> None:
     assert share(["key"], "leaving", ["silent"], 1, {"leaving": {"key": Holding.HELD}, "silent": {}}).is_open
 
 

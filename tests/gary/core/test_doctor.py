@@ -139,13 +139,15 @@ REFUSED = ("10.0.0.1:7947: connection refused",)
     ],
     ids=lambda value: value if isinstance(value, str) else value.value if isinstance(value, Severity) else "",
 )
-def test_each_verdict_has_its_facts(facts: HostFacts, check: str, verdict: Severity, says: str) -> None:
+def test_each_check_reports_the_expected_severity_and_text(
+    facts: HostFacts, check: str, verdict: Severity, says: str
+) -> None:
     [found] = [finding for finding in examine(facts) if finding.check == check]
     assert found.verdict is verdict
     assert says in f"{found.what} {found.why} {found.remedy}"
 
 
-def test_of_what_is_not_known_nothing_is_said() -> None:
+def test_unknown_facts_produce_no_findings() -> None:
     assert examine(HostFacts()) == []
 
 
@@ -185,7 +187,7 @@ _FACTS = st.builds(
 
 
 @given(_FACTS)
-def test_whatever_is_wrong_there_is_something_to_do_about_it(facts: HostFacts) -> None:
+def test_every_warning_and_problem_has_a_remedy(facts: HostFacts) -> None:
     findings = examine(facts)
     for finding in findings:
         assert (finding.verdict is OK) == (not finding.remedy)
@@ -194,9 +196,9 @@ def test_whatever_is_wrong_there_is_something_to_do_about_it(facts: HostFacts) -
     assert findings == [finding for check in CHECKS for finding in check(facts)]
 
 
-def test_the_words_of_another_version_are_shown_as_far_as_they_are_understood() -> None:
-    told = {"check": "moon", "verdict": "eclipsed", "what": "it is dark", "more": 1}
-    assert finding_from(told) == Finding("moon", WARNING, "it is dark")
+def test_a_finding_from_another_version_is_shown_as_far_as_it_is_understood() -> None:
+    received = {"check": "moon", "verdict": "eclipsed", "what": "it is dark", "more": 1}
+    assert finding_from(received) == Finding("moon", WARNING, "it is dark")
 
 
 # Collecting facts about the host
@@ -224,11 +226,11 @@ def test_an_open_state_directory_is_reported_and_the_advice_closes_it_without_ch
     assert (state_dir / "process/exit").stat().st_mode & 0o777 == 0o604, "a container may have mounted it"
 
 
-def test_a_directory_that_is_not_there_is_said_to_be_so(tmp_path: Path) -> None:
+def test_a_missing_state_directory_is_reported(tmp_path: Path) -> None:
     assert inspect_disk(tmp_path / "none").failure == "No such file or directory"
 
 
-async def test_both_ports_are_dialled_and_what_failed_is_told_for_each() -> None:
+async def test_both_ports_are_dialled_and_each_failure_is_reported() -> None:
     [port] = free_ports(1)
     with socket.create_server(("127.0.0.1", port)):
         assert await dial(f"127.0.0.1:{port}", ports=2) == [f"127.0.0.1:{port + 1}: connection refused"]
@@ -238,11 +240,11 @@ async def test_both_ports_are_dialled_and_what_failed_is_told_for_each() -> None
 
 
 @pytest.mark.parametrize("address", ["nonsense", "::1:80", "127.0.0.1:0", "127.0.0.1:65535", "\0:1", f"{'x' * 250}:1"])
-async def test_whatever_a_peer_calls_its_address_dialling_it_ends_with_a_reason(address: str) -> None:
+async def test_dialling_an_invalid_address_returns_a_reason(address: str) -> None:
     assert await dial(address, ports=2)
 
 
-async def test_a_host_that_is_advertised_by_name_is_found_by_its_address() -> None:
+async def test_an_advertised_host_name_is_resolved_to_an_address() -> None:
     assert await resolved("localhost:51820") in ("127.0.0.1:51820", "[::1]:51820")
     assert await resolved("[::1]:51820") == "[::1]:51820"
     for address in ("nonsense", "\0:1", f"{'x' * 250}:1"):
@@ -300,7 +302,7 @@ def _ask(peer: Doctor, asker: str, answers: list[object]) -> None:
     peer.dial_back(Command("dial_back", arguments, _Responder(answers), asker))
 
 
-def test_a_peer_dials_the_address_that_membership_has_and_none_that_it_is_told() -> None:
+def test_a_peer_dials_the_address_from_membership_and_never_one_from_the_request() -> None:
     host, answers = _Host({"a": _member("a", Status.ALIVE)}), list[object]()
     _ask(Doctor(cast(Any, host)), "a", answers)
     [(address, dialled)] = host.dialling
@@ -310,7 +312,7 @@ def test_a_peer_dials_the_address_that_membership_has_and_none_that_it_is_told()
 
 
 @pytest.mark.parametrize("asker", ["", "stranger", "suspect", "dead", "left"])
-def test_for_whoever_is_not_alive_nobody_is_dialled(asker: str) -> None:
+def test_a_dial_back_is_refused_unless_a_live_member_requests_it(asker: str) -> None:
     host, answers = (
         _Host({status.value: replace(_member("b", status), node=status.value) for status in Status}),
         list[object](),
@@ -320,7 +322,7 @@ def test_for_whoever_is_not_alive_nobody_is_dialled(asker: str) -> None:
     assert (host.dialling, answers) == ([], [])
 
 
-def test_a_peer_dials_a_few_at_a_time() -> None:
+def test_concurrent_dial_backs_are_limited() -> None:
     host, answers = _Host({"a": _member("a", Status.ALIVE)}), list[object]()
     peer = Doctor(cast(Any, host))
     for _ in range(DIALS_MAX):
@@ -342,22 +344,22 @@ def _gary(socket_path: Path, *words: str, **variables: str) -> Result:
 @pytest.mark.parametrize(
     ("verdict", "sign", "code"), [(OK, "✓ ok", 0), (WARNING, "! warning", 0), (PROBLEM, "✗ problem", 1)]
 )
-def test_findings_are_told_with_what_to_do_and_only_a_problem_is_a_failure(
+def test_findings_are_printed_with_their_remedy_and_only_a_problem_fails_the_command(
     tmp_path: Path, verdict: Severity, sign: str, code: int
 ) -> None:
     finding = Finding("moon", verdict, "it is dark", "nobody sees", "light it")
-    told = {"findings": [finding.to_json()]}
-    with AgentDouble(tmp_path / "s", PreparedCommands({"doctor": told})) as agent:
+    response = {"findings": [finding.to_json()]}
+    with AgentDouble(tmp_path / "s", PreparedCommands({"doctor": response})) as agent:
         shown, as_json = _gary(agent.socket_path), _gary(agent.socket_path, "--json")
     assert (shown.exit_code, as_json.exit_code) == (code, code)
     assert re.search(rf"^{sign} +moon +it is dark$", shown.stdout, re.MULTILINE)
     assert ("light it" in shown.stdout) == (verdict is not OK)
-    assert "✓ ok" in shown.stdout, "that the agent answers"
+    assert "✓ ok" in shown.stdout, "the agent check passes"
     answer = json.loads(as_json.stdout)
     assert (answer["verdict"], answer["findings"][1]) == (verdict.value, finding.to_json())
 
 
-def test_without_an_agent_it_tells_what_can_be_seen(tmp_path: Path) -> None:
+def test_without_an_agent_the_local_checks_still_run(tmp_path: Path) -> None:
     state_dir = tmp_path / "state"
     state_dir.mkdir(mode=0o755)
     settings = {"GARY_STATE_DIR": str(state_dir), "GARY_DOCKER_HOST": f"unix://{tmp_path}/docker.sock"}
@@ -371,7 +373,7 @@ def test_without_an_agent_it_tells_what_can_be_seen(tmp_path: Path) -> None:
     assert str(state_dir) in findings["privacy"]["what"]
 
 
-def test_without_an_agent_wrong_settings_are_told_first(tmp_path: Path) -> None:
+def test_without_an_agent_invalid_settings_skip_the_remaining_checks(tmp_path: Path) -> None:
     result = _gary(tmp_path / "s", "--json", GARY_BIND="nowhere")
     findings = json.loads(result.stdout)["findings"]
     assert [finding["check"] for finding in findings] == ["agent", "settings"]

@@ -1,4 +1,4 @@
-"""Engines: what this host is believed to run, and what is said of an engine that goes away and comes back."""
+"""Tests of the node's record of its containers, and of the events logged when an engine goes down or comes back."""
 
 from __future__ import annotations
 
@@ -27,9 +27,9 @@ def request(slot: str = "web/1") -> StartRequest:
 
 @dataclass
 class Host:
-    """Two engines, and what was told of them. ``docker`` answers with one container, or not yet."""
+    """Two engines and the events logged about them. If ``answers`` is set, ``docker`` has reported one container."""
 
-    told: list[str] = field(default_factory=list)
+    logged: list[str] = field(default_factory=list)
     are_named: bool = True
     answers: bool = True
     emitted: list[Any] = field(default_factory=list)
@@ -37,30 +37,30 @@ class Host:
     def __post_init__(self) -> None:
         numbers = itertools.count(1)
         self.engines = Engines(
-            ("docker", "process"), lambda: next(numbers), self.emitted.extend, self.tell, are_named=self.are_named
+            ("docker", "process"), lambda: next(numbers), self.emitted.extend, self.log_event, are_named=self.are_named
         )
         self.engines.start(1.0)
         if self.answers:
             self.engines.observed("docker", [container("one")], CAPACITY, 2.0, "")
 
-    def tell(self, kind: str, message: str) -> None:
-        self.told.append(f"{kind}: {message}")
+    def log_event(self, kind: str, message: str) -> None:
+        self.logged.append(f"{kind}: {message}")
 
 
 def ids(engines: Engines) -> list[str]:
     return [container.id for container in engines.containers()]
 
 
-def test_an_engine_is_away_until_it_answers_and_one_that_is_not_here_always_was() -> None:
+def test_an_engine_is_down_until_it_responds_and_an_unknown_engine_is_down_since_the_start() -> None:
     engines = Host().engines
     assert (engines.away(), engines.answering()) == (["process"], ["docker"])
     assert engines.away_since("process") == engines.away_since("podman") == engines.away_since(None) == 1.0
     assert engines.away_since("docker") is None
 
 
-def test_going_and_coming_back_is_told_once_and_the_capacity_is_remembered() -> None:
+def test_an_outage_and_a_recovery_are_each_logged_once_and_the_capacity_is_remembered() -> None:
     host = Host()
-    assert host.told == []
+    assert host.logged == []
     for now in (3.0, 4.0):
         host.engines.observed("docker", None, None, now, "no socket")
     assert host.engines.away_since("docker") == 3.0
@@ -69,51 +69,51 @@ def test_going_and_coming_back_is_told_once_and_the_capacity_is_remembered() -> 
         host.engines.observed("docker", [container("two")], None, now, "")
     assert ids(host.engines) == ["two"]
     assert host.engines.capacity(["docker"]) == (4.0, 1 << 30)
-    assert host.told == [
+    assert host.logged == [
         f"engine: cannot reach the docker runtime: no socket; {START_ENGINE}",
         "engine: the docker runtime is reachable again",
     ]
 
 
-def test_of_an_engine_that_is_away_the_containers_are_known_whose_programs_run_on() -> None:
+def test_containers_whose_processes_are_alive_are_tracked_while_their_engine_is_down() -> None:
     engines = Host().engines
     engines.observed("docker", [container("one"), container("two")], None, 3.0, "")
     engines.observed("docker", None, None, 4.0, "it hangs")
     assert engines.living() == []
     assert engines.programs_seen("docker", ["two", "a stranger's"])
     assert not engines.programs_seen("docker", ["two", "a stranger's"])
-    assert ([one.id for one in engines.living()], engines.containers()) == (["two"], [])
+    assert ([alive.id for alive in engines.living()], engines.containers()) == (["two"], [])
     engines.observed("docker", [container("one")], None, 5.0, "")
     assert engines.living() == []
 
 
-def test_an_engine_that_was_asked_for_by_name_and_never_answered_is_told_of_once() -> None:
+def test_a_configured_engine_that_never_responded_is_logged_once() -> None:
     host = Host(answers=False)
     for now in (2.0, 3.0):
         host.engines.observed("docker", None, None, now, "no socket")
-    assert host.told == [f"engine: cannot reach the docker runtime: no socket; {START_ENGINE}"]
+    assert host.logged == [f"engine: cannot reach the docker runtime: no socket; {START_ENGINE}"]
     for now in (4.0, 5.0):
         host.engines.observed("docker", [], CAPACITY, now, "")
-    assert host.told[1:] == ["engine: the docker runtime is reachable"]
+    assert host.logged[1:] == ["engine: the docker runtime is reachable"]
 
 
-def test_of_engines_that_are_only_tried_nothing_is_told_unless_none_answers() -> None:
+def test_auto_detected_engines_are_logged_only_if_none_responds() -> None:
     host = Host(answers=False, are_named=False)
     host.engines.observed("docker", None, None, 2.0, "no socket")
     host.engines.observed("process", [], CAPACITY, 2.0, "")
     host.engines.observed("docker", None, None, 3.0, "no socket")
-    assert host.told == []
+    assert host.logged == []
     host = Host(answers=False, are_named=False)
     for now in (2.0, 3.0, 4.0):
         host.engines.observed("docker", None, None, now, "no socket")
         host.engines.observed("process", None, None, now, "no room")
-    assert sorted(host.told) == [
+    assert sorted(host.logged) == [
         f"engine: cannot reach the docker runtime: no socket; {START_ENGINE}",
         f"engine: cannot reach the process runtime: no room; {START_ENGINE}",
     ]
 
 
-def test_what_was_started_and_stopped_counts_before_the_next_look_at_the_engine() -> None:
+def test_starts_and_stops_take_effect_before_the_engine_is_polled_again() -> None:
     host = Host()
     engines = host.engines
     engines.start_container("docker", request("web/2"))
@@ -153,7 +153,7 @@ def test_an_operation_that_failed_or_is_not_known_changes_nothing() -> None:
         (RuntimeName.ANY, "", "docker"),
     ],
 )
-def test_a_service_that_may_run_anywhere_goes_to_an_engine_that_answers(
+def test_a_service_for_any_runtime_goes_to_an_engine_that_responds(
     asked: RuntimeName, image: str, kept_by: str
 ) -> None:
     engines = Host().engines

@@ -1,4 +1,4 @@
-"""Enrolment: what a restart begins with is written when it changes, and only then (rule 6)."""
+"""Tests that the cluster, peers and previous node ids are written to disk only when they change (rule 6)."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ def enrolment() -> Enrolment:
     return Enrolment(Boot(KeyPair(b"k" * 32), 1, b"c" * 16, SECRET, peers=(Peer(B, "b:1"),)))
 
 
-def test_names_have_other_ids_in_another_cluster() -> None:
+def test_a_deployment_name_has_a_different_id_in_another_cluster() -> None:
     here = enrolment()
     before = here.id_of("shop")
     assert here.joined(b"c" * 16, SECRET) == []
@@ -26,7 +26,7 @@ def test_names_have_other_ids_in_another_cluster() -> None:
     assert here.id_of("shop") != before
 
 
-def test_peers_are_written_when_they_change_and_seeing_nobody_forgets_nobody() -> None:
+def test_peers_are_written_when_they_change_and_an_empty_list_deletes_none() -> None:
     here = enrolment()
     assert here.remember([Peer(B, "b:1")]) == []
     assert here.remember([]) == []
@@ -36,16 +36,16 @@ def test_peers_are_written_when_they_change_and_seeing_nobody_forgets_nobody() -
     assert DeleteRecord(Table.PEER, C) in here.left(is_expelled=False)
 
 
-def test_who_this_host_was_before_is_written_once_and_its_containers_are_looked_after() -> None:
+def test_a_previous_node_id_is_written_once_and_counts_as_this_host() -> None:
     here = enrolment()
     assert list(here.nodes) == [here.node]
     assert here.add_previous_id(C) == [PutRecord(Table.NODE, "ids", f"{here.node} {C}".encode())]
     assert here.add_previous_id(C) == []
     assert list(here.nodes) == [here.node, C]
-    assert here.remember([Peer(B, "b:1"), Peer(C, "here:1")]) == [], "it is no peer"
+    assert here.remember([Peer(B, "b:1"), Peer(C, "here:1")]) == [], "a previous id of this host is not a peer"
 
 
-def test_who_was_there_besides_this_host_or_speaks_to_it_never_was_it() -> None:
+def test_a_known_peer_or_a_removed_id_is_never_recorded_as_a_previous_id() -> None:
     here = enrolment()
     assert here.add_previous_id(B) == []
     here.add_previous_id(C)

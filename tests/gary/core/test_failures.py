@@ -1,4 +1,4 @@
-"""What is kept of a failed container's output is bounded, is read back from any bytes, and is safe to print."""
+"""Tests that the saved output of a failed container is bounded, is read safely from any bytes, and is safe to print."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from gary.runtime.base import Container, ContainerState, Labels
 
 
 class Host:
-    """Its disk and its engine answer only when the test does."""
+    """A fake host whose disk and engine respond only when the test triggers them."""
 
     def __init__(self) -> None:
         self.effects: list[Effect] = []
@@ -32,7 +32,7 @@ class Host:
         self.failures = Failures({}, self.clock, self.engines, self.queue, Counter(), number, emit, lambda id: None)
 
     def crash(self) -> int:
-        """Returns the number of the reading."""
+        """Report a crashed container and return the number of the log stream that reads its output."""
         labels = Labels("d", "web/1", "g", "f", "n")
         container = Container("c", "web", labels, ContainerState.EXITED, exit_code=1, started_at_s=next(self._runs))
         self.engines.observed("docker", [container], None, 0.0, "")
@@ -73,7 +73,7 @@ def test_output_that_arrives_after_the_removal_is_not_kept() -> None:
 
 
 @given(st.lists(st.integers(0, 9000), max_size=8), st.integers(1, 5000), st.integers(0, 150))
-def test_the_tail_is_the_bounded_end_of_the_output_however_that_is_cut(sizes: list[int], step: int, more: int) -> None:
+def test_the_tail_is_the_bounded_end_of_the_output_for_any_chunk_size(sizes: list[int], step: int, more: int) -> None:
     output = "".join("x" * size + "\n" for size in sizes) + "".join(f"{number}\n" for number in range(more))
     tail = Tail()
     for start in range(0, len(output), step):

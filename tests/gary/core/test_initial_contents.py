@@ -29,18 +29,20 @@ def after(*mounts: Mount) -> State:
     return State({Generation("i", clock, "a"): shop(mount) for clock, mount in enumerate(mounts)})
 
 
-def test_nothing_is_deployed_while_a_live_host_does_not_say_what_it_has() -> None:
+def test_a_deploy_fails_while_a_live_host_does_not_report_its_paths() -> None:
     with pytest.raises(CommandError, match=r"cannot check whether a already has \./db"):
         plan_initial_contents(State(), shop(), PathSearchResult(silent={"a": "no answer"}), FULL)
 
 
 @pytest.mark.parametrize(("imprint", "homes"), [("file:rows", {"web/1": "a"}), ("file:1", {})])
-def test_a_full_host_is_waited_for_if_it_has_more_than_a_copy(imprint: str, homes: dict[str, str]) -> None:
+def test_a_full_host_becomes_the_home_node_if_its_file_differs_from_the_upload(
+    imprint: str, homes: dict[str, str]
+) -> None:
     assert plan_initial_contents(State(), shop(), PathSearchResult({"db": {"a": imprint}}), FULL)[1].homes == homes
 
 
 @pytest.mark.parametrize("has_run", [False, True])
-def test_a_path_of_the_hosts_goes_along_if_its_service_has_never_run(has_run: bool) -> None:
+def test_a_host_path_is_uploaded_if_its_service_has_never_run(has_run: bool) -> None:
     promise = Promise("a", "web/1", Claim(1, "a"), Generation("i", 0, "a"), 1, PromiseState.FAILING, has_run)
     state = replace(after(MOUNT.of_the_host()), promises=(promise,))
     assert with_host_paths(state, shop(), lambda spec: spec) == (state.spec if has_run else shop())

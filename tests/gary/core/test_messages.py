@@ -1,4 +1,4 @@
-"""What nodes say to each other: every kind there and back, and any bytes at all."""
+"""Tests of encoding and decoding the messages between nodes, including arbitrary and damaged bytes."""
 
 from __future__ import annotations
 
@@ -107,7 +107,7 @@ plain = st.recursive(
 
 
 @given(messages)
-def test_every_message_is_read_back_as_it_was_said(message: Message) -> None:
+def test_every_message_survives_encoding_and_decoding(message: Message) -> None:
     assert decode(encode(message)) == message
 
 
@@ -117,12 +117,12 @@ def test_fields_that_a_later_version_adds_are_ignored(message: Message, more: li
 
 
 @pytest.mark.parametrize("kind", [0, 99, 127, -1])
-def test_a_kind_that_this_version_does_not_know_is_none(kind: int) -> None:
+def test_an_unknown_message_kind_decodes_to_none(kind: int) -> None:
     assert decode(msgpack.packb([kind, "anything"])) is None
 
 
 def read(payload: bytes) -> None:
-    """A message, None or ``MalformedMessage``; what was read can be said again."""
+    """Assert that decoding raises ``MalformedMessage``, or returns None or a message that can be encoded again."""
     try:
         message = decode(payload)
     except MalformedMessage:
@@ -170,7 +170,7 @@ def test_bytes_made_to_break_decoders_are_malformed(payload: bytes) -> None:
 
 
 @pytest.mark.parametrize("value", [float("nan"), float("inf"), 1e300, True, "1"])
-def test_a_number_that_nobody_can_compare_with_is_malformed(value: object) -> None:
+def test_a_non_finite_huge_or_mistyped_number_is_malformed(value: object) -> None:
     with pytest.raises(MalformedMessage):
         decode(msgpack.packb([8, 1, A, value]))
 
@@ -181,7 +181,7 @@ KEY = KeyPair(b"k" * 32).public
 PROFILE = Profile("host-a", KEY, room(A, free_cpus=3.7, free_containers=99), 4.0, 1 << 33, 13, 100, "0.1.0")
 
 
-def test_a_profile_is_read_back_coarse() -> None:
+def test_a_profile_is_read_back_with_rounded_resources() -> None:
     read_back = decode_profile(encode_profile(PROFILE))
     assert read_back is not None
     assert (read_back.name, read_back.room.free_cpus, read_back.room.free_containers) == ("host-a", 3.5, 96)

@@ -1,4 +1,4 @@
-"""What a node takes in from its peers as a document."""
+"""Tests of which documents a node accepts from its peers, and of its request ids."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def document_of(node: Node) -> Document:
 
 
 @pytest.mark.parametrize("epoch", [None, 1], ids=["invitation", "epoch"])
-def test_a_document_in_which_somebody_promises_for_another_is_refused(epoch: int | None) -> None:
+def test_a_document_with_a_forged_promise_is_rejected(epoch: int | None) -> None:
     one, other = node_number(1), node_number(2)
     document = document_of(one)
     if epoch:
@@ -61,7 +61,7 @@ def test_a_document_in_which_somebody_promises_for_another_is_refused(epoch: int
         other.open_document(document.replica.save(), epoch)
 
 
-def test_what_a_node_asks_after_a_restart_is_no_repeat_of_what_it_asked_before() -> None:
+def test_request_ids_are_not_reused_after_a_restart() -> None:
     serving = RequestServer()
     for epoch in (1, 2, EPOCH_MAX - 1):
         node, sent = node_number(1, epoch), list[Response]()

@@ -1,4 +1,4 @@
-"""Containers without a document: who is asked about which, and which are stopped."""
+"""Tests of orphans (containers without a document): which are stopped, and which node is asked about the rest."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def container(slot: str, instance: str) -> Container:
     return Container(slot, slot, Labels("shop", slot, f"{instance}.1.{A}", "f", A), ContainerState.RUNNING)
 
 
-def test_of_a_name_that_was_deployed_anew_what_is_removed_is_stopped_and_the_rest_is_asked_about() -> None:
+def test_orphans_of_a_removed_instance_are_stopped_and_those_of_a_new_instance_are_queried() -> None:
     sent: list[Any] = []
     stopped: list[str] = []
     tombstones = Tombstones({})

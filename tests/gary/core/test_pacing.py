@@ -1,4 +1,4 @@
-"""A paced answer in batches, over a link that loses frames, to a reader that pauses."""
+"""Tests of flow control for a batched response stream, with lost frames and a reader that pauses."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ BATCHES, ITEMS = 50, 3
 
 
 class Conversation:
-    """The answer has begun. ``room``: that of its reader."""
+    """A response stream that has started. ``room`` is the number of batches that its reader can still accept."""
 
     def __init__(self) -> None:
         self.room = WINDOW
@@ -42,7 +42,7 @@ class Conversation:
         self.turn()
 
     def turn(self, *, is_lost: bool = False) -> None:
-        """All is sent that may be, all frames arrive or none, and a second passes."""
+        """Send all that the window allows, deliver or drop all frames, and fire the timers."""
         while self._left and not self._responder.is_full:
             self._left -= 1
             for _ in range(ITEMS):
@@ -64,7 +64,7 @@ class Conversation:
         self.room = WINDOW
         for _ in range(BATCHES):
             self.turn()
-        assert not self._timers, "the answer has not ended"
+        assert not self._timers, "the response has not finished"
         return [item for item in unpacked(self.heard) if item]
 
 
@@ -78,7 +78,9 @@ def test_a_reader_that_pauses_is_sent_one_window_and_loses_nothing() -> None:
 
 
 @given(st.lists(st.tuples(st.booleans(), st.sampled_from([0, 1, WINDOW])), max_size=30))
-def test_whatever_is_lost_the_answer_ends_and_each_item_has_come_or_is_counted(turns: list[tuple[bool, int]]) -> None:
+def test_under_any_loss_the_response_finishes_and_each_item_arrives_or_is_counted_as_lost(
+    turns: list[tuple[bool, int]],
+) -> None:
     conversation = Conversation()
     for is_lost, conversation.room in turns:
         conversation.turn(is_lost=is_lost)

@@ -1,4 +1,4 @@
-"""What a node declines, what its engine can run, and how both are set and told."""
+"""Tests of a node's policy (what it declines) and capabilities (what it can run), and how both are set and sent."""
 
 from __future__ import annotations
 
@@ -73,7 +73,9 @@ DECLINED: dict[str, list[dict[str, Any]]] = {
 
 
 @pytest.mark.parametrize(("what", "fields"), [(what, one) for what, cases in DECLINED.items() for one in cases])
-def test_a_node_declines_what_it_is_set_to_and_by_default_nothing(what: str, fields: dict[str, Any]) -> None:
+def test_a_node_declines_the_configured_kinds_of_access_and_by_default_nothing(
+    what: str, fields: dict[str, Any]
+) -> None:
     assert str(reason((what,), fields)).startswith(f"the node declines {what} ")
     assert reason((), fields) is None
 
@@ -90,11 +92,11 @@ def test_a_node_declines_what_it_is_set_to_and_by_default_nothing(what: str, fie
         {"runtime": RuntimeName.ANY},
     ],
 )
-def test_the_strictest_node_takes_what_stays_in_its_container(fields: dict[str, Any]) -> None:
+def test_the_strictest_node_accepts_services_that_stay_inside_their_container(fields: dict[str, Any]) -> None:
     assert reason(config.DECLINABLE, fields) is None
 
 
-def test_a_link_is_judged_by_where_it_leads(tmp_path: Path) -> None:
+def test_a_symlink_is_checked_by_its_target(tmp_path: Path) -> None:
     (tmp_path / "disk").mkdir()
     (tmp_path / "srv").symlink_to("disk")
     (tmp_path / "srv/out").symlink_to(tmp_path)
@@ -113,12 +115,12 @@ def test_settings_reach_the_agent() -> None:
 
 
 @pytest.mark.parametrize("flags", [{"declines": ["root"]}, {"bind_dirs": ["srv"]}, {"emulates": ["linux"]}])
-def test_a_setting_that_means_nothing_is_refused(flags: dict[str, object]) -> None:
+def test_an_invalid_setting_is_rejected(flags: dict[str, object]) -> None:
     with pytest.raises(ConfigError):
         config.resolve({"config": "/dev/null", **flags}, {})
 
 
-def test_one_of_several_platforms_will_do_be_it_emulated() -> None:
+def test_any_one_native_or_emulated_platform_is_enough() -> None:
     needed = replace(requirement(Service("web")), platforms=frozenset({"linux/arm64", "linux/arm/v6"}))
     assert refusal(needed, ROOM) == "the node's platform is linux/amd64, not linux/arm/v6 or linux/arm64"
     assert refusal(needed, replace(ROOM, abilities=Capabilities()))
@@ -126,7 +128,7 @@ def test_one_of_several_platforms_will_do_be_it_emulated() -> None:
         assert refusal(needed, replace(ROOM, abilities=abilities)) is None
 
 
-def test_an_engine_that_is_away_takes_nothing_from_a_node() -> None:
+def test_a_node_stays_suitable_for_its_running_replicas_while_its_engine_is_down() -> None:
     service = Service("web", platform="linux/arm64", constraints=(Constraint("engine.labels.disk", True, "ssd"),))
     away = replace(ROOM, runtimes=("process",))
     assert is_suitable(service, away, is_running_there=True)
@@ -155,6 +157,6 @@ WORDS = st.sampled_from([(), ("a",), ("a", "b")])
     ),
     st.builds(Policy, WORDS, WORDS, WORDS),
 )
-def test_abilities_and_policy_cross_the_wire(abilities: Capabilities, policy: Policy) -> None:
+def test_capabilities_and_policy_survive_encoding_and_decoding(abilities: Capabilities, policy: Policy) -> None:
     offer = Offer(1, A, replace(ROOM, abilities=abilities, policy=policy))
     assert decode(encode(offer)) == offer

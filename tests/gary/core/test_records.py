@@ -1,4 +1,4 @@
-"""The records on a node's disk: their bytes are those of 0.1.0, and what a later Gary adds to them does no harm."""
+"""Tests that a node's disk records keep the format of 0.1.0, and that fields added by later versions are ignored."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ RELEASED = [
         ("trust", "invitation/1f", b"\x95\x02\x09\xc3\x91\xd9\x20" + A.encode() + b"\xc2"),
     ),
 ]
-"""What 0.1.0 writes, and reads in this form only."""
+"""The bytes that 0.1.0 writes. It cannot read any other form."""
 
 
 @pytest.mark.parametrize(("write", "released"), RELEASED, ids=[" ".join(place[:2]) for _, place in RELEASED])
@@ -77,14 +77,14 @@ def test_the_bytes_are_those_that_the_first_release_reads(write: Write, released
     ],
     ids=["root", "tls", "invitation", "secret"],
 )
-def test_further_fields_of_a_later_gary_are_ignored(
+def test_extra_fields_from_a_later_version_are_ignored(
     write: PutRecord, read: Callable[[dict[str, bytes]], object]
 ) -> None:
     longer = msgpack.packb([*msgpack.unpackb(write.value), {"of": "the future"}, 1])
     assert read({write.key: longer}) == read({write.key: write.value})
 
 
-def test_instances_of_another_kind_are_passed_over() -> None:
+def test_tombstone_entries_of_an_unknown_type_are_skipped() -> None:
     assert read_tombstone(msgpack.packb(["1", ["of the future"], "2"])) == ("1", "2")
 
 
@@ -93,7 +93,7 @@ def test_instances_of_another_kind_are_passed_over() -> None:
         st.sampled_from(["seed", "epoch", "ids", "root", "tls", "invitation/1", "statement/x"]), st.binary()
     )
 )
-def test_any_records_are_read_or_passed_over(records: dict[str, bytes]) -> None:
+def test_any_records_are_read_or_skipped(records: dict[str, bytes]) -> None:
     assert isinstance(read_node(records).epoch, int)
     assert read_peers(records) == {}
     assert list(read_statements(records)) == []

@@ -15,16 +15,16 @@ from tests.gary.real_agents import REPOSITORY, RealAgent
 
 pytestmark = pytest.mark.long
 
-WORDS = {where: canary(where) for where in ("name", "command", "value", "label", "line")}
+CANARIES = {where: canary(where) for where in ("name", "command", "value", "label", "line")}
 APPLICATION = f"""
-name: {WORDS["name"]}
+name: {CANARIES["name"]}
 x-gary: {{resilience: 1}}
 services:
   web:
     x-gary: {{runtime: process}}
-    command: sh -c 'echo {WORDS["line"]} $$0; exec sleep 1000' {WORDS["command"]}
-    environment: {{SECRET: {WORDS["value"]}}}
-    labels: {{secret: {WORDS["label"]}}}
+    command: sh -c 'echo {CANARIES["line"]} $$0; exec sleep 1000' {CANARIES["command"]}
+    environment: {{SECRET: {CANARIES["value"]}}}
+    labels: {{secret: {CANARIES["label"]}}}
     stop_grace_period: 0s
     deploy:
       replicas: 1
@@ -41,7 +41,7 @@ def agents(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[RealAgent
         token = gary(member, "invite").strip()
         gary(outside, "join", "--token-file", "-", given=token)
         gary(member, "deploy", "-", "--detach", given=APPLICATION)
-        member.until(lambda: WORDS["line"] in gary(member, "logs", WORDS["name"]), "nothing was written")
+        member.until(lambda: CANARIES["line"] in gary(member, "logs", CANARIES["name"]), "nothing was written")
         yield member, outside
         member.lose_host()
 
@@ -52,18 +52,18 @@ def gary(agent: RealAgent, *words: str, given: str | None = None) -> str:
     return done.stdout
 
 
-def test_a_stranger_is_refused_and_told_what_to_do(agents: tuple[RealAgent, RealAgent]) -> None:
+def test_an_unauthorized_operator_is_refused_with_a_hint(agents: tuple[RealAgent, RealAgent]) -> None:
     member, outside = agents
     own = gary(outside, "key").strip()
     for words in (["status"], ["scale", "web=2"], ["logs"], ["events"], ["remove"]):
-        done = outside.gary(words[0], WORDS["name"], *words[1:])
+        done = outside.gary(words[0], CANARIES["name"], *words[1:])
         assert done.returncode == 5, done.stdout
         assert f"the key {own} is not authorized for" in done.stderr
         assert "gary grant" in done.stderr
     seen = outside.gary("ps")
     assert "1 more deployment is not shown: your operator key has no access" in seen.stderr
-    assert WORDS["name"] not in seen.stdout
-    assert f"refused a command: the key {own}" in gary(member, "events", WORDS["name"])
+    assert CANARIES["name"] not in seen.stdout
+    assert f"refused a command: the key {own}" in gary(member, "events", CANARIES["name"])
     assert outside.gary("status", "nowhere").returncode == 4
 
 
@@ -71,10 +71,10 @@ def test_who_was_granted_commands_through_any_agent_which_keeps_nothing_of_it(
     agents: tuple[RealAgent, RealAgent],
 ) -> None:
     member, outside = agents
-    name = WORDS["name"]
+    name = CANARIES["name"]
     gary(member, "grant", name, gary(outside, "key", name).strip())
     assert json.loads(gary(outside, "status", name, "--json"))["state"] in ("whole", "converging")
-    assert WORDS["command"] in gary(outside, "logs", name, "--tail", "5")
+    assert CANARIES["command"] in gary(outside, "logs", name, "--tail", "5")
     assert name in gary(outside, "ps")
     assert "generation 1 was deployed" in gary(outside, "events", name)
     assert gary(outside, "promises", name)
@@ -84,12 +84,12 @@ def test_who_was_granted_commands_through_any_agent_which_keeps_nothing_of_it(
     assert outside.gary("release", f"{name}/web/1").returncode == 5
     gary(outside, "grant", name, gary(outside, "key").strip(), "--revoke", "--json")
     assert outside.gary("status", name).returncode == 5
-    shown = found(WORDS, memory(member.pid))
+    shown = found(CANARIES, memory(member.pid))
     assert {"name", "command", "value", "label"} <= set(shown), "the search finds what is there"
-    assert found(WORDS, memory(outside.pid)) == []
+    assert found(CANARIES, memory(outside.pid)) == []
     for file in outside.state_dir.rglob("*"):
-        assert not file.is_file() or found(WORDS, file.read_bytes()) == []
-    assert found(WORDS, outside.log.read_bytes()) == []
+        assert not file.is_file() or found(CANARIES, file.read_bytes()) == []
+    assert found(CANARIES, outside.log.read_bytes()) == []
 
 
 def followed(agent: RealAgent, *words: str) -> str:
@@ -101,10 +101,10 @@ def followed(agent: RealAgent, *words: str) -> str:
         assert process.stdout is not None
         line = process.stdout.readline()
         process.terminate()
-    return line[: line.index(WORDS["line"])]
+    return line[: line.index(CANARIES["line"])]
 
 
-def test_the_operators_key_is_for_nobody_else(agents: tuple[RealAgent, RealAgent], tmp_path: Path) -> None:
+def test_the_operator_key_file_must_be_private(agents: tuple[RealAgent, RealAgent], tmp_path: Path) -> None:
     _, outside = agents
     file = outside.directory / "home" / ".config" / "gary" / "operator.key"
     assert file.stat().st_mode & 0o777 == 0o600

@@ -1,4 +1,4 @@
-"""StatusCommands from node to node over a network that loses, repeats and reorders, and bytes that are no answer."""
+"""Tests of requests between nodes over a network that loses, duplicates and reorders, and of malformed responses."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ from gary.identity import NodeId
 from tests.gary.facts import A, B
 
 
-class Later:
-    """What is to be done later, and ``now``."""
+class Timers:
+    """A queue of timers in virtual time. ``now`` is the current time."""
 
     def __init__(self) -> None:
         self.now = 0.0
@@ -33,29 +33,29 @@ class Later:
         heapq.heappush(self._due, (self.now + delay_s, next(self._numbers), due))
 
     def next(self) -> bool:
-        """Do what is due next, if there is anything."""
+        """Run the next timer. Return False if there is none."""
         if not self._due:
             return False
         self.now, _, due = heapq.heappop(self._due)
         due(self.now)
         return True
 
-    def everything(self) -> int:
-        """How much there was to be done."""
+    def run_all(self) -> int:
+        """Run all timers and return how many ran."""
         return sum(iter(self.next, False))
 
 
-class Asking:
-    """The asking side with everything that it says and hears."""
+class Requester:
+    """The requesting side. It records the messages that it sends and the items and errors that it receives."""
 
     def __init__(self) -> None:
-        self.later = Later()
+        self.timers = Timers()
         self.sent: list[tuple[NodeId, Request | Cancel | More]] = []
         self.items: list[tuple[Mapping[str, Any], bool]] = []
         self.errors: list[ErrorCode] = []
         numbers = itertools.count(1)
         self.requests = Requests(
-            lambda node, message: self.sent.append((node, message)), lambda: next(numbers), self.later.after
+            lambda node, message: self.sent.append((node, message)), lambda: next(numbers), self.timers.after
         )
 
     def ask(self, node: NodeId = B, *, timeout_s: float = 10.0) -> int:
@@ -63,7 +63,7 @@ class Asking:
             node,
             "status",
             {"app": "shop"},
-            self.later.now,
+            self.timers.now,
             timeout_s=timeout_s,
             heard=lambda item, last: self.items.append((item, last)),
             failed=lambda error: self.errors.append(error.code),
@@ -74,60 +74,60 @@ def response(id: int, item: object, sequence: int = 0, *, last: bool = True) -> 
     return Response(id, sequence, last, msgpack.packb(item))
 
 
-def test_an_answer_is_heard_once_and_ends_the_request() -> None:
-    asking = Asking()
-    id = asking.ask()
+def test_a_response_is_delivered_once_and_finishes_the_request() -> None:
+    requester = Requester()
+    id = requester.ask()
     for _ in range(3):
-        asking.requests.response(B, response(id, {"x": 1}))
-    assert asking.items == [({"x": 1}, True)]
-    asking.later.everything()
-    assert len(asking.sent) == 1
-    assert asking.errors == []
+        requester.requests.response(B, response(id, {"x": 1}))
+    assert requester.items == [({"x": 1}, True)]
+    requester.timers.run_all()
+    assert len(requester.sent) == 1
+    assert requester.errors == []
 
 
-def test_an_answer_from_somebody_else_is_not_heard() -> None:
-    asking = Asking()
-    asking.requests.response(A, response(asking.ask(B), {"x": 1}))
-    assert asking.items == []
+def test_a_response_from_another_node_is_ignored() -> None:
+    requester = Requester()
+    requester.requests.response(A, response(requester.ask(B), {"x": 1}))
+    assert requester.items == []
 
 
-def test_a_request_is_repeated_every_second_until_its_time_is_up() -> None:
-    asking = Asking()
-    asking.ask(timeout_s=3.5)
-    assert asking.later.everything() == 4
-    assert asking.later.now == 3.5
-    assert len(asking.sent) == 4
-    assert len({message.id for _, message in asking.sent}) == 1
-    assert asking.errors == [ErrorCode.TIMEOUT]
+def test_a_request_is_resent_every_second_until_it_times_out() -> None:
+    requester = Requester()
+    requester.ask(timeout_s=3.5)
+    assert requester.timers.run_all() == 4
+    assert requester.timers.now == 3.5
+    assert len(requester.sent) == 4
+    assert len({message.id for _, message in requester.sent}) == 1
+    assert requester.errors == [ErrorCode.TIMEOUT]
 
 
-def test_a_node_that_went_away_fails_what_was_asked_of_it_and_nothing_else() -> None:
-    asking = Asking()
-    asking.ask(A)
-    other = asking.ask(B)
-    asking.requests.gone(A)
-    assert asking.errors == [ErrorCode.UNAVAILABLE]
-    asking.requests.response(B, response(other, {}))
-    assert asking.items == [({}, True)]
+def test_a_node_going_down_fails_only_the_requests_sent_to_it() -> None:
+    requester = Requester()
+    requester.ask(A)
+    other = requester.ask(B)
+    requester.requests.gone(A)
+    assert requester.errors == [ErrorCode.UNAVAILABLE]
+    requester.requests.response(B, response(other, {}))
+    assert requester.items == [({}, True)]
 
 
-def test_a_cancelled_request_says_so_to_the_other_side_and_is_silent_from_then_on() -> None:
-    asking = Asking()
-    id = asking.ask()
-    asking.requests.cancel(id)
-    asking.requests.cancel(id)
-    asking.requests.response(B, response(id, {}))
-    asking.later.everything()
-    assert [message for _, message in asking.sent[1:]] == [Cancel(id)]
-    assert (asking.items, asking.errors) == ([], [])
+def test_a_cancelled_request_sends_one_cancel_and_ignores_later_responses() -> None:
+    requester = Requester()
+    id = requester.ask()
+    requester.requests.cancel(id)
+    requester.requests.cancel(id)
+    requester.requests.response(B, response(id, {}))
+    requester.timers.run_all()
+    assert [message for _, message in requester.sent[1:]] == [Cancel(id)]
+    assert (requester.items, requester.errors) == ([], [])
 
 
 @pytest.mark.parametrize("how", ["time", "death"])
 def test_one_failure_may_cancel_the_other_requests(how: str) -> None:
     sent: list[Request | Cancel | More] = []
     numbers = itertools.count(1)
-    later = Later()
-    requests = Requests(lambda node, message: sent.append(message), lambda: next(numbers), later.after)
+    timers = Timers()
+    requests = Requests(lambda node, message: sent.append(message), lambda: next(numbers), timers.after)
     failures: list[ErrorCode] = []
 
     def failing(error: CommandError) -> None:
@@ -140,47 +140,49 @@ def test_one_failure_may_cancel_the_other_requests(how: str) -> None:
 
     ids = [ask() for _ in range(3)]
     if how == "time":
-        later.everything()
+        timers.run_all()
     else:
         requests.gone(B)
     assert len(failures) == 1
 
 
-def test_too_many_open_requests_are_refused_with_what_to_do() -> None:
-    asking = Asking()
+def test_too_many_open_requests_are_refused_with_a_hint() -> None:
+    requester = Requester()
     for _ in range(OPEN_MAX):
-        asking.ask()
+        requester.ask()
     with pytest.raises(CommandError) as refused:
-        asking.ask()
+        requester.ask()
     assert refused.value.code is ErrorCode.UNAVAILABLE
     assert refused.value.hint
 
 
 @given(st.permutations(range(6)), st.sets(st.integers(0, 4)), st.lists(st.integers(0, 5), max_size=4))
-def test_items_of_a_stream_come_in_order_and_every_gap_is_known(
+def test_stream_items_arrive_in_order_and_every_gap_is_reported(
     order: list[int], lost: set[int], repeated: list[int]
 ) -> None:
-    asking = Asking()
-    id = asking.ask()
+    requester = Requester()
+    id = requester.ask()
     arriving = [number for number in [*order, *repeated] if number not in lost]
     for number in arriving:
-        asking.requests.response(B, response(id, {"n": number}, number, last=number == 5))
-    told = 0
-    for item, last in asking.items:
+        requester.requests.response(B, response(id, {"n": number}, number, last=number == 5))
+    position = 0
+    for item, last in requester.items:
         if "lost" in item:
             assert item["lost"] > 0
-            told += item["lost"]
+            position += item["lost"]
         else:
-            assert item["n"] == told
-            told += 1
+            assert item["n"] == position
+            position += 1
             assert last is (item["n"] == 5)
-    assert told == 6
+    assert position == 6
 
 
-def test_an_error_that_is_answered_is_a_failure() -> None:
-    asking = Asking()
-    asking.requests.response(B, response(asking.ask(), {"error": {"code": "not_found", "message": "m", "hint": "h"}}))
-    assert asking.errors == [ErrorCode.NOT_FOUND]
+def test_an_error_response_fails_the_request() -> None:
+    requester = Requester()
+    requester.requests.response(
+        B, response(requester.ask(), {"error": {"code": "not_found", "message": "m", "hint": "h"}})
+    )
+    assert requester.errors == [ErrorCode.NOT_FOUND]
 
 
 anything = st.recursive(
@@ -195,16 +197,16 @@ bodies = st.one_of(
 
 
 @given(bodies)
-def test_any_bytes_are_an_answer_or_a_malformed_one_that_changes_nothing(body: bytes) -> None:
-    asking = Asking()
-    id = asking.ask()
+def test_any_bytes_are_a_response_or_malformed_without_effect(body: bytes) -> None:
+    requester = Requester()
+    id = requester.ask()
     try:
-        asking.requests.response(B, Response(id, 0, True, body))
+        requester.requests.response(B, Response(id, 0, True, body))
     except MalformedMessage:
-        asking.requests.response(B, response(id, {"right": True}))
-        assert asking.items == [({"right": True}, True)]
+        requester.requests.response(B, response(id, {"right": True}))
+        assert requester.items == [({"right": True}, True)]
     else:
-        assert len(asking.items) + len(asking.errors) == 1
+        assert len(requester.items) + len(requester.errors) == 1
 
 
 @given(bodies)
@@ -237,10 +239,10 @@ def test_an_error_crosses_the_network_unchanged(code: ErrorCode, text: str) -> N
     assert (error.code, error.message, error.hint) == (code, text, text)
 
 
-# The answering side
+# The responding side
 
 
-def test_a_repeated_request_acts_once_and_is_answered_again() -> None:
+def test_a_duplicate_request_runs_once_and_gets_the_same_response() -> None:
     serving, sent = RequestServer(), list[Response]()
     request = Request(7, "scale", b"\x80")
     responder = serving.accept(A, request, sent.append)
@@ -253,7 +255,7 @@ def test_a_repeated_request_acts_once_and_is_answered_again() -> None:
     assert serving.accept(B, request, sent.append) is not None
 
 
-def test_nothing_follows_the_end_of_an_answer_nor_a_cancel() -> None:
+def test_nothing_is_sent_after_the_last_item_or_a_cancel() -> None:
     sent: list[Response] = []
     responder = RemoteResponder(sent.append, 1)
     responder.item({"n": 0})
@@ -286,7 +288,7 @@ def test_what_is_remembered_of_answers_is_bounded_and_a_stream_under_way_is_not_
     assert stream.is_cancelled
 
 
-def test_who_asks_very_often_has_nothing_forgotten_but_its_own() -> None:
+def test_a_flooding_node_evicts_only_its_own_cached_responses() -> None:
     serving, sent = RequestServer(), list[Response]()
     stream = serving.accept(A, Request(0, "logs", b"\x80"), sent.append)
     answered = serving.accept(A, Request(1, "status", b"\x80"), sent.append)
@@ -301,14 +303,16 @@ def test_who_asks_very_often_has_nothing_forgotten_but_its_own() -> None:
 
 
 @given(st.randoms(use_true_random=False), st.floats(0.0, 0.6), st.integers(1, 4))
-def test_over_any_network_a_request_acts_at_most_once_and_ends(rng: random.Random, loss: float, answers: int) -> None:
-    """A stream's lost last item is not repeated, so only answers of one item are sure to arrive."""
-    asking, serving, acted = Asking(), RequestServer(), list[int]()
+def test_over_any_network_a_request_runs_at_most_once_and_finishes(
+    rng: random.Random, loss: float, answers: int
+) -> None:
+    """A lost last item of a stream is not resent, so only single-item responses are sure to arrive."""
+    requester, serving, acted = Requester(), RequestServer(), list[int]()
     back: list[Response] = []
-    id = asking.ask(timeout_s=20.0)
-    while not asking.items and not asking.errors:
-        travelling = [message for _, message in asking.sent if rng.random() >= loss]
-        asking.sent.clear()
+    id = requester.ask(timeout_s=20.0)
+    while not requester.items and not requester.errors:
+        travelling = [message for _, message in requester.sent if rng.random() >= loss]
+        requester.sent.clear()
         travelling += rng.sample(travelling, rng.randint(0, len(travelling)))
         for message in travelling:
             assert isinstance(message, Request)
@@ -320,10 +324,10 @@ def test_over_any_network_a_request_acts_at_most_once_and_ends(rng: random.Rando
         back.clear()
         rng.shuffle(arriving)
         for answer in arriving:
-            asking.requests.response(B, answer)
-        asking.later.next()
+            requester.requests.response(B, answer)
+        requester.timers.next()
     assert acted in ([], [id])
-    assert len(asking.items) + len(asking.errors) == 1
-    assert asking.errors in ([], [ErrorCode.TIMEOUT])
+    assert len(requester.items) + len(requester.errors) == 1
+    assert requester.errors in ([], [ErrorCode.TIMEOUT])
     if not loss:
-        assert asking.items == [({"answers": answers}, True)]
+        assert requester.items == [({"answers": answers}, True)]

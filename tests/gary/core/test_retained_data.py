@@ -1,4 +1,4 @@
-"""What a host remembers of deployments that it holds no document of any more."""
+"""Tests of a host's records of data from deployments whose document it no longer stores."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from gary.storage.memory import MemoryStorage
 from tests.gary.facts import A, B
 
 HOMES = (Home("", "db/1", 0, 3, ("data", "/srv/files"), "alpha"), Home("", "db/2", 1, 4, ("data",), "alpha"))
-AWAY = Home(A, "db/3", 0, 5, ("data",), "beta")
+REMOTE = Home(A, "db/3", 0, 5, ("data",), "beta")
 
 
-def test_what_is_remembered_survives_a_restart_until_a_document_says_it() -> None:
+def test_retained_data_records_survive_a_restart_until_they_are_forgotten() -> None:
     storage = MemoryStorage()
     data = RetainedData(storage.load().records[Table.DEPLOYMENT])
     storage.write(data.remember("d1", HOMES))
@@ -26,7 +26,7 @@ def test_what_is_remembered_survives_a_restart_until_a_document_says_it() -> Non
     assert again.forget("d1") == []
 
 
-def test_a_volume_that_was_removed_is_not_missed() -> None:
+def test_a_removed_volume_is_dropped_from_the_records() -> None:
     data = RetainedData({})
     data.remember("d1", HOMES)
     data.lose("d1", ("data",))
@@ -35,28 +35,28 @@ def test_a_volume_that_was_removed_is_not_missed() -> None:
     assert data.deployments == ()
 
 
-def test_what_another_host_has_is_not_lost_with_a_volume_here() -> None:
+def test_removing_a_local_volume_keeps_the_records_of_other_hosts() -> None:
     data = RetainedData({})
-    data.remember("d1", (*HOMES, AWAY))
+    data.remember("d1", (*HOMES, REMOTE))
     data.lose("d1", ("data", "/srv/files"))
-    assert data.of("d1") == (AWAY,)
+    assert data.of("d1") == (REMOTE,)
 
 
-def test_of_another_host_is_told_only_while_that_says_nothing_itself() -> None:
+def test_data_on_another_host_is_advertised_only_while_that_host_does_not_advertise_it() -> None:
     data = RetainedData({})
     assert data.record_peer_data(A, ["d1", "d2"], is_forgotten=False) == []
-    data.remember("d1", (AWAY,))
+    data.remember("d1", (REMOTE,))
     assert data.deployments == ()
     assert data.record_peer_data(A, [], is_forgotten=True) == []
-    assert data.deployments == ("d1",), "gossip has forgotten it"
+    assert data.deployments == ("d1",), "gossip has forgotten the host"
 
 
-def test_what_another_host_no_longer_says_to_have_is_gone() -> None:
+def test_a_record_is_dropped_when_its_host_stops_advertising_the_data() -> None:
     data = RetainedData({})
-    data.remember("d1", (*HOMES, AWAY))
+    data.remember("d1", (*HOMES, REMOTE))
     data.record_peer_data(B, [], is_forgotten=False)
     data.record_peer_data(A, [], is_forgotten=False)
-    assert data.of("d1") == (*HOMES, AWAY), "it has not heard of the removal yet"
+    assert data.of("d1") == (*HOMES, REMOTE), "the host has not learned of the removal yet"
     data.record_peer_data(A, ["d1"], is_forgotten=False)
     assert data.record_peer_data(A, [], is_forgotten=False)
     assert data.of("d1") == HOMES
@@ -64,7 +64,7 @@ def test_what_another_host_no_longer_says_to_have_is_gone() -> None:
 
 def test_nothing_is_written_when_a_node_without_data_stops_advertising_a_deployment() -> None:
     data = RetainedData({})
-    data.remember("d1", (*HOMES, AWAY))
+    data.remember("d1", (*HOMES, REMOTE))
     data.record_peer_data(B, ["d1"], is_forgotten=False)
     assert data.record_peer_data(B, [], is_forgotten=False) == []
-    assert data.of("d1") == (*HOMES, AWAY)
+    assert data.of("d1") == (*HOMES, REMOTE)

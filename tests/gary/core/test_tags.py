@@ -21,21 +21,21 @@ AMD, ARM = Capabilities("linux/amd64"), Capabilities("linux/arm64")
 LOCAL, REBUILT, FOR_ARM = make_image("img"), make_image("img", version=2), make_image("img", platforms=["arm64"])
 PULLED, FORMER = make_image("img", Origin.PRIVATE, version=3), make_image("img", Origin.PUBLIC, version=4)
 LATEST = make_image("img", Origin.PUBLIC, version=5, platforms=["amd64", "arm64"])
-AWAY, REFUSES = IoFailure(RegistryTrouble.OUT_OF_REACH), IoFailure(RegistryTrouble.LOGIN_REFUSED)
+UNREACHABLE, REFUSES = IoFailure(RegistryTrouble.OUT_OF_REACH), IoFailure(RegistryTrouble.LOGIN_REFUSED)
 
 
 def image_request(policy: str = "unsaid", **more: Any) -> ImageRequest:
     return replace(ImageRequest(Service("web", "img", pull_policy=PullPolicy(policy)), (AMD,)), **more)
 
 
-def decided(wished: ImageRequest, found: ImageSources) -> ResolvedImage:
-    outcome = resolve_image(wished, found)
+def decided(requested: ImageRequest, found: ImageSources) -> ResolvedImage:
+    outcome = resolve_image(requested, found)
     assert isinstance(outcome, ResolvedImage)
     return outcome
 
 
 @pytest.mark.parametrize(
-    ("wished", "found", "expected"),
+    ("requested", "found", "expected"),
     [
         (image_request(former=FORMER), ImageSources(LOCAL), LOCAL),
         (image_request(), ImageSources(), NextQuery.MEMBERS),
@@ -45,10 +45,10 @@ def decided(wished: ImageRequest, found: ImageSources) -> ResolvedImage:
         (image_request(former=REBUILT, superseded=(LOCAL,)), ImageSources(members={"a": LOCAL}), REBUILT),
         (image_request(), ImageSources(PULLED), NextQuery.REGISTRY),
         (image_request(former=FORMER), ImageSources(registry=LATEST), LATEST),
-        (image_request(former=FORMER), ImageSources(PULLED, registry=AWAY), FORMER),
-        (image_request(), ImageSources(PULLED, registry=AWAY), PULLED),
+        (image_request(former=FORMER), ImageSources(PULLED, registry=UNREACHABLE), FORMER),
+        (image_request(), ImageSources(PULLED, registry=UNREACHABLE), PULLED),
         (image_request(), ImageSources(PULLED, registry=REFUSES), PULLED),
-        (image_request(), ImageSources(members={}, registry=AWAY), None),
+        (image_request(), ImageSources(members={}, registry=UNREACHABLE), None),
         (image_request("missing"), ImageSources(PULLED), PULLED),
         (image_request("missing", former=FORMER), ImageSources(), FORMER),
         (image_request("missing"), ImageSources(members={}), NextQuery.REGISTRY),
@@ -61,29 +61,29 @@ def decided(wished: ImageRequest, found: ImageSources) -> ResolvedImage:
         (image_request(), ImageSources(PULLED, can_ask=False), None),
     ],
 )
-def test_each_policy_takes_the_image_that_it_should(
-    wished: ImageRequest, found: ImageSources, expected: object
+def test_each_pull_policy_picks_the_expected_image(
+    requested: ImageRequest, found: ImageSources, expected: object
 ) -> None:
-    outcome = resolve_image(wished, found)
+    outcome = resolve_image(requested, found)
     assert (outcome.pin if isinstance(outcome, ResolvedImage) else outcome) == expected
 
 
 @pytest.mark.parametrize(
-    ("wished", "found", "words"),
+    ("requested", "found", "words"),
     [
-        (image_request("always", former=FORMER), ImageSources(registry=AWAY), "out of reach"),
+        (image_request("always", former=FORMER), ImageSources(registry=UNREACHABLE), "out of reach"),
         (image_request("always", former=FORMER), ImageSources(can_ask=False), "no node .* has a working Docker engine"),
         (image_request(former=FORMER), ImageSources(registry=REFUSES, has_login=True), "refuses access"),
         (image_request(), ImageSources(FOR_ARM, members={}), "is for linux/arm64, but the cluster runs linux/amd64"),
         (image_request(hosts=(ARM,)), ImageSources(members={}, registry=PULLED), "is for linux/amd64"),
     ],
 )
-def test_what_cannot_be_deployed_is_an_error(wished: ImageRequest, found: ImageSources, words: str) -> None:
+def test_an_image_that_cannot_be_deployed_is_an_error(requested: ImageRequest, found: ImageSources, words: str) -> None:
     with pytest.raises(CommandError, match=words):
-        resolve_image(wished, found)
+        resolve_image(requested, found)
 
 
-def test_members_of_other_platforms_add_their_own_or_are_said_to_decline() -> None:
+def test_members_on_other_platforms_add_their_variant_or_cause_a_note() -> None:
     both = image_request(hosts=(AMD, ARM))
     assert decided(both, ImageSources(LOCAL, members={"a": FOR_ARM})).pin == make_image(
         "img", platforms=["amd64", "arm64"]
@@ -100,20 +100,20 @@ PINS = st.sampled_from([LOCAL, REBUILT, FOR_ARM, PULLED, FORMER, LATEST])
     ),
     st.none() | PINS,
     st.dictionaries(st.sampled_from("ab"), PINS),
-    st.sampled_from([LATEST, PULLED, AWAY, REFUSES]),
+    st.sampled_from([LATEST, PULLED, UNREACHABLE, REFUSES]),
 )
-def test_deciding_again_on_the_same_findings_changes_nothing(
-    wished: ImageRequest, own: Pin | None, members: dict[str, Pin], registry: Pin | IoFailure
+def test_resolving_again_with_the_same_sources_gives_the_same_pin(
+    requested: ImageRequest, own: Pin | None, members: dict[str, Pin], registry: Pin | IoFailure
 ) -> None:
     found = ImageSources(own, members=members, registry=registry)
     try:
-        first = decided(wished, found).pin
+        first = decided(requested, found).pin
     except CommandError:
         return  # Nothing was deployed, so there is no second time.
-    assert decided(replace(wished, former=first), found).pin == first
+    assert decided(replace(requested, former=first), found).pin == first
 
 
-def test_a_refused_login_is_no_error_for_an_unknown_name_that_cannot_be_private() -> None:
+def test_refused_credentials_are_not_an_error_for_a_name_that_cannot_be_private() -> None:
     found = ImageSources(members={}, registry=REFUSES, has_login=True)
     assert "each host will look for the image" in decided(image_request(), found).notes[0]
     with pytest.raises(CommandError, match="refuses access") as raised:

@@ -1,4 +1,4 @@
-"""Tombstones: what was buried stays dead, whatever the disk gives back."""
+"""Tests that tombstones remember removed instances across restarts, and tolerate any bytes on disk."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ def test_any_bytes_on_the_disk_give_a_tombstone(raw: bytes) -> None:
 
 
 @given(st.lists(INSTANCES, min_size=1))
-def test_what_was_ever_buried_is_dead_before_and_after_a_restart(burials: list[list[str]]) -> None:
+def test_removed_instances_are_remembered_before_and_after_a_restart(removals: list[list[str]]) -> None:
     tombstones = Tombstones({})
     assert "id" not in tombstones
-    for instances in burials:
+    for instances in removals:
         write = tombstones.add("id", instances)
-    buried = {instance for instances in burials for instance in instances}
-    assert set(tombstones.instances("id")) == buried
-    assert set(Tombstones({write.key: write.value}).instances("id")) == buried
+    removed = {instance for instances in removals for instance in instances}
+    assert set(tombstones.instances("id")) == removed
+    assert set(Tombstones({write.key: write.value}).instances("id")) == removed

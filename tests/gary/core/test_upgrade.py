@@ -11,14 +11,14 @@ from gary.storage.base import Need, Stored
 from gary.storage.memory import MemoryStorage
 
 
-def test_who_founds_a_cluster_is_settled_at_once_and_says_so_to_its_disk_alone_once() -> None:
+def test_a_new_cluster_starts_at_the_latest_format_and_writes_that_once() -> None:
     upgrade = Upgrade(Stored(), is_founded=False)
     assert upgrade.settled == formats.READS
     assert upgrade.writes(formats.FIRST) == [put_settled(formats.READS), Need(formats.READS)]
     assert upgrade.writes(formats.FIRST) == []
 
 
-def test_a_disk_of_the_first_version_is_not_settled_and_remembers_when_it_is() -> None:
+def test_a_disk_from_the_first_version_saves_the_new_format_once_the_cluster_settles_on_it() -> None:
     storage = MemoryStorage()
     upgrade = Upgrade(storage.load(), is_founded=True)
     assert (upgrade.settled, upgrade.writes(formats.FIRST)) == (formats.FIRST, [])
@@ -29,14 +29,14 @@ def test_a_disk_of_the_first_version_is_not_settled_and_remembers_when_it_is() -
     assert (again.settled, again.writes(formats.FIRST)) == (formats.READS, [])
 
 
-@pytest.mark.parametrize("said", [formats.READS + 1, 2**60])
-def test_nobody_can_make_a_disk_ask_for_a_gary_that_does_not_exist(said: int) -> None:
+@pytest.mark.parametrize("reported", [formats.READS + 1, 2**60])
+def test_a_peer_cannot_make_the_disk_require_an_unknown_format(reported: int) -> None:
     upgrade = Upgrade(Stored(), is_founded=True)
-    upgrade.hear(said)
-    assert upgrade.writes(said) == [put_settled(formats.READS), Need(formats.READS)]
+    upgrade.hear(reported)
+    assert upgrade.writes(reported) == [put_settled(formats.READS), Need(formats.READS)]
 
 
-def test_the_disk_needs_what_its_documents_need_and_no_more_when_they_are_gone() -> None:
+def test_the_disk_requires_a_format_only_while_a_document_uses_it() -> None:
     upgrade = Upgrade(Stored(), is_founded=True)
     assert upgrade.needs(formats.FIRST) == ()
     assert upgrade.needs(2) == (Need(2),)
@@ -45,7 +45,7 @@ def test_the_disk_needs_what_its_documents_need_and_no_more_when_they_are_gone()
     assert upgrade.writes(formats.FIRST) == [Need(formats.FIRST)]
 
 
-def test_in_another_cluster_nothing_has_been_heard_yet() -> None:
+def test_joining_another_cluster_resets_the_settled_format() -> None:
     upgrade = Upgrade(Stored(needed=2), is_founded=False)
     upgrade.writes(formats.FIRST)
     upgrade.join()

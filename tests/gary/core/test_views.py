@@ -29,8 +29,8 @@ def report(node: NodeId, *slots: str, **more: Any) -> status_output.Json:
         Container(f"c-{slot}", slot, Labels("d", slot, str(G1), "f", node), ContainerState.RUNNING, ports=ports)
         for slot in slots
     ]
-    said = status_output.report(state(), view(node), containers, {}, {}, f"10.0.0.{int(node, 16)}", "")
-    return {**said, **more}
+    built = status_output.report(state(), view(node), containers, {}, {}, f"10.0.0.{int(node, 16)}", "")
+    return {**built, **more}
 
 
 @pytest.mark.parametrize(
@@ -42,15 +42,15 @@ def report(node: NodeId, *slots: str, **more: Any) -> status_output.Json:
         (promise(B, state=FAILING), "not kept"),
         (promise(D), "not kept"),
     ],
-    ids=["healthy", "of another start", "starting", "failing", "away"],
+    ids=["healthy", "other boot epoch", "starting", "failing", "down"],
 )
-def test_an_assessment_is_what_one_node_concludes(promised: Any, expected: str) -> None:
+def test_an_assessment_depends_on_the_state_and_liveness_of_the_promise(promised: Any, expected: str) -> None:
     assert status_output.assessment(promised, view(A)) == expected
 
 
-def test_a_deployment_is_whole_when_each_slot_has_one_healthy_current_keeper_and_members_are_enough() -> None:
-    said = state(promise(A), promise(B, "web/2"), specs=TWO)
-    assert status_output.condition(said, view()) == "whole"
+def test_a_deployment_is_converged_with_one_healthy_current_replica_per_slot_and_enough_members() -> None:
+    doc_state = state(promise(A), promise(B, "web/2"), specs=TWO)
+    assert status_output.condition(doc_state, view()) == "whole"
     for other in (
         state(promise(A), promise(B, "web/2", state=STARTING), specs=TWO),
         state(promise(A), promise(B, "web/2"), promise(C, "web/2", lamport=2), specs=TWO),
@@ -70,8 +70,8 @@ def test_a_deployment_is_whole_when_each_slot_has_one_healthy_current_keeper_and
 
 
 def test_a_summary_is_one_line() -> None:
-    said = state(promise(A), promise(B, "web/2", state=STARTING), specs=TWO)
-    assert status_output.summary(said, view(), "id1", names) == {
+    doc_state = state(promise(A), promise(B, "web/2", state=STARTING), specs=TWO)
+    assert status_output.summary(doc_state, view(), "id1", names) == {
         "name": "shop",
         "id": "id1",
         "generation": 1,
@@ -84,10 +84,10 @@ def test_a_summary_is_one_line() -> None:
     }
 
 
-def test_a_status_shows_each_slot_with_its_container_and_what_nobody_reported_as_unknown() -> None:
+def test_a_status_shows_each_slot_with_its_container_if_that_was_reported() -> None:
     holders = {**members(A, B, D), C: DocumentMember(Role.INVITED, A)}
-    said = state(promise(A), promise(B, "web/2"), specs=TWO, members=holders)
-    shown = status_output.status(said, view(left=frozenset()), "id1", names, {A: report(A, "web/1")})
+    doc_state = state(promise(A), promise(B, "web/2"), specs=TWO, members=holders)
+    shown = status_output.status(doc_state, view(left=frozenset()), "id1", names, {A: report(A, "web/1")})
     first, second = shown["slots"]
     assert (first["slot"], first["state"], first["node_name"], first["container"]) == (
         "web/1",
@@ -108,9 +108,11 @@ def test_a_status_shows_each_slot_with_its_container_and_what_nobody_reported_as
     assert shown["resilience"] == {"wanted": 3, "have": 2}
 
 
-def test_a_status_shows_surplus_promises_and_unkept_slots() -> None:
-    said = state(promise(A), promise(B, lamport=2), promise(C, "db/1"), promise(D, "web/2"), specs=TWO)
-    shown = [(s["slot"], s["state"], s["node"]) for s in status_output.status(said, view(), "id1", names, {})["slots"]]
+def test_a_status_shows_surplus_promises_and_unassigned_slots() -> None:
+    doc_state = state(promise(A), promise(B, lamport=2), promise(C, "db/1"), promise(D, "web/2"), specs=TWO)
+    shown = [
+        (s["slot"], s["state"], s["node"]) for s in status_output.status(doc_state, view(), "id1", names, {})["slots"]
+    ]
     assert shown == [
         ("web/1", "healthy", A),
         ("web/2", "unkept", None),
@@ -119,7 +121,7 @@ def test_a_status_shows_surplus_promises_and_unkept_slots() -> None:
     ]
 
 
-def test_a_missing_slot_says_how_many_nodes_declined_and_why() -> None:
+def test_a_missing_slot_shows_how_many_nodes_declined_and_why() -> None:
     reports = {
         A: report(A, declined={"web/1": {"not enough memory": 2, "no docker runtime": 1}}),
         B: report(B, declined={"web/1": {"not enough memory": 3}}),
@@ -133,9 +135,9 @@ def test_a_missing_slot_says_how_many_nodes_declined_and_why() -> None:
     }
 
 
-def test_a_missing_slot_says_what_it_waits_for() -> None:
-    def detail(said: Any) -> str:
-        return str(status_output.status(said, view(), "id1", names, {})["missing"][0]["detail"])
+def test_a_missing_slot_shows_what_it_waits_for() -> None:
+    def detail(doc_state: Any) -> str:
+        return str(status_output.status(doc_state, view(), "id1", names, {})["missing"][0]["detail"])
 
     assert detail(state(promise(A, state=FAILING, reason="the container ended with code 1"))) == (
         "the container ended with code 1"
@@ -147,49 +149,49 @@ def test_a_missing_slot_says_what_it_waits_for() -> None:
     assert status_output.status(reserved, view(), "id1", names, {})["slots"][0]["state"] == "held"
 
 
-def test_promises_show_the_assessment_of_every_member_and_unknown_for_the_silent() -> None:
-    said = state(promise(B), promise(C, state=WITHDRAWN))
+def test_promises_show_each_members_assessment_and_unknown_for_members_without_a_report() -> None:
+    doc_state = state(promise(B), promise(C, state=WITHDRAWN))
     reports = {A: report(A, assessments={f"{B}/web/1": "kept"})}
-    (shown,) = status_output.promises(said, names, reports, [A, B])["promises"]
+    (shown,) = status_output.promises(doc_state, names, reports, [A, B])["promises"]
     assert (shown["node_name"], shown["state"], shown["claim"]) == ("host-2", "healthy", "1")
     assert shown["assessments"] == {"host-1": "kept", "host-2": "unknown"}
 
 
-def test_endpoints_are_where_healthy_slots_of_live_nodes_answer() -> None:
-    said = state(promise(A), promise(B, "web/2"), specs=TWO)
+def test_endpoints_list_only_healthy_slots_on_live_nodes() -> None:
+    doc_state = state(promise(A), promise(B, "web/2"), specs=TWO)
     reports = {A: report(A, "web/1"), B: report(B, "web/2")}
-    shown = status_output.endpoints(said, view(), names, reports)["endpoints"]
+    shown = status_output.endpoints(doc_state, view(), names, reports)["endpoints"]
     assert [(e["slot"], e["address"], e["port"]) for e in shown] == [
         ("web/1", "10.0.0.1", 32768),
         ("web/2", "10.0.0.2", 32768),
     ]
-    dead = status_output.endpoints(said, view(A, alive=[A]), names, reports)["endpoints"]
+    dead = status_output.endpoints(doc_state, view(A, alive=[A]), names, reports)["endpoints"]
     assert [e["slot"] for e in dead] == ["web/1"]
-    failing = replace(said, promises=(promise(A, state=FAILING), promise(B, "web/2")))
+    failing = replace(doc_state, promises=(promise(A, state=FAILING), promise(B, "web/2")))
     assert [e["slot"] for e in status_output.endpoints(failing, view(), names, reports)["endpoints"]] == ["web/2"]
 
 
-def test_a_status_shows_where_the_data_are_and_how_large() -> None:
+def test_a_status_shows_the_location_and_size_of_data() -> None:
     db = service("db", mounts=(Mount(MountType.VOLUME, "data", "/data"),), partition=Partition.HOLD)
-    said = state(specs={G1: spec(db)}, homes=(Home(E, "db/1", 0, 1, ("data",), "host-5"),), format=2)
-    rows = status_output.data(said, names, {E: report(E, sizes={"data": 7})})
+    doc_state = state(specs={G1: spec(db)}, homes=(Home(E, "db/1", 0, 1, ("data",), "host-5"),), format=2)
+    rows = status_output.data(doc_state, names, {E: report(E, sizes={"data": 7})})
     assert rows == [{"slot": "db/1", "source": "data", "node": E, "node_name": "host-5", "size_bytes": 7}]
-    assert status_output.data(said, names, {})[0]["size_bytes"] is None
+    assert status_output.data(doc_state, names, {})[0]["size_bytes"] is None
 
 
-def test_an_endpoint_of_one_host_address_keeps_it() -> None:
+def test_an_endpoint_bound_to_one_host_address_shows_that_address() -> None:
     own = report(A, "web/1")
     own["containers"][0]["ports"][0]["host_ip"] = "127.0.0.1"
     (shown,) = status_output.endpoints(state(promise(A)), view(), names, {A: own})["endpoints"]
     assert shown["address"] == "127.0.0.1"
 
 
-def test_a_report_has_what_only_its_node_knows() -> None:
+def test_a_report_contains_the_local_state_of_its_node() -> None:
     restart_states = {
         "web/1": RestartState(restarts=3, reason="the container ended with code 1"),
         "web/2": RestartState(),
     }
-    said = status_output.report(
+    built = status_output.report(
         state(promise(B)),
         view(A),
         [],
@@ -199,7 +201,7 @@ def test_a_report_has_what_only_its_node_knows() -> None:
         "disk full",
         sizes={"data": 7},
     )
-    assert said == {
+    assert built == {
         "containers": [],
         "restarts": {"web/1": 3},
         "reasons": {"web/1": "the container ended with code 1"},
@@ -211,25 +213,25 @@ def test_a_report_has_what_only_its_node_knows() -> None:
     }
 
 
-def test_a_report_is_read_back_as_far_as_it_is_one() -> None:
-    said = report(B, "web/1", restarts={"web/1": 2}, declined={"web/2": {"not enough CPU": 3}})
-    read = status_output.validate_report({**said, "of a later version": 1})
+def test_report_validation_ignores_unknown_keys_and_discards_invalid_reports() -> None:
+    sent = report(B, "web/1", restarts={"web/1": 2}, declined={"web/2": {"not enough CPU": 3}})
+    read = status_output.validate_report({**sent, "of a later version": 1})
     assert {key: read[key] for key in ("restarts", "declined", "address")} == {
-        key: said[key] for key in ("restarts", "declined", "address")
+        key: sent[key] for key in ("restarts", "declined", "address")
     }
-    shown = [status_output.status(state(promise(B)), view(), "id1", names, {B: one})["slots"] for one in (said, read)]
+    shown = [status_output.status(state(promise(B)), view(), "id1", names, {B: one})["slots"] for one in (sent, read)]
     assert shown[0] == shown[1]
-    assert status_output.validate_report({**said, "reasons": {"web/1": 5}}) == {}
+    assert status_output.validate_report({**sent, "reasons": {"web/1": 5}}) == {}
 
 
-def test_reports_that_say_nothing_do_no_harm() -> None:
-    said = state(promise(A), promise(B, "web/2"), specs=TWO)
+def test_empty_reports_are_tolerated() -> None:
+    doc_state = state(promise(A), promise(B, "web/2"), specs=TWO)
     nothing: dict[NodeId, status_output.Json] = {A: {}, B: {}}
-    assert status_output.endpoints(said, view(), names, nothing) == {"endpoints": []}
-    assert len(status_output.status(said, view(), "id1", names, nothing)["slots"]) == 2
+    assert status_output.endpoints(doc_state, view(), names, nothing) == {"endpoints": []}
+    assert len(status_output.status(doc_state, view(), "id1", names, nothing)["slots"]) == 2
 
 
-def test_a_plain_process_is_not_told_of_a_docker_that_is_away() -> None:
+def test_a_process_replica_does_not_show_a_docker_outage_as_its_reason() -> None:
     services = spec(service("web"), service("worker", runtime=RuntimeName.PROCESS))
     both = state(promise(A, "web/1"), promise(A, "worker/1"), specs={G1: services})
     status = status_output.status(both, view(), "id", str, {A: {"trouble": "its docker engine does not answer"}})

@@ -25,17 +25,17 @@ DB = service("db", mounts=(DATA,), partition=Partition.HOLD)
 HOME = Home(A, "db/1", 0, 1, ("data",), "alpha")
 
 
-def test_a_volume_is_needed_where_the_slots_data_are_and_while_no_operator_says_otherwise() -> None:
+def test_a_volume_is_needed_on_the_home_node_of_its_slot_until_an_operator_moves_the_slot() -> None:
     known = state(specs={G1: spec(DB)}, homes=(HOME,), format=2)
     assert slots_needing(known, A, Volume("shop_data")) == ["db/1"]
-    assert slots_needing(known, A, Volume("data")) == ["db/1"], "one with a name of its own"
+    assert slots_needing(known, A, Volume("data")) == ["db/1"], "a volume with an explicit name"
     assert slots_needing(known, A, Volume("shop_logs")) == []
     assert slots_needing(known, B, Volume("shop_data")) == []
     assert slots_needing(replace(known, moves=(Move("db/1", 1, B),)), A, Volume("shop_data")) == []
     assert slots_needing(replace(known, homes=(HOME, replace(HOME, node=B, since=0))), A, Volume("shop_data")) == []
 
 
-def test_an_anonymous_volume_is_needed_while_its_slot_is_kept_here() -> None:
+def test_an_anonymous_volume_is_needed_while_its_slot_runs_here() -> None:
     known = state(promise(A, "web/1"))
     volume = Volume("f00", labels=VolumeLabels("id", "web/1", A), is_anonymous=True)
     assert slots_needing(known, A, volume) == ["web/1"]
@@ -48,7 +48,7 @@ class Host:
 
     def __init__(self) -> None:
         self.asked: list[RequestIo] = []
-        self.told: list[Mapping[str, int]] = []
+        self.reported: list[Mapping[str, int]] = []
         self._numbers = 0
         self._alarms: list[SetAlarm] = []
         self.clock = Clock(self._alarms.extend, self.number)
@@ -60,7 +60,7 @@ class Host:
         return self._numbers
 
     def ask(self) -> None:
-        self.volumes.sizes(lambda sizes: self.told.append(dict(sizes)))
+        self.volumes.sizes(lambda sizes: self.reported.append(dict(sizes)))
 
     def count(self, volumes: Sequence[Volume]) -> None:
         self.questions.answered(self.asked[-1].number, VolumesSeen({"docker": volumes}))
@@ -72,7 +72,7 @@ class Host:
             self.clock.passed(alarm.alarm.token)
 
 
-class Keeper(Host):
+class NodeWithData(Host):
     """A fake node that has retained data of ``shop`` and records the replies to commands."""
 
     node = A
@@ -99,8 +99,8 @@ class Keeper(Host):
         self.failures.append(error)
 
 
-def test_without_labels_only_what_an_application_has_used_here_is_listed_or_removed() -> None:
-    host = Keeper()
+def test_unlabelled_volumes_are_listed_or_removed_only_if_an_application_used_them_here() -> None:
+    host = NodeWithData()
     commands = VolumeCommands(host)
     present = [
         Volume("my_backup", application="my"),
@@ -116,39 +116,39 @@ def test_without_labels_only_what_an_application_has_used_here_is_listed_or_remo
     assert not any(isinstance(asked.question, RemoveVolume) for asked in host.asked)
 
 
-def test_sizes_are_counted_once_for_all_who_ask_within_a_while() -> None:
+def test_volume_sizes_are_measured_once_and_cached() -> None:
     host = Host()
     host.ask()
     host.ask()
     assert host.asked == [RequestIo(host.asked[0].number, ListVolumes(with_sizes=True))]
     host.count([Volume("shop_data", size_bytes=7), Volume("unknown")])
     host.ask()
-    assert host.told == [{"shop_data": 7}] * 3
+    assert host.reported == [{"shop_data": 7}] * 3
     assert len(host.asked) == 1
     host.wait(COUNT_AGAIN_S)
     host.ask()
     assert len(host.asked) == 2
 
 
-def test_sizes_that_were_counted_for_a_list_are_those_of_the_next_status() -> None:
+def test_sizes_measured_for_a_volume_list_update_the_cache() -> None:
     host = Host()
     host.ask()
     host.count([Volume("shop_data", size_bytes=0)])
     host.volumes.look(lambda seen: None, with_sizes=True)
     host.count([Volume("shop_data", size_bytes=6)])
     host.ask()
-    assert host.told == [{"shop_data": 0}, {"shop_data": 6}]
+    assert host.reported == [{"shop_data": 0}, {"shop_data": 6}]
 
 
-def test_nobody_waits_long_for_an_engine_that_counts_for_minutes() -> None:
+def test_a_size_request_times_out_when_the_engine_is_slow() -> None:
     host = Host()
     host.ask()
     host.wait(SIZES_TIMEOUT_S)
-    assert host.told == [{}]
+    assert host.reported == [{}]
     host.wait(600.0)
     host.ask()
-    assert len(host.asked) == 1, "it is still counting"
-    assert host.told == [{}, {}]
+    assert len(host.asked) == 1, "the first measurement is still running"
+    assert host.reported == [{}, {}]
     host.count([Volume("shop_data", size_bytes=7)])
     host.ask()
-    assert host.told[-1] == {"shop_data": 7}
+    assert host.reported[-1] == {"shop_data": 7}

@@ -1,4 +1,4 @@
-"""Members that claim addresses in a document, and nothing else."""
+"""Fake members that only claim network addresses in a deployment's document."""
 
 from __future__ import annotations
 
@@ -27,13 +27,13 @@ NET = DEFAULT_NETWORK
 
 
 def address_of(state: State, node: NodeId, slot: Slot, network: str = NET) -> str:
-    """Empty: there is none."""
+    """Return the slot's address on ``node``, or an empty string if it has none."""
     return state.allocation.addresses(network).get((node, slot), "")
 
 
 @dataclass
 class Host:
-    """A member, and the slots of which it has containers."""
+    """A member, and the slots for which it has containers."""
 
     copy: Copy
     slots: set[Slot] = field(default_factory=set)
@@ -60,7 +60,7 @@ class Host:
         self.promise(slot, PromiseState.WITHDRAWN)
 
     def claim(self, alive: Iterable[NodeId] = NODES) -> Claims:
-        """Claim what has to be claimed. A container whose address counts keeps that."""
+        """Write the claims that are due, and assert that valid addresses stay the same unless a range is claimed."""
         before = self.addresses()
         due = claims(self.state, view(self.node, alive), self.slots, self.occupied)
         write(self.copy, lambda draft: record_claims(draft, due))
@@ -69,16 +69,16 @@ class Host:
         return due
 
     def addresses(self, network: str = NET) -> dict[Slot, str]:
-        """Of the containers that are in that network."""
-        there = [slot for slot in sorted(self.slots) if network in networks_of(self.state.service(slot))]
-        return {slot: address_of(self.state, self.node, slot, network) for slot in there}
+        """Return the addresses of the containers that are attached to ``network``."""
+        attached = [slot for slot in sorted(self.slots) if network in networks_of(self.state.service(slot))]
+        return {slot: address_of(self.state, self.node, slot, network) for slot in attached}
 
     def networks(self, alive: Iterable[NodeId] = NODES) -> dict[str, PrivateNetwork]:
-        """What its host is to have, by the names of the networks."""
+        """Return the private networks that this host must set up, by name."""
         ids = {network_id(ID, network): network for network in self.state.networks}
-        there = view(self.node, alive)
-        told_more = list(clients(ID, self.state, there, {}))
-        return {ids[found.id]: found for found in private_networks(self.state, there, ID, told_more)}
+        cluster_view = view(self.node, alive)
+        dns_clients = list(clients(ID, self.state, cluster_view, {}))
+        return {ids[found.id]: found for found in private_networks(self.state, cluster_view, ID, dns_clients)}
 
     def network(self, alive: Iterable[NodeId] = NODES) -> PrivateNetwork:
         (found,) = self.networks(alive).values()
@@ -88,7 +88,7 @@ class Host:
 def application(
     nodes: Sequence[NodeId], *services: Service, format: int = NETWORKS_SINCE, networks: tuple[Network, ...] = ()
 ) -> list[Host]:
-    """All of ``nodes`` are members, and the first one has deployed the application. Nobody has claimed anything."""
+    """Return one host per node. All are members, the first has deployed the application, and none has claims yet."""
     hosts = [Host(Copy(node)) for node in nodes]
     first, generation = hosts[0].copy, Generation(INSTANCE, 1 << 16, nodes[0])
     wanted = replace(spec(*(services or (service(replicas=9),))), networks=networks)
@@ -102,17 +102,17 @@ def application(
 
 
 def settle(hosts: Sequence[Host]) -> None:
-    """All see each other, and claim until nobody has anything to claim."""
+    """Sync all hosts and let them claim, until no host has anything left to claim."""
     alive = [host.node for host in hosts]
     for _ in range(8):
         meet(*(host.copy for host in hosts))
         if not [due for host in hosts if (due := host.claim(alive)) != Claims()]:
             return
-    raise AssertionError("they go on claiming")
+    raise AssertionError("the hosts never stop claiming")
 
 
 def assert_sound(hosts: Sequence[Host]) -> None:
-    """All say the same, and in each network no two containers have one address."""
+    """Assert that all hosts agree on the allocation, and that no two containers in a network share an address."""
     ranges = hosts[0].state.allocation.ranges
     assert not [pair for pair in itertools.combinations(ranges.values(), 2) if pair[0].overlaps(pair[1])]
     assert [host.state.allocation.ranges for host in hosts] == [ranges] * len(hosts)

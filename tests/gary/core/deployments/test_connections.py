@@ -1,4 +1,4 @@
-"""What a host's containers reach by which name, and what they are told that others are not."""
+"""Tests of which addresses a host's containers reach under which name, and of per-container DNS settings."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.gary.facts import G2, A, B, C, promise, service, spec
 from tests.gary.members import ID
 
 
-def test_a_name_stands_for_healthy_replicas_alone() -> None:
+def test_a_service_name_leads_only_to_healthy_replicas() -> None:
     hosts = application([A, B, C], service("db", replicas=4))
     for index, host in enumerate(hosts, 1):
         host.keep(f"db/{index}")
@@ -38,7 +38,7 @@ def test_a_name_stands_for_healthy_replicas_alone() -> None:
     hosts[0].promise("db/1", PromiseState.FAILING)
     found = hosts[0].network([A, B])
     assert found.virtual == (VirtualAddress(address, (two,)),)
-    assert dict(found.names)["db.1"] == (one,), "who asks for this one wants no other"
+    assert dict(found.names)["db.1"] == (one,), "a replica's own name resolves even if it is unhealthy"
     hosts[0].drop("db/1")
     assert hosts[0].network([A]).virtual == (VirtualAddress(address, ()),)
 
@@ -57,7 +57,7 @@ def test_while_a_slot_is_handed_over_the_old_container_serves_until_the_new_one_
     assert old.network().virtual[0].replicas == (new.addresses()["web/1"],)
 
 
-def test_nobody_is_led_to_a_second_set_of_data() -> None:
+def test_traffic_never_goes_to_a_replica_with_a_second_copy_of_the_data() -> None:
     data = (Mount(MountType.VOLUME, "data", "/data"),)
     home, second = application([A, B], service("db", mounts=data, partition=Partition.HOLD))
     for host in (home, second):
@@ -69,7 +69,7 @@ def test_nobody_is_led_to_a_second_set_of_data() -> None:
 
 
 def in_two_networks() -> tuple[Host, Host]:
-    """A keeps ``db/1`` and ``web/1``, and B ``web/2`` and ``proxy/1``. ``web`` is in both networks."""
+    """Return hosts A (runs ``db/1``, ``web/1``) and B (``web/2``, ``proxy/1``). ``web`` is in both networks."""
     services = (
         service("db", networks=("back",), aliases=(Alias("Store"),)),
         service("web", replicas=2, networks=("back", "front"), aliases=(Alias("site", "front"),)),
@@ -101,7 +101,7 @@ def test_a_host_has_only_the_networks_that_its_containers_are_in() -> None:
     assert set(host.networks()) == {"back"}
 
 
-def test_a_container_has_a_place_in_each_network_and_the_first_one_has_a_way_out() -> None:
+def test_a_container_is_attached_to_each_network_and_the_external_one_comes_first() -> None:
     one, _ = in_two_networks()
     web = one.state.services["web"]
     places = attachments(ID, one.state, A, "web/1", web, 1420, {})
@@ -109,7 +109,7 @@ def test_a_container_has_a_place_in_each_network_and_the_first_one_has_a_way_out
     assert [place.address for place in places] == [one.addresses(name)["web/1"] for name in ("front", "back")]
 
 
-def test_a_container_that_is_about_to_get_into_another_network_is_not_there_yet() -> None:
+def test_a_container_is_not_listed_in_a_new_network_before_it_is_updated() -> None:
     (host,) = application([A], service("web", networks=("back",)), service("db", networks=("front",)))
     host.keep("web/1", "db/1")
     host.claim()
@@ -121,7 +121,7 @@ def test_a_container_that_is_about_to_get_into_another_network_is_not_there_yet(
     assert dict(host.networks()["back"].names)["tasks.web"] == (host.addresses("back")["web/1"],)
 
 
-def test_a_network_that_nobody_is_in_any_more_is_gone() -> None:
+def test_a_network_without_containers_is_removed() -> None:
     (host,) = application([A], service("web", networks=("back",)))
     host.keep("web/1")
     host.claim()
@@ -132,10 +132,10 @@ def test_a_network_that_nobody_is_in_any_more_is_gone() -> None:
     assert set(host.networks()) == {"front"}
 
 
-# Further names
+# Aliases and DNS round robin
 
 
-def test_an_alias_stands_for_what_the_service_does_and_one_of_several_for_all_their_healthy_replicas() -> None:
+def test_an_alias_resolves_like_its_service_and_a_shared_alias_to_all_healthy_replicas() -> None:
     aliases = (Alias("all"), Alias("web"))
     (host,) = application(
         [A],
@@ -148,10 +148,10 @@ def test_an_alias_stands_for_what_the_service_does_and_one_of_several_for_all_th
     names, addresses = dict(host.network().names), host.addresses()
     assert names["only"] == names["db"]
     assert names["all"] == (addresses["db/1"], addresses["web/1"])
-    assert names["web"] == (host.network().virtual[1].address,), "a service's own name is no other one's alias"
+    assert names["web"] == (host.network().virtual[1].address,), "a service name takes precedence over an alias"
 
 
-def test_with_dnsrr_a_name_stands_for_the_healthy_replicas() -> None:
+def test_with_dnsrr_a_name_resolves_to_the_healthy_replicas() -> None:
     (host,) = application([A], service("db", replicas=2, endpoint_mode=EndpointMode.DNSRR))
     host.keep("db/1", "db/2")
     host.promise("db/1", PromiseState.FAILING)
@@ -160,10 +160,10 @@ def test_with_dnsrr_a_name_stands_for_the_healthy_replicas() -> None:
     assert host.network().virtual == ()
 
 
-# What single containers are told
+# Per-container DNS settings
 
 
-def test_who_is_in_several_networks_hears_the_names_of_all() -> None:
+def test_a_container_in_several_networks_resolves_the_names_of_all_of_them() -> None:
     one, _ = in_two_networks()
     back, front = (one.networks()[name] for name in ("back", "front"))
     db, web = (one.addresses("back")[slot] for slot in ("db/1", "web/1"))
@@ -173,7 +173,7 @@ def test_who_is_in_several_networks_hears_the_names_of_all() -> None:
     }
 
 
-def test_a_link_is_a_name_that_one_service_alone_has_for_another_in_a_network_of_both() -> None:
+def test_a_link_resolves_only_for_the_linking_service_and_only_in_a_shared_network() -> None:
     links = (("Database", "db"), ("nobody", "lonely"))
     (host,) = application(
         [A],
@@ -192,10 +192,10 @@ def test_a_link_is_a_name_that_one_service_alone_has_for_another_in_a_network_of
     assert not [other for other in found["back"].clients if "database" in dict(other.names)]
 
 
-# Ports of all members
+# Ingress ports
 
 
-def test_a_port_leads_to_the_healthy_replicas_from_every_member_also_without_a_container() -> None:
+def test_an_ingress_port_reaches_healthy_replicas_from_members_without_a_container() -> None:
     web = service("web", networks=("back", "front"), ingress=(Port(80, host=8080),))
     one, other = application([A, B], web, service("db", networks=("back",)), networks=(Network("back", internal=True),))
     one.keep("web/1")
@@ -208,7 +208,7 @@ def test_a_port_leads_to_the_healthy_replicas_from_every_member_also_without_a_c
     assert one.networks()["front"].ingress == (Ingress(8080, "tcp", 80, ()),)
 
 
-def test_a_member_whose_host_uses_the_addresses_otherwise_has_no_part_in_a_network_for_its_ports_alone() -> None:
+def test_a_host_with_a_conflicting_address_range_does_not_join_a_network_just_for_ingress() -> None:
     one, other = application([A, B], service("web", ingress=(Port(80, host=8080),)))
     one.keep("web/1")
     one.claim()

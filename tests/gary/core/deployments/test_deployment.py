@@ -1,4 +1,4 @@
-"""One member of a deployment: what it starts, stops and says, and what has to be on its disk before."""
+"""Tests of one deployment member: what it starts, stops and sends, and what must be on its disk first."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ from tests.gary.facts import G1, G2, G3, INSTANCE, A, B, C, D, promise, room, se
 from tests.gary.members import ID, Member, epochs, group, later, talk
 
 
-def begin_anew(member: Member, snapshot: bytes) -> Member:
-    """The same node with nothing on its disk, given a document that a fellow has."""
+def with_empty_disk(member: Member, snapshot: bytes) -> Member:
+    """Return the same node with an empty disk and a document received from another member."""
     reset = Member(member.node, member.present, has_engine=True)
     reset.deployment = Deployment(ID, reset.open_document(snapshot), reset, reset.now, is_restored=False)
     return reset
@@ -43,10 +43,10 @@ def stopped(member: Member) -> list[Slot]:
     return [container.labels.slot for container in member.stopped]
 
 
-# Durable before told, and before done
+# Write to disk before sending or acting
 
 
-def test_a_slot_that_a_node_claims_is_started_when_the_claim_is_on_its_disk() -> None:
+def test_a_claimed_slot_starts_only_after_the_claim_is_on_disk() -> None:
     members = group(A, B)
     members[A].write(lambda draft: draft.deploy(G2, spec(service(replicas=3), resilience=1)))
     talk(members)
@@ -60,9 +60,9 @@ def test_a_slot_that_a_node_claims_is_started_when_the_claim_is_on_its_disk() ->
     assert started(members[A]) == ["web/3"]
 
 
-def test_a_promise_that_comes_with_an_invitation_is_kept_when_the_document_is_on_the_disk() -> None:
+def test_a_promise_received_with_an_invitation_is_acted_on_only_after_the_document_is_on_disk() -> None:
     members = group(A, B)
-    reset = begin_anew(members[A], members[B].document.replica.save())
+    reset = with_empty_disk(members[A], members[B].document.replica.save())
     reset.deployment.replication.save(reset.now)
     reset.deployment.received_invitation(B, Invitation(1, ID, (), b""), reset.now)
     reset.deployment.evaluate(reset.now)
@@ -73,15 +73,15 @@ def test_a_promise_that_comes_with_an_invitation_is_kept_when_the_document_is_on
 
 
 @pytest.mark.parametrize("epoch", [0, 1])
-def test_a_promise_of_its_own_that_a_node_hears_of_from_a_fellow_is_kept_when_it_is_on_its_disk(epoch: int) -> None:
+def test_an_own_promise_learned_from_a_peer_is_acted_on_only_after_it_is_on_disk(epoch: int) -> None:
     members = group(A, B)
     members[A].write(lambda draft: draft.deploy(G2, spec(service(replicas=3), resilience=1)))
     talk(members)
     old = members[A].document.replica.save()
     members[A].deployment.received_invitation(B, Invitation(1, ID, ("web/3",), b""), members[A].now)
     talk(members)
-    go_on_alone(members[B], epoch)
-    reset = members[A] = begin_anew(members[A], old)
+    advance_to_epoch(members[B], epoch)
+    reset = members[A] = with_empty_disk(members[A], old)
     reset.deployment.replication.save(reset.now)
     reset.flush()
     reset.deployment.evaluate(reset.now)
@@ -97,7 +97,7 @@ def test_a_promise_of_its_own_that_a_node_hears_of_from_a_fellow_is_kept_when_it
     assert started(reset) == ["web/1", "web/3"]
 
 
-def go_on_alone(member: Member, epoch: int) -> None:
+def advance_to_epoch(member: Member, epoch: int) -> None:
     present, member.present = member.present, [member.node]
     while member.document.epoch < epoch:
         member.fill()
@@ -106,7 +106,7 @@ def go_on_alone(member: Member, epoch: int) -> None:
     member.present = present
 
 
-def test_who_waits_for_fellows_hears_of_them_soon_though_all_they_said_was_lost() -> None:
+def test_a_member_waiting_for_acknowledgements_syncs_again_soon_after_message_loss() -> None:
     members = group(A, B)
     done: list[tuple[NodeId, ...]] = []
     change = members[A].write(lambda draft: draft.record_failure(G1, "web/1"))
@@ -123,10 +123,10 @@ def test_who_waits_for_fellows_hears_of_them_soon_though_all_they_said_was_lost(
     assert done == [(A, B)]
 
 
-# A disk that takes nothing
+# Disk write failures
 
 
-def test_a_member_that_cannot_write_looks_for_nobody_and_does_when_it_can() -> None:
+def test_a_member_does_not_call_for_volunteers_until_it_can_write_again() -> None:
     member = group(A)[A]
     member.present = [A, B]
     member.write(lambda draft: draft.deploy(G2, spec(service(replicas=3), resilience=1)))
@@ -141,7 +141,7 @@ def test_a_member_that_cannot_write_looks_for_nobody_and_does_when_it_can() -> N
     assert isinstance(member.sent[-1][1], CallForVolunteers)
 
 
-def test_what_fellows_say_to_a_member_that_cannot_write_piles_up_nowhere() -> None:
+def test_messages_to_a_member_that_cannot_write_do_not_queue_up_writes() -> None:
     members = group(A, B)
     members[A].write(lambda draft: draft.record_failure(G1, "web/1"))
     members[A].fail()
@@ -158,7 +158,7 @@ def test_what_fellows_say_to_a_member_that_cannot_write_piles_up_nowhere() -> No
     assert members[B].document.state == members[A].document.state
 
 
-def test_a_member_whose_disk_works_again_hears_what_it_has_missed_before_it_starts_anything() -> None:
+def test_a_member_whose_disk_recovers_syncs_before_it_starts_containers() -> None:
     members = group(A, B)
     member = members[A]
     member.has_engine = True
@@ -176,17 +176,17 @@ def test_a_member_whose_disk_works_again_hears_what_it_has_missed_before_it_star
     assert started(member) == []
     talk(members)
     member.deployment.evaluate(member.now)
-    assert started(member) == [], "nobody wants it any more"
+    assert started(member) == [], "the slot was scaled away in the meantime"
 
 
 # Invitations
 
 
 def call(member: Member, answers: Sequence[NodeId]) -> None:
-    """It asks for volunteers, ``answers`` have room, and it chooses among them."""
+    """Let ``member`` call for volunteers, receive offers from the nodes in ``answers``, and choose among them."""
     member.deployment.evaluate(member.now)
     while not (calls := [message for _, message in member.sent if isinstance(message, CallForVolunteers)]):
-        assert member.now < 110.0  # Another member, if there is one, has the first word.
+        assert member.now < 110.0  # Another member may be ahead in the failover order.
         member.now += 1.0
         member.flush()
         member.deployment.evaluate(member.now)
@@ -202,7 +202,7 @@ def invited(member: Member) -> dict[NodeId, tuple[Slot, ...]]:
     return {to: message.slots for to, message in member.sent if isinstance(message, Invitation)}
 
 
-def test_who_is_chosen_is_invited_when_that_is_durable() -> None:
+def test_a_chosen_node_is_invited_only_after_the_choice_is_on_disk() -> None:
     member = group(A)[A]
     member.present = [A, B, C]
     member.write(lambda draft: draft.deploy(G2, spec(service(replicas=3), resilience=1)))
@@ -213,7 +213,7 @@ def test_who_is_chosen_is_invited_when_that_is_durable() -> None:
     assert sorted(invited(member).values()) == [("web/2",), ("web/3",)]
 
 
-def test_nobody_is_invited_for_what_is_not_wanted_any_more_when_the_choice_is_durable() -> None:
+def test_no_invitation_is_sent_for_a_slot_that_was_removed_before_the_choice_reached_the_disk() -> None:
     member = group(A)[A]
     member.present = [A, B, C]
     member.write(lambda draft: draft.deploy(G2, spec(service(replicas=3), resilience=1)))
@@ -224,24 +224,24 @@ def test_nobody_is_invited_for_what_is_not_wanted_any_more_when_the_choice_is_du
     assert list(invited(member).values()) == [("web/2",)]
 
 
-def test_nobody_is_invited_with_the_document_of_an_epoch_that_is_over() -> None:
+def test_no_invitation_is_sent_with_the_document_of_a_past_epoch() -> None:
     members = group(A, B)
     members[A].present = [A, B, C]
     members[A].write(lambda draft: draft.deploy(G2, spec(service(replicas=3), resilience=1)))
     members[A].flush()
     call(members[A], [B, C])
-    go_on_alone(members[B], 1)
+    advance_to_epoch(members[B], 1)
     members[A].hear(B, Snapshot(ID, 1, members[B].document.replica.save()))
     assert members[A].document.epoch == 1
     members[A].flush()
     assert invited(members[A]) == {}
 
 
-# Containers that no promise speaks of
+# Containers without a promise
 
 
 @pytest.mark.parametrize("state", [ContainerState.RUNNING, ContainerState.EXITED])
-def test_a_container_on_a_slot_beyond_the_replicas_is_stopped_though_nobody_keeps_the_slot(
+def test_a_container_beyond_the_replica_count_is_stopped_though_no_node_runs_its_slot(
     state: ContainerState,
 ) -> None:
     member = group(A)[A]
@@ -252,7 +252,7 @@ def test_a_container_on_a_slot_beyond_the_replicas_is_stopped_though_nobody_keep
     assert {promise.slot for promise in member.document.state.promises} == {"web/1"}
 
 
-def test_a_container_that_still_runs_is_kept_when_whoever_had_its_slot_instead_is_gone() -> None:
+def test_a_running_container_is_adopted_when_the_node_that_took_its_slot_is_down() -> None:
     members = group(A, B)
     member = members[A]
     members[B].write(lambda draft: draft.promise(promise(B, "web/1", lamport=1)))
@@ -266,7 +266,7 @@ def test_a_container_that_still_runs_is_kept_when_whoever_had_its_slot_instead_i
     assert [promise.slot for promise in member.document.state.promises_of(A)] == ["web/1"]
 
 
-def test_a_container_of_a_slot_that_was_handed_over_is_stopped_though_its_new_keeper_is_gone() -> None:
+def test_a_container_that_was_handed_over_is_stopped_even_if_its_new_node_is_down() -> None:
     member = group(A)[A]
     withdrawn = replace(member.keeps, state=PromiseState.WITHDRAWN)
     member.write(lambda draft: draft.promise(withdrawn))
@@ -277,7 +277,7 @@ def test_a_container_of_a_slot_that_was_handed_over_is_stopped_though_its_new_ke
     assert stopped(member) == ["web/1"]
 
 
-def test_an_ended_container_on_a_slot_that_is_wanted_stays_while_nobody_keeps_the_slot() -> None:
+def test_an_exited_container_stays_while_its_slot_is_wanted_and_unassigned() -> None:
     member = group(A)[A]
     member.write(lambda draft: draft.deploy(G2, spec(service(replicas=2), resilience=1)))
     member.has_engine = True
@@ -286,7 +286,7 @@ def test_an_ended_container_on_a_slot_that_is_wanted_stays_while_nobody_keeps_th
     assert stopped(member) == []
 
 
-def test_who_has_containers_and_no_document_hears_which_of_them_nobody_wants() -> None:
+def test_a_node_with_orphans_is_told_which_of_them_to_stop() -> None:
     member = group(A)[A]
     member.present = [A, B]
     member.write(lambda draft: draft.deploy(G2, spec(service(replicas=2), resilience=1)))
@@ -301,46 +301,46 @@ def test_who_has_containers_and_no_document_hears_which_of_them_nobody_wants() -
     assert invited(member) == {B: ()}
 
 
-# Who comes and who goes
+# Cluster membership changes
 
 OTHERS = [f"{number:032x}" for number in range(100, 110)]
 
 
-def looks_anew(member: Member, node: NodeId, change: NodeChange) -> bool:
+def reevaluates(member: Member, node: NodeId, change: NodeChange) -> bool:
     return member.deployment.members_changed(node, change, member.now)
 
 
 @pytest.mark.parametrize("change", [NodeChange.CAME, NodeChange.WENT, NodeChange.OFFERS])
-def test_what_strangers_of_a_large_cluster_do_is_nothing_to_a_deployment_that_is_whole(change: NodeChange) -> None:
+def test_a_converged_deployment_in_a_large_cluster_ignores_changes_to_non_members(change: NodeChange) -> None:
     members = resilient_group()
-    whole = members[B]
-    whole.present = [*whole.present, *OTHERS]
-    whole.deployment.evaluate(whole.now)
-    assert not looks_anew(whole, OTHERS[0], change)
-    assert looks_anew(whole, A, change)
+    converged = members[B]
+    converged.present = [*converged.present, *OTHERS]
+    converged.deployment.evaluate(converged.now)
+    assert not reevaluates(converged, OTHERS[0], change)
+    assert reevaluates(converged, A, change)
 
 
-def test_who_comes_or_offers_something_may_be_what_a_vacant_slot_has_waited_for() -> None:
+def test_an_unassigned_slot_is_reevaluated_when_a_node_joins_or_offers_capacity() -> None:
     members = resilient_group()
     looking = members[A]
     looking.present = [*looking.present, *OTHERS]
     looking.write(lambda draft: draft.deploy(G3, spec(service(replicas=6), resilience=2)))
     talk(members)
     looking.deployment.evaluate(looking.now)
-    assert [looks_anew(looking, OTHERS[0], change) for change in (NodeChange.CAME, NodeChange.OFFERS)] == [True, True]
-    assert not looks_anew(looking, OTHERS[0], NodeChange.WENT)
+    assert [reevaluates(looking, OTHERS[0], change) for change in (NodeChange.CAME, NodeChange.OFFERS)] == [True, True]
+    assert not reevaluates(looking, OTHERS[0], NodeChange.WENT)
 
 
-def test_what_anybody_does_counts_where_each_node_has_a_slot_and_where_nodes_are_few() -> None:
+def test_every_node_change_is_evaluated_for_global_services_and_in_small_clusters() -> None:
     everywhere, few = resilient_group()[A], resilient_group()[A]
     everywhere.present = [*everywhere.present, *OTHERS]
     everywhere.write(lambda draft: draft.deploy(G3, spec(service(mode=Mode.GLOBAL), resilience=2)))
     everywhere.flush()
     for member in (everywhere, few):
-        assert [looks_anew(member, OTHERS[0], change) for change in (NodeChange.CAME, NodeChange.WENT)] == [True, True]
+        assert [reevaluates(member, OTHERS[0], change) for change in (NodeChange.CAME, NodeChange.WENT)] == [True, True]
 
 
-# Who holds nothing
+# Members without the document
 
 
 def resilient_group() -> dict[NodeId, Member]:
@@ -350,7 +350,7 @@ def resilient_group() -> dict[NodeId, Member]:
     return members
 
 
-def test_a_member_that_says_that_it_holds_nothing_is_given_the_document() -> None:
+def test_a_member_that_reports_having_no_document_is_sent_the_document() -> None:
     members = resilient_group()
     members[B].hear(C, Without(ID, has_left=False))
     (invitation,) = [message for to, message in members[B].sent if to == C and isinstance(message, Invitation)]
@@ -360,74 +360,72 @@ def test_a_member_that_says_that_it_holds_nothing_is_given_the_document() -> Non
     )
 
 
-def test_a_member_that_says_so_again_and_again_is_given_the_document_once_in_a_while() -> None:
+def test_resending_the_document_is_rate_limited() -> None:
     members = resilient_group()
-    giver = members[B]
+    sender = members[B]
 
     def given() -> int:
-        return sum(to == C and isinstance(message, Invitation) for to, message in giver.sent)
+        return sum(to == C and isinstance(message, Invitation) for to, message in sender.sent)
 
     for _ in range(100):
-        giver.hear(C, Without(ID, has_left=False))
-    assert (given(), giver.counted["given_again_refused"]) == (1, 99)
-    giver.now += RESEND_INTERVAL_S
-    giver.hear(C, Without(ID, has_left=False))
+        sender.hear(C, Without(ID, has_left=False))
+    assert (given(), sender.counted["given_again_refused"]) == (1, 99)
+    sender.now += RESEND_INTERVAL_S
+    sender.hear(C, Without(ID, has_left=False))
     assert given() == 2
 
 
-def test_who_is_no_member_and_shows_nothing_is_given_nothing() -> None:
+def test_a_non_member_without_a_proof_is_sent_nothing() -> None:
     members = resilient_group()
     members[B].hear("f" * 32, Without(ID, has_left=False))
     assert members[B].sent == []
 
 
-def test_who_has_left_is_not_given_the_document_again() -> None:
+def test_a_member_that_has_left_is_not_sent_the_document_again() -> None:
     members = resilient_group()
     members[B].hear(C, Without(ID, has_left=True))
     assert not [message for _, message in members[B].sent if isinstance(message, Invitation)]
 
 
-def test_who_says_that_it_has_left_is_given_the_document_to_leave_again_if_nobody_ever_hears_of_it() -> None:
+def test_a_member_whose_departure_is_never_recorded_is_sent_the_document_to_leave_again() -> None:
     members = resilient_group()
-    giver = members[B]
-    giver.hear(C, Without(ID, has_left=True))
-    giver.now += NEWS_TIMEOUT_S - 1.0
-    giver.hear(C, Without(ID, has_left=True))
-    assert not [message for _, message in giver.sent if isinstance(message, Invitation)]
-    giver.now += 1.0
-    giver.hear(C, Without(ID, has_left=True))
-    assert [to for to, message in giver.sent if isinstance(message, Invitation)] == [C]
+    sender = members[B]
+    sender.hear(C, Without(ID, has_left=True))
+    sender.now += NEWS_TIMEOUT_S - 1.0
+    sender.hear(C, Without(ID, has_left=True))
+    assert not [message for _, message in sender.sent if isinstance(message, Invitation)]
+    sender.now += 1.0
+    sender.hear(C, Without(ID, has_left=True))
+    assert [to for to, message in sender.sent if isinstance(message, Invitation)] == [C]
 
 
 @pytest.mark.parametrize(("promises", "given"), [(True, [D]), (False, [])])
-def test_who_was_invited_and_has_forgotten_what_it_promised_is_given_the_document_again(
-    promises: bool, given: list[NodeId]
-) -> None:
+def test_an_invited_node_that_lost_its_promises_is_sent_the_document_again(promises: bool, given: list[NodeId]) -> None:
     members = group(A, B, C, D)
-    forgetful, giver = members[D], members[B]
+    forgetful, sender = members[D], members[B]
     if not promises:
         forgetful.write(lambda draft: draft.promise(replace(forgetful.keeps, state=PromiseState.WITHDRAWN)))
     talk(members)
-    giver.write(lambda draft: draft.forget(D))
-    giver.write(lambda draft: draft.invite(D))
-    assert bool(giver.deployment.state.promises_of(D)) is promises
-    giver.flush()
-    giver.sent.clear()
-    giver.hear(D, Without(ID, has_left=False))
-    assert not [message for _, message in giver.sent if isinstance(message, Invitation)]
-    giver.now += NEWS_TIMEOUT_S
-    giver.hear(D, Without(ID, has_left=False))
-    assert [to for to, message in giver.sent if isinstance(message, Invitation)] == given
+    sender.write(lambda draft: draft.forget(D))
+    sender.write(lambda draft: draft.invite(D))
+    assert bool(sender.deployment.state.promises_of(D)) is promises
+    sender.flush()
+    sender.sent.clear()
+    sender.hear(D, Without(ID, has_left=False))
+    assert not [message for _, message in sender.sent if isinstance(message, Invitation)]
+    sender.now += NEWS_TIMEOUT_S
+    sender.hear(D, Without(ID, has_left=False))
+    assert [to for to, message in sender.sent if isinstance(message, Invitation)] == given
 
 
-def test_a_member_that_knows_only_of_an_earlier_removal_is_given_the_document() -> None:
+def test_a_member_that_knows_only_of_an_earlier_removal_is_sent_the_document() -> None:
     members = resilient_group()
     members[B].hear(C, Gone(ID, (digest("an earlier instance"),), ()))
     assert [to for to, message in members[B].sent if isinstance(message, Invitation)] == [C]
     assert members[B].deployment.state.spec is not None
 
 
-def test_who_leaves_does_not_wait_for_those_that_say_that_they_hold_nothing() -> None:
+def test_a_leaving_member_does_not_wait_for_members_without_the_document() -> None:
     members = resilient_group()
     leaving = members[C]
     leaving.write(lambda draft: draft.promise(replace(leaving.keeps, state=PromiseState.WITHDRAWN)))
@@ -443,7 +441,7 @@ def test_who_leaves_does_not_wait_for_those_that_say_that_they_hold_nothing() ->
     assert leaving.left_deployments
 
 
-def test_who_hears_while_it_leaves_that_nobody_else_holds_anything_drops_its_document_once() -> None:
+def test_a_leaving_member_drops_its_document_once_when_the_last_peer_reports_having_none() -> None:
     members = resilient_group()
     leaving = members[C]
     leaving.write(lambda draft: draft.promise(replace(leaving.keeps, state=PromiseState.WITHDRAWN)))
@@ -455,7 +453,7 @@ def test_who_hears_while_it_leaves_that_nobody_else_holds_anything_drops_its_doc
     assert leaving.left_deployments == [ID]
 
 
-# Generations that lose
+# Superseded generations
 
 
 def deploy(member: Member, clock: int, replicas: int) -> None:
@@ -464,12 +462,12 @@ def deploy(member: Member, clock: int, replicas: int) -> None:
 
 
 @pytest.mark.parametrize("epoch", [0, 1], ids=["same epoch", "later epoch"])
-def test_who_deployed_what_another_did_not_know_when_it_deployed_is_told(epoch: int) -> None:
+def test_a_node_logs_an_event_when_a_concurrent_deploy_supersedes_its_own(epoch: int) -> None:
     members = group(A, B)
     deploy(members[A], 2, 2)
     members[A].deployment.evaluate(members[A].now)
     deploy(members[B], 3, 2)
-    go_on_alone(members[B], epoch)
+    advance_to_epoch(members[B], epoch)
     members[B].deployment.replication.compare(members[B].now)
     talk(members)
     assert epochs(members) == {epoch}
@@ -481,11 +479,11 @@ def test_who_deployed_what_another_did_not_know_when_it_deployed_is_told(epoch: 
 
 
 @pytest.mark.parametrize("epoch", [0, 1], ids=["same epoch", "later epoch"])
-def test_nobody_is_told_of_an_update_of_what_it_deployed(epoch: int) -> None:
+def test_an_ordinary_update_logs_no_superseded_event(epoch: int) -> None:
     members = group(A, B)
     deploy(members[A], 2, 2)
     talk(members)
-    go_on_alone(members[A], epoch)
+    advance_to_epoch(members[A], epoch)
     talk(members)
     deploy(members[B], 3, 2)
     talk(members)
@@ -495,27 +493,27 @@ def test_nobody_is_told_of_an_update_of_what_it_deployed(epoch: int) -> None:
     assert (members[A].told, members[B].told) == ([], [])
 
 
-# An engine that is away
+# An unreachable engine
 
 
 @pytest.mark.parametrize(
     ("situation", "state", "yields"),
     [
-        ("it lives", PromiseState.HEALTHY, False),
-        ("it lives and the node leaves", PromiseState.HEALTHY, True),
-        ("it is not seen", PromiseState.FAILING, True),
-        ("it is of another version", PromiseState.FAILING, True),
+        ("process alive", PromiseState.HEALTHY, False),
+        ("process alive and the node leaves", PromiseState.HEALTHY, True),
+        ("process not found", PromiseState.FAILING, True),
+        ("outdated container", PromiseState.FAILING, True),
     ],
 )
-def test_a_promise_outlasts_its_engine_for_as_long_as_its_program_is_seen_to_live(
+def test_a_promise_stays_healthy_without_its_engine_while_the_process_is_alive(
     situation: str, state: PromiseState, yields: bool
 ) -> None:
     member = group(A, B)[A]
     running = container(member, "web/1")
-    if situation == "it is of another version":
+    if situation == "outdated container":
         running = replace(running, labels=replace(running.labels, fingerprint="another"))
     member.here, member.away_since = [running], member.now
-    member.runs_on, member.is_draining = situation != "it is not seen", "leaves" in situation
+    member.runs_on, member.is_draining = situation != "process not found", "leaves" in situation
     member.now += ENGINE_FAILOVER_S
     member.deployment.evaluate(member.now)
     (stated,) = member.deployment.state.promises_of(A)
@@ -523,12 +521,12 @@ def test_a_promise_outlasts_its_engine_for_as_long_as_its_program_is_seen_to_liv
     assert stated.reason.startswith(ENGINE_NOT_RESPONDING)
 
 
-# Data
+# Services with data
 
 
 @pytest.mark.parametrize("is_writer", [True, False])
-def test_who_hears_late_that_it_is_to_start_a_service_with_data_asks_where_they_are_by_now(is_writer: bool) -> None:
-    """An invitation may be under way for many seconds, and its document is as old."""
+def test_a_node_with_a_stale_invitation_checks_where_the_data_is_before_it_starts_the_service(is_writer: bool) -> None:
+    """An invitation may be in transit for many seconds, so its document may be out of date."""
     members = group(A, B)
     members[C] = Member(C, [A, B, C], has_engine=True)
     for member in members.values():
@@ -562,8 +560,8 @@ def test_who_hears_late_that_it_is_to_start_a_service_with_data_asks_where_they_
     assert started(late) == []
 
 
-def test_a_slot_that_was_to_go_elsewhere_stays_while_what_it_shares_its_data_with_runs_here() -> None:
-    """Nobody else can take it, so it would never run again."""
+def test_a_yielding_slot_stays_while_a_slot_that_shares_its_data_runs_here() -> None:
+    """No other node can take the slot, so it would never run again."""
     (member,) = group(A).values()
     data = Mount(MountType.VOLUME, "data", "/data")
     database = service("db", mounts=(data,), partition=Partition.HOLD)

@@ -1,4 +1,4 @@
-"""The document: who may write which fact, what many copies add up to, and bytes that are no fact."""
+"""Tests of the deployment document: write permissions, merging of copies, and malformed entries."""
 
 from __future__ import annotations
 
@@ -31,15 +31,15 @@ def membership(role: str, inviter: str = A) -> bytes:
     return bytes(msgpack.packb([role, inviter]))
 
 
-# Who may write what
+# Write permissions
 
 
-KEY, WATCHWORD = b"k" * 32, b"w" * 16
+KEY, VERIFICATION_SECRET = b"k" * 32, b"w" * 16
 OPERATOR = f"{INSTANCE}/{KEY.hex()}"
 
 
 def grant(by: str = A) -> bytes:
-    packed: bytes = msgpack.packb([True, by, WATCHWORD])
+    packed: bytes = msgpack.packb([True, by, VERIFICATION_SECRET])
     return packed
 
 
@@ -67,7 +67,7 @@ def grant(by: str = A) -> bytes:
         ("meta", "epoch", None, b"\x01"),
     ],
 )
-def test_a_node_may_state_what_is_its_own(name: str, key: str, before: bytes | None, after: bytes) -> None:
+def test_a_node_may_write_its_own_facts(name: str, key: str, before: bytes | None, after: bytes) -> None:
     assert permit(ACTOR_A, name, key, before, after) is None
 
 
@@ -132,13 +132,13 @@ def test_any_write_is_permitted_or_refused_with_a_reason(
 
 
 def test_a_promise_forged_for_another_is_refused_by_everyone_who_hears_it() -> None:
-    liar, honest = Copy(B), Copy(C)
-    change = liar.write_raw("promises", f"{A}/web/1", b"anything")
+    forger, honest = Copy(B), Copy(C)
+    change = forger.write_raw("promises", f"{A}/web/1", b"anything")
     assert honest.hear([change]) == ("cannot write another node's promise to run a replica",)
     assert honest.state.promises == ()
 
 
-def test_a_draft_refuses_to_be_made_a_liar() -> None:
+def test_a_draft_refuses_to_write_facts_of_another_node() -> None:
     draft = Draft(A)
     with pytest.raises(AssertionError):
         draft.promise(promise(B))
@@ -149,10 +149,10 @@ def test_a_draft_refuses_to_be_made_a_liar() -> None:
     assert not draft
 
 
-# Every kind of fact, written by a draft, is read back and permitted by others
+# Every kind of fact that a draft writes is accepted and read back by other nodes
 
 
-def everything(copy: Copy) -> Draft:
+def draft_with_every_fact(copy: Copy) -> Draft:
     draft = copy.draft()
     draft.raise_format(2)
     draft.deploy(Generation(INSTANCE, 7, copy.node), spec(service(replicas=3)))
@@ -164,36 +164,36 @@ def everything(copy: Copy) -> Draft:
     draft.call("")
     draft.release(C, "web/2")
     draft.end(TerminalStatus(copy.node, "web/3", 7, "container", "it fails"))
-    draft.grant(INSTANCE, KEY, WATCHWORD)
+    draft.grant(INSTANCE, KEY, VERIFICATION_SECRET)
     draft.revoke(INSTANCE, b"r" * 32)
     return draft
 
 
-def test_what_a_draft_states_is_read_back_and_taken_in_by_others() -> None:
+def test_facts_written_by_a_draft_are_accepted_and_read_back_by_other_nodes() -> None:
     mine, other = Copy(A), Copy(B)
-    change = mine.write(everything(mine))
+    change = mine.write(draft_with_every_fact(mine))
     assert other.hear([change]) == ()
     generation = Generation(INSTANCE, 7, A)
-    said = other.state
-    assert said == mine.state
-    assert said.specs == {generation: spec(service(replicas=3))}
-    assert said.members == {A: DocumentMember(Role.MEMBER, A), C: DocumentMember(Role.INVITED, A)}
-    assert said.promises == (promise(A, generation=generation, once_healthy=True, reason="x"),)
-    assert said.verdicts == {(G2, A, "web/1")}
-    assert said.calling == {C: A, "": A}
-    assert said.releases == {(C, "web/2")}
-    assert said.endings == (TerminalStatus(A, "web/3", 7, "container", "it fails"),)
-    assert said.operators == {KEY: Grant(True, A, WATCHWORD)}
-    assert said.grants[INSTANCE, b"r" * 32] == Grant(False, A, b"")
-    assert said.malformed == 0
+    doc_state = other.state
+    assert doc_state == mine.state
+    assert doc_state.specs == {generation: spec(service(replicas=3))}
+    assert doc_state.members == {A: DocumentMember(Role.MEMBER, A), C: DocumentMember(Role.INVITED, A)}
+    assert doc_state.promises == (promise(A, generation=generation, once_healthy=True, reason="x"),)
+    assert doc_state.verdicts == {(G2, A, "web/1")}
+    assert doc_state.calling == {C: A, "": A}
+    assert doc_state.releases == {(C, "web/2")}
+    assert doc_state.endings == (TerminalStatus(A, "web/3", 7, "container", "it fails"),)
+    assert doc_state.operators == {KEY: Grant(True, A, VERIFICATION_SECRET)}
+    assert doc_state.grants[INSTANCE, b"r" * 32] == Grant(False, A, b"")
+    assert doc_state.malformed == 0
 
 
-def test_who_may_command_is_who_was_granted_a_life_that_goes_on() -> None:
+def test_operators_are_the_keys_granted_for_an_instance_that_was_not_removed() -> None:
     copy = Copy(A)
     for instance, key in (("life1", KEY), ("life2", b"2" * 32), ("life3", b"3" * 32)):
         draft = copy.draft()
         draft.deploy(Generation(instance, 7, A), spec())
-        draft.grant(instance, key, WATCHWORD)
+        draft.grant(instance, key, VERIFICATION_SECRET)
         copy.write(draft)
     draft = copy.draft()
     draft.remove("life2")
@@ -202,9 +202,9 @@ def test_who_may_command_is_who_was_granted_a_life_that_goes_on() -> None:
     assert set(copy.state.operators) == {KEY}
 
 
-def test_a_grant_and_a_revocation_at_the_same_time_leave_all_with_the_same() -> None:
+def test_a_concurrent_grant_and_revocation_converge() -> None:
     copies = [Copy(A), Copy(B)]
-    copies[0].write(everything(copies[0]))
+    copies[0].write(draft_with_every_fact(copies[0]))
     merge_all(copies)
     for copy, is_granted in zip(copies, (True, False), strict=True):
         draft = copy.draft()
@@ -217,13 +217,13 @@ def test_a_grant_and_a_revocation_at_the_same_time_leave_all_with_the_same() -> 
     assert copies[0].state == copies[1].state
 
 
-def test_stating_the_same_again_writes_nothing() -> None:
+def test_writing_the_same_facts_again_creates_no_change() -> None:
     copy = Copy(A)
-    assert copy.write(everything(copy))
-    assert copy.write(everything(copy)) == b""
+    assert copy.write(draft_with_every_fact(copy))
+    assert copy.write(draft_with_every_fact(copy)) == b""
 
 
-def test_a_long_reason_is_cut() -> None:
+def test_a_long_reason_is_truncated() -> None:
     copy = Copy(A)
     draft = copy.draft()
     draft.promise(promise(A, reason="r" * 10_000))
@@ -231,10 +231,10 @@ def test_a_long_reason_is_cut() -> None:
     assert len(copy.state.promises[0].reason) == 300
 
 
-def test_documents_that_were_founded_independently_merge() -> None:
+def test_documents_that_were_created_independently_merge() -> None:
     copies = [Copy(node) for node in (A, B, C)]
     for copy in copies:
-        copy.write(everything(copy))
+        copy.write(draft_with_every_fact(copy))
     merge_all(copies)
     assert copies[0].state == copies[1].state == copies[2].state
     assert len(copies[0].state.promises) == 3
@@ -245,10 +245,10 @@ def test_documents_that_were_founded_independently_merge() -> None:
 @given(st.randoms(use_true_random=False), st.lists(st.sampled_from([0, 1, 2]), min_size=2, max_size=12))
 def test_the_state_is_the_same_for_the_same_changes_in_any_order(rng: random.Random, steps: list[int]) -> None:
     copies = [Copy(node) for node in (A, B, C)]
-    everything_said: list[bytes] = []
+    all_changes: list[bytes] = []
     for number, place in enumerate(steps):
         copy = copies[place]
-        copy.hear(rng.sample(everything_said, rng.randint(0, len(everything_said))))
+        copy.hear(rng.sample(all_changes, rng.randint(0, len(all_changes))))
         draft = copy.draft()
         draft.promise(promise(copy.node, "web/1", lamport=number + 1, state=rng.choice(list(PromiseState))))
         match rng.randrange(5):
@@ -260,18 +260,18 @@ def test_the_state_is_the_same_for_the_same_changes_in_any_order(rng: random.Ran
                 draft.call(B)
             case 3:
                 draft.forget(B)
-        everything_said.append(copy.write(draft))
+        all_changes.append(copy.write(draft))
     readers = [Copy(node) for node in (A, B)]
     for reader in readers:
-        heard = [*everything_said, *rng.sample(everything_said, rng.randint(0, len(everything_said)))]
-        rng.shuffle(heard)
-        for start in range(0, len(heard), 3):
-            reader.hear(heard[start : start + 3])
+        received = [*all_changes, *rng.sample(all_changes, rng.randint(0, len(all_changes)))]
+        rng.shuffle(received)
+        for start in range(0, len(received), 3):
+            reader.hear(received[start : start + 3])
             assert isinstance(reader.state, State)
     assert readers[0].state == readers[1].state
 
 
-def test_who_left_and_is_back_claims_a_slot_anew_though_it_says_the_same_as_before() -> None:
+def test_a_member_that_rejoins_can_claim_the_same_slot_again() -> None:
     copy = Copy(A)
     for _ in range(2):
         draft = copy.draft()
@@ -285,7 +285,7 @@ def test_who_left_and_is_back_claims_a_slot_anew_though_it_says_the_same_as_befo
         assert copy.state.promises_of(A) == ()
 
 
-# Bytes that are no fact
+# Malformed entries
 
 NESTED = b"\x91" * 1000 + b"\xc0"
 PROMISE_FIELDS = [3, str(G1), 1, "healthy", True, False, [B], "why"]
@@ -317,7 +317,7 @@ keys = st.one_of(
 
 
 @given(st.lists(st.tuples(st.sampled_from(sorted({*MAPS} - {"breaks"})), keys, values), min_size=1, max_size=6))
-def test_any_bytes_in_any_register_are_a_fact_or_counted(writes: list[tuple[str, str, bytes]]) -> None:
+def test_any_bytes_in_any_register_are_a_fact_or_counted_as_malformed(writes: list[tuple[str, str, bytes]]) -> None:
     copy = Copy(A)
     draft = copy.draft()
     draft.stay(A)
@@ -325,21 +325,21 @@ def test_any_bytes_in_any_register_are_a_fact_or_counted(writes: list[tuple[str,
     copy.write(draft)
     for name, key, value in writes:
         copy.document.replica.put({(name, key): value})
-    said = copy.state
-    assert promise(A, "db/7") in said.promises
+    doc_state = copy.state
+    assert promise(A, "db/7") in doc_state.promises
     kinds = (
-        said.specs,
-        said.superseded,
-        said.removed,
-        said.members,
-        said.promises,
-        said.verdicts,
-        said.calling,
-        said.releases,
+        doc_state.specs,
+        doc_state.superseded,
+        doc_state.removed,
+        doc_state.members,
+        doc_state.promises,
+        doc_state.verdicts,
+        doc_state.calling,
+        doc_state.releases,
     )
-    facts = sum(map(len, (*kinds, said.grants)))
+    facts = sum(map(len, (*kinds, doc_state.grants)))
     registers = sum(len(copy.document.replica.items(name)) for name in MAPS if name != "meta")
-    assert facts + said.malformed == registers
+    assert facts + doc_state.malformed == registers
 
 
 @pytest.mark.parametrize(
@@ -353,15 +353,15 @@ def test_any_bytes_in_any_register_are_a_fact_or_counted(writes: list[tuple[str,
     ],
     ids=["deep promise", "promise just too deep", "deep membership", "long key", "wide key"],
 )
-def test_what_is_too_deep_or_too_long_for_a_fact_is_counted(name: str, key: str, value: bytes) -> None:
-    liar, honest = Copy(B), Copy(A)
-    honest.hear([liar.write_raw(name, key, value)])
+def test_entries_that_are_too_deep_or_too_long_are_counted_as_malformed(name: str, key: str, value: bytes) -> None:
+    forger, honest = Copy(B), Copy(A)
+    honest.hear([forger.write_raw(name, key, value)])
     assert honest.state.malformed == 1
     assert proofs_of_instances(honest.state, A, B) == ()
 
 
 @given(st.sampled_from([A, B, "-", "x"]), st.one_of(values, st.integers(1, 9).map(msgpack.packb)))
-def test_only_a_number_breaks_with_promises_and_anything_else_is_counted(key: str, value: bytes) -> None:
+def test_only_a_numeric_break_invalidates_promises_and_other_values_are_malformed(key: str, value: bytes) -> None:
     copy = Copy(A)
     draft = copy.draft()
     draft.promise(promise(A))
@@ -381,17 +381,17 @@ def test_a_promise_with_a_wrong_field_does_not_raise(place: int, wrong: object) 
     assert len(copy.state.promises) + copy.state.malformed == 1
 
 
-def test_a_later_version_may_add_fields_to_a_spec_only_by_a_generation_that_this_one_counts_as_malformed() -> None:
+def test_a_spec_with_trailing_bytes_is_counted_as_malformed() -> None:
     copy = Copy(A)
     copy.write_raw("specs", str(G1), encode(spec()) + b"more")
     assert copy.state.malformed == 1
     assert copy.state.spec is None
 
 
-# What the facts add up to
+# State derived from the facts
 
 
-def test_the_highest_generation_of_an_instance_that_lives_is_effective() -> None:
+def test_the_highest_generation_of_an_instance_that_was_not_removed_is_effective() -> None:
     other = Generation("other", 99 << 16, B)
     specs = {G1: spec(), G3: spec(resilience=5), G2: spec(), other: spec()}
     assert state(specs=specs).effective == other
@@ -405,7 +405,7 @@ def test_an_empty_document_is_not_a_removed_one() -> None:
     assert State().effective is None
 
 
-def test_removal_kills_an_instance_whatever_generation_follows() -> None:
+def test_removal_wins_over_any_later_generation_of_the_instance() -> None:
     copies = [Copy(A), Copy(B)]
     draft = copies[0].draft()
     draft.deploy(G1, spec())
@@ -428,14 +428,14 @@ def test_a_promise_of_an_earlier_generation_is_current_when_its_container_is_the
     assert not state(old, specs={}).is_current(old)
 
 
-def test_verdicts_count_until_somebody_deploys_again() -> None:
+def test_failure_records_count_until_the_next_deploy() -> None:
     verdicts = frozenset({(G1, A, "web/1"), (G2, B, "web/1"), (G2, C, "web/2")})
     updated = {G1: spec(), G2: spec(service(image="shop/web:2"))}
     assert state(specs=updated, verdicts=verdicts).failed_at("web/1") == {B}
     assert state(specs={G1: spec()}, verdicts=verdicts).failed_at("web/1") == {A}
 
 
-def test_of_what_has_ended_the_latest_word_counts() -> None:
+def test_the_latest_terminal_status_decides_whether_a_slot_has_completed() -> None:
     done = TerminalStatus(A, "web/1", 1, fingerprint(service()))
     assert state(endings=(done,)).has_completed("web/1", B)
     assert not state(endings=(done,)).has_completed("web/2", B)
@@ -444,24 +444,24 @@ def test_of_what_has_ended_the_latest_word_counts() -> None:
     assert not state(endings=(done,), specs={G1: spec(service(image="shop/web:2"))}).has_completed("web/1", B)
 
 
-def test_what_has_ended_is_done_where_its_data_are_and_nowhere_else() -> None:
+def test_a_job_with_data_counts_as_completed_only_on_the_node_with_the_data() -> None:
     writes = service(mounts=(Mount(MountType.VOLUME, "data", "/data"),), partition=Partition.HOLD)
-    said = state(endings=(TerminalStatus(A, "web/1", 1, fingerprint(writes)),), specs={G1: spec(writes)})
-    assert said.has_completed("web/1", A)
-    assert not said.has_completed("web/1", B)
+    doc_state = state(endings=(TerminalStatus(A, "web/1", 1, fingerprint(writes)),), specs={G1: spec(writes)})
+    assert doc_state.has_completed("web/1", A)
+    assert not doc_state.has_completed("web/1", B)
 
 
-def test_who_left_or_was_forgotten_holds_the_document_no_more() -> None:
+def test_members_that_left_or_were_forgotten_are_not_holders() -> None:
     roles = {A: Role.MEMBER, B: Role.LEFT, C: Role.INVITED, G1.author[:-1] + "9": Role.FORGOTTEN}
-    said = state(members={node: DocumentMember(role, A) for node, role in roles.items()})
-    assert said.holders == (A, C)
+    doc_state = state(members={node: DocumentMember(role, A) for node, role in roles.items()})
+    assert doc_state.holders == (A, C)
 
 
-def test_withdrawn_promises_are_nobodys() -> None:
-    said = state(promise(A, state=PromiseState.WITHDRAWN), promise(A, "web/2"))
-    assert [p.slot for p in said.promises_of(A)] == ["web/2"]
-    assert said.promise(A, "web/1") == promise(A, state=PromiseState.WITHDRAWN)
-    assert said.promise(B, "web/1") is None
+def test_promises_of_a_node_exclude_withdrawn_ones() -> None:
+    doc_state = state(promise(A, state=PromiseState.WITHDRAWN), promise(A, "web/2"))
+    assert [p.slot for p in doc_state.promises_of(A)] == ["web/2"]
+    assert doc_state.promise(A, "web/1") == promise(A, state=PromiseState.WITHDRAWN)
+    assert doc_state.promise(B, "web/1") is None
 
 
 def test_a_promise_is_a_value() -> None:
@@ -469,7 +469,7 @@ def test_a_promise_is_a_value() -> None:
     assert promise(A) == Promise(A, "web/1", Claim(1, A), G1, 1, PromiseState.HEALTHY)
 
 
-def test_a_promise_of_who_has_left_counts_for_nobody_until_it_is_a_member_again() -> None:
+def test_a_promise_of_a_member_that_left_is_ignored_until_it_rejoins() -> None:
     copies = [Copy(node) for node in (A, B)]
     acts: list[Callable[[Draft], None]] = [lambda draft: draft.stay(B), lambda draft: draft.leave()]
     acts.append(lambda draft: draft.promise(promise(B, "web/1", lamport=1)))

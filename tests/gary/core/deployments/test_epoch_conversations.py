@@ -1,4 +1,7 @@
-"""What members say to each other to get to one epoch: loss, repetition, slow disks, liars. No network, no clock."""
+"""Tests of the messages that bring all members to the same epoch (document compaction).
+
+They cover loss, duplication, slow disks and invalid messages, without a real network or clock.
+"""
 
 from __future__ import annotations
 
@@ -17,23 +20,23 @@ from tests.gary.facts import G1, A, B, C, D
 from tests.gary.members import ID, Member, epochs, group, is_level, later, talk
 
 
-def test_one_begins_the_others_follow_and_then_there_is_silence() -> None:
+def test_one_member_begins_the_epoch_the_others_follow_and_traffic_stops() -> None:
     members = group(A, B, C)
     members[B].fill()
     talk(members)
     later(members, 1.0)
-    heard = talk(members)
+    delivered = talk(members)
     assert epochs(members) == {1}
     assert is_level(members)
     assert sum(member.counted["epochs_begun"] for member in members.values()) == 1
-    assert sum(isinstance(message, Snapshot) for message in heard) == 2
+    assert sum(isinstance(message, Snapshot) for message in delivered) == 2
     for _ in range(5):
         later(members, 30.0)
         assert not [message for message in talk(members) if not isinstance(message, Sync)]
     assert epochs(members) == {1}
 
 
-def test_a_lone_survivor_begins_epochs_and_the_others_find_them_when_they_return() -> None:
+def test_a_lone_survivor_begins_epochs_and_the_others_catch_up_when_they_return() -> None:
     members = group(A, B, C)
     alone = members[C]
     alone.present = [C]
@@ -52,7 +55,7 @@ def test_a_lone_survivor_begins_epochs_and_the_others_find_them_when_they_return
     assert is_level(members)
 
 
-def test_a_change_that_died_with_its_author_holds_up_no_epoch() -> None:
+def test_a_change_lost_with_its_author_does_not_block_the_next_epoch() -> None:
     members = group(A, B, C)
     members[A].write(lambda draft: draft.call(D))
     talk(members, lose=lambda message: True)
@@ -85,14 +88,14 @@ def test_a_message_that_is_lost_is_made_up_for(lost: type[Message]) -> None:
     assert is_level(members)
 
 
-def test_messages_that_come_twice_and_late_change_nothing() -> None:
+def test_duplicated_and_late_messages_change_nothing() -> None:
     members = group(A, B, C)
     members[B].fill()
-    heard = talk(members)
+    delivered = talk(members)
     later(members, 1.0)
-    heard += talk(members)
+    delivered += talk(members)
     state = members[A].document.state
-    for message in [*reversed(heard), *heard]:
+    for message in [*reversed(delivered), *delivered]:
         for member in members.values():
             for sender in members:
                 if sender != member.node:
@@ -105,27 +108,27 @@ def test_messages_that_come_twice_and_late_change_nothing() -> None:
     assert members[A].document.state == state
 
 
-def test_an_epoch_is_told_of_when_it_is_durable_and_not_before() -> None:
+def test_an_epoch_is_announced_only_after_it_is_on_disk() -> None:
     members = group(A, B, C)
     members[B].fill()
     talk(members)
     later(members, 1.0)
-    (beginner,) = [member for member in members.values() if member.document.epoch == 1]
-    others = [member for member in members.values() if member is not beginner]
-    beginner.has_disk = False
-    beginner.hear(others[0].node, Behind(ID, 0))
+    (initiator,) = [member for member in members.values() if member.document.epoch == 1]
+    others = [member for member in members.values() if member is not initiator]
+    initiator.has_disk = False
+    initiator.hear(others[0].node, Behind(ID, 0))
     talk(members)
-    assert beginner.sent == []
+    assert initiator.sent == []
     assert {member.document.epoch for member in others} == {0}
-    beginner.has_disk = True
+    initiator.has_disk = True
     talk(members)
-    assert isinstance(beginner.disk[-1] if len(beginner.disk) else None, PutSnapshot | AppendChanges)
+    assert isinstance(initiator.disk[-1] if len(initiator.disk) else None, PutSnapshot | AppendChanges)
     assert epochs(members) == {1}
-    snapshots = [write for write in beginner.disk if isinstance(write, PutSnapshot)]
-    assert beginner.open_document(snapshots[-1].snapshot, 1).epoch == 1
+    snapshots = [write for write in initiator.disk if isinstance(write, PutSnapshot)]
+    assert initiator.open_document(snapshots[-1].snapshot, 1).epoch == 1
 
 
-def test_who_waits_for_a_change_to_be_durable_hears_of_it_across_epochs() -> None:
+def test_waiting_for_a_change_to_be_replicated_works_across_epochs() -> None:
     members = group(A, B, C)
     members[A].changes_per_epoch = members[C].changes_per_epoch = 10_000
     members[B].present = [B]
@@ -150,7 +153,7 @@ def test_who_waits_for_a_change_to_be_durable_hears_of_it_across_epochs() -> Non
     assert members[B].document.state.verdicts == {(G1, A, "web/1")}
 
 
-def test_who_leaves_while_an_epoch_begins_waits_until_its_leaving_is_known_there() -> None:
+def test_a_leaving_member_waits_until_its_departure_is_recorded_in_the_new_epoch() -> None:
     members = group(A, B, C)
     leaving, others = members[A], {node: members[node] for node in (B, C)}
     withdrawn = replace(leaving.keeps, state=PromiseState.WITHDRAWN)
@@ -175,7 +178,7 @@ def test_who_leaves_while_an_epoch_begins_waits_until_its_leaving_is_known_there
 
 
 def poisoned(member: Member, epoch: int) -> bytes:
-    """A document of ``epoch`` in which somebody promises for somebody else."""
+    """Return a document of ``epoch`` in which one node has forged a promise of another node."""
     document = member.blank_document()
     document.commit_all(facts_to_copy(member.document, document))
     document.replica.put({("promises", f"{C}/web/1"): b"\x90"})
@@ -183,7 +186,7 @@ def poisoned(member: Member, epoch: int) -> bytes:
     return document.replica.save()
 
 
-def test_a_document_that_cannot_be_is_refused_and_counted_and_the_present_one_stands() -> None:
+def test_an_invalid_snapshot_is_rejected_and_counted_and_the_current_document_stays() -> None:
     members = group(A, B, C)
     state, heads = members[A].document.state, members[A].document.replica.heads()
     honest = members[B].blank_document()
@@ -213,7 +216,7 @@ def test_a_document_that_cannot_be_is_refused_and_counted_and_the_present_one_st
     assert members[A].document.epoch == 1
 
 
-def test_a_peer_that_boasts_of_a_far_epoch_is_not_even_asked() -> None:
+def test_no_snapshot_is_requested_for_an_epoch_too_far_ahead() -> None:
     members = group(A, B, C)
     for epoch in (EPOCHS_AHEAD_MAX + 1, 2**60, 2**63 - 1):
         members[A].hear(B, Sync(ID, epoch, b""))
@@ -226,14 +229,14 @@ def test_a_peer_that_boasts_of_a_far_epoch_is_not_even_asked() -> None:
     assert epochs(members) == {1}
 
 
-def test_a_peer_that_boasts_all_the_time_is_asked_now_and_then() -> None:
+def test_snapshot_requests_to_a_peer_are_rate_limited() -> None:
     members = group(A, B, C)
     for _ in range(1000):
         members[A].hear(B, Sync(ID, 1, b""))
     assert sum(isinstance(message, Behind) for _, message in members[A].sent) == 1
 
 
-def test_a_node_that_is_no_member_gets_nothing() -> None:
+def test_a_non_member_is_sent_no_document() -> None:
     members = group(A, B, C)
     members[B].fill()
     talk(members)
@@ -246,7 +249,7 @@ def test_a_node_that_is_no_member_gets_nothing() -> None:
     assert members[A].counted["strangers_refused"] == 3
 
 
-def test_nobody_is_shown_what_is_not_on_the_disk_yet() -> None:
+def test_no_proof_is_sent_before_pending_changes_are_on_disk() -> None:
     members = group(A, B, C)
     members[A].has_disk = False
     members[A].write(lambda draft: draft.record_failure(G1, "web/9"))
@@ -256,7 +259,7 @@ def test_nobody_is_shown_what_is_not_on_the_disk_yet() -> None:
     assert D in [to for to, message in members[A].sent if isinstance(message, Acquaintance)]
 
 
-def test_who_asks_often_while_the_disk_is_slow_gets_one_answer() -> None:
+def test_repeated_requests_during_a_slow_write_get_one_snapshot() -> None:
     members = group(A, B, C)
     members[B].fill()
     talk(members)
@@ -271,7 +274,7 @@ def test_who_asks_often_while_the_disk_is_slow_gets_one_answer() -> None:
     assert sum(isinstance(message, Snapshot) for _, message in members[A].sent) == 1
 
 
-def test_an_invitation_with_the_former_document_leads_to_the_present_one() -> None:
+def test_a_node_invited_with_the_document_of_a_past_epoch_catches_up() -> None:
     members = group(A, B)
     invited = members[A].document.draft()
     invited.invite(C)

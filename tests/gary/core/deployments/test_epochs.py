@@ -1,4 +1,4 @@
-"""Epochs: what goes on in the next document, what does not, and that nobody could tell the difference."""
+"""Tests of document compaction (epochs): which facts are copied or dropped, and that the state stays the same."""
 
 from __future__ import annotations
 
@@ -32,36 +32,36 @@ from tests.gary.facts import G1, G2, INSTANCE, NODES, A, B, C, Copy, D, promise,
 
 
 def deployment(*nodes: NodeId, **fields: Any) -> list[Copy]:
-    """``nodes`` are members; each keeps a slot."""
+    """Return one copy of a document per node. Each node is a member and runs one slot."""
     copies = [Copy(node) for node in nodes]
     write(copies[0], lambda draft: draft.deploy(G1, spec(service(replicas=len(nodes), **fields))))
     for index, copy in enumerate(copies, 1):
         hear(copy.document, copies[0].document)
 
-        def say(draft: Draft, node: NodeId = copy.node, index: int = index) -> None:
+        def fill_draft(draft: Draft, node: NodeId = copy.node, index: int = index) -> None:
             draft.stay(copies[0].node)
             draft.promise(promise(node, f"web/{index}", lamport=index, once_healthy=True))
 
-        write(copy, say)
+        write(copy, fill_draft)
     meet(*copies)
     return copies
 
 
-# Who begins, and when
+# Which member begins an epoch, and when
 
 
-def test_members_begin_an_epoch_one_after_the_other_without_clocks() -> None:
+def test_members_have_staggered_change_limits_for_beginning_an_epoch() -> None:
     limits = [changes_until(4, node, NODES, 1000) for node in rendezvous("4", NODES)]
     assert limits == [8 + 1000 + 100 * rank for rank in range(8)]
     assert changes_until(4, A, [A], 1000) == 1001
 
 
-def test_the_last_of_many_begins_at_twice_the_number() -> None:
+def test_the_last_of_many_members_begins_an_epoch_at_twice_the_limit() -> None:
     many = [f"{number:032x}" for number in range(128)]
     assert max(changes_until(0, node, many, 1000) for node in many) == 128 + 1000 + STEP_IN_MAX * 100
 
 
-def test_an_epoch_is_never_due_because_all_have_just_entered_it() -> None:
+def test_the_changes_for_entering_an_epoch_never_trigger_the_next_one() -> None:
     copies = deployment(*NODES)
     begin(copies[0])
     meet(*copies)
@@ -75,7 +75,7 @@ def deploy(copy: Copy, clock: int, **fields: Any) -> Generation:
     return generation
 
 
-def test_of_specs_the_latest_goes_on_and_those_at_which_somebody_still_keeps_a_slot() -> None:
+def test_an_epoch_keeps_the_latest_spec_and_the_specs_that_slots_still_run() -> None:
     copy, _ = deployment(A, B)
     latest = [deploy(copy, clock) for clock in (2, 3, 4)][-1]
     before = copy.state
@@ -85,12 +85,12 @@ def test_of_specs_the_latest_goes_on_and_those_at_which_somebody_still_keeps_a_s
     assert copy.state.number(latest) == before.number(latest) == 4
 
 
-def test_who_still_keeps_a_slot_at_a_spec_that_others_have_dropped_brings_it_along() -> None:
+def test_a_member_that_still_runs_a_dropped_spec_restores_it() -> None:
     one, other = deployment(A, B)
     withdrawn = promise(B, "web/2", lamport=2, state=PromiseState.WITHDRAWN)
     write(other, lambda draft: draft.promise(withdrawn))
     hear(one.document, other.document)
-    write(other, lambda draft: draft.promise(promise(B, "web/2", lamport=3)))  # of which nobody else hears
+    write(other, lambda draft: draft.promise(promise(B, "web/2", lamport=3)))  # No other node receives this.
     latest = deploy(one, 5)
     write(one, lambda draft: draft.promise(promise(A, "web/1", lamport=1, generation=latest)))
     begin(one)
@@ -101,7 +101,7 @@ def test_who_still_keeps_a_slot_at_a_spec_that_others_have_dropped_brings_it_alo
         assert not copy.state.superseded
 
 
-def test_an_epoch_begins_early_when_much_is_not_needed_any_more() -> None:
+def test_an_epoch_begins_early_when_much_data_is_obsolete() -> None:
     copy, _ = deployment(A, B)
     clock, bundle = 1, (("BUNDLE", "x" * 100_000),)
     while not has_too_much_obsolete_data(copy.document, [A]):
@@ -114,14 +114,14 @@ def test_an_epoch_begins_early_when_much_is_not_needed_any_more() -> None:
 
 
 @given(st.integers(0, 2**62), st.integers(0, 2**62))
-def test_a_number_from_the_network_leads_only_so_far(epoch: int, present: int) -> None:
+def test_an_epoch_number_from_the_network_is_accepted_only_within_a_limit(epoch: int, present: int) -> None:
     assert is_reachable(epoch, present) == (0 < epoch - present <= EPOCHS_AHEAD_MAX)
 
 
-# What goes on
+# Facts that are copied to the next epoch
 
 
-def test_nothing_that_counts_changes_for_whoever_begins_and_whoever_follows() -> None:
+def test_a_new_epoch_changes_no_relevant_state_on_any_member() -> None:
     copies = deployment(A, B, C)
     write(copies[1], lambda draft: draft.record_failure(G1, "web/2"))
     write(copies[1], lambda draft: draft.call(D))
@@ -143,8 +143,8 @@ def test_nothing_that_counts_changes_for_whoever_begins_and_whoever_follows() ->
 def test_the_history_is_dropped() -> None:
     one, *others = deployment(A, B, C)
     for number in range(300):
-        said = promise(A, "web/1", state=PromiseState.FAILING, reason=f"exit code {number * 7919}")
-        write(one, lambda draft, said=said: draft.promise(said))  # type: ignore[misc]
+        failing = promise(A, "web/1", state=PromiseState.FAILING, reason=f"exit code {number * 7919}")
+        write(one, lambda draft, failing=failing: draft.promise(failing))  # type: ignore[misc]
     meet(one, *others)
     size = len(one.document.replica.save())
     begin(one)
@@ -153,7 +153,7 @@ def test_the_history_is_dropped() -> None:
     assert len(one.document.replica.save()) < size / 2
 
 
-def test_epoch_after_epoch_a_document_says_the_same_and_grows_no_more() -> None:
+def test_repeated_epochs_neither_change_nor_grow_the_document() -> None:
     copies = deployment(A, B, C)
     before, sizes = copies[0].state, []
     for number in range(6):
@@ -165,7 +165,7 @@ def test_epoch_after_epoch_a_document_says_the_same_and_grows_no_more() -> None:
     assert max(sizes) < sizes[0] + 100
 
 
-def test_promises_of_a_node_that_is_away_are_kept_for_it() -> None:
+def test_promises_of_a_down_node_are_copied_to_the_next_epoch() -> None:
     copies = deployment(A, B, C, partition=Partition.HOLD)
     before = assignments(copies[0].state, view(alive=(A, B)))
     assert before["web/3"].held
@@ -178,7 +178,7 @@ def test_promises_of_a_node_that_is_away_are_kept_for_it() -> None:
     assert copies[0].state.promise(C, "web/3") == promise(C, "web/3", lamport=3, state=PromiseState.FAILING)
 
 
-def test_what_the_beginner_had_not_heard_is_brought_along_by_whoever_knows_it() -> None:
+def test_facts_that_the_initiator_missed_are_copied_by_members_that_have_them() -> None:
     copies = deployment(A, B, C)
     later = Generation(INSTANCE, G2.clock, C)
     write(copies[2], lambda draft: draft.deploy(later, spec(service(replicas=9))))
@@ -186,7 +186,7 @@ def test_what_the_beginner_had_not_heard_is_brought_along_by_whoever_knows_it() 
     write(copies[2], lambda draft: draft.promise(promise(C, "web/3", lamport=3, state=PromiseState.FAILING)))
     hear(copies[1].document, copies[2].document)
     begin(copies[0])
-    meet(*copies[:2])  # C is dead from now on; B knows what it said.
+    meet(*copies[:2])  # C is dead from now on, but B has its changes.
     assert copies[0].state.effective == later
     assert copies[0].state.verdicts == {(G1, C, "web/3")}
     assert copies[0].state.promise(C, "web/3") == promise(C, "web/3", lamport=3, state=PromiseState.FAILING)
@@ -201,7 +201,7 @@ def test_a_removal_is_never_lost() -> None:
     assert all(copy.state.is_removed for copy in copies)
 
 
-def test_a_node_brings_its_own_promises_over_any_number_of_epochs() -> None:
+def test_a_node_copies_its_own_promises_across_any_number_of_epochs() -> None:
     copies = deployment(A, B, C)
     write(copies[2], lambda draft: draft.promise(promise(C, "web/9", lamport=9)))
     for _ in range(4):
@@ -225,14 +225,14 @@ def test_halves_that_began_different_epochs_lose_nothing_when_they_meet() -> Non
     write(right[0], lambda draft: draft.promise(promise(C, "web/8", lamport=8)))
     write(right[1], lambda draft: draft.record_failure(later, "web/8"))
     meet(*copies)
-    said = copies[0].state
-    assert {p.slot for p in said.promises} == {"web/1", "web/2", "web/3", "web/4", "web/7", "web/8"}
-    assert said.effective == later
-    assert said.verdicts == {(later, D, "web/8")}
-    assert all(copy.state == said for copy in copies)
+    merged = copies[0].state
+    assert {p.slot for p in merged.promises} == {"web/1", "web/2", "web/3", "web/4", "web/7", "web/8"}
+    assert merged.effective == later
+    assert merged.verdicts == {(later, D, "web/8")}
+    assert all(copy.state == merged for copy in copies)
 
 
-# What does not
+# Facts that are dropped
 
 
 def test_a_withdrawn_promise_is_dropped_once_its_node_has_entered_an_epoch() -> None:
@@ -247,7 +247,7 @@ def test_a_withdrawn_promise_is_dropped_once_its_node_has_entered_an_epoch() -> 
     assert not [key for key in copies[2].document.replica.items("carried") if key.endswith(f"{B}/web/2")]
 
 
-def test_old_news_of_a_withdrawn_promise_does_not_bring_it_back() -> None:
+def test_a_stale_copy_does_not_bring_back_a_withdrawn_promise() -> None:
     copies = deployment(A, B, C)
     write(copies[1], lambda draft: draft.promise(promise(B, "web/2", lamport=2, state=PromiseState.WITHDRAWN)))
     meet(*copies[:2])
@@ -262,7 +262,7 @@ def test_old_news_of_a_withdrawn_promise_does_not_bring_it_back() -> None:
     assert all(copy.state.promises_of(B) == () for copy in copies)
 
 
-def test_what_was_withdrawn_is_remembered_while_its_container_is_there() -> None:
+def test_a_withdrawn_promise_is_kept_while_its_container_exists() -> None:
     copies = deployment(A, B, C)
     withdrawn = promise(B, "web/2", lamport=2, state=PromiseState.WITHDRAWN)
     write(copies[1], lambda draft: draft.promise(withdrawn))
@@ -272,7 +272,7 @@ def test_what_was_withdrawn_is_remembered_while_its_container_is_there() -> None
     assert copies[1].state.promise(B, "web/2") is None
 
 
-def test_a_node_that_left_stays_gone_and_may_come_back() -> None:
+def test_a_node_that_left_stays_out_across_epochs_and_can_be_invited_again() -> None:
     copies = deployment(A, B, C)
 
     def leave(draft: Draft) -> None:
@@ -284,7 +284,7 @@ def test_a_node_that_left_stays_gone_and_may_come_back() -> None:
     begin(copies[0])
     begin(copies[0])
     begin(copies[2])
-    begin(copies[2])  # with old news, to the same epoch
+    begin(copies[2])  # C reaches the same epoch with stale facts.
     hear(copies[0].document, copies[2].document)
     assert copies[0].state.members[B].role is Role.LEFT
     assert [p for p in copies[0].state.promises if p.node == B] == []
@@ -302,7 +302,7 @@ def test_a_node_that_left_stays_gone_and_may_come_back() -> None:
     assert copies[2].state.promises_of(B) == (promise(B, "web/2", lamport=12),)
 
 
-def test_a_node_whose_disk_was_restored_says_again_what_it_said_last() -> None:
+def test_a_node_restored_from_a_backup_adopts_its_latest_promises() -> None:
     copies = deployment(A, B, C)
     backup = Copy(B)
     hear(backup.document, copies[1].document)
@@ -312,14 +312,14 @@ def test_a_node_whose_disk_was_restored_says_again_what_it_said_last() -> None:
     for number in range(3):
         begin(copies[0])
         if number == 0:
-            meet(*copies)  # B says last in epoch 1 what it keeps, and is away then.
+            meet(*copies)  # B last writes its promises in epoch 1, and is down afterwards.
         meet(copies[0], copies[2])
     meet(copies[0], copies[2], backup)
     assert backup.state.promises_of(B) == (promise(B, "web/5", lamport=5),)
     assert copies[0].state.promises_of(B) == backup.state.promises_of(B)
 
 
-def test_a_node_that_lost_its_document_keeps_what_others_know_that_it_keeps() -> None:
+def test_a_node_that_lost_its_document_recovers_its_promises_from_other_members() -> None:
     copies = deployment(A, B, C)
     begin(copies[0])
     fresh = Copy(B)
@@ -329,7 +329,7 @@ def test_a_node_that_lost_its_document_keeps_what_others_know_that_it_keeps() ->
     assert fresh.state.members[B].role is Role.MEMBER
 
 
-def test_promises_of_forgotten_nodes_end_and_return_with_them() -> None:
+def test_promises_of_a_forgotten_node_are_dropped_and_come_back_when_it_returns() -> None:
     copies = deployment(A, B, C)
     write(copies[0], lambda draft: draft.forget(C))
     begin(copies[0])
@@ -343,7 +343,7 @@ def test_promises_of_forgotten_nodes_end_and_return_with_them() -> None:
     assert copies[0].state.promises_of(C) == (promise(C, "web/3", lamport=3, once_healthy=True),)
 
 
-def test_what_a_forgotten_node_has_completed_is_known_in_every_epoch() -> None:
+def test_the_terminal_status_of_a_forgotten_node_is_kept_in_every_epoch() -> None:
     copies = deployment(A, B, C)
     ending = TerminalStatus(C, "web/3", 3, fingerprint(service()))
     write(copies[2], lambda draft: draft.end(ending))
@@ -356,7 +356,7 @@ def test_what_a_forgotten_node_has_completed_is_known_in_every_epoch() -> None:
     assert not copies[1].state.promises_of(C)
 
 
-def test_who_was_forgotten_brings_no_old_news_of_others() -> None:
+def test_a_forgotten_node_does_not_copy_facts_about_other_nodes() -> None:
     copies = deployment(A, B, C)
     write(copies[2], lambda draft: draft.promise(promise(C, "web/6", lamport=6)))
     write(copies[1], lambda draft: draft.promise(promise(B, "web/2", lamport=2, state=PromiseState.FAILING)))
@@ -368,7 +368,7 @@ def test_who_was_forgotten_brings_no_old_news_of_others() -> None:
     assert copies[2].state.promise(C, "web/6") is not None
 
 
-def test_what_only_a_leaving_node_heard_of_one_that_died_is_kept() -> None:
+def test_facts_of_a_dead_node_that_only_a_leaving_node_received_are_kept() -> None:
     copies = deployment(A, B, C)
     write(copies[2], lambda draft: draft.leave())
     meet(*copies)
@@ -379,7 +379,7 @@ def test_what_only_a_leaving_node_heard_of_one_that_died_is_kept() -> None:
     assert copies[1].state.promise(A, "web/6") == promise(A, "web/6", lamport=6)
 
 
-def test_who_left_and_forgot_it_with_its_disk_brings_no_old_news_of_others() -> None:
+def test_a_node_that_left_and_was_restored_from_a_backup_does_not_copy_facts_about_others() -> None:
     copies = deployment(A, B, C)
     backup = Copy(C)
     hear(backup.document, copies[2].document)
@@ -391,7 +391,7 @@ def test_who_left_and_forgot_it_with_its_disk_brings_no_old_news_of_others() -> 
     assert copies[0].state.members[B].role is Role.MEMBER
 
 
-def test_of_the_nodes_that_are_gone_only_the_latest_are_remembered() -> None:
+def test_only_the_most_recently_departed_nodes_are_remembered() -> None:
     copies = deployment(A, B)
     strangers = [f"{number:032x}" for number in range(1000, 1000 + GONE_MAX + 40)]
     for stranger in strangers:
@@ -402,7 +402,7 @@ def test_of_the_nodes_that_are_gone_only_the_latest_are_remembered() -> None:
     assert copies[0].state.holders == (A, B)
 
 
-def test_calls_and_releases_last_as_long_as_the_promise_that_they_are_about() -> None:
+def test_calls_and_releases_last_as_long_as_the_promise_that_they_refer_to() -> None:
     copies = deployment(A, B, C)
     for missing in (B, D, ""):
         write(copies[0], lambda draft, missing=missing: draft.call(missing))  # type: ignore[misc]
@@ -413,7 +413,7 @@ def test_calls_and_releases_last_as_long_as_the_promise_that_they_are_about() ->
     assert copies[0].state.releases == {(B, "web/2")}
 
 
-def test_who_was_granted_and_who_was_revoked_stays_so_in_every_epoch() -> None:
+def test_grants_and_revocations_survive_every_epoch() -> None:
     copies = deployment(A, B, C)
     write(copies[0], lambda draft: draft.grant(INSTANCE, b"k" * 32, b"w" * 16))
     write(copies[0], lambda draft: draft.grant(INSTANCE, b"r" * 32, b"w" * 16))
@@ -442,7 +442,7 @@ def test_who_was_granted_and_who_was_revoked_stays_so_in_every_epoch() -> None:
         ("breaks", C, b"\x09", "cannot invalidate another node's promises"),
     ],
 )
-def test_a_liar_writes_neither_an_epoch_nor_the_present_of_another(
+def test_a_node_cannot_forge_the_epoch_number_or_current_facts_of_another_node(
     name: str, key: str, value: bytes, reason: str
 ) -> None:
     copies = deployment(A, B, C)
@@ -453,7 +453,7 @@ def test_a_liar_writes_neither_an_epoch_nor_the_present_of_another(
     assert reason in refusal.reason
 
 
-def test_no_one_s_hearsay_beats_the_word_of_a_node_that_has_entered_the_epoch() -> None:
+def test_a_carried_fact_never_overrides_a_node_that_has_entered_the_epoch() -> None:
     copies = deployment(A, B, C)
     begin(copies[0])
     meet(*copies)
@@ -465,7 +465,7 @@ def test_no_one_s_hearsay_beats_the_word_of_a_node_that_has_entered_the_epoch() 
     assert copies[0].state.promises_of(C) == ()
 
 
-def test_what_claims_to_be_carried_from_the_present_is_counted_and_not_believed() -> None:
+def test_a_fact_carried_from_the_current_epoch_is_ignored_and_counted_as_malformed() -> None:
     copies = deployment(A, B, C)
     begin(copies[0])
     before = copies[0].state
@@ -488,7 +488,7 @@ def test_what_claims_to_be_carried_from_the_present_is_counted_and_not_believed(
         max_size=6,
     )
 )
-def test_any_bytes_that_are_carried_are_a_fact_or_counted_and_the_rest_stands(
+def test_any_carried_bytes_leave_the_valid_facts_intact(
     carried: list[tuple[str, str, str, bytes]],
 ) -> None:
     copies = deployment(A, B)
@@ -500,21 +500,21 @@ def test_any_bytes_that_are_carried_are_a_fact_or_counted_and_the_rest_stands(
     assert promise(A, "web/1", once_healthy=True) in copies[0].state.promises
 
 
-# As without epochs
+# Equivalence with a document that is never compacted
 
 
 @dataclass
 class Node:
-    """One node in two worlds: ``copy`` goes from epoch to epoch, ``plain`` keeps its whole history."""
+    """One node with two documents: ``copy`` is compacted in epochs, and ``plain`` keeps its full history."""
 
     copy: Copy
     plain: Copy
     is_gone: bool = False
     slots: dict[str, Promise] = field(default_factory=dict)
 
-    def write(self, say: Callable[[Draft], None]) -> None:
-        write(self.copy, say)
-        write(self.plain, say)
+    def write(self, fill_draft: Callable[[Draft], None]) -> None:
+        write(self.copy, fill_draft)
+        write(self.plain, fill_draft)
 
     def meet(self, other: Node) -> None:
         meet(self.copy, other.copy)
@@ -557,14 +557,18 @@ def test_whatever_happens_documents_say_in_the_end_what_they_would_without_epoch
     epochs = {node.copy.document.epoch for node in living}
     assert len(epochs) == 1
     for node in living:
-        said, plain = node.copy.state, node.plain.state
-        assert (said.effective, said.removed, said.verdicts) == (plain.effective, plain.removed, plain.verdicts)
-        assert said.specs.items() <= plain.specs.items()
-        assert said.specs.keys() | said.superseded == plain.specs.keys()
-        assert {p.generation for p in said.promises if p.generation in plain.specs} <= said.specs.keys()
-        assert said.holders == plain.holders
-        for keeper in (A, B, C, D):
-            assert said.promises_of(keeper) == plain.promises_of(keeper)
+        compacted, plain = node.copy.state, node.plain.state
+        assert (compacted.effective, compacted.removed, compacted.verdicts) == (
+            plain.effective,
+            plain.removed,
+            plain.verdicts,
+        )
+        assert compacted.specs.items() <= plain.specs.items()
+        assert compacted.specs.keys() | compacted.superseded == plain.specs.keys()
+        assert {p.generation for p in compacted.promises if p.generation in plain.specs} <= compacted.specs.keys()
+        assert compacted.holders == plain.holders
+        for promiser in (A, B, C, D):
+            assert compacted.promises_of(promiser) == plain.promises_of(promiser)
     for node in living:
         kept = () if node.is_gone else tuple(p for _, p in sorted(node.slots.items()))
         assert node.copy.state.promises_of(node.copy.node) == kept

@@ -1,4 +1,4 @@
-"""Where slots with data may start, from any view of a document."""
+"""Tests of where a slot with data may start (its home node), for any state of the document."""
 
 from __future__ import annotations
 
@@ -30,46 +30,46 @@ def home(node: NodeId, slot: Slot = "db/1", *, turn: int = 0, since: int = 1) ->
     return Home(node, slot, turn, since, ("data",), f"host-{node[-1]}")
 
 
-def said(*promises: Any, homes: tuple[Home, ...] = (), moves: tuple[Move, ...] = (), **service_: Any) -> State:
+def db_state(*promises: Any, homes: tuple[Home, ...] = (), moves: tuple[Move, ...] = (), **service_: Any) -> State:
     db = service("db", **{"mounts": (DATA,), "partition": Partition.HOLD, **service_})
     return state(*promises, specs={G1: spec(db)}, homes=homes, moves=moves, format=2)
 
 
 def test_a_slot_without_a_home_may_start_anywhere() -> None:
-    assert places(said(), view(), "db/1") == frozenset()
+    assert places(db_state(), view(), "db/1") == frozenset()
 
 
-def test_a_slot_starts_at_home_alone_though_the_node_was_forgotten_and_another_one_promises() -> None:
-    known = said(promise(B, "db/1"), homes=(home(D),))
+def test_a_slot_starts_only_on_its_home_node_even_if_that_is_forgotten_and_another_node_promises_it() -> None:
+    known = db_state(promise(B, "db/1"), homes=(home(D),))
     assert D not in members(A, B, C)
     assert home_of(known, "db/1") == D
     assert places(known, view(), "db/1") == {D}
 
 
-def test_of_two_that_have_data_the_first_start_counts() -> None:
-    assert home_of(said(homes=(home(A, since=7), home(B, since=3))), "db/1") == B
+def test_of_two_nodes_with_data_the_one_that_started_first_is_the_home() -> None:
+    assert home_of(db_state(homes=(home(A, since=7), home(B, since=3))), "db/1") == B
 
 
-def test_an_operators_word_ends_the_homes_before_it_and_no_later_one() -> None:
+def test_an_operator_move_overrides_earlier_homes_but_not_later_ones() -> None:
     homes = (home(A), home(B, turn=1))
-    assert home_of(said(homes=homes[:1], moves=(Move("db/1", 1, ""),)), "db/1") == ""
-    assert home_of(said(homes=homes[:1], moves=(Move("db/1", 1, C),)), "db/1") == C
-    assert home_of(said(homes=homes, moves=(Move("db/1", 1, C),)), "db/1") == B
+    assert home_of(db_state(homes=homes[:1], moves=(Move("db/1", 1, ""),)), "db/1") == ""
+    assert home_of(db_state(homes=homes[:1], moves=(Move("db/1", 1, C),)), "db/1") == C
+    assert home_of(db_state(homes=homes, moves=(Move("db/1", 1, C),)), "db/1") == B
 
 
-def test_a_node_that_has_run_the_slot_counts_as_its_home_before_it_can_say_so() -> None:
+def test_a_node_that_has_run_the_slot_is_its_home_before_it_records_that() -> None:
     starting = promise(B, "db/1", state=PromiseState.STARTING)
-    assert home_of(said(starting), "db/1") == ""
-    assert home_of(said(promise(B, "db/1")), "db/1") == B
+    assert home_of(db_state(starting), "db/1") == ""
+    assert home_of(db_state(promise(B, "db/1")), "db/1") == B
 
 
-def test_hosts_that_say_they_have_something_from_before_are_asked_before_anybody_starts() -> None:
-    assert places(said(), view(owners=frozenset({D})), "db/1") == {D}
-    assert places(said(homes=(home(A),)), view(owners=frozenset({D})), "db/1") == {A}
-    assert places(said(moves=(Move("db/1", 1, ""),)), view(owners=frozenset({D})), "db/1") == frozenset()
+def test_a_slot_without_a_home_starts_only_on_hosts_that_advertise_earlier_data() -> None:
+    assert places(db_state(), view(owners=frozenset({D})), "db/1") == {D}
+    assert places(db_state(homes=(home(A),)), view(owners=frozenset({D})), "db/1") == {A}
+    assert places(db_state(moves=(Move("db/1", 1, ""),)), view(owners=frozenset({D})), "db/1") == frozenset()
 
 
-def test_a_slot_without_a_home_starts_beside_those_that_share_its_data() -> None:
+def test_a_slot_without_a_home_starts_on_the_host_of_the_slots_that_share_its_data() -> None:
     services = (
         service("db", mounts=(DATA,), partition=Partition.HOLD),
         service("worker", mounts=(DATA,), partition=Partition.HOLD, replicas=2),
@@ -91,24 +91,24 @@ def test_several_replicas_spread_in_as_many_groups_as_the_smallest_service_has_r
 
 
 def test_replicas_that_share_their_data_are_one_group() -> None:
-    known = said(replicas=3, share_data=True)
+    known = db_state(replicas=3, share_data=True)
     assert slots_on_same_host(known, "db/2") == ("db/1", "db/3")
-    assert slots_on_same_host(said(replicas=3), "db/2") == ()
+    assert slots_on_same_host(db_state(replicas=3), "db/2") == ()
 
 
-def test_data_of_a_service_that_was_renamed_are_found_by_the_volume() -> None:
-    assert places(said(homes=(home(C, "database/1"),)), view(), "db/1") == {C}
+def test_the_data_of_a_renamed_service_is_found_by_its_volume() -> None:
+    assert places(db_state(homes=(home(C, "database/1"),)), view(), "db/1") == {C}
 
 
-def test_what_has_run_beside_a_second_set_of_data_is_not_started_there_again_though_its_home_is_away() -> None:
+def test_a_slot_is_not_restarted_on_a_second_copy_of_the_data_even_if_its_home_is_down() -> None:
     mine = promise(A, "db/1")
-    known = said(mine, promise(D, "db/1"), homes=(home(A, since=7), home(D, since=3)))
+    known = db_state(mine, promise(D, "db/1"), homes=(home(A, since=7), home(D, since=3)))
     assert reason_not_to_start(known, view(), mine) == Withdrawal("the replica's data is on another node", D)
     assert reason_not_to_start(known, view(), promise(D, "db/1")) is None
-    assert reason_not_to_start(said(mine, homes=(home(D),), moves=(Move("db/1", 1, ""),)), view(), mine) is None
+    assert reason_not_to_start(db_state(mine, homes=(home(D),), moves=(Move("db/1", 1, ""),)), view(), mine) is None
 
 
-def test_who_reads_what_another_service_writes_is_not_started_apart_from_it_though_that_is_away() -> None:
+def test_a_reader_starts_only_on_the_home_node_of_the_writer_even_if_that_is_down() -> None:
     reads = service("backup", mounts=(replace(DATA, read_only=True),))
     services = {G1: spec(service("db", mounts=(DATA,), partition=Partition.HOLD), reads)}
     known = state(specs=services, homes=(home(D),), format=2)
@@ -119,39 +119,39 @@ def test_who_reads_what_another_service_writes_is_not_started_apart_from_it_thou
     assert reason_not_to_start(replace(known, homes=()), view(), promise(A, "backup/1")) is None
 
 
-def test_a_node_that_has_no_data_yet_puts_itself_after_those_that_have() -> None:
-    known = said(homes=(home(A, since=3), home(B, since=7)))
+def test_a_node_without_data_ranks_itself_after_the_nodes_with_data() -> None:
+    known = db_state(homes=(home(A, since=3), home(B, since=7)))
     given = demoted_home(known, A, "db/1")
     assert given is not None
     assert home_of(replace(known, homes=(given, home(B, since=7))), "db/1") == B
-    assert demoted_home(said(homes=(home(A),)), A, "db/1") is None
-    assert demoted_home(said(homes=(home(A, turn=1), home(B)), moves=(Move("db/1", 1, A),)), A, "db/1") is None
+    assert demoted_home(db_state(homes=(home(A),)), A, "db/1") is None
+    assert demoted_home(db_state(homes=(home(A, turn=1), home(B)), moves=(Move("db/1", 1, A),)), A, "db/1") is None
 
 
 @given(st.data())
-def test_of_all_that_have_data_one_starts_whatever_they_know_of_each_other(data: st.DataObject) -> None:
+def test_at_least_one_node_with_data_starts_the_slot_under_any_views(data: st.DataObject) -> None:
     times = st.tuples(st.integers(0, 2), st.integers(0, 2))
     homes = [home(node, turn=turn, since=since) for node in (A, B, C) for turn, since in [data.draw(times)]]
     known = {one.node: (one, *data.draw(st.sets(st.sampled_from(homes)))) for one in homes}
     starting = [
         node
         for node in known
-        if reason_not_to_start(said(homes=tuple(known[node])), view(), promise(node, "db/1")) is None
+        if reason_not_to_start(db_state(homes=tuple(known[node])), view(), promise(node, "db/1")) is None
     ]
     assert starting
 
 
-def test_what_others_remember_counts_once_all_that_have_something_from_before_have_spoken() -> None:
-    remembered = said(moves=(Move("db/1", GUESSED_TURN, C),))
+def test_a_guessed_home_counts_only_after_all_hosts_with_earlier_data_have_reported() -> None:
+    remembered = db_state(moves=(Move("db/1", GUESSED_TURN, C),))
     assert places(remembered, view(owners=frozenset({D})), "db/1") == {D}
     assert places(remembered, view(), "db/1") == {C}
-    ordered = said(moves=(Move("db/1", 1, C),))
+    ordered = db_state(moves=(Move("db/1", 1, C),))
     assert places(ordered, view(owners=frozenset({D})), "db/1") == {C}
 
 
-def test_who_has_forgotten_which_data_it_has_may_have_those_that_nobody_else_has() -> None:
+def test_a_host_with_unidentified_data_may_have_the_data_of_slots_without_a_home() -> None:
     owner = {D: DocumentMember(Role.INVITED, D)}
-    known = replace(said(homes=(home(A),), replicas=2), members=owner)
+    known = replace(db_state(homes=(home(A),), replicas=2), members=owner)
     assert slots_with_leftover_data(known, D) == ("db/2",)
     assert slots_with_leftover_data(known, B) == ()
     assert slots_with_leftover_data(replace(known, homes=(home(D),)), D) == ()

@@ -1,4 +1,4 @@
-"""What a later Gary writes into a document: it goes every way unharmed, and is respected by who does not know it."""
+"""Tests that this version preserves and respects what a later version of Gary writes into a document."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from gary.runtime.base import Container, ContainerState, Labels
 from tests.gary.facts import G1, G2, INSTANCE, A, B, C, Copy, promise, service, spec, view
 from tests.gary.members import ID, group, later, talk
 
-KEY, WATCHWORD = b"k" * 32, b"w" * 16
+KEY, VERIFICATION_SECRET = b"k" * 32, b"w" * 16
 
 _words = st.text(st.characters(min_codepoint=97, max_codepoint=122), min_size=1, max_size=8)
 _values = st.recursive(
@@ -32,13 +32,13 @@ _values = st.recursive(
     lambda inner: st.lists(inner, max_size=3) | st.dictionaries(_words, inner, max_size=3),
     max_leaves=4,
 )
-_further = st.lists(_values, max_size=3)
+_extra_fields = st.lists(_values, max_size=3)
 _states = st.sampled_from(["starting", "healthy", "failing", "completed", "paused"])
 _roles = st.sampled_from(["member", "archivist"])
 
 
-def _promise(state: str, further: list[Any]) -> bytes:
-    packed: bytes = msgpack.packb([1, str(G1), 1, state, True, False, [], "", *further])
+def _promise(state: str, extra_fields: list[Any]) -> bytes:
+    packed: bytes = msgpack.packb([1, str(G1), 1, state, True, False, [], "", *extra_fields])
     return packed
 
 
@@ -46,16 +46,16 @@ _later_facts = st.builds(
     lambda promised, member, granted, kinds: {
         ("promises", f"{A}/web/1"): _promise(*promised),
         ("members", A): msgpack.packb([member[0], A, *member[1]]),
-        ("operators", f"{INSTANCE}/{KEY.hex()}"): msgpack.packb([True, A, WATCHWORD, *granted]),
+        ("operators", f"{INSTANCE}/{KEY.hex()}"): msgpack.packb([True, A, VERIFICATION_SECRET, *granted]),
         **{(f"{kind}s", f"{A}/{about}"): msgpack.packb(value) for (kind, about), value in kinds.items()},
     },
-    st.tuples(_states, _further),
-    st.tuples(_roles, _further),
-    _further,
-    # None of the kinds of today is called so.
+    st.tuples(_states, _extra_fields),
+    st.tuples(_roles, _extra_fields),
+    _extra_fields,
+    # No current kind of fact has this prefix.
     st.dictionaries(st.tuples(_words.map("later-{}".format), _words), _values, max_size=3),
 )
-"""Facts of a made-up later version, all said by node A."""
+"""Facts of an imaginary later version, all written by node A."""
 
 
 def _copy(node: NodeId) -> Document:
@@ -75,7 +75,7 @@ def _by_snapshot(document: Document) -> Document:
 
 
 def _by_an_epoch(document: Document) -> Document:
-    """B, who knows it by hearsay, begins the next document; C gets that."""
+    """Let B receive the facts and begin the next epoch, and return C's copy of the new document."""
     before, begun = _by_changes(document), _copy(B)
     begun.commit_all(facts_to_copy(before, begun))
     other = _copy(C)
@@ -86,15 +86,15 @@ def _by_an_epoch(document: Document) -> Document:
 @pytest.mark.parametrize("way", [_by_changes, _by_snapshot, _by_an_epoch])
 @given(_later_facts)
 def test_what_a_later_version_says_comes_out_unharmed(
-    way: Callable[[Document], Document], said: dict[Place, bytes]
+    way: Callable[[Document], Document], facts: dict[Place, bytes]
 ) -> None:
     author = Copy(A)
     draft = author.draft()
     draft.deploy(G1, spec(service(replicas=2)))
     author.write(draft)
-    author.document.replica.put({register(place): value for place, value in said.items()})
+    author.document.replica.put({register(place): value for place, value in facts.items()})
     arrived = way(author.document)
-    assert {place: arrived.facts[place].value for place in said} == said
+    assert {place: arrived.facts[place].value for place in facts} == facts
     assert arrived.state.malformed == 0
     assert arrived.state.members[A].role is Role.MEMBER
     assert KEY in arrived.state.operators
@@ -104,43 +104,43 @@ def test_what_a_later_version_says_comes_out_unharmed(
     assert slot.holder.node == A
 
 
-def test_a_promise_in_a_state_that_only_a_later_version_knows_is_kept_and_nobody_gives_way_to_it() -> None:
+def test_a_promise_in_an_unknown_state_holds_its_slot_but_makes_no_rival_withdraw() -> None:
     copy = Copy(A)
     draft = copy.draft()
     draft.deploy(G1, spec())
     copy.write(draft)
     copy.write_raw("promises", f"{A}/web/1", _promise("paused", []))
-    (said,) = copy.state.promises
-    assert said.state is PromiseState.UNFAMILIAR
-    assert "paused" in said.reason
+    (stored,) = copy.state.promises
+    assert stored.state is PromiseState.UNFAMILIAR
+    assert "paused" in stored.reason
     slot = assignments(copy.state, view(B, (A, B)))["web/1"]
     assert not slot.is_needed
     rival = promise(B, lamport=2)
-    assert reason_to_withdraw(replace(copy.state, promises=(said, rival)), view(B, (A, B)), rival) is None
+    assert reason_to_withdraw(replace(copy.state, promises=(stored, rival)), view(B, (A, B)), rival) is None
 
 
-def test_a_node_that_went_back_keeps_what_its_later_self_had_added_to_its_promise() -> None:
+def test_a_downgraded_node_preserves_the_unknown_fields_of_its_promise() -> None:
     copy = Copy(A)
     copy.write_raw("promises", f"{A}/web/1", _promise("healthy", [{"home": A}, 7]))
-    (said,) = copy.state.promises
+    (stored,) = copy.state.promises
     draft = copy.draft()
-    draft.promise(replace(said, state=PromiseState.FAILING, reason="it fails"))
+    draft.promise(replace(stored, state=PromiseState.FAILING, reason="it fails"))
     copy.write(draft)
     raw = copy.document.replica.get("promises", f"{A}/web/1")
     assert raw is not None
     assert msgpack.unpackb(raw)[7:] == ["it fails", {"home": A}, 7]
 
 
-def test_a_fact_of_a_later_kind_is_written_by_the_node_that_it_names() -> None:
-    liar, other = Copy(A), Copy(B)
-    change = liar.write_raw("meta", f"homes/{B}/web/1", b"x")
+def test_a_fact_of_an_unknown_kind_can_be_written_only_by_the_node_that_it_names() -> None:
+    forger, other = Copy(A), Copy(B)
+    change = forger.write_raw("meta", f"homes/{B}/web/1", b"x")
     assert other.hear([change]) == ("cannot write a metadata entry that belongs to another node",)
 
 
-# A format that not everybody reads
+# A document format that some members cannot read
 
 
-def test_a_document_is_raised_to_the_format_that_the_cluster_is_settled_on_once_all_holders_read_it() -> None:
+def test_a_document_moves_to_the_format_of_the_cluster_once_all_holders_can_read_it() -> None:
     members = group(A, B, C)
     for member in members.values():
         member.settled, member.older = 2, frozenset({C})
@@ -153,10 +153,10 @@ def test_a_document_is_raised_to_the_format_that_the_cluster_is_settled_on_once_
     later(members, 1.0)
     talk(members)
     assert {member.document.state.format for member in members.values()} == {2}
-    assert members[A].document.replica.change_count == changes + 1, "one of them says it for all"
+    assert members[A].document.replica.change_count == changes + 1, "only one member writes the new format"
 
 
-def test_who_cannot_read_a_document_gets_nothing_of_it_and_is_told_why() -> None:
+def test_a_member_that_cannot_read_the_format_gets_a_rejection_instead_of_the_document() -> None:
     members = group(A, B, C)
     members[A].write(lambda draft: draft.raise_format(2))
     talk(members)
@@ -171,21 +171,21 @@ def test_who_cannot_read_a_document_gets_nothing_of_it_and_is_told_why() -> None
     for to, message in members[C].sent:
         members[to].hear(C, message)
     members[A].deployment.replication.received_behind(C, Behind(ID, 0), members[A].now)
-    said = [message for member in (members[A], members[B]) for to, message in member.sent if to == C]
-    assert TooOld(ID, 2) in said
-    assert not any(isinstance(message, Sync | Snapshot | Invitation) for message in said)
+    sent = [message for member in (members[A], members[B]) for to, message in member.sent if to == C]
+    assert TooOld(ID, 2) in sent
+    assert not any(isinstance(message, Sync | Snapshot | Invitation) for message in sent)
 
 
-# A service of which only a later Gary knows all
+# A service with settings that only a later version understands
 
 
 LATER = (("later", msgpack.packb("than this")),)
 
 
-def test_a_node_keeps_its_slot_of_a_service_that_it_does_not_understand_whatever_it_makes_of_the_rest() -> None:
+def test_a_node_keeps_running_its_slot_of_a_service_that_it_does_not_understand() -> None:
     members = group(A, B)
     members[B].has_engine = True
-    # To this Gary the service has one replica, since it cannot read how many there are.
+    # This version cannot read the replica count, so it sees the default of one replica.
     members[A].write(lambda draft: draft.deploy(G2, spec(service(unread=LATER, update_parallelism=0), resilience=1)))
     talk(members)
     later(members, 1.0)
@@ -198,23 +198,23 @@ def test_a_node_keeps_its_slot_of_a_service_that_it_does_not_understand_whatever
     assert members[B].stopped == []
 
 
-def test_a_node_neither_takes_nor_gives_away_slots_of_a_service_that_it_does_not_understand() -> None:
+def test_a_node_neither_accepts_nor_offers_slots_of_a_service_that_it_does_not_understand() -> None:
     members = group(A, B)
     members[A].write(lambda draft: draft.deploy(G2, spec(service(replicas=3, unread=LATER), resilience=1)))
     talk(members)
-    heard = []
+    delivered = []
     for _ in range(5):
         later(members, 2.0)
-        heard += talk(members)
-    assert not any(isinstance(message, CallForVolunteers | Invitation) for message in heard)
+        delivered += talk(members)
+    assert not any(isinstance(message, CallForVolunteers | Invitation) for message in delivered)
     members[B].hear(A, Invitation(1, ID, ("web/3",), b""))
     members[B].flush()
     (answer,) = [message for _, message in members[B].sent if isinstance(message, Acceptance)]
     assert answer.declined == (("web/3", "the node's Gary version does not support this service"),)
 
 
-def test_a_container_of_a_service_that_a_node_does_not_understand_any_more_is_left_as_it_is() -> None:
-    """The node went back from a later version, which had started it."""
+def test_a_downgraded_node_leaves_alone_a_container_that_it_no_longer_understands() -> None:
+    """A later version started the container, and the node was then downgraded."""
     members = group(A)
     member = members[A]
     member.has_engine = True

@@ -1,4 +1,4 @@
-"""What names resolve to: Compose's and Swarm's names, replicas that are not healthy, and a container's own name."""
+"""Tests of DNS records: Compose and Swarm names, unhealthy replicas, and a container's own service name."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ def test_without_a_healthy_replica_names_lead_to_those_that_run_and_ingress_refu
     assert network.ingress[0].replicas == ()
 
 
-def test_a_replica_that_was_given_up_does_not_count_as_starting() -> None:
+def test_a_replica_that_failed_permanently_does_not_count_as_starting() -> None:
     web = service("web")
     host = running(web, slots=("web/1",))
     host.promise("web/1", PromiseState.FAILING)
@@ -97,7 +97,7 @@ def test_a_container_gets_its_own_address_first_and_then_its_peers_healthy_or_no
     names = own_names(host, "web/3")
     assert names["web"] == names["shop_web"] == names["web.shop_default"] == names["tasks.web"] == (three, two, one)
     assert names["site"] == (three, two, one, db)
-    assert "db" not in names, "a service's name is no other one's alias"
+    assert "db" not in names, "a service name takes precedence over an alias"
     assert own_names(host, "web/1")["web"] == (one, two, three)
     assert dict(host.network().names)["tasks.web"] == (two, three)
 
@@ -122,11 +122,13 @@ def test_a_default_hostname_is_a_valid_label_and_the_containers_name_where_that_
 
 
 @pytest.mark.parametrize("further", [[], [0], [0, 7, None], [0, "Not a name", "no name"]])
-def test_a_guest_counts_without_a_readable_application_or_hostname(further: list[object]) -> None:
+def test_a_shared_endpoint_is_valid_without_a_readable_application_or_hostname(further: list[object]) -> None:
     (host,) = application([A])
-    guest = SharedEndpoint(A, "0123456789abcdef.web/1", "web", application="shop", host_name="shop-web-1-000000-012345")
-    write(host.copy, lambda draft: draft.connect(guest))
-    assert host.state.guests == (guest,)
+    endpoint = SharedEndpoint(
+        A, "0123456789abcdef.web/1", "web", application="shop", host_name="shop-web-1-000000-012345"
+    )
+    write(host.copy, lambda draft: draft.connect(endpoint))
+    assert host.state.guests == (endpoint,)
     older = msgpack.packb(["web", [], False, True, *further])
-    write(host.copy, lambda draft: draft._writes.update({(GUESTS, f"{A}/{guest.slot}"): older}))
-    assert host.state.guests == (replace(guest, application="", host_name=""),)
+    write(host.copy, lambda draft: draft._writes.update({(GUESTS, f"{A}/{endpoint.slot}"): older}))
+    assert host.state.guests == (replace(endpoint, application="", host_name=""),)

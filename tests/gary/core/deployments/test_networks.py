@@ -1,4 +1,4 @@
-"""Who has which address of a private network, whatever members know of each other."""
+"""Tests of address allocation in private networks, including members with stale or conflicting views."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ from tests.gary.members import ID, Member, group, later, talk
 MANY = tuple(f"{number:032x}" for number in range(1, 21))
 
 
-# Whatever happens
+# Convergence
 
 STEPS = (*("keep",) * 6, "claim", "meet", "meet", "drop", "begin", "deploy", "occupy", "leave")
 _steps = st.lists(
@@ -103,7 +103,7 @@ def test_one_member_runs_sixty_containers() -> None:
     assert host.claim([A]) == Claims()
 
 
-def test_the_last_of_many_hosts_has_addresses_for_all_containers() -> None:
+def test_the_last_surviving_host_gets_addresses_for_all_containers() -> None:
     hosts = application(MANY, service(replicas=280))
     for number, host in enumerate(hosts):
         host.keep(*(f"web/{number * 14 + index}" for index in range(1, 15)))
@@ -114,13 +114,13 @@ def test_the_last_of_many_hosts_has_addresses_for_all_containers() -> None:
     last.claim([last.node])
     assert_sound([last])
     assert last.addresses().items() >= before.items()
-    assert taken.isdisjoint(last.addresses().values()), "those that are lost may be back"
+    assert taken.isdisjoint(last.addresses().values()), "the lost hosts may come back"
 
 
-# Clashes
+# Conflicting claims
 
 
-def test_of_two_ranges_the_older_one_counts_and_addresses_keep_their_places_in_it() -> None:
+def test_the_older_of_two_ranges_wins_and_its_addresses_stay_the_same() -> None:
     one, other = application([A, B])
     one.keep("web/1")
     one.claim([A])
@@ -135,7 +135,7 @@ def test_of_two_ranges_the_older_one_counts_and_addresses_keep_their_places_in_i
     assert (one.state.allocation.ranges.get(NET), one.addresses()) == before
 
 
-def test_who_cannot_have_the_range_on_its_host_claims_another_one_once_it_keeps_a_slot() -> None:
+def test_a_host_with_a_conflicting_range_claims_another_one_once_it_runs_a_slot() -> None:
     one, other = application([A, B])
     one.claim()
     meet(one.copy, other.copy)
@@ -152,7 +152,7 @@ def test_who_cannot_have_the_range_on_its_host_claims_another_one_once_it_keeps_
     assert not is_occupied(network, other.occupied)
 
 
-def test_of_two_networks_with_one_range_the_one_that_had_it_first_keeps_it() -> None:
+def test_of_two_networks_that_claim_one_range_the_earlier_claim_wins() -> None:
     one, other = application([A, B], service("db", networks=("back",)), service("web", networks=("front",)))
     for host, network, since in ((one, "front", 2), (other, "back", 5)):
         claim = RangeClaim(host.node, network, 0, since, IPv4Network("10.130.16.0/20"))
@@ -166,7 +166,7 @@ def test_of_two_networks_with_one_range_the_one_that_had_it_first_keeps_it() -> 
     assert one.state.allocation.ranges["front"] == IPv4Network("10.130.16.0/20")
 
 
-def test_who_loses_a_subnet_claims_another_one_and_its_containers_get_other_addresses() -> None:
+def test_a_member_that_loses_a_subnet_claims_another_one_for_its_containers() -> None:
     one, other = application([A, B])
     for host, lamport in ((one, 7), (other, 5)):
         host.keep(f"web/{lamport}")
@@ -181,7 +181,7 @@ def test_who_loses_a_subnet_claims_another_one_and_its_containers_get_other_addr
     assert other.addresses() == before
 
 
-def test_a_slot_that_comes_back_does_not_take_an_address_that_another_one_has_by_now() -> None:
+def test_a_returning_slot_does_not_take_an_address_that_was_reassigned() -> None:
     (host,) = application([A], service(replicas=20))
     host.keep(*(f"web/{index}" for index in range(1, 15)))
     host.claim()
@@ -196,7 +196,7 @@ def test_a_slot_that_comes_back_does_not_take_an_address_that_another_one_has_by
     assert host.addresses().items() >= before.items()
 
 
-def test_a_container_that_outlives_its_promise_keeps_its_address_to_itself() -> None:
+def test_a_container_that_outlives_its_promise_keeps_its_address() -> None:
     (host,) = application([A])
     host.keep("web/1")
     host.claim()
@@ -209,10 +209,10 @@ def test_a_container_that_outlives_its_promise_keeps_its_address_to_itself() -> 
     assert host.addresses()["web/1"] == before["web/1"]
 
 
-# How long claims last
+# Lifetime of claims
 
 
-def test_addresses_are_the_same_in_every_epoch_also_those_of_a_host_that_is_away() -> None:
+def test_addresses_survive_epochs_even_on_a_host_that_is_down() -> None:
     hosts = application([A, B, C])
     for index, host in enumerate(hosts, 1):
         host.keep(f"web/{index}")
@@ -227,7 +227,7 @@ def test_addresses_are_the_same_in_every_epoch_also_those_of_a_host_that_is_away
 
 
 @pytest.mark.parametrize("role", [Role.LEFT, Role.FORGOTTEN])
-def test_who_has_left_or_is_gone_for_good_gives_its_subnets_back(role: Role) -> None:
+def test_the_subnets_of_a_member_that_left_or_was_forgotten_are_freed(role: Role) -> None:
     one, other = application([A, B])
     other.keep("web/1")
     settle([one, other])
@@ -244,7 +244,7 @@ def test_who_has_left_or_is_gone_for_good_gives_its_subnets_back(role: Role) -> 
     assert (one.state.subnets, one.state.addresses) == ((), ())
 
 
-def test_who_comes_back_after_it_has_left_does_not_take_back_what_it_had() -> None:
+def test_a_member_that_rejoins_does_not_get_its_old_subnets_back() -> None:
     one, other = application([A, B])
     other.keep("web/1")
     settle([one, other])
@@ -255,7 +255,7 @@ def test_who_comes_back_after_it_has_left_does_not_take_back_what_it_had() -> No
     assert one.state.allocation.subnets(NET) == {}
 
 
-def test_when_no_subnet_is_left_those_of_who_is_gone_are_used_again() -> None:
+def test_subnets_of_forgotten_members_are_reused_when_none_are_free() -> None:
     one, other = application([A, B], service(replicas=5000))
     claims_ = [SubnetClaim(B, NET, 1, subnet) for subnet in MEMBER_SUBNETS]
     write(other.copy, lambda draft: draft.claim_subnets(NET, claims_))
@@ -269,7 +269,7 @@ def test_when_no_subnet_is_left_those_of_who_is_gone_are_used_again() -> None:
     assert_sound([one])
 
 
-# Addresses of services
+# Virtual addresses of services
 
 
 def test_the_address_of_a_service_never_changes_whatever_else_is_deployed() -> None:
@@ -289,7 +289,7 @@ def test_the_address_of_a_service_never_changes_whatever_else_is_deployed() -> N
         assert len({names[other.name] for other in others}) == len(others)
 
 
-def test_two_sides_that_add_the_same_service_give_it_the_same_address() -> None:
+def test_two_partitions_that_add_the_same_service_give_it_the_same_address() -> None:
     one, other = application([A, B])
     for host in (one, other):
         host.keep("web/1")
@@ -311,7 +311,7 @@ _claims = st.lists(
 
 
 @given(_claims, _claims)
-def test_two_services_never_have_one_address_and_a_clash_moves_no_third(
+def test_services_never_share_an_address_and_a_conflict_does_not_move_other_services(
     one: list[VirtualClaim], more: list[VirtualClaim]
 ) -> None:
     all_claims = {(claim.node, claim.service): claim for claim in (*more, *one)}.values()
@@ -323,14 +323,14 @@ def test_two_services_never_have_one_address_and_a_clash_moves_no_third(
             assert after[name] == offset
 
 
-def test_without_a_free_address_a_name_stands_for_the_replicas_themselves() -> None:
+def test_no_virtual_address_is_claimed_when_none_is_free() -> None:
     (host,) = application([A], service("db"))
     taken = tuple(VirtualClaim(B, NET, f"former-{offset}", 0, offset) for offset in Layout().virtual_offsets)
     state = replace(host.state, virtuals=taken)
     assert claims(state, view(A, [A]), (), ()).virtuals == ()
 
 
-def test_services_without_a_network_of_their_own_have_no_part_in_it() -> None:
+def test_host_network_and_process_services_get_no_addresses() -> None:
     own, process = service("own", network_mode="host"), service("process", runtime=RuntimeName.PROCESS)
     (host,) = application([A], own, process)
     host.keep("own/1", "process/1")
@@ -345,7 +345,7 @@ def test_services_without_a_network_of_their_own_have_no_part_in_it() -> None:
 # When members claim
 
 
-def test_members_claim_what_they_need_once_the_document_may_say_it_and_then_write_no_more() -> None:
+def test_members_claim_addresses_once_the_format_allows_it_and_then_stop_writing() -> None:
     members = group(A, B, C)
     later(members, 1.0)
     talk(members)
@@ -355,9 +355,9 @@ def test_members_claim_what_they_need_once_the_document_may_say_it_and_then_writ
     for _ in range(4):
         later(members, 1.0)
         talk(members)
-    said = members[A].document.state
-    assert len({address_of(said, node, member.keeps.slot) for node, member in members.items()} - {""}) == 3
-    assert set(said.allocation.virtual_offsets(NET)) == {"web"}
+    doc_state = members[A].document.state
+    assert len({address_of(doc_state, node, member.keeps.slot) for node, member in members.items()} - {""}) == 3
+    assert set(doc_state.allocation.virtual_offsets(NET)) == {"web"}
     changes = members[A].document.replica.change_count
     for _ in range(4):
         later(members, 60.0)
@@ -366,7 +366,7 @@ def test_members_claim_what_they_need_once_the_document_may_say_it_and_then_writ
 
 
 def with_a_vacant_slot() -> dict[NodeId, Member]:
-    """A and B keep a slot each, and nobody keeps web/3."""
+    """Return members A and B, which run one slot each. web/3 is unassigned."""
     members = group(A, B)
     for member in members.values():
         member.settled, member.has_networks = NETWORKS_SINCE, True
@@ -376,7 +376,7 @@ def with_a_vacant_slot() -> dict[NodeId, Member]:
     return members
 
 
-def test_who_cannot_have_the_network_on_its_host_declines() -> None:
+def test_a_host_with_a_conflicting_address_range_declines_a_slot() -> None:
     members = with_a_vacant_slot()
     members[A].deployment.evaluate(members[A].now)
     talk(members)
@@ -393,7 +393,7 @@ def test_who_cannot_have_the_network_on_its_host_declines() -> None:
     )
 
 
-def test_who_has_no_private_networks_declines_a_service_that_needs_them_and_no_other() -> None:
+def test_a_host_without_private_networks_declines_only_services_that_need_them() -> None:
     for networks, declined in (((), ()), (("back",), (("web/3", "private networks are not available on the host"),))):
         members = with_a_vacant_slot()
         members[B].has_networks = False
@@ -405,17 +405,17 @@ def test_who_has_no_private_networks_declines_a_service_that_needs_them_and_no_o
         assert answer.declined == declined
 
 
-def test_who_accepts_a_slot_says_in_the_same_change_which_address_it_has() -> None:
+def test_accepting_a_slot_claims_its_address_in_the_same_change() -> None:
     members = with_a_vacant_slot()
     before = members[B].document.replica.change_count
     members[B].hear(A, Invitation(1, ID, ("web/3",), b""))
-    said = members[B].document.state
-    assert [given.slot for given in said.addresses if given.node == B] == ["web/2", "web/3"]
-    assert said.promise(B, "web/3") is not None
+    doc_state = members[B].document.state
+    assert [given.slot for given in doc_state.addresses if given.node == B] == ["web/2", "web/3"]
+    assert doc_state.promise(B, "web/3") is not None
     assert members[B].document.replica.change_count == before + 1
 
 
-# What cannot be read, and who cannot read it
+# Older formats and malformed claims
 
 
 def test_nothing_is_claimed_in_a_document_that_an_older_gary_may_read() -> None:
@@ -444,7 +444,7 @@ def test_nothing_is_claimed_in_a_document_that_an_older_gary_may_read() -> None:
         (f"addresses/{A}/default", [18]),
     ],
 )
-def test_what_is_no_claim_is_counted_and_the_rest_stands(place: str, value: object) -> None:
+def test_an_invalid_claim_is_counted_as_malformed_and_changes_nothing_else(place: str, value: object) -> None:
     one, other = application([A, B])
     other.keep("web/1")
     other.claim([B])

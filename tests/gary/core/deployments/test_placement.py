@@ -1,4 +1,4 @@
-"""What a service needs, who can give it, and how slots are spread over those who offered."""
+"""Tests of placement: a service's requirements, which nodes meet them, and how slots are spread over volunteers."""
 
 from __future__ import annotations
 
@@ -35,14 +35,14 @@ NEEDED = Requirement(RuntimeName.DOCKER, 1.0, 100, ((80, "tcp"),), (Constraint("
 FITTING = room(labels={"disk": "ssd"}, free_cpus=1.0, free_memory_bytes=100, free_containers=1)
 
 
-def vacancies(count: int, one: Service, barred: frozenset[str] = frozenset()) -> list[Vacancy]:
-    return [Vacancy(f"{one.name}/{number}", one, barred) for number in range(1, count + 1)]
+def vacancies(count: int, wanted: Service, barred: frozenset[str] = frozenset()) -> list[Vacancy]:
+    return [Vacancy(f"{wanted.name}/{number}", wanted, barred) for number in range(1, count + 1)]
 
 
 # Requirements
 
 
-def test_a_container_without_resources_counts_with_a_default_and_never_more_than_its_limit() -> None:
+def test_a_container_without_reservations_requires_a_default_capped_by_its_limits() -> None:
     assert requirement(service()) == Requirement(RuntimeName.DOCKER, DEFAULT_CPUS, DEFAULT_MEMORY_BYTES)
     small = requirement(service(resources=Resources(limit_cpus=0.01, limit_memory_bytes=1000)))
     assert (small.cpus, small.memory_bytes) == (0.01, 1000)
@@ -58,7 +58,7 @@ def test_only_fixed_host_ports_are_required() -> None:
 CANARY = "canary-7f3a"
 
 
-def test_a_call_shows_requirements_and_nothing_else() -> None:
+def test_a_call_for_volunteers_reveals_only_the_requirements() -> None:
     secretive = Service(
         name=CANARY,
         image=CANARY,
@@ -75,8 +75,8 @@ def test_a_call_shows_requirements_and_nothing_else() -> None:
     )
     payload = encode(CallForVolunteers(1, A, (requirement(secretive),)))
     assert CANARY.encode() not in payload
-    said = msgpack.unpackb(payload)
-    assert said == [
+    fields = msgpack.unpackb(payload)
+    assert fields == [
         3,
         1,
         A,
@@ -87,7 +87,7 @@ def test_a_call_shows_requirements_and_nothing_else() -> None:
 # Refusals
 
 
-def test_a_node_with_just_enough_room_takes_it() -> None:
+def test_a_node_with_exactly_enough_capacity_accepts() -> None:
     assert refusal(NEEDED, FITTING) is None
 
 
@@ -104,7 +104,7 @@ def test_a_node_with_just_enough_room_takes_it() -> None:
         ({"ports": frozenset({(80, "tcp")})}, "host port 80/tcp is already in use"),
     ],
 )
-def test_a_node_that_cannot_take_it_says_why(change: dict[str, object], reason: str) -> None:
+def test_a_node_that_declines_gives_the_reason(change: dict[str, object], reason: str) -> None:
     given_room: dict[str, Any] = {"labels": {"disk": "ssd"}, **change}
     assert refusal(NEEDED, room(**given_room)) == reason
 
@@ -113,7 +113,7 @@ def test_a_port_of_another_protocol_is_free() -> None:
     assert refusal(NEEDED, room(labels={"disk": "ssd"}, ports=frozenset({(80, "udp")}))) is None
 
 
-def test_any_runtime_will_do_where_the_service_does_not_care() -> None:
+def test_any_runtime_is_accepted_if_the_service_names_none() -> None:
     anywhere = Requirement(RuntimeName.ANY, 0.1, 1)
     assert refusal(anywhere, room(runtimes=("process",))) is None
     assert refusal(anywhere, room(runtimes=())) == "no container runtime is available"
@@ -131,7 +131,7 @@ def test_any_runtime_will_do_where_the_service_does_not_care() -> None:
         ("node.labels.nothing", "", True),
     ],
 )
-def test_constraints_compare_what_the_node_says_of_itself(attribute: str, value: str, is_so: bool) -> None:
+def test_constraints_compare_the_attributes_that_the_node_advertises(attribute: str, value: str, is_so: bool) -> None:
     here = room(A, name="host-a", labels={"zone.east": "1"})
     assert (unmet_constraint([Constraint(attribute, True, value)], here) is None) is is_so
     assert (unmet_constraint([Constraint(attribute, False, value)], here) is None) is not is_so
@@ -149,24 +149,24 @@ def test_slots_are_spread_evenly(slots: int, nodes: int) -> None:
     assert counts[-1] - counts[0] <= 1
 
 
-def test_what_nodes_keep_already_counts() -> None:
+def test_slots_that_nodes_already_run_count_for_spreading() -> None:
     kept = {A: ["web/1", "web/2"], B: ["db/1", "db/2"], C: ["web/3"]}
-    one = [Vacancy("web/9", service())]
+    vacant = [Vacancy("web/9", service())]
     rooms = [room(node) for node in (A, B, C)]
-    assert distribute(one, rooms, kept, {}).invited == {B: ("web/9",)}
-    assert distribute(one, rooms[::2], kept, {}).invited == {C: ("web/9",)}
+    assert distribute(vacant, rooms, kept, {}).invited == {B: ("web/9",)}
+    assert distribute(vacant, rooms[::2], kept, {}).invited == {C: ("web/9",)}
 
 
-def test_a_node_on_which_the_service_has_just_failed_comes_last_but_goes_before_none_at_all() -> None:
+def test_a_node_where_the_service_just_failed_is_the_last_resort() -> None:
     kept = {B: ["web/1", "web/2"], C: ["web/3"]}
-    one = [Vacancy("web/9", service())]
+    vacant = [Vacancy("web/9", service())]
     rooms = [room(node) for node in (A, B, C)]
-    assert distribute(one, rooms, kept, {}, {(A, "web")}).invited == {C: ("web/9",)}
-    assert distribute(one, rooms, kept, {}, {(A, "db")}).invited == {A: ("web/9",)}
-    assert distribute(one, rooms[:1], kept, {}, {(A, "web")}).invited == {A: ("web/9",)}
+    assert distribute(vacant, rooms, kept, {}, {(A, "web")}).invited == {C: ("web/9",)}
+    assert distribute(vacant, rooms, kept, {}, {(A, "db")}).invited == {A: ("web/9",)}
+    assert distribute(vacant, rooms[:1], kept, {}, {(A, "web")}).invited == {A: ("web/9",)}
 
 
-def test_a_member_comes_first_where_spread_allows() -> None:
+def test_a_member_is_preferred_if_spreading_allows_it() -> None:
     rooms = [room(A), room(B), room(C)]
     assert distribute([Vacancy("web/1", service())], rooms, {}, {B: ""}).invited == {B: ("web/1",)}
 
@@ -186,7 +186,7 @@ def test_each_zone_gets_a_replica_before_any_gets_two() -> None:
     }
 
 
-def test_beyond_that_nodes_get_as_many_however_large_their_zones_are() -> None:
+def test_further_replicas_are_spread_evenly_over_nodes_regardless_of_zone_size() -> None:
     found = distribute(vacancies(10, service()), zoned(a="x", b="x", c="x", d="x", e="y"), {}, {})
     assert {len(slots) for slots in found.invited.values()} == {2}
 
@@ -197,7 +197,7 @@ def test_services_of_one_replica_are_in_different_zones() -> None:
     assert len({dict(zip(NODES, "xxyyz", strict=False))[node] for node in found.invited}) == 3
 
 
-def test_a_document_is_guarded_in_zones_where_nobody_holds_it() -> None:
+def test_witnesses_are_chosen_in_zones_without_a_member() -> None:
     rooms = zoned(a="x", b="x", c="y", d="y", e="z")
     zone = {room.node: room.zone for room in rooms}
     assert sorted(zone[node] for node in choose_witnesses(rooms, 2, ["x"], "shop")) == ["y", "z"]
@@ -205,7 +205,7 @@ def test_a_document_is_guarded_in_zones_where_nobody_holds_it() -> None:
     assert choose_witnesses(rooms, -1, [], "shop") == []
 
 
-def test_many_documents_are_spread_over_all_nodes_that_could_guard_them() -> None:
+def test_the_witnesses_of_many_deployments_are_spread_over_all_nodes() -> None:
     rooms = [AvailableResources(f"{number:032x}", free_containers=100 - number) for number in range(8)]
     chosen = [node for number in range(100) for node in choose_witnesses(rooms, 2, [], f"deployment-{number}")]
     assert all(12 <= chosen.count(room.node) <= 40 for room in rooms)
@@ -263,7 +263,7 @@ rooms_offered = st.lists(
 
 
 @given(rooms_offered, st.integers(0, 15), st.integers(0, 4), st.randoms(use_true_random=False))
-def test_nobody_is_invited_beyond_its_room_and_every_slot_is_given_or_explained(
+def test_no_node_is_invited_beyond_its_capacity_and_every_slot_is_placed_or_has_a_reason(
     rooms: list[AvailableResources], count: int, limit: int, rng: random.Random
 ) -> None:
     needs = service(resources=Resources(reserve_cpus=0.3, reserve_memory_bytes=10), replicas_per_node_max=limit)
@@ -285,10 +285,10 @@ def test_nobody_is_invited_beyond_its_room_and_every_slot_is_given_or_explained(
     assert distribute(wanted, shuffled, {}, {}).invited == found.invited
 
 
-# Asking
+# Calls for volunteers
 
 
-def test_a_sample_is_of_that_size_and_prefers_the_heavy() -> None:
+def test_a_sample_has_the_requested_size_and_prefers_higher_weights() -> None:
     weights = {A: 50.0, **dict.fromkeys(NODES[1:], 1.0)}
     first = Counter(sample(weights, 1, random.Random(seed))[0] for seed in range(200))
     assert first[A] > 120
@@ -297,7 +297,7 @@ def test_a_sample_is_of_that_size_and_prefers_the_heavy() -> None:
     assert len(sample(dict.fromkeys(NODES, 0.0), 3, random.Random(1))) == 3
 
 
-def test_a_call_is_answered_when_all_that_were_asked_have_and_strangers_do_not_count() -> None:
+def test_a_call_is_complete_when_all_asked_nodes_have_answered_and_ignores_other_nodes() -> None:
     call = Call(1, (), 0, (A, B))
     answered = []
     for node in (C, A, A, B):

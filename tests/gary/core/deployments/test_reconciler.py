@@ -1,4 +1,4 @@
-"""From promises to operations and back, with a toy engine in virtual time."""
+"""Tests of how promises become container operations and how the results update them, on a fake engine."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ def test_a_running_container_of_the_right_fingerprint_is_left_alone() -> None:
 
 
 @pytest.mark.parametrize("state", [EXITED, CREATED])
-def test_one_that_stands_still_is_started_again(state: ContainerState) -> None:
+def test_a_stopped_container_is_started_again(state: ContainerState) -> None:
     assert todo(wanted(), [container(state=state)]) == [Start(SLOT, service())]
 
 
@@ -95,7 +95,7 @@ def test_a_busy_slot_is_left_alone() -> None:
     assert todo({}, [container()], unwanted=frozenset({SLOT}), busy=frozenset({SLOT})) == []
 
 
-def test_a_start_waits_for_its_backoff_and_a_completed_job_for_ever() -> None:
+def test_a_start_waits_for_its_backoff_and_a_completed_job_never_restarts() -> None:
     waiting = {SLOT: RestartState(failures=1, retry_at_s=5.0)}
     assert todo(wanted(), [], restart_states=waiting, now=4.9) == []
     assert todo(wanted(), [], restart_states=waiting, now=5.0) == [Start(SLOT, service())]
@@ -136,22 +136,22 @@ def test_no_operation_without_positive_knowledge(
 
 
 @given(st.sets(slots, min_size=1), containers_seen)
-def test_carrying_out_the_operations_comes_to_rest(kept: set[str], seen: list[Container]) -> None:
+def test_applying_the_operations_converges(kept: set[str], seen: list[Container]) -> None:
     want = {slot: Wanted(slot, service(), "f1") for slot in sorted(kept)}
     unwanted = frozenset({"db/1"} - kept)
-    world = {c.id: c for c in seen}
+    simulation = {c.id: c for c in seen}
     for turn in range(3):
-        for operation in operations(want, unwanted, by_slot(world.values()), {}, frozenset(), 0.0):
+        for operation in operations(want, unwanted, by_slot(simulation.values()), {}, frozenset(), 0.0):
             if isinstance(operation, Stop):
-                del world[operation.container.id]
+                del simulation[operation.container.id]
                 continue
-            still = [c.id for c in world.values() if c.labels.slot == operation.slot]
+            still = [c.id for c in simulation.values() if c.labels.slot == operation.slot]
             id = still[0] if still else f"new {turn} {operation.slot}"
-            world[id] = container(operation.slot, id=id)
-    assert operations(want, unwanted, by_slot(world.values()), {}, frozenset(), 0.0) == []
-    running = [c.labels.slot for c in world.values() if c.state is RUNNING and c.labels.fingerprint == "f1"]
+            simulation[id] = container(operation.slot, id=id)
+    assert operations(want, unwanted, by_slot(simulation.values()), {}, frozenset(), 0.0) == []
+    running = [c.labels.slot for c in simulation.values() if c.state is RUNNING and c.labels.fingerprint == "f1"]
     assert {slot: running.count(slot) for slot in kept} == dict.fromkeys(kept, 1)
-    assert {c.id for c in seen if c.labels.slot not in kept | unwanted} <= set(world)
+    assert {c.id for c in seen if c.labels.slot not in kept | unwanted} <= set(simulation)
 
 
 # Backoff
@@ -173,18 +173,18 @@ def test_backoff_never_falls_with_more_failures_and_is_bounded(delay_s: float, f
     assert backoff_s(policy, failures) <= max(BACKOFF_S_MAX, delay_s)
 
 
-# A toy engine: one slot, one container at a time, virtual time
+# A fake engine: one slot, one container at a time, virtual time
 
 
 @dataclass
-class World:
-    """Observes, states, operates and lets time pass, as a member does for one slot; remembers what was written."""
+class SlotSimulation:
+    """Runs a member's reconcile loop for one slot in virtual time, and records the promises that it writes."""
 
     policy: RestartPolicy = ANY
     runs_for_s: float = 1e9
     exit_code: int | None = 1
     checked: bool = False
-    sick_after_s: float = 1e9
+    unhealthy_after_s: float = 1e9
     refuses: bool = False
     stated: Promise = field(default_factory=lambda: promise(A, state=PromiseState.STARTING))
     now: float = 0.0
@@ -198,18 +198,18 @@ class World:
     def service(self) -> Service:
         return service(restart=self.policy, healthcheck=Healthcheck(("CMD", "true")) if self.checked else None)
 
-    def look(self) -> None:
-        if self.container is not None and self.container.state is RUNNING and self.ends_at_s <= self.now:
+    def step(self) -> None:
+        if self.container is not None and self.container.state is RUNNING and self.exits_at_s <= self.now:
             self.container = replace(
                 self.container, state=EXITED, exit_code=self.exit_code, health=Health.NONE, finished_at_s=self.now
             )
-        elif self.container is not None and self.container.state is RUNNING and self.sickens_at_s <= self.now:
+        elif self.container is not None and self.container.state is RUNNING and self.unhealthy_at_s <= self.now:
             self.container = replace(self.container, health=Health.UNHEALTHY)
         self.restart_state = observe(self.restart_state, self.container, self.policy, self.now)
-        said = outcome(self.stated, self.container, self.restart_state, self.now)
-        if said != self.stated:
-            self.written.append(said)
-            self.stated = said
+        updated = outcome(self.stated, self.container, self.restart_state, self.now)
+        if updated != self.stated:
+            self.written.append(updated)
+            self.stated = updated
         self.operate()
 
     def operate(self) -> None:
@@ -225,70 +225,72 @@ class World:
                 return
             self.starts.append(self.now)
             if self.refuses:
-                self.restart_state = failed(self.restart_state, self.policy, "the engine says no", self.now)
+                self.restart_state = failed(self.restart_state, self.policy, "the engine refuses", self.now)
             else:
                 health = Health.STARTING if self.checked else Health.NONE
                 self.container = container(started_at_s=self.now, health=health)
                 self.restart_state = observe(self.restart_state, self.container, self.policy, self.now)
 
     @property
-    def ends_at_s(self) -> float:
+    def exits_at_s(self) -> float:
         return 1e18 if self.container is None else self.container.started_at_s + self.runs_for_s
 
     @property
-    def sickens_at_s(self) -> float:
-        return 1e18 if self.container is None else self.container.started_at_s + self.sick_after_s
+    def unhealthy_at_s(self) -> float:
+        return 1e18 if self.container is None else self.container.started_at_s + self.unhealthy_after_s
 
-    def run(self, until_s: float) -> World:
-        """Look at every moment at which something changes, and every 5 s besides."""
+    def run(self, until_s: float) -> SlotSimulation:
+        """Step whenever something changes, and at least every 5 s."""
         while self.now < until_s:
-            self.look()
-            times = [self.now + 5.0, until_s, self.ends_at_s, self.sickens_at_s, self.restart_state.retry_at_s]
+            self.step()
+            times = [self.now + 5.0, until_s, self.exits_at_s, self.unhealthy_at_s, self.restart_state.retry_at_s]
             times.append(settles_at_s(self.restart_state))
             self.now = min(at for at in times if at > self.now)
-        self.look()
+        self.step()
         return self
 
     def states(self) -> list[str]:
-        return [said.state.value for said in self.written]
+        return [updated.state.value for updated in self.written]
 
 
 def test_a_container_without_a_check_is_healthy_when_it_has_run_for_a_moment() -> None:
-    world = World()
-    world.run(SETTLE_S - 0.01)
-    assert world.written == []
-    world.run(3600)
-    assert world.states() == ["healthy"]
-    assert world.stated.once_healthy
-    assert world.starts == [0.0]
+    simulation = SlotSimulation()
+    simulation.run(SETTLE_S - 0.01)
+    assert simulation.written == []
+    simulation.run(3600)
+    assert simulation.states() == ["healthy"]
+    assert simulation.stated.once_healthy
+    assert simulation.starts == [0.0]
 
 
-def test_a_container_with_a_check_is_healthy_when_the_check_says_so() -> None:
-    world = World(checked=True).run(60)
-    assert world.written == []
-    assert world.container is not None
+def test_a_container_with_a_check_is_healthy_when_the_check_passes() -> None:
+    simulation = SlotSimulation(checked=True).run(60)
+    assert simulation.written == []
+    assert simulation.container is not None
     for health, expected in [
         (Health.HEALTHY, ["healthy"]),
         (Health.UNHEALTHY, ["healthy", "failing"]),
         (Health.HEALTHY, ["healthy", "failing", "healthy"]),
     ]:
-        world.container = replace(world.container, health=health)
-        world.run(world.now + 60)
-        assert world.states() == expected
-    assert world.stated.once_healthy
-    assert world.stated.reason == ""
+        simulation.container = replace(simulation.container, health=health)
+        simulation.run(simulation.now + 60)
+        assert simulation.states() == expected
+    assert simulation.stated.once_healthy
+    assert simulation.stated.reason == ""
 
 
-def test_one_whose_check_keeps_failing_is_restarted_ever_less_often_and_left_to_others_after_three_times() -> None:
-    world = World(checked=True, sick_after_s=30.0).run(24 * 3600)
-    assert world.stops == world.starts[1:]
+def test_an_unhealthy_container_is_restarted_with_backoff_and_yields_after_three_failures() -> None:
+    simulation = SlotSimulation(checked=True, unhealthy_after_s=30.0).run(24 * 3600)
+    assert simulation.stops == simulation.starts[1:]
     waits = [
-        round(stop - start - 30.0, 6) for start, stop in zip(world.starts, world.stops, strict=False) if stop > start
+        round(stop - start - 30.0, 6)
+        for start, stop in zip(simulation.starts, simulation.stops, strict=False)
+        if stop > start
     ]
     assert waits[:10] == [1, 2, 4, 8, 16, 32, 64, 128, 256, 300]
-    assert len(world.written) <= 3
-    assert (world.stated.state, world.stated.reason) == (PromiseState.FAILING, UNHEALTHY)
-    assert world.stated.yielding
+    assert len(simulation.written) <= 3
+    assert (simulation.stated.state, simulation.stated.reason) == (PromiseState.FAILING, UNHEALTHY)
+    assert simulation.stated.yielding
 
 
 @pytest.mark.parametrize(
@@ -300,91 +302,94 @@ def test_one_whose_check_keeps_failing_is_restarted_ever_less_often_and_left_to_
     ],
     ids=["never", "twice", "twice, never healthy in its window"],
 )
-def test_one_whose_check_fails_is_restarted_as_often_as_its_policy_says(policy: RestartPolicy, starts: int) -> None:
-    world = World(policy=policy, checked=True, sick_after_s=30.0).run(3600)
-    assert len(world.starts) == starts
-    assert world.container is not None
-    assert world.stated.state is PromiseState.FAILING
+def test_an_unhealthy_container_is_restarted_as_often_as_its_policy_allows(policy: RestartPolicy, starts: int) -> None:
+    simulation = SlotSimulation(policy=policy, checked=True, unhealthy_after_s=30.0).run(3600)
+    assert len(simulation.starts) == starts
+    assert simulation.container is not None
+    assert simulation.stated.state is PromiseState.FAILING
 
 
-def test_one_whose_check_passes_again_before_its_restart_is_due_is_left_alone() -> None:
-    sick = container(health=Health.UNHEALTHY, started_at_s=1.0)
-    restart_state = observe(observe(RestartState(), replace(sick, health=Health.HEALTHY), ANY, 1.0), sick, ANY, 60.0)
+def test_a_container_that_recovers_before_its_restart_is_due_is_left_alone() -> None:
+    unhealthy = container(health=Health.UNHEALTHY, started_at_s=1.0)
+    restart_state = observe(
+        observe(RestartState(), replace(unhealthy, health=Health.HEALTHY), ANY, 1.0), unhealthy, ANY, 60.0
+    )
     want = {SLOT: Wanted(SLOT, service(), "f1")}
-    assert operations(want, frozenset(), by_slot([sick]), {SLOT: restart_state}, frozenset(), 60.5) == []
-    assert operations(want, frozenset(), by_slot([sick]), {SLOT: restart_state}, frozenset(), 61.0) == [
-        Stop(sick, UNHEALTHY)
+    assert operations(want, frozenset(), by_slot([unhealthy]), {SLOT: restart_state}, frozenset(), 60.5) == []
+    assert operations(want, frozenset(), by_slot([unhealthy]), {SLOT: restart_state}, frozenset(), 61.0) == [
+        Stop(unhealthy, UNHEALTHY)
     ]
-    well = replace(sick, health=Health.HEALTHY)
-    again = observe(restart_state, well, ANY, 61.0)
-    assert operations(want, frozenset(), by_slot([well]), {SLOT: again}, frozenset(), 61.0) == []
+    healthy = replace(unhealthy, health=Health.HEALTHY)
+    again = observe(restart_state, healthy, ANY, 61.0)
+    assert operations(want, frozenset(), by_slot([healthy]), {SLOT: again}, frozenset(), 61.0) == []
 
 
 @pytest.mark.parametrize("runs_for_s", [0.001, 0.5])
-def test_a_container_that_exits_at_once_writes_a_handful_and_backs_off(runs_for_s: float) -> None:
-    world = World(runs_for_s=runs_for_s).run(24 * 3600)
-    assert len(world.written) <= 3
-    assert world.states()[-1] == "failing"
-    assert world.stated.yielding
-    assert not world.stated.once_healthy
-    assert world.stated.reason == "the container ended with code 1"
-    assert len(world.starts) < 24 * 12 + 15
+def test_a_container_that_exits_at_once_backs_off_and_causes_few_writes(runs_for_s: float) -> None:
+    simulation = SlotSimulation(runs_for_s=runs_for_s).run(24 * 3600)
+    assert len(simulation.written) <= 3
+    assert simulation.states()[-1] == "failing"
+    assert simulation.stated.yielding
+    assert not simulation.stated.once_healthy
+    assert simulation.stated.reason == "the container ended with code 1"
+    assert len(simulation.starts) < 24 * 12 + 15
     gaps = [
-        round(later - earlier - runs_for_s, 6) for earlier, later in zip(world.starts, world.starts[1:], strict=False)
+        round(later - earlier - runs_for_s, 6)
+        for earlier, later in zip(simulation.starts, simulation.starts[1:], strict=False)
     ]
     assert gaps[:10] == [1, 2, 4, 8, 16, 32, 64, 128, 256, 300]
     assert set(gaps[9:]) == {300}
 
 
-def test_an_engine_that_refuses_is_asked_ever_less_often_and_the_promise_says_why() -> None:
-    world = World(refuses=True).run(24 * 3600)
-    assert len(world.written) <= 3
-    assert (world.stated.state, world.stated.reason) == (PromiseState.FAILING, "the engine says no")
-    assert len(world.starts) < 24 * 12 + 15
+def test_a_refused_start_is_retried_with_backoff_and_the_promise_has_the_reason() -> None:
+    simulation = SlotSimulation(refuses=True).run(24 * 3600)
+    assert len(simulation.written) <= 3
+    assert (simulation.stated.state, simulation.stated.reason) == (PromiseState.FAILING, "the engine refuses")
+    assert len(simulation.starts) < 24 * 12 + 15
 
 
 @given(st.floats(0.0, 400.0), st.booleans(), st.sampled_from([0, 1, None]))
 def test_a_container_that_keeps_ending_writes_little_whenever_it_ends(
     runs_for_s: float, checked: bool, exit_code: int | None
 ) -> None:
-    """Rule 6: the document does not grow with restarts."""
-    world = World(runs_for_s=runs_for_s, checked=checked, exit_code=exit_code).run(2 * 3600)
-    early = len(world.written)
+    """The document must not grow with restarts (rule 6)."""
+    simulation = SlotSimulation(runs_for_s=runs_for_s, checked=checked, exit_code=exit_code).run(2 * 3600)
+    early = len(simulation.written)
     assert early <= 6
-    world.run(4 * 3600)
-    assert len(world.written) == early or runs_for_s > STEADY_S
+    simulation.run(4 * 3600)
+    assert len(simulation.written) == early or runs_for_s > STEADY_S
 
 
-def test_one_that_ran_well_is_restarted_at_once_and_stays_healthy() -> None:
-    world = World(runs_for_s=3600.0).run(4 * 3600 - 1)
-    assert world.starts == [0.0, 3600.0, 7200.0, 10800.0]
-    assert world.states() == ["healthy"]
+def test_a_container_that_ran_for_long_is_restarted_at_once_and_stays_healthy() -> None:
+    simulation = SlotSimulation(runs_for_s=3600.0).run(4 * 3600 - 1)
+    assert simulation.starts == [0.0, 3600.0, 7200.0, 10800.0]
+    assert simulation.states() == ["healthy"]
 
 
 @pytest.mark.parametrize("runs_for_s", [20.0, 599.0])
-def test_one_that_ran_for_less_than_its_delay_waits_for_all_of_it(runs_for_s: float) -> None:
-    world = World(policy=RestartPolicy(delay_s=600.0), runs_for_s=runs_for_s).run(3600)
-    assert world.starts[:3] == [0.0, runs_for_s + 600.0, 2 * (runs_for_s + 600.0)]
+def test_a_container_that_ran_for_less_than_its_restart_delay_waits_the_full_delay(runs_for_s: float) -> None:
+    simulation = SlotSimulation(policy=RestartPolicy(delay_s=600.0), runs_for_s=runs_for_s).run(3600)
+    assert simulation.starts[:3] == [0.0, runs_for_s + 600.0, 2 * (runs_for_s + 600.0)]
 
 
-def test_one_that_will_be_down_for_long_is_not_called_healthy_meanwhile() -> None:
-    world = World(policy=RestartPolicy(delay_s=600.0), runs_for_s=20.0).run(20)
-    assert world.states() == ["healthy", "failing"]
-    assert world.run(619).states() == ["healthy", "failing"]
-    assert not world.stated.yielding
+def test_a_container_with_a_long_restart_delay_is_failing_while_it_waits() -> None:
+    simulation = SlotSimulation(policy=RestartPolicy(delay_s=600.0), runs_for_s=20.0).run(20)
+    assert simulation.states() == ["healthy", "failing"]
+    assert simulation.run(619).states() == ["healthy", "failing"]
+    assert not simulation.stated.yielding
 
 
-def test_one_that_recovers_is_healthy_again_only_after_it_stayed_up() -> None:
-    world = World(runs_for_s=0.5).run(20)
-    assert world.states()[-1] == "failing"
-    world.runs_for_s = 1e9
-    retry_at_s = world.restart_state.retry_at_s
-    world.run(retry_at_s + STEADY_S - 0.1)
-    assert world.starts[-1] == retry_at_s
-    assert world.states()[-1] == "failing"
-    world.run(retry_at_s + STEADY_S)
-    assert world.states()[-1] == "healthy"
-    assert not world.stated.yielding
+def test_a_recovered_container_is_healthy_only_after_it_has_stayed_up() -> None:
+    simulation = SlotSimulation(runs_for_s=0.5).run(20)
+    assert simulation.states()[-1] == "failing"
+    simulation.runs_for_s = 1e9
+    retry_at_s = simulation.restart_state.retry_at_s
+    simulation.run(retry_at_s + STEADY_S - 0.1)
+    assert simulation.starts[-1] == retry_at_s
+    assert simulation.states()[-1] == "failing"
+    simulation.run(retry_at_s + STEADY_S)
+    assert simulation.states()[-1] == "healthy"
+    assert not simulation.stated.yielding
 
 
 @pytest.mark.parametrize(
@@ -399,33 +404,35 @@ def test_one_that_recovers_is_healthy_again_only_after_it_stayed_up() -> None:
     ],
     ids=lambda value: str(value) if isinstance(value, int | str) else "",
 )
-def test_restart_policies_end_where_they_say(
+def test_restart_policies_stop_restarting_as_configured(
     policy: RestartPolicy, exit_code: int, starts: int, state: PromiseState
 ) -> None:
-    world = World(policy=policy, runs_for_s=0.5, exit_code=exit_code).run(3600)
-    assert len(world.starts) == starts
-    assert world.stated.state is state
+    simulation = SlotSimulation(policy=policy, runs_for_s=0.5, exit_code=exit_code).run(3600)
+    assert len(simulation.starts) == starts
+    assert simulation.stated.state is state
 
 
 @pytest.mark.parametrize(
     ("window_s", "runs_for_s", "gives_up"),
     [(60.0, 600.0, False), (60.0, 60.0, False), (60.0, 59.0, True), (2.0, 3.0, False), (0.0, 600.0, True)],
 )
-def test_attempts_count_until_a_container_has_run_well_for_the_window_and_for_ever_without_one(
+def test_attempts_reset_after_a_container_has_run_for_the_window_and_never_without_a_window(
     window_s: float, runs_for_s: float, gives_up: bool
 ) -> None:
-    world = World(policy=RestartPolicy(attempts_max=3, window_s=window_s), runs_for_s=runs_for_s).run(3 * 3600)
-    assert (len(world.starts) == 4) is gives_up
-    assert world.restart_state.completed is gives_up
+    simulation = SlotSimulation(policy=RestartPolicy(attempts_max=3, window_s=window_s), runs_for_s=runs_for_s).run(
+        3 * 3600
+    )
+    assert (len(simulation.starts) == 4) is gives_up
+    assert simulation.restart_state.completed is gives_up
 
 
-def test_one_that_was_healthy_for_its_window_may_be_restarted_when_its_check_fails() -> None:
+def test_a_container_that_was_healthy_for_its_window_may_be_restarted_when_its_check_fails() -> None:
     policy = RestartPolicy(attempts_max=1, window_s=60.0)
-    well = container(health=Health.HEALTHY, started_at_s=100.0)
-    sick = replace(well, health=Health.UNHEALTHY)
-    before = observe(observe(RestartState(), container(state=EXITED), policy, 99.0), well, policy, 100.0)
-    assert observe(before, sick, policy, 159.0).restarts == 1
-    assert observe(before, sick, policy, 160.0).restarts == 2
+    healthy = container(health=Health.HEALTHY, started_at_s=100.0)
+    unhealthy = replace(healthy, health=Health.UNHEALTHY)
+    before = observe(observe(RestartState(), container(state=EXITED), policy, 99.0), healthy, policy, 100.0)
+    assert observe(before, unhealthy, policy, 159.0).restarts == 1
+    assert observe(before, unhealthy, policy, 160.0).restarts == 2
 
 
 @given(
@@ -434,53 +441,53 @@ def test_one_that_was_healthy_for_its_window_may_be_restarted_when_its_check_fai
     st.integers(0, 8),
     st.builds(RestartPolicy, delay_s=st.floats(0, 900), attempts_max=st.integers(0, 3), window_s=st.floats(0, 900)),
 )
-def test_how_an_end_counts_does_not_depend_on_who_looked_before(
+def test_the_effect_of_an_exit_does_not_depend_on_earlier_observations(
     runs_for_s: float, looks: list[float], failures: int, policy: RestartPolicy
 ) -> None:
     restart_state = RestartState()
     for _ in range(failures):
         restart_state = failed(restart_state, policy, "it does not start", 0.0)
     running = container(started_at_s=1.0)
-    ended = replace(running, state=EXITED, exit_code=1)
+    exited = replace(running, state=EXITED, exit_code=1)
     seldom = often = observe(restart_state, running, policy, 0.0)
     for part in looks:
         often = observe(often, running, policy, part * runs_for_s)
-    assert observe(often, ended, policy, runs_for_s) == observe(seldom, ended, policy, runs_for_s)
+    assert observe(often, exited, policy, runs_for_s) == observe(seldom, exited, policy, runs_for_s)
 
 
-def test_on_failure_starts_again_what_failed() -> None:
-    world = World(policy=RestartPolicy(RestartCondition.ON_FAILURE), runs_for_s=0.5).run(100)
-    assert len(world.starts) > 3
+def test_on_failure_restarts_a_failed_container() -> None:
+    simulation = SlotSimulation(policy=RestartPolicy(RestartCondition.ON_FAILURE), runs_for_s=0.5).run(100)
+    assert len(simulation.starts) > 3
 
 
-def test_an_end_is_counted_once_also_when_the_next_start_fails() -> None:
-    ended = container(state=EXITED, exit_code=3, started_at_s=1.0)
-    refused = failed(observe(RestartState(), ended, ANY, 2.0), ANY, "the engine says no", 3.0)
+def test_an_exit_is_counted_once_even_if_the_next_start_fails() -> None:
+    exited = container(state=EXITED, exit_code=3, started_at_s=1.0)
+    refused = failed(observe(RestartState(), exited, ANY, 2.0), ANY, "the engine refuses", 3.0)
     assert refused.failures == 2
-    assert observe(refused, ended, ANY, 4.0) == refused
+    assert observe(refused, exited, ANY, 4.0) == refused
 
 
-def test_an_end_is_counted_once_however_often_it_is_seen() -> None:
-    ended = container(state=EXITED, exit_code=3, started_at_s=1.0)
-    once = observe(RestartState(), ended, ANY, 2.0)
+def test_an_exit_is_counted_once_however_often_it_is_observed() -> None:
+    exited = container(state=EXITED, exit_code=3, started_at_s=1.0)
+    once = observe(RestartState(), exited, ANY, 2.0)
     assert (once.failures, once.restarts) == (1, 1)
-    assert observe(once, ended, ANY, 50.0) == once
-    again = observe(once, replace(ended, started_at_s=5.0), ANY, 60.0)
+    assert observe(once, exited, ANY, 50.0) == once
+    again = observe(once, replace(exited, started_at_s=5.0), ANY, 60.0)
     assert again.failures == 2
 
 
-def test_one_that_has_ended_makes_nothing_good_while_it_waits() -> None:
+def test_an_exited_container_does_not_reset_its_attempts_while_it_waits() -> None:
     policy = RestartPolicy(delay_s=60.0, attempts_max=2, window_s=20.0)
-    well = container(health=Health.HEALTHY, started_at_s=1.0)
-    restart_state = observe(RestartState(), replace(well, health=Health.UNHEALTHY), policy, 1.0)
-    restart_state = observe(restart_state, well, policy, 2.0)
-    ended = replace(well, state=EXITED, exit_code=1)
-    restart_state = observe(restart_state, ended, policy, 3.0)
+    healthy = container(health=Health.HEALTHY, started_at_s=1.0)
+    restart_state = observe(RestartState(), replace(healthy, health=Health.UNHEALTHY), policy, 1.0)
+    restart_state = observe(restart_state, healthy, policy, 2.0)
+    exited = replace(healthy, state=EXITED, exit_code=1)
+    restart_state = observe(restart_state, exited, policy, 3.0)
     assert (restart_state.attempts, restart_state.retry_at_s) == (1, 61.0)
-    assert observe(restart_state, ended, policy, 60.0) == restart_state
+    assert observe(restart_state, exited, policy, 60.0) == restart_state
 
 
-def test_a_completed_job_that_somebody_starts_again_runs() -> None:
+def test_a_completed_job_that_is_started_by_hand_is_no_longer_completed() -> None:
     running = container(started_at_s=9.0)
     assert not observe(RestartState(completed=True), running, ANY, 9.0).completed
 
@@ -499,13 +506,13 @@ def test_a_completed_job_that_somebody_starts_again_runs() -> None:
     st.builds(RestartState, failures=st.integers(0, 5), completed=st.booleans(), reason=st.sampled_from(["", "bad"])),
     st.builds(RestartPolicy, condition=st.sampled_from(list(RestartCondition)), attempts_max=st.integers(0, 3)),
 )
-def test_looking_twice_has_the_effect_of_once(
+def test_observing_is_idempotent(
     state: PromiseState, seen: Container | None, restart_state: RestartState, policy: RestartPolicy
 ) -> None:
     before = promise(A, state=state, once_healthy=True)
     after = observe(restart_state, seen, policy, 100.0)
     assert observe(after, seen, policy, 100.0) == after
-    said = outcome(before, seen, after, 100.0)
-    assert outcome(said, seen, after, 100.0) == said
-    assert said.once_healthy
-    assert (said.claim, said.generation, said.slot) == (before.claim, before.generation, before.slot)
+    updated = outcome(before, seen, after, 100.0)
+    assert outcome(updated, seen, after, 100.0) == updated
+    assert updated.once_healthy
+    assert (updated.claim, updated.generation, updated.slot) == (before.claim, before.generation, before.slot)

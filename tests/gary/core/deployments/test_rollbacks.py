@@ -1,4 +1,4 @@
-"""Going back: the same for all, before every later deploy, and through epochs. And what cannot start first."""
+"""Tests of automatic rollbacks across partitions, later deploys and epochs, and of start-first warnings."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ from gary.identity import Generation, NodeId, next_clock
 from gary.spec import FailureAction, Mount, MountType, Order, Port, Update
 from tests.gary.facts import G1, G2, INSTANCE, A, B, C, Copy, promise, service, spec, state, view
 
-BACK = Update(failure_action=FailureAction.ROLLBACK)
+ROLL_BACK = Update(failure_action=FailureAction.ROLLBACK)
 NAMES = ("api", "web", "worker")
 OLD = spec(*(service(name, image="old") for name in NAMES))
-NEW = spec(*(service(name, image="new", update=BACK, replicas=2) for name in NAMES))
+NEW = spec(*(service(name, image="new", update=ROLL_BACK, replicas=2) for name in NAMES))
 failures = st.lists(st.sampled_from(NAMES), unique=True, min_size=1)
 
 
@@ -28,24 +28,28 @@ def failure(node: NodeId, name: str, generation: Generation = G2) -> UpdateStatu
     return UpdateStatus(node, f"{name}/1", generation, G1, G1, Stage.FAILED, "it ended")
 
 
-def decided(said: State, node: NodeId) -> State:
-    due = rollback_plan(said, view(node))
+def decided(doc_state: State, node: NodeId) -> State:
+    due = rollback_plan(doc_state, view(node))
     if due is None:
-        return said
-    return replace(said, specs={**said.specs, due.generation: due.spec}, rollbacks=(*said.rollbacks, *due.rollbacks))
+        return doc_state
+    return replace(
+        doc_state, specs={**doc_state.specs, due.generation: due.spec}, rollbacks=(*doc_state.rollbacks, *due.rollbacks)
+    )
 
 
 def side(node: NodeId, names: list[str]) -> State:
-    """These services have failed there, one after the other."""
-    said = state(specs={G1: OLD, G2: NEW})
+    """Return the state of a partition in which the named services have failed on ``node``, one after the other."""
+    doc_state = state(specs={G1: OLD, G2: NEW})
     for name in names:
-        assert said.effective is not None
-        said = decided(replace(said, trials=(*said.trials, failure(node, name, said.effective))), node)
-    return said
+        assert doc_state.effective is not None
+        doc_state = decided(
+            replace(doc_state, trials=(*doc_state.trials, failure(node, name, doc_state.effective))), node
+        )
+    return doc_state
 
 
 @given(failures, failures)
-def test_what_has_gone_back_on_either_side_is_back_when_they_meet(here: list[str], there: list[str]) -> None:
+def test_rollbacks_from_both_partitions_apply_after_they_merge(here: list[str], there: list[str]) -> None:
     one, other = side(A, here), side(B, there)
     met = decided(state(specs={**one.specs, **other.specs}, rollbacks=one.rollbacks + other.rollbacks), C)
     assert {name for name in NAMES if met.services[name].image == "old"} == {*here, *there} == met.rolled_back.keys()
@@ -54,27 +58,27 @@ def test_what_has_gone_back_on_either_side_is_back_when_they_meet(here: list[str
 
 
 @given(failures)
-def test_a_later_deploy_that_knew_of_no_rollback_wins_even_with_a_slow_clock(names: list[str]) -> None:
+def test_a_later_deploy_wins_over_a_concurrent_rollback_even_with_a_slow_clock(names: list[str]) -> None:
     later, back = Generation(INSTANCE, next_clock(0.0, side(A, []).clock), A), side(B, names)
     met = decided(replace(back, specs={**back.specs, later: NEW}), B)
     assert (met.effective, met.rolled_back) == (later, {})
 
 
-def test_others_go_back_only_if_who_saw_the_failure_is_gone() -> None:
-    said = state(specs={G1: OLD, G2: NEW}, trials=(failure(A, "web"),))
-    assert rollback_plan(said, view(B)) is None
-    assert rollback_plan(said, view(B, [B, C])) is not None
+def test_other_members_roll_back_only_if_the_node_that_saw_the_failure_is_down() -> None:
+    doc_state = state(specs={G1: OLD, G2: NEW}, trials=(failure(A, "web"),))
+    assert rollback_plan(doc_state, view(B)) is None
+    assert rollback_plan(doc_state, view(B, [B, C])) is not None
 
 
-def test_a_job_does_not_go_back_and_status_says_so() -> None:
-    job = spec(service(image="new", update=BACK, is_job=True))
-    said = state(promise(A), specs={G1: OLD, G2: job}, trials=(failure(A, "web"),))
-    assert rollback_plan(said, view(A)) is None
-    assert "cannot roll back automatically" in updates(said, view(A))[0]["reason"]
+def test_a_job_is_not_rolled_back_and_the_status_reports_that() -> None:
+    job = spec(service(image="new", update=ROLL_BACK, is_job=True))
+    doc_state = state(promise(A), specs={G1: OLD, G2: job}, trials=(failure(A, "web"),))
+    assert rollback_plan(doc_state, view(A)) is None
+    assert "cannot roll back automatically" in updates(doc_state, view(A))[0]["reason"]
 
 
 @pytest.mark.parametrize("stage", Stage)
-def test_the_next_epoch_has_the_spec_to_go_back_to_until_the_trial_is_over(stage: Stage) -> None:
+def test_an_epoch_keeps_the_rollback_spec_until_the_update_is_over(stage: Stage) -> None:
     before, after, status = Copy(A), Copy(A), replace(failure(A, "web"), stage=stage)
     draft = before.draft()
     draft.deploy(G1, OLD)
@@ -86,14 +90,14 @@ def test_the_next_epoch_has_the_spec_to_go_back_to_until_the_trial_is_over(stage
 
 
 @given(st.sampled_from([f"trials/{A}/web/1", f"rollbacks/{A}/web"]), st.binary(max_size=30))
-def test_bytes_that_are_no_such_fact_are_counted(key: str, raw: bytes) -> None:
+def test_invalid_update_and_rollback_entries_are_counted_as_malformed(key: str, raw: bytes) -> None:
     copy = Copy(A)
     copy.write_raw("meta", key, raw)
     assert (copy.state.trials, copy.state.rollbacks, copy.state.malformed) == ((), (), 1)
 
 
 @pytest.mark.parametrize(
-    ("fields", "said"),
+    ("fields", "expected"),
     [
         ({"ports": (Port(container=80, host=8080),)}, "cannot both publish host port 8080"),
         (
@@ -112,7 +116,7 @@ def test_bytes_that_are_no_such_fact_are_counted(key: str, raw: bytes) -> None:
         ({"mounts": (Mount(type=MountType.VOLUME, source="data", target="/data", read_only=True),)}, ""),
     ],
 )
-def test_deploy_says_where_the_old_one_has_to_stop_first(fields: dict[str, Any], said: str) -> None:
-    told = warnings(None, spec(service(update=Update(order=Order.START_FIRST), **fields)))
-    assert [said in line for line in told] == ([True] if said else [])
+def test_deploy_warns_when_start_first_is_impossible(fields: dict[str, Any], expected: str) -> None:
+    lines = warnings(None, spec(service(update=Update(order=Order.START_FIRST), **fields)))
+    assert [expected in line for line in lines] == ([True] if expected else [])
     assert warnings(None, spec(service(**fields))) == []

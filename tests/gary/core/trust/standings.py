@@ -1,4 +1,4 @@
-"""Standings for tests: what a founded node has on its disk, with words in place of certificates."""
+"""Trust state for tests: the disk records of a single-node cluster, with placeholders for certificates."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ CLUSTER = b"c" * 16
 
 
 def founded(key: KeyPair) -> list[Write]:
-    """What makes the owner of ``key`` a cluster of one, whose root has the same key."""
+    """Return the writes that make the owner of ``key`` a single-node cluster, with a root CA seeded from that key."""
     seed = key.public
     answer = certificate_issuer.answer(found(seed, node_id_of(key.public)), random.Random(0))
     assert isinstance(answer, CaCreated)

@@ -1,4 +1,4 @@
-"""Envelopes past a node in between that does to them what it likes."""
+"""Tests of signed, encrypted commands and responses that pass through an untrusted relay node."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from gary.core.trust.keys import KeyPair, node_id_of, seal
 OPERATOR, NODE, OTHER = KeyPair(b"o" * 32), KeyPair(b"n" * 32), KeyPair(b"x" * 32)
 
 
-def written(operation: str = "status", **arguments: Any) -> SentCommand:
+def signed_command(operation: str = "status", **arguments: Any) -> SentCommand:
     return sign_command(
         OPERATOR,
         NODE.public,
@@ -43,8 +43,8 @@ def written(operation: str = "status", **arguments: Any) -> SentCommand:
     )
 
 
-def answering(writing: SentCommand, node: KeyPair = NODE) -> AnswerSealer:
-    return AnswerSealer(open_command(writing.envelope, NODE), node, os.urandom)
+def sealer_for(sent: SentCommand, node: KeyPair = NODE) -> AnswerSealer:
+    return AnswerSealer(open_command(sent.envelope, NODE), node, os.urandom)
 
 
 _json = st.recursive(
@@ -55,25 +55,25 @@ _json = st.recursive(
 
 
 @given(st.text(max_size=20), st.dictionaries(st.text(max_size=8), _json, max_size=4))
-def test_an_order_arrives_as_it_was_written(operation: str, arguments: Mapping[str, Any]) -> None:
-    order = open_command(written(operation, given=arguments).envelope, NODE)
-    assert (order.operator, order.node, order.boot_epoch, order.at_s) == (
+def test_a_command_arrives_unchanged(operation: str, arguments: Mapping[str, Any]) -> None:
+    command = open_command(signed_command(operation, given=arguments).envelope, NODE)
+    assert (command.operator, command.node, command.boot_epoch, command.at_s) == (
         OPERATOR.public,
         node_id_of(NODE.public),
         3,
         1e9,
     )
-    assert (order.operation, order.arguments) == (operation, {"given": arguments})
+    assert (command.operation, command.arguments) == (operation, {"given": arguments})
 
 
-def test_no_two_orders_are_alike() -> None:
-    first, second = written(), written()
+def test_identical_commands_get_different_envelopes_and_ids() -> None:
+    first, second = signed_command(), signed_command()
     assert first.envelope != second.envelope
     assert open_command(first.envelope, NODE).id != open_command(second.envelope, NODE).id
 
 
-def test_an_envelope_shows_nothing_of_what_is_in_it_and_opens_for_its_node_alone() -> None:
-    envelope = written("deploy", secret="canary").envelope
+def test_an_envelope_hides_its_contents_and_only_its_recipient_can_open_it() -> None:
+    envelope = signed_command("deploy", secret="canary").envelope
     assert b"canary" not in envelope
     assert b"deploy" not in envelope
     assert OPERATOR.public not in envelope
@@ -82,123 +82,125 @@ def test_an_envelope_shows_nothing_of_what_is_in_it_and_opens_for_its_node_alone
 
 
 @given(st.integers(0, 10_000), st.integers(1, 255))
-def test_an_envelope_that_was_changed_anywhere_is_none(place: int, change: int) -> None:
-    envelope = bytearray(written().envelope)
+def test_a_modified_envelope_is_rejected(place: int, change: int) -> None:
+    envelope = bytearray(signed_command().envelope)
     envelope[place % len(envelope)] ^= change
     with pytest.raises(BadEnvelope):
         open_command(bytes(envelope), NODE)
 
 
 @given(st.binary(max_size=400))
-def test_any_bytes_are_no_envelope_and_no_answer(data: bytes) -> None:
+def test_arbitrary_bytes_are_rejected_as_an_envelope_or_a_response(data: bytes) -> None:
     with pytest.raises(BadEnvelope):
         open_command(data, NODE)
     with pytest.raises(BadEnvelope):
         open_command(seal(NODE.public, data, os.urandom), NODE)
     with pytest.raises(BadEnvelope):
-        written().open(data)
+        signed_command().open(data)
 
 
 _FIELDS: list[Any] = [1, OPERATOR.public, "d" * 32, "a" * 32, 1, 1e9, b"i" * 16, "status", {}, OTHER.public]
 
 
 @given(st.integers(0, len(_FIELDS) - 1), _json | st.floats())
-def test_a_signed_order_with_anything_in_a_field_is_an_order_or_none(place: int, value: object) -> None:
+def test_a_signed_command_with_any_value_in_a_field_is_valid_or_rejected(place: int, value: object) -> None:
     fields = [*_FIELDS[:place], value, *_FIELDS[place + 1 :]]
     body = msgpack.packb(fields)
     signed = seal(NODE.public, OPERATOR.sign(b"gary order\0" + body) + body, os.urandom)
     try:
-        order = open_command(signed, NODE)
+        command = open_command(signed, NODE)
     except BadEnvelope:
         return
-    assert isinstance(order, SignedCommand)
-    assert order.operator == OPERATOR.public
+    assert isinstance(command, SignedCommand)
+    assert command.operator == OPERATOR.public
 
 
-def test_an_order_in_another_s_name_is_none() -> None:
-    order = replace(open_command(written().envelope, NODE), operator=OTHER.public)
+def test_a_command_signed_with_another_operators_key_is_rejected() -> None:
+    command = replace(open_command(signed_command().envelope, NODE), operator=OTHER.public)
     with pytest.raises(BadEnvelope, match="invalid signature"):
-        open_command(seal_command(order, NODE.public, OPERATOR, os.urandom), NODE)
+        open_command(seal_command(command, NODE.public, OPERATOR, os.urandom), NODE)
 
 
-def test_a_signature_of_something_else_is_no_order() -> None:
+def test_a_signature_without_the_command_prefix_is_rejected() -> None:
     body = msgpack.packb(_FIELDS)
     with pytest.raises(BadEnvelope, match="invalid signature"):
         open_command(seal(NODE.public, OPERATOR.sign(body) + body, os.urandom), NODE)
 
 
-def test_an_order_that_is_too_large_is_neither_written_nor_opened(monkeypatch: pytest.MonkeyPatch) -> None:
-    large = written("deploy", spec="x" * 2000).envelope
+def test_an_oversized_command_is_neither_signed_nor_opened(monkeypatch: pytest.MonkeyPatch) -> None:
+    large = signed_command("deploy", spec="x" * 2000).envelope
     monkeypatch.setattr(envelope, "ENVELOPE_SIZE_BYTES_MAX", 1000)
     with pytest.raises(BadEnvelope, match="the limit is 1000"):
-        written("deploy", spec="x" * 2000)
+        signed_command("deploy", spec="x" * 2000)
     with pytest.raises(BadEnvelope, match="encrypted command is too large"):
         open_command(large, NODE)
 
 
-def test_what_is_no_key_is_nobody_s_address() -> None:
-    order = open_command(written().envelope, NODE)
+def test_an_invalid_recipient_key_is_rejected() -> None:
+    command = open_command(signed_command().envelope, NODE)
     with pytest.raises(BadEnvelope):
-        seal_command(order, b"short", OPERATOR, os.urandom)
+        seal_command(command, b"short", OPERATOR, os.urandom)
     with pytest.raises(BadEnvelope):
-        AnswerSealer(replace(order, answers=b"short"), NODE, os.urandom)
+        AnswerSealer(replace(command, answers=b"short"), NODE, os.urandom)
 
 
-# Answers
+# Responses
 
 
-def test_answers_arrive_in_order_and_the_last_one_ends_them() -> None:
-    writing = written()
-    answers = answering(writing)
+def test_responses_arrive_in_order_and_the_last_one_finishes_the_stream() -> None:
+    sent = signed_command()
+    answers = sealer_for(sent)
     for number in range(3):
-        assert writing.open(answers.seal({"line": number}, last=False)) == AnswerItem({"line": number}, False, 0)
-    assert not writing.is_answered
-    assert writing.open(answers.seal({}, last=True)) == AnswerItem({}, True, 0)
-    assert writing.is_answered
+        assert sent.open(answers.seal({"line": number}, last=False)) == AnswerItem({"line": number}, False, 0)
+    assert not sent.is_answered
+    assert sent.open(answers.seal({}, last=True)) == AnswerItem({}, True, 0)
+    assert sent.is_answered
 
 
-def test_an_answer_of_another_node_is_refused() -> None:
-    writing = written()
+def test_a_response_from_another_node_is_rejected() -> None:
+    sent = signed_command()
     with pytest.raises(BadEnvelope):
-        writing.open(answering(writing, OTHER).seal({"state": "whole"}, last=True))
+        sent.open(sealer_for(sent, OTHER).seal({"state": "whole"}, last=True))
 
 
-def test_an_answer_to_another_order_is_refused_even_with_the_same_key_for_answers() -> None:
-    writing = written()
-    order = open_command(writing.envelope, NODE)
-    elsewhere = AnswerSealer(replace(order, id=b"0" * 16), NODE, os.urandom)
+def test_a_response_to_another_command_is_rejected_even_with_the_same_response_key() -> None:
+    sent = signed_command()
+    command = open_command(sent.envelope, NODE)
+    elsewhere = AnswerSealer(replace(command, id=b"0" * 16), NODE, os.urandom)
     with pytest.raises(BadEnvelope, match="different command"):
-        writing.open(elsewhere.seal({}, last=True))
+        sent.open(elsewhere.seal({}, last=True))
     with pytest.raises(BadEnvelope):
-        written().open(answering(writing).seal({}, last=True))
+        signed_command().open(sealer_for(sent).seal({}, last=True))
 
 
 @given(st.integers(0, 10_000), st.integers(1, 255))
-def test_an_answer_that_was_changed_anywhere_is_refused(place: int, change: int) -> None:
-    writing = written()
-    sealed = bytearray(answering(writing).seal({"state": "whole"}, last=True))
+def test_a_modified_response_is_rejected(place: int, change: int) -> None:
+    sent = signed_command()
+    sealed = bytearray(sealer_for(sent).seal({"state": "whole"}, last=True))
     sealed[place % len(sealed)] ^= change
     with pytest.raises(BadEnvelope):
-        writing.open(bytes(sealed))
-    assert not writing.is_answered
+        sent.open(bytes(sealed))
+    assert not sent.is_answered
 
 
 @given(st.randoms(use_true_random=False), st.integers(1, 8), st.floats(0.0, 0.6))
-def test_whatever_is_left_out_repeated_or_reordered_shows(rng: random.Random, count: int, loss: float) -> None:
-    """What is heard is in the order in which it was said, each once, with the number of those missing in between."""
-    writing = written()
-    answers = answering(writing)
+def test_dropped_duplicated_and_reordered_responses_are_detected(rng: random.Random, count: int, loss: float) -> None:
+    """Items are delivered in order and at most once, each with the number of items missing before it."""
+    sent = signed_command()
+    answers = sealer_for(sent)
     sealed = [answers.seal({"n": number}, last=number == count - 1) for number in range(count)]
-    arriving = [one for one in sealed if rng.random() >= loss]
+    arriving = [envelope_bytes for envelope_bytes in sealed if rng.random() >= loss]
     arriving += rng.sample(sealed, rng.randint(0, count))
     rng.shuffle(arriving)
-    heard: list[AnswerItem] = []
-    for one in arriving:
+    received: list[AnswerItem] = []
+    for envelope_bytes in arriving:
         try:
-            heard.append(writing.open(one))
+            received.append(sent.open(envelope_bytes))
         except BadEnvelope:
             continue
-    places = [item.content["n"] for item in heard]
+    places = [item.content["n"] for item in received]
     assert places == sorted(set(places))
-    assert [item.lost for item in heard] == [at - before - 1 for before, at in zip([-1, *places], places, strict=False)]
-    assert writing.is_answered is (count - 1 in places)
+    assert [item.lost for item in received] == [
+        at - before - 1 for before, at in zip([-1, *places], places, strict=False)
+    ]
+    assert sent.is_answered is (count - 1 in places)

@@ -1,4 +1,4 @@
-"""Invitations: how often each is good, how long, and that the disk remembers it."""
+"""Tests of cluster invitations: use limits, expiry, revocation and persistence."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ class Disk:
         return Invitations(self._storage.load().records[Table.TRUST])
 
 
-def test_it_is_good_for_as_many_nodes_as_it_says_and_for_those_again() -> None:
+def test_an_invitation_admits_a_limited_number_of_nodes_and_admits_those_again() -> None:
     invitations = Invitations({})
     invitations.issue(ONE, 0.0)
     for node in (A, B, A):
@@ -36,7 +36,7 @@ def test_it_is_good_for_as_many_nodes_as_it_says_and_for_those_again() -> None:
     assert not kept.is_open(10.0)
 
 
-def test_it_ends_at_its_time_and_when_it_is_revoked() -> None:
+def test_an_invitation_is_invalid_after_it_expires_or_is_revoked() -> None:
     invitations = Invitations({})
     invitations.issue(ONE, 0.0)
     [kept] = invitations
@@ -48,7 +48,7 @@ def test_it_ends_at_its_time_and_when_it_is_revoked() -> None:
     assert "revoked" in kept.why_not(A, 10.0)
 
 
-def test_what_was_issued_used_and_revoked_is_on_the_disk() -> None:
+def test_issuing_using_and_revoking_are_saved_to_disk() -> None:
     disk, invitations = Disk(), Invitations({})
     disk.write(invitations.issue(ONE, 0.0))
     assert list(disk.read()) == [ONE]
@@ -60,7 +60,7 @@ def test_what_was_issued_used_and_revoked_is_on_the_disk() -> None:
     assert list(disk.read()) == []
 
 
-def test_they_are_bounded_and_forgotten_a_month_after_their_end() -> None:
+def test_invitations_are_bounded_and_deleted_a_month_after_they_expire() -> None:
     disk, invitations = Disk(), Invitations({})
     for number in range(OPEN_MAX):
         disk.write(invitations.issue(ClusterInvitation(f"{number:032x}", 1, 1000, vouches=True), 0.0))
@@ -72,5 +72,5 @@ def test_they_are_bounded_and_forgotten_a_month_after_their_end() -> None:
 
 
 @pytest.mark.parametrize("raw", [b"", b"\xc1", b"\x90", b"\x95\x01\x02\x03\x04\x05"])
-def test_an_unreadable_one_lets_nobody_in(raw: bytes) -> None:
+def test_an_unreadable_invitation_is_ignored(raw: bytes) -> None:
     assert list(Invitations({"invitation/" + "1" * 32: raw})) == []

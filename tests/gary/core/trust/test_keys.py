@@ -1,4 +1,4 @@
-"""Key pairs: who signed, and who can read."""
+"""Tests of key pairs: signatures, encryption and derived WireGuard keys."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def test_a_node_id_is_a_hash_of_the_public_key() -> None:
 
 
 @given(st.binary(max_size=200), st.integers(0, 63))
-def test_a_signature_is_of_one_message_and_one_key(message: bytes, place: int) -> None:
+def test_a_signature_is_valid_for_one_message_and_one_key(message: bytes, place: int) -> None:
     signature = OURS.sign(message)
     assert is_signed(OURS.public, message, signature)
     assert not is_signed(OURS.public, message + b"!", signature)
@@ -44,7 +44,7 @@ def test_a_signature_is_of_one_message_and_one_key(message: bytes, place: int) -
 
 
 @given(st.binary(max_size=200))
-def test_what_is_sealed_is_read_by_the_owner_of_the_key_alone(message: bytes) -> None:
+def test_only_the_owner_of_the_key_can_open_a_sealed_message(message: bytes) -> None:
     sealed = seal(OURS.public, message, os.urandom)
     assert len(sealed) == len(message) + SEAL_SIZE_BYTES
     assert OURS.open(sealed) == message
@@ -54,7 +54,7 @@ def test_what_is_sealed_is_read_by_the_owner_of_the_key_alone(message: bytes) ->
 
 
 @given(st.binary(max_size=200))
-def test_any_bytes_are_no_seal_no_key_and_no_signature(data: bytes) -> None:
+def test_arbitrary_bytes_are_rejected_as_a_sealed_message_key_or_signature(data: bytes) -> None:
     with pytest.raises(BadSeal):
         OURS.open(data)
     assert not is_signed(data, b"message", data)
@@ -69,7 +69,7 @@ def test_a_key_pair_does_not_show_its_secret() -> None:
 
 
 @given(st.binary(max_size=200))
-def test_what_two_share_nobody_else_makes_or_reads(message: bytes) -> None:
+def test_only_the_two_ends_of_a_channel_can_seal_or_open_its_messages(message: bytes) -> None:
     third = KeyPair(b"x" * 32)
     sealed = OURS.channel(THEIRS.public).seal(message, os.urandom)
     assert THEIRS.channel(OURS.public).open(sealed) == message
@@ -80,7 +80,7 @@ def test_what_two_share_nobody_else_makes_or_reads(message: bytes) -> None:
         THEIRS.channel(OURS.public).open(message)
 
 
-def test_nothing_is_shared_with_what_is_no_key() -> None:
+def test_a_channel_to_an_invalid_key_is_rejected() -> None:
     with pytest.raises(BadSeal):
         OURS.channel(b"short")
 
@@ -89,7 +89,7 @@ def test_nothing_is_shared_with_what_is_no_key() -> None:
 
 
 @given(st.binary(min_size=32, max_size=32))
-def test_both_halves_of_a_wireguard_key_follow_from_the_halves_of_the_key_pair(seed: bytes) -> None:
+def test_the_derived_wireguard_public_key_matches_the_derived_private_key(seed: bytes) -> None:
     pair = KeyPair(seed)
     assert wireguard_public(pair.public) == crypto_scalarmult_base(pair.wireguard)
 
@@ -98,14 +98,14 @@ def test_both_halves_of_a_wireguard_key_follow_from_the_halves_of_the_key_pair(s
 def test_wireguard_finds_the_same_public_key() -> None:
     for number in range(20):
         pair = KeyPair(bytes([number]) * 32)
-        told = subprocess.run(
+        result = subprocess.run(
             ["wg", "pubkey"], input=base64.b64encode(pair.wireguard), capture_output=True, timeout=10, check=True
         )
-        assert base64.b64decode(told.stdout) == wireguard_public(pair.public)
+        assert base64.b64decode(result.stdout) == wireguard_public(pair.public)
 
 
 @given(st.binary(max_size=64))
-def test_of_what_is_no_key_no_wireguard_key_is_made(data: bytes) -> None:
+def test_no_wireguard_key_is_derived_from_an_invalid_key(data: bytes) -> None:
     if is_key(data):
         assert len(wireguard_public(data)) == 32
     else:

@@ -1,4 +1,4 @@
-"""What the cluster has said comes to all its nodes, whoever of them can read it."""
+"""Tests that ledger statements reach every node, including nodes that cannot interpret them."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from gary.core.trust.statements import read
 from simulations.cluster import Cluster
 
 
-def test_a_statement_that_only_a_later_gary_can_read_comes_to_the_disks_of_all() -> None:
+def test_a_statement_from_a_later_version_is_saved_on_every_node() -> None:
     cluster = Cluster(4, seed=1)
     cluster.form()
     first = cluster.hosts[0]
@@ -18,12 +18,12 @@ def test_a_statement_that_only_a_later_gary_can_read_comes_to_the_disks_of_all()
     assert standing.current_ca_key is not None
     root, id = standing.current_ca_key.key, standing.ledger.cluster
     body = msgpack.packb(["of the future", 1])
-    said = read(msgpack.packb([root.public, root.sign(b"gary statement 1\0" + id + body), body]), id)
+    statement = read(msgpack.packb([root.public, root.sign(b"gary statement 1\0" + id + body), body]), id)
     cluster.kill(first, with_host=False)
-    first.storage.write([put_statement(said.id, said.raw)])
+    first.storage.write([put_statement(statement.id, statement.raw)])
     cluster.start(first)
     cluster.run(10.0)
     for host in cluster.hosts:
-        cluster.restart(host)  # It is on each disk.
+        cluster.restart(host)  # The restart shows that the statement is on disk.
         assert host.agent is not None
-        assert host.agent.standing.ledger.raws == [said.raw]
+        assert host.agent.standing.ledger.raws == [statement.raw]

@@ -1,4 +1,4 @@
-"""An operator with an agent at hand that does what it likes, and nodes that hold what they say, or do not."""
+"""Tests of the operator client with an untrusted local agent, and with nodes that may falsely claim a deployment."""
 
 from __future__ import annotations
 
@@ -25,17 +25,20 @@ NOW = 1_700_000_000.0
 ITEMS: list[Mapping[str, Any]] = [{"n": number} for number in range(5)]
 
 Answer = Mapping[str, Any]
-Twist = Callable[[list[Answer]], list[Answer]]
+Tamper = Callable[[list[Answer]], list[Answer]]
 
 
 class Node:
-    """A node that is told orders. ``knows``: the operator whose watchword it has for the deployment called shop."""
+    """A fake node that receives signed commands.
+
+    ``knows`` is the operator whose verification secret the node has for the deployment "shop".
+    """
 
     def __init__(self, seed: int, knows: KeyPair | None = KEY, fails: CommandError | None = None) -> None:
         self.key = KeyPair(bytes([seed]) * 32)
         self.id = node_id_of(self.key.public)
         self.done: list[tuple[str, Mapping[str, Any]]] = []
-        self._watchword = b"?" * 16 if knows is None else credential(knows, "shop", CLUSTER).watchword
+        self._verification_secret = b"?" * 16 if knows is None else credential(knows, "shop", CLUSTER).watchword
         self._fails = fails
 
     @property
@@ -43,25 +46,26 @@ class Node:
         return {"node": self.id, "key": self.key.public.hex(), "epoch": 1, "name": f"node-{self.id[:4]}"}
 
     def answer(self, envelope: bytes) -> list[Answer]:
-        order = open_command(envelope, self.key)
-        answers = AnswerSealer(order, self.key, os.urandom)
-        self.done.append((order.operation, order.arguments))
-        if order.operation == "hello":
-            items: list[Answer] = [{"name": "shop", "watchword": self._watchword}]
+        command = open_command(envelope, self.key)
+        answers = AnswerSealer(command, self.key, os.urandom)
+        self.done.append((command.operation, command.arguments))
+        if command.operation == "hello":
+            items: list[Answer] = [{"name": "shop", "watchword": self._verification_secret}]
         else:
             items = ITEMS if self._fails is None else [self._fails.to_json()]
         return [{"sealed": base64.b64encode(answers.seal(item, last=item is items[-1])).decode()} for item in items]
 
 
-class AtHand:
-    """The agent at hand, and all that it is asked. ``twist``: what it does to the answers of others; ``removed``: it
-    knows that the deployment was.
+class LocalAgent:
+    """A fake local agent that records every request.
+
+    ``tamper`` modifies the responses that it relays. ``removed`` makes it report that the deployment was removed.
     """
 
-    def __init__(self, *nodes: Node, twist: Twist = lambda answers: answers, removed: bool = False) -> None:
+    def __init__(self, *nodes: Node, tamper: Tamper = lambda answers: answers, removed: bool = False) -> None:
         self.asked: list[tuple[str, Mapping[str, Any]]] = []
         self._nodes = nodes
-        self._twist = twist
+        self._tamper = tamper
         self._removed = removed
 
     def ask(self, operation: str, arguments: Mapping[str, Any]) -> Iterator[Answer]:
@@ -78,22 +82,22 @@ class AtHand:
             case "relay":
                 node = next(node for node in self._nodes if node.id == arguments["node"])
                 answers = node.answer(base64.b64decode(arguments["envelope"]))
-                yield from answers if node.done[-1][0] == "hello" else self._twist(answers)
+                yield from answers if node.done[-1][0] == "hello" else self._tamper(answers)
             case _:
                 raise CommandError(ErrorCode.ELSEWHERE, "elsewhere", "", places)
 
 
-def operator(agent: AtHand, key: KeyPair = KEY) -> Operator:
+def operator(agent: LocalAgent, key: KeyPair = KEY) -> Operator:
     return Operator(lambda: key, os.urandom, lambda: NOW, agent.ask)
 
 
-def status(agent: AtHand, key: KeyPair = KEY) -> list[Answer]:
+def status(agent: LocalAgent, key: KeyPair = KEY) -> list[Answer]:
     return list(operator(agent, key).command("status", {"app": "shop", "detail": "canary"}))
 
 
-def test_the_agent_at_hand_is_told_no_names_and_nothing_that_is_for_others() -> None:
+def test_the_local_agent_sees_neither_names_nor_the_contents_of_relayed_commands() -> None:
     node = Node(1)
-    agent = AtHand(node)
+    agent = LocalAgent(node)
     assert status(agent) == ITEMS
     assert node.done == [("hello", {}), ("status", {"detail": "canary"})]
     (first, asked), *rest = [entry for entry in agent.asked if entry[0] != "version"]
@@ -103,65 +107,65 @@ def test_the_agent_at_hand_is_told_no_names_and_nothing_that_is_for_others() -> 
     assert "shop" not in repr(agent.asked)
 
 
-def test_what_the_agent_at_hand_can_answer_itself_asks_nobody_else_and_needs_no_key() -> None:
+def test_a_command_that_the_local_agent_can_answer_needs_no_relay_and_no_key() -> None:
     def ask(operation: str, arguments: Mapping[str, Any]) -> Iterator[Answer]:
         yield {"cluster": CLUSTER.hex()} if operation == "version" else {"state": "whole"}
 
     def no_key() -> KeyPair:
-        raise AssertionError("it was asked for")
+        raise AssertionError("the key was loaded")
 
     alone = Operator(no_key, os.urandom, lambda: NOW, ask)
     assert list(alone.command("status", {"app": "shop"})) == [{"state": "whole"}]
     assert list(alone.command("nodes", {})) == [{"state": "whole"}]
 
 
-def test_nothing_is_said_to_a_node_that_does_not_know_the_watchword() -> None:
+def test_no_command_is_sent_to_a_node_without_the_verification_secret() -> None:
     for stranger in (Node(1, None), Node(2, STRANGER)):
         with pytest.raises(CommandError, match="verification secret"):
-            status(AtHand(stranger))
+            status(LocalAgent(stranger))
         assert stranger.done == [("hello", {})]
-    liar, member = Node(1, None), Node(3)
-    assert status(AtHand(liar, member)) == ITEMS
-    assert liar.done == [("hello", {})]
+    impostor, member = Node(1, None), Node(3)
+    assert status(LocalAgent(impostor, member)) == ITEMS
+    assert impostor.done == [("hello", {})]
 
 
 @pytest.mark.parametrize("code", [ErrorCode.UNAVAILABLE, ErrorCode.NOT_FOUND, ErrorCode.ELSEWHERE])
-def test_when_one_holder_cannot_the_next_one_is_asked(code: ErrorCode) -> None:
-    assert status(AtHand(Node(1, fails=CommandError(code, "no")), Node(2))) == ITEMS
-    rotation = operator(AtHand(Node(1, fails=CommandError(code, "no")), Node(2))).command("rotate", {})
+def test_the_next_holder_is_tried_when_one_is_unavailable(code: ErrorCode) -> None:
+    assert status(LocalAgent(Node(1, fails=CommandError(code, "no")), Node(2))) == ITEMS
+    rotation = operator(LocalAgent(Node(1, fails=CommandError(code, "no")), Node(2))).command("rotate", {})
     assert list(rotation) == ITEMS
 
 
 @pytest.mark.parametrize("code", [ErrorCode.REFUSED, ErrorCode.CONFLICT, ErrorCode.TIMEOUT, ErrorCode.BAD_REQUEST])
-def test_what_a_member_refuses_is_not_asked_of_another_one(code: ErrorCode) -> None:
+def test_a_command_that_a_member_refuses_is_not_retried_on_another(code: ErrorCode) -> None:
     other = Node(2)
     with pytest.raises(CommandError) as refused:
-        status(AtHand(Node(1, fails=CommandError(code, "no", "do that")), other))
+        status(LocalAgent(Node(1, fails=CommandError(code, "no", "do that")), other))
     assert (refused.value.code, refused.value.message, refused.value.hint) == (code, "no", "do that")
     assert other.done == []
 
 
-def test_what_was_removed_is_not_there_though_somebody_that_has_not_heard_of_it_does_not_answer() -> None:
+def test_a_removed_deployment_is_not_found_even_if_a_stale_holder_is_unreachable() -> None:
     away = Node(1, fails=CommandError(ErrorCode.UNAVAILABLE, "gone"))
     with pytest.raises(CommandError) as failed:
-        status(AtHand(away, removed=True))
+        status(LocalAgent(away, removed=True))
     assert failed.value.code is ErrorCode.NOT_FOUND
-    (seen,) = operator(AtHand(away, removed=True)).command("ps", {})
+    (seen,) = operator(LocalAgent(away, removed=True)).command("ps", {})
     assert seen == {"deployments": [], "unanswered": [], "withheld": []}
     with pytest.raises(CommandError) as failed:
-        status(AtHand(away))
+        status(LocalAgent(away))
     assert failed.value.code is ErrorCode.UNAVAILABLE
 
 
-def test_a_deploy_of_a_name_that_is_held_elsewhere_shows_its_spec_to_a_member_alone() -> None:
+def test_a_deploy_of_a_deployment_held_elsewhere_reveals_its_spec_only_to_a_member() -> None:
     node = Node(1)
-    agent = AtHand(node)
+    agent = LocalAgent(node)
     assert list(operator(agent).command("deploy", {"spec": {"name": "shop", "image": "canary"}})) == ITEMS
     assert "canary" not in repr(agent.asked)
     assert node.done[-1] == ("deploy", {"spec": {"name": "shop", "image": "canary"}})
 
 
-def test_a_deploy_of_a_new_name_says_whose_it_is() -> None:
+def test_a_deploy_of_a_new_name_includes_the_operator_credential() -> None:
     def ask(operation: str, arguments: Mapping[str, Any]) -> Iterator[Answer]:
         if operation == "version":
             yield {"cluster": CLUSTER.hex()}
@@ -172,18 +176,18 @@ def test_a_deploy_of_a_new_name_says_whose_it_is() -> None:
     assert given["operator"] == str(credential(KEY, "shop", CLUSTER))
 
 
-def test_ps_counts_what_may_not_be_seen_and_what_nobody_answers_for() -> None:
-    (seen,) = operator(AtHand(Node(1))).command("ps", {})
+def test_ps_lists_withheld_and_unanswered_deployments() -> None:
+    (seen,) = operator(LocalAgent(Node(1))).command("ps", {})
     assert seen == {"deployments": [ITEMS[-1]], "unanswered": [], "withheld": []}
     refusing = Node(1, fails=CommandError(ErrorCode.REFUSED, "no"))
-    (seen,) = operator(AtHand(refusing)).command("ps", {})
+    (seen,) = operator(LocalAgent(refusing)).command("ps", {})
     assert seen == {"deployments": [], "unanswered": [], "withheld": ["d" * 32]}
-    (seen,) = operator(AtHand(Node(1, None))).command("ps", {})
+    (seen,) = operator(LocalAgent(Node(1, None))).command("ps", {})
     assert seen == {"deployments": [], "unanswered": ["d" * 32], "withheld": []}
 
 
 @given(st.lists(st.one_of(st.none(), st.text(max_size=5), st.dictionaries(st.text(max_size=5), st.text(max_size=5)))))
-def test_whatever_an_agent_says_of_holders_nobody_but_holders_is_asked(holders: list[Any]) -> None:
+def test_invalid_holders_from_the_agent_are_never_contacted(holders: list[Any]) -> None:
     def ask(operation: str, arguments: Mapping[str, Any]) -> Iterator[Answer]:
         if operation == "version":
             yield {"cluster": CLUSTER.hex()}
@@ -196,17 +200,17 @@ def test_whatever_an_agent_says_of_holders_nobody_but_holders_is_asked(holders: 
     assert failed.value.code is ErrorCode.UNAVAILABLE
 
 
-def test_a_key_that_is_not_the_node_s_is_nobody_s() -> None:
+def test_a_holder_whose_key_does_not_match_its_id_is_not_contacted() -> None:
     mixed = Node(1)
     mixed.id = Node(2).id
     with pytest.raises(CommandError) as failed:
-        status(AtHand(mixed))
+        status(LocalAgent(mixed))
     assert failed.value.code is ErrorCode.UNAVAILABLE
     assert mixed.done == []
 
 
 def until_it_fails(answers: Iterator[Answer]) -> tuple[list[Answer], ErrorCode | None]:
-    """The items of an answer, and the error that it ended with."""
+    """Return the items of a response, and its error code if it failed."""
     items: list[Answer] = []
     while True:
         try:
@@ -222,18 +226,18 @@ def test_what_is_left_out_of_a_stream_is_counted_and_its_end_is_not_left_out_unn
     rng: random.Random, loss: float
 ) -> None:
     kept = [index for index in range(len(ITEMS)) if rng.random() >= loss]
-    agent = AtHand(Node(1), twist=lambda answers: [answers[index] for index in kept])
+    agent = LocalAgent(Node(1), tamper=lambda answers: [answers[index] for index in kept])
     items, failure = until_it_fails(operator(agent).command("status", {"app": "shop"}))
     assert failure is (None if len(ITEMS) - 1 in kept else ErrorCode.UNAVAILABLE)
-    heard = [item for item in items if "lost" not in item]
-    assert heard == [ITEMS[index] for index in kept]
+    received = [item for item in items if "lost" not in item]
+    assert received == [ITEMS[index] for index in kept]
     if kept:
         assert sum(item["lost"] for item in items if "lost" in item) == kept[-1] + 1 - len(kept)
 
 
 @given(st.permutations(range(len(ITEMS))))
 def test_a_stream_out_of_order_is_refused(order: list[int]) -> None:
-    agent = AtHand(Node(1), twist=lambda answers: [answers[index] for index in order])
+    agent = LocalAgent(Node(1), tamper=lambda answers: [answers[index] for index in order])
     if order == sorted(order):
         assert status(agent) == ITEMS
         return
@@ -246,14 +250,14 @@ def test_a_stream_out_of_order_is_refused(order: list[int]) -> None:
 
 
 @given(st.binary(min_size=32, max_size=32), st.binary(min_size=16, max_size=16))
-def test_a_credential_is_read_back_from_its_text(key: bytes, watchword: bytes) -> None:
-    given_ = Credential(key, watchword)
+def test_a_credential_is_read_back_from_its_text(key: bytes, secret: bytes) -> None:
+    given_ = Credential(key, secret)
     assert read_credential(str(given_)) == given_
     assert read_key(str(given_)) == read_key(key.hex()) == key
 
 
 @given(st.text("0123456789abcdefABCDEF:g ", max_size=110))
-def test_any_other_text_is_no_credential(text: str) -> None:
+def test_only_the_canonical_string_is_a_credential(text: str) -> None:
     try:
         found = read_credential(text)
     except BadCredential:
@@ -261,7 +265,7 @@ def test_any_other_text_is_no_credential(text: str) -> None:
     assert str(found) == text
 
 
-def test_a_watchword_is_of_one_operator_one_name_and_one_cluster() -> None:
+def test_a_verification_secret_depends_on_the_operator_the_name_and_the_cluster() -> None:
     mine = credential(KEY, "shop", CLUSTER)
     assert mine == credential(KEY, "shop", CLUSTER)
     others = [(STRANGER, "shop", CLUSTER), (KEY, "blog", CLUSTER), (KEY, "shop", b"d" * 16)]

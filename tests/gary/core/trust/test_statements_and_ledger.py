@@ -1,4 +1,4 @@
-"""What a cluster says: who can have said it, and that in the end all who heard the same trust the same."""
+"""Tests of signed cluster statements, and that ledgers with the same statements trust the same roots."""
 
 from __future__ import annotations
 
@@ -33,15 +33,15 @@ def rotation(to: KeyPair, until_s: int = 1000, *, is_urgent: bool = False) -> Ro
     return Rotation(Root(to.public, "<new>"), "<cross>", until_s, is_urgent)
 
 
-def said(statement: Statement, by: KeyPair = KEYS[0], cluster: bytes = CLUSTER) -> bytes:
+def signed(statement: Statement, by: KeyPair = KEYS[0], cluster: bytes = CLUSTER) -> bytes:
     return sign(statement, by, cluster).raw
 
 
 def ledger(*raws: bytes) -> Ledger:
-    made = Ledger(CLUSTER, FOUNDING)
+    built = Ledger(CLUSTER, FOUNDING)
     for raw in raws:
-        made.hear(raw)
-    return made
+        built.hear(raw)
+    return built
 
 
 EXPULSION = Expulsion(A, "node-a", B, KEYS[4].public, 1_700_000_000)
@@ -49,27 +49,27 @@ STATEMENTS = [EXPULSION, OperatorAdmission(KEYS[4].public, A, 5), rotation(KEYS[
 
 
 @pytest.mark.parametrize("statement", STATEMENTS, ids=lambda one: type(one).__name__)
-def test_a_statement_is_read_back_and_is_of_one_cluster_and_one_signer(statement: Statement) -> None:
-    raw = said(statement)
+def test_a_statement_is_read_back_and_is_bound_to_its_cluster_and_signer(statement: Statement) -> None:
+    raw = signed(statement)
     assert read(raw, CLUSTER).statement == statement
     assert read(raw, CLUSTER).signer == KEYS[0].public
     with pytest.raises(BadStatement):
         read(raw, ELSEWHERE)
-    forged = said(statement, KEYS[1]).replace(KEYS[1].public, KEYS[0].public, 1)
+    forged = signed(statement, KEYS[1]).replace(KEYS[1].public, KEYS[0].public, 1)
     with pytest.raises(BadStatement):
         read(forged, CLUSTER)
 
 
 @given(st.sampled_from(STATEMENTS), st.data())
-def test_no_changed_byte_passes(statement: Statement, data: st.DataObject) -> None:
-    raw = bytearray(said(statement))
+def test_a_modified_statement_is_rejected(statement: Statement, data: st.DataObject) -> None:
+    raw = bytearray(signed(statement))
     raw[data.draw(st.integers(0, len(raw) - 1))] ^= data.draw(st.integers(1, 255))
     with pytest.raises(BadStatement):
         read(bytes(raw), CLUSTER)
 
 
-def test_nobody_makes_two_statements_of_one_by_writing_it_differently() -> None:
-    raw = said(EXPULSION)
+def test_a_non_canonical_encoding_is_rejected() -> None:
+    raw = signed(EXPULSION)
     longer = b"\xdc\x00\x03" + raw[1:]
     assert msgpack.unpackb(longer) == msgpack.unpackb(raw)
     with pytest.raises(BadStatement, match="encoding"):
@@ -77,7 +77,7 @@ def test_nobody_makes_two_statements_of_one_by_writing_it_differently() -> None:
 
 
 @given(st.binary(max_size=300))
-def test_any_bytes_are_no_statement(data: bytes) -> None:
+def test_arbitrary_bytes_are_rejected_as_a_statement(data: bytes) -> None:
     with pytest.raises(BadStatement):
         read(data, CLUSTER)
 
@@ -90,175 +90,178 @@ LATER = [
 ]
 
 
-def said_later(body: object, by: KeyPair = KEYS[0]) -> bytes:
-    """What a Gary says that knows more than this one."""
+def signed_by_later_version(body: object, by: KeyPair = KEYS[0]) -> bytes:
+    """Return a signed statement with an arbitrary body, as a later version of Gary might write it."""
     packed = msgpack.packb(body)
     raw: bytes = msgpack.packb([by.public, by.sign(b"gary statement 1\0" + CLUSTER + packed), packed])
     return raw
 
 
 @pytest.mark.parametrize("body", LATER, ids=["kind", "further field", "long text", "form"])
-def test_what_only_a_later_gary_can_read_is_held_and_passed_on_and_counts_for_nothing(body: object) -> None:
-    raw, other = said_later(body), ledger(said(EXPULSION))
-    made = ledger(said(EXPULSION), raw)
-    assert made.digest != other.digest
-    [missing] = made.without(other.ids)
+def test_a_statement_from_a_later_version_is_stored_and_forwarded_but_has_no_effect(body: object) -> None:
+    raw, other = signed_by_later_version(body), ledger(signed(EXPULSION))
+    built = ledger(signed(EXPULSION), raw)
+    assert built.digest != other.digest
+    [missing] = built.without(other.ids)
     other.hear(missing)
-    assert made.digest == other.digest
-    assert (made.present, made.operators, set(made.expulsions)) == (FOUNDING, frozenset(), {A})
-    assert len(made.expulsions[A]) == 1
+    assert built.digest == other.digest
+    assert (built.present, built.operators, set(built.expulsions)) == (FOUNDING, frozenset(), {A})
+    assert len(built.expulsions[A]) == 1
 
 
-def test_what_a_later_gary_says_is_refused_like_the_rest_unless_a_root_has_signed_it_and_it_is_small() -> None:
-    made = ledger(said_later(LATER[0], KEYS[3]))
-    assert made.ids == ()
-    for raw in (said_later(LATER[0])[:-1] + b"?", said_later(["of the future", "x" * STATEMENT_SIZE_BYTES_MAX])):
+def test_a_statement_from_a_later_version_must_be_small_and_signed_by_a_root() -> None:
+    built = ledger(signed_by_later_version(LATER[0], KEYS[3]))
+    assert built.ids == ()
+    for raw in (
+        signed_by_later_version(LATER[0])[:-1] + b"?",
+        signed_by_later_version(["of the future", "x" * STATEMENT_SIZE_BYTES_MAX]),
+    ):
         with pytest.raises(BadStatement):
-            made.hear(raw)
+            built.hear(raw)
 
 
-def test_a_full_ledger_takes_nothing_more_of_anybody() -> None:
-    made = ledger(*(said_later(["of the future", number]) for number in range(STATEMENTS_MAX)))
+def test_a_full_ledger_rejects_further_statements() -> None:
+    built = ledger(*(signed_by_later_version(["of the future", number]) for number in range(STATEMENTS_MAX)))
     with pytest.raises(BadStatement, match="full"):
-        made.hear(said_later(["of the future", STATEMENTS_MAX]))
+        built.hear(signed_by_later_version(["of the future", STATEMENTS_MAX]))
 
 
 def test_a_statement_of_somebody_who_is_no_root_is_nobody_s_word() -> None:
-    made = ledger(said(EXPULSION, KEYS[3]))
-    assert not made.expulsions
-    assert made.ids == ()
+    built = ledger(signed(EXPULSION, KEYS[3]))
+    assert not built.expulsions
+    assert built.ids == ()
 
 
 def test_strangers_cannot_fill_the_ledger() -> None:
-    made = ledger(*(said(Expulsion(A, f"{n}", B, b"", n), KEYS[3]) for n in range(UNSUPPORTED_MAX * 3)))
-    made.hear(said(EXPULSION))
-    assert set(made.expulsions) == {A}
+    built = ledger(*(signed(Expulsion(A, f"{n}", B, b"", n), KEYS[3]) for n in range(UNSUPPORTED_MAX * 3)))
+    built.hear(signed(EXPULSION))
+    assert set(built.expulsions) == {A}
 
 
-def test_a_new_root_is_present_at_once_and_the_old_one_trusted_until_its_time_is_over() -> None:
-    made = ledger(said(rotation(KEYS[1], until_s=1000)))
-    assert made.present.public == KEYS[1].public
-    assert [root.public for root in made.trusted(999.0)] == [KEYS[1].public, KEYS[0].public]
-    assert [root.public for root in made.trusted(1000.0)] == [KEYS[1].public]
-    assert made.until_s() == (1000.0,)
-    assert made.predecessor(KEYS[1].public) == KEYS[0].public
+def test_a_new_root_is_current_at_once_and_the_old_one_is_trusted_until_its_deadline() -> None:
+    built = ledger(signed(rotation(KEYS[1], until_s=1000)))
+    assert built.present.public == KEYS[1].public
+    assert [root.public for root in built.trusted(999.0)] == [KEYS[1].public, KEYS[0].public]
+    assert [root.public for root in built.trusted(1000.0)] == [KEYS[1].public]
+    assert built.until_s() == (1000.0,)
+    assert built.predecessor(KEYS[1].public) == KEYS[0].public
 
 
-def test_who_is_no_root_any_more_still_counts_for_what_it_said() -> None:
-    """Otherwise what is trusted would depend on the order of hearing."""
-    made = ledger(said(rotation(KEYS[1], until_s=1)), said(EXPULSION, KEYS[0]))
-    assert set(made.expulsions) == {A}
+def test_statements_of_a_former_root_stay_valid() -> None:
+    """Otherwise, trust would depend on the order in which statements arrive."""
+    built = ledger(signed(rotation(KEYS[1], until_s=1)), signed(EXPULSION, KEYS[0]))
+    assert set(built.expulsions) == {A}
 
 
-def test_of_two_rotations_at_once_one_wins_everywhere_and_both_are_trusted_meanwhile() -> None:
-    one, other = said(rotation(KEYS[1], until_s=500)), said(rotation(KEYS[2], until_s=700))
+def test_of_two_concurrent_rotations_one_wins_everywhere_and_both_are_trusted_meanwhile() -> None:
+    one, other = signed(rotation(KEYS[1], until_s=500)), signed(rotation(KEYS[2], until_s=700))
     winner, loser = sorted((KEYS[1].public, KEYS[2].public))
     until_s = 500 if winner == KEYS[1].public else 700
-    for made in (ledger(one, other), ledger(other, one)):
-        assert made.present.public == winner
-        assert {root.public for root in made.trusted(0.0)} == {KEYS[0].public, winner, loser}
-        assert [root.public for root in made.trusted(float(until_s))] == [winner]
+    for built in (ledger(one, other), ledger(other, one)):
+        assert built.present.public == winner
+        assert {root.public for root in built.trusted(0.0)} == {KEYS[0].public, winner, loser}
+        assert [root.public for root in built.trusted(float(until_s))] == [winner]
 
 
-def test_the_longer_line_of_roots_wins() -> None:
+def test_the_longer_chain_of_roots_wins() -> None:
     lowest = min(KEYS[1].public, KEYS[2].public)
     short, long = (KEYS[1], KEYS[2]) if lowest == KEYS[1].public else (KEYS[2], KEYS[1])
-    made = ledger(said(rotation(short)), said(rotation(long)), said(rotation(KEYS[3]), long))
-    assert made.present.public == KEYS[3].public
+    built = ledger(signed(rotation(short)), signed(rotation(long)), signed(rotation(KEYS[3]), long))
+    assert built.present.public == KEYS[3].public
 
 
-def test_news_counts_when_it_is_taken_in_and_not_before() -> None:
-    made = ledger()
-    digest = made.digest
-    named, by_the_new = said(rotation(KEYS[1])), said(EXPULSION, KEYS[1])
-    assert made.news(by_the_new) is None
-    news = made.news(named)
+def test_a_new_statement_has_no_effect_until_it_is_taken_into_the_ledger() -> None:
+    built = ledger()
+    digest = built.digest
+    named, by_the_new = signed(rotation(KEYS[1])), signed(EXPULSION, KEYS[1])
+    assert built.news(by_the_new) is None
+    news = built.news(named)
     assert news is not None
-    assert made.ready() == []
-    assert (made.present.public, made.ids, made.digest) == (KEYS[0].public, (), digest)
-    assert made.take(news)
-    assert made.present.public == KEYS[1].public
-    assert made.digest != digest
-    assert made.news(named) is None
-    assert not made.take(news)
-    assert made.ready() == [by_the_new]
-    assert made.ready() == []
-    assert made.news(by_the_new) is not None
-    assert not made.expulsions
+    assert built.ready() == []
+    assert (built.present.public, built.ids, built.digest) == (KEYS[0].public, (), digest)
+    assert built.take(news)
+    assert built.present.public == KEYS[1].public
+    assert built.digest != digest
+    assert built.news(named) is None
+    assert not built.take(news)
+    assert built.ready() == [by_the_new]
+    assert built.ready() == []
+    assert built.news(by_the_new) is not None
+    assert not built.expulsions
 
 
-def test_a_root_s_secret_is_handed_down_to_the_vouchers_of_those_before_it_until_one_was_stolen() -> None:
+def test_holders_of_earlier_ca_keys_are_entitled_to_the_new_key_until_an_urgent_rotation() -> None:
     assert ledger().entitling_roots() == ()
-    one, two = said(rotation(KEYS[1])), said(rotation(KEYS[2]), KEYS[1])
-    made = ledger(one, two)
-    assert made.entitling_roots() == (KEYS[1].public, KEYS[0].public)
-    made.hear(said(rotation(KEYS[3], is_urgent=True), KEYS[2]))
-    assert made.entitling_roots() == (KEYS[2].public, KEYS[1].public, KEYS[0].public)
-    made.hear(said(rotation(KEYS[4]), KEYS[3]))
-    assert made.entitling_roots() == (KEYS[3].public,)
+    one, two = signed(rotation(KEYS[1])), signed(rotation(KEYS[2]), KEYS[1])
+    built = ledger(one, two)
+    assert built.entitling_roots() == (KEYS[1].public, KEYS[0].public)
+    built.hear(signed(rotation(KEYS[3], is_urgent=True), KEYS[2]))
+    assert built.entitling_roots() == (KEYS[2].public, KEYS[1].public, KEYS[0].public)
+    built.hear(signed(rotation(KEYS[4]), KEYS[3]))
+    assert built.entitling_roots() == (KEYS[3].public,)
 
 
-def test_a_root_that_lost_against_another_one_is_handed_the_next_secret_like_the_winner() -> None:
+def test_a_losing_root_is_entitled_to_the_next_ca_key_like_the_winner() -> None:
     winner, loser = sorted(KEYS[1:3], key=lambda key: key.public)
-    made = ledger(said(rotation(winner)), said(rotation(loser)))
-    assert made.entitling_roots() == (loser.public, KEYS[0].public)
-    made.hear(said(rotation(KEYS[3]), winner))
-    assert set(made.entitling_roots()) == {winner.public, loser.public, KEYS[0].public}
+    built = ledger(signed(rotation(winner)), signed(rotation(loser)))
+    assert built.entitling_roots() == (loser.public, KEYS[0].public)
+    built.hear(signed(rotation(KEYS[3]), winner))
+    assert set(built.entitling_roots()) == {winner.public, loser.public, KEYS[0].public}
 
 
-def test_a_root_that_names_one_of_its_own_line_changes_nothing() -> None:
-    made = ledger(said(rotation(KEYS[1])), said(rotation(KEYS[0]), KEYS[1]), said(rotation(KEYS[1]), KEYS[1]))
-    assert made.present.public == KEYS[1].public
+def test_a_rotation_to_an_earlier_root_of_the_chain_changes_nothing() -> None:
+    built = ledger(signed(rotation(KEYS[1])), signed(rotation(KEYS[0]), KEYS[1]), signed(rotation(KEYS[1]), KEYS[1]))
+    assert built.present.public == KEYS[1].public
 
 
-def test_two_that_expel_each_other_are_both_out_and_are_named() -> None:
-    made = ledger(
-        said(Expulsion(A, "a", B, b"", 1)), said(Expulsion(B, "b", A, b"", 2)), said(Expulsion(C, "c", B, b"", 3))
+def test_two_nodes_that_expel_each_other_are_both_expelled_and_listed_as_opponents() -> None:
+    built = ledger(
+        signed(Expulsion(A, "a", B, b"", 1)), signed(Expulsion(B, "b", A, b"", 2)), signed(Expulsion(C, "c", B, b"", 3))
     )
-    assert set(made.expulsions) == {A, B, C}
-    assert made.opponents(A) == (B,)
-    assert made.opponents(B) == (A,)
-    assert made.opponents(C) == ()
+    assert set(built.expulsions) == {A, B, C}
+    assert built.opponents(A) == (B,)
+    assert built.opponents(B) == (A,)
+    assert built.opponents(C) == ()
 
 
-def test_who_has_missed_several_roots_is_convinced_of_its_expulsion_by_what_leads_to_it_and_no_more() -> None:
-    to_first, to_second = said(rotation(KEYS[1])), said(rotation(KEYS[2]), KEYS[1])
+def test_a_proof_of_expulsion_contains_only_the_rotations_that_lead_to_its_signer() -> None:
+    to_first, to_second = signed(rotation(KEYS[1])), signed(rotation(KEYS[2]), KEYS[1])
     others = [
-        said(Expulsion(B, "b", C, b"", 1)),
-        said(rotation(KEYS[3]), KEYS[2]),
-        said(OperatorAdmission(KEYS[4].public, A, 5)),
+        signed(Expulsion(B, "b", C, b"", 1)),
+        signed(rotation(KEYS[3]), KEYS[2]),
+        signed(OperatorAdmission(KEYS[4].public, A, 5)),
     ]
-    expulsion = said(EXPULSION, KEYS[2])
-    made = ledger(*others[:1], to_first, to_second, *others[1:], expulsion)
-    assert made.proof_of_expulsion(A) == [to_first, to_second, expulsion]
-    assert set(ledger(*made.proof_of_expulsion(A)).expulsions) == {A}
-    assert made.proof_of_expulsion(C) == []
-    assert ledger(expulsion).proof_of_expulsion(A) == [], "nobody knows who has signed it"
+    expulsion = signed(EXPULSION, KEYS[2])
+    built = ledger(*others[:1], to_first, to_second, *others[1:], expulsion)
+    assert built.proof_of_expulsion(A) == [to_first, to_second, expulsion]
+    assert set(ledger(*built.proof_of_expulsion(A)).expulsions) == {A}
+    assert built.proof_of_expulsion(C) == []
+    assert ledger(expulsion).proof_of_expulsion(A) == [], "the signer is unknown"
 
 
 @st.composite
 def histories(draw: st.DrawFn) -> list[bytes]:
-    """Statements as roots may have said them: each of a root that was named before, or of nobody."""
-    speakers, raws = [KEYS[0]], []
+    """Generate statements, each signed by a root that was introduced earlier or by an unknown key."""
+    signers, raws = [KEYS[0]], []
     fresh = list(KEYS[1:5])
     for number in range(draw(st.integers(0, 8))):
-        by = draw(st.sampled_from([*speakers, KEYS[5]]))
+        by = draw(st.sampled_from([*signers, KEYS[5]]))
         kind = draw(st.sampled_from(["rotate", "expel", "admit"]))
         if kind == "rotate" and fresh:
             new = fresh.pop()
-            raws.append(said(rotation(new, draw(st.integers(0, 2000))), by))
+            raws.append(signed(rotation(new, draw(st.integers(0, 2000))), by))
             if by is not KEYS[5]:
-                speakers.append(new)
+                signers.append(new)
         elif kind == "admit":
-            raws.append(said(OperatorAdmission(draw(st.sampled_from(KEYS)).public, A, number), by))
+            raws.append(signed(OperatorAdmission(draw(st.sampled_from(KEYS)).public, A, number), by))
         else:
             node, author = draw(st.sampled_from([A, B, C])), draw(st.sampled_from([A, B, C]))
-            raws.append(said(Expulsion(node, "n", author, b"", number), by))
+            raws.append(signed(Expulsion(node, "n", author, b"", number), by))
     return raws
 
 
 @given(histories(), st.integers(0, 2**32), st.integers(0, 2500))
-def test_whatever_the_order_of_hearing_all_trust_the_same(raws: list[bytes], seed: int, at_s: int) -> None:
+def test_ledgers_agree_for_any_order_of_statements(raws: list[bytes], seed: int, at_s: int) -> None:
     one = ledger(*raws)
     shuffled = raws * 2
     random.Random(seed).shuffle(shuffled)

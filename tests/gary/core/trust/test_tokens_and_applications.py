@@ -1,4 +1,4 @@
-"""Tokens and applications: read back whole, and anything else is refused with a reason."""
+"""Tests that join tokens and join requests are read back intact, and that other input is rejected with a reason."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def test_a_token_with_real_certificates_is_about_a_thousand_characters() -> None
     assert read(write(token)) == token
 
 
-def test_the_secret_of_a_token_is_not_shown_where_the_token_is() -> None:
+def test_the_repr_of_a_token_hides_its_secret() -> None:
     assert "nnnn" not in repr(TOKEN)
 
 
@@ -68,18 +68,18 @@ def test_a_token_with_a_slip_in_it_or_cut_short_is_refused_with_a_reason(place: 
 
 
 @given(st.one_of(st.text(max_size=200), st.text(alphabet="ABCabc-_=", max_size=200).map("gary1.".__add__)))
-def test_any_text_is_no_token(text: str) -> None:
+def test_arbitrary_text_is_rejected_as_a_token(text: str) -> None:
     with pytest.raises(BadToken):
         read(text)
 
 
-def test_a_text_that_is_longer_than_any_token_is_not_looked_at() -> None:
+def test_an_overlong_token_is_rejected_before_parsing() -> None:
     with pytest.raises(BadToken, match="longer"):
         read("gary1." + "A" * LENGTH_MAX)
 
 
 @pytest.mark.parametrize("message", MESSAGES, ids=lambda message: type(message).__name__)
-def test_applications_and_answers_are_read_back(message: JoinRequest | Decision) -> None:
+def test_join_requests_and_decisions_are_read_back(message: JoinRequest | Decision) -> None:
     assert decode(encode(message)) == message
 
 
@@ -90,7 +90,9 @@ def test_any_other_bytes_are_refused(data: bytes) -> None:
 
 
 @given(st.sampled_from(MESSAGES), st.data())
-def test_changed_bytes_are_another_message_or_none(message: JoinRequest | Decision, data: st.DataObject) -> None:
+def test_changed_bytes_decode_to_a_message_or_are_rejected(
+    message: JoinRequest | Decision, data: st.DataObject
+) -> None:
     raw = bytearray(encode(message))
     raw[data.draw(st.integers(0, len(raw) - 1))] = data.draw(st.integers(0, 255))
     with contextlib.suppress(InvalidJoinRequest):
@@ -104,7 +106,7 @@ def test_an_application_is_genuine_only_if_the_node_s_own_key_has_signed_for_the
     assert not JoinRequest(THEIRS.public, good.tls_public, good.signature, True, "node-1").is_signed_by_node
 
 
-def test_who_had_vouched_can_show_it_and_nobody_else() -> None:
+def test_only_a_holder_of_a_ca_key_can_prove_that_it_holds_the_key() -> None:
     had = create_join_request(OURS, b"tls public", "node-1", vouches=True, vouched=THEIRS)
     roots = (THEIRS.public, bytes(32))
     assert had.holds_ca_key_of(roots)
