@@ -48,4 +48,4 @@ def test_one_wrong_value_is_one_error_wherever_it_stands(wrong: object) -> None:
 def test_a_count_that_no_run_could_hold_is_refused(key: str) -> None:
     scenario = {"faults": [{"kind": "power-loss", key: 10**9}]} if key == "times" else {"deployments": [{key: 10**9}]}
     (error,) = _errors({**scenario})
-    assert f"{key}: 1000000000 is too many" in error
+    assert f"{key}: 1000000000 exceeds the limit of" in error

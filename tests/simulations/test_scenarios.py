@@ -88,36 +88,36 @@ def test_all_that_is_wrong_is_told_at_once_with_line_and_key() -> None:
         (9, "faults[1].chance"),
         (10, "faults[1].where.zone"),
     ]
-    assert "units" in found[0].said
+    assert "units" in found[0].message
 
 
 @pytest.mark.parametrize(
     ("text", "words"),
     [
-        ("[[hosts]\n", "not TOML"),
+        ("[[hosts]\n", "not valid TOML"),
         ("hosts = []\n", "at least one host"),
         ('forming = "by magic"\n', "at once"),
         ('profile = "moon"\n', "lan"),
-        ('[[hosts]]\njoins = "1s"\n', "from the beginning"),
+        ('[[hosts]]\njoins = "1s"\n', "must be a member from the start"),
         ('[topology]\nzones = []\n[[faults]]\nkind = "loss"\nwhere = { rack = "r0" }\n', "at least one zone"),
         ('[[topology.between]]\nzones = ["z0"]\n', "two zones"),
-        ('for = "1m"\n[[faults]]\nkind = "rotate"\nat = "2m"\n', "after the end"),
-        ('[[faults]]\nkind = "rotate"\ntimes = 2\n', "needs every"),
-        ('[[faults]]\nkind = "loss"\nwhere = { holding = "nothing" }\n', "no deployment"),
-        ('[[faults]]\nkind = "loss"\nwhere = { rack = "z0-r2" }\n', "no rack"),
-        ('[[faults]]\nkind = "loss"\nwhere = { hosts = ["n19", "n20"] }\n', "no host 'n20'; they are n0 to n19"),
-        ('[[faults]]\nkind = "loss"\nwhere = { hosts = ["n' + "9" * 5000 + '"] }\n', "no host"),
-        ('[[faults]]\nkind = "scale"\napp = "nothing"\n', "no deployment"),
-        ("[[deployments]]\n[[deployments]]\n", "another deployment"),
+        ('for = "1m"\n[[faults]]\nkind = "rotate"\nat = "2m"\n', "after the scenario ends"),
+        ('[[faults]]\nkind = "rotate"\ntimes = 2\n', "needs the key 'every'"),
+        ('[[faults]]\nkind = "loss"\nwhere = { holding = "nothing" }\n', "unknown deployment"),
+        ('[[faults]]\nkind = "loss"\nwhere = { rack = "z0-r2" }\n', "unknown rack"),
+        ('[[faults]]\nkind = "loss"\nwhere = { hosts = ["n19", "n20"] }\n', "unknown host 'n20'; expected n0 to n19"),
+        ('[[faults]]\nkind = "loss"\nwhere = { hosts = ["n' + "9" * 5000 + '"] }\n', "unknown host"),
+        ('[[faults]]\nkind = "scale"\napp = "nothing"\n', "unknown deployment"),
+        ("[[deployments]]\n[[deployments]]\n", "duplicate deployment name"),
         ('[[deployments]]\ncount = 3\n[[faults]]\nkind = "remove"\napp = "app-4"\n', "app-1 to app-3"),
-        ('[[hosts]]\nrelease = "0.0.9"\n', "no release '0.0.9'; there are 0.1.0, 0.2.0"),
-        ('[[hosts]]\nrelease = "0.1.0"\nversion = "next"\n', "say their own"),
-        ('[[faults]]\nkind = "upgrade"\nrelease = "0.0.9"\n', "no release"),
-        ("[chance.kinds]\nfire = 1\n", "no such fault"),
+        ('[[hosts]]\nrelease = "0.0.9"\n', "unknown release '0.0.9'; available: 0.1.0, 0.2.0"),
+        ('[[hosts]]\nrelease = "0.1.0"\nversion = "next"\n', "reports its own version"),
+        ('[[faults]]\nkind = "upgrade"\nrelease = "0.0.9"\n', "unknown release"),
+        ("[chance.kinds]\nfire = 1\n", "unknown fault kind"),
         ("[[hosts]]\nlabels = 3\n", "not a table"),
         ("faults = 3\n", "not a list"),
         ('[expect]\nkept = "120%"\n', "between 0 and 100%"),
-        ('[engines]\npull = ["3s", "1s"]\n', "shorter duration comes first"),
+        ('[engines]\npull = ["3s", "1s"]\n', "shorter duration must come first"),
         ('[[deployments]]\ncompose = "app.yaml"\n', "app.yaml"),
         ("x" * 1_000_001, "longer than"),
     ],
@@ -181,7 +181,7 @@ def test_a_scenario_can_deploy_a_compose_file(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("given_", ["nothing", "nothing.toml"])
 def test_a_scenario_that_is_not_there_is_told(given_: str) -> None:
-    with pytest.raises(ScenarioError, match=r"no such scenario|cannot be read"):
+    with pytest.raises(ScenarioError, match=r"unknown scenario|cannot be read"):
         find(given_)
 
 
@@ -192,9 +192,9 @@ def test_the_command_line_changes_a_scenario() -> None:
     assert changed.chance.for_s > 0
     assert [group.count for group in Overrides(nodes=50).apply(source).hosts] == [30, 20]
     assert Overrides(sets=(("hosts.0.count", "9"), ("for", "2m"))).apply(source).hosts[0].count == 9
-    with pytest.raises(ScenarioError, match="after the end, 1m"):
+    with pytest.raises(ScenarioError, match="after the scenario ends at 1m"):
         Overrides(for_s=60.0).apply(source)
-    with pytest.raises(ScenarioError, match="no such place"):
+    with pytest.raises(ScenarioError, match="parent table or list item does not exist"):
         Overrides(sets=(("hosts.7.count", "9"),)).apply(source)
 
 

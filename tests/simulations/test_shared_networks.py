@@ -107,10 +107,10 @@ def test_a_name_in_a_shared_network_follows_its_service_when_the_host_dies(seed:
 def test_a_deploy_makes_the_shared_network_that_is_missing_and_says_so() -> None:
     cluster = cluster_of(3, 1, has_private_networks=True)
     (planned,) = cluster.answer(cluster.hosts[0], "deploy", {"spec": to_json(SHOP), "dry_run": True})["notes"]
-    assert "'edge', which applications share, would be made" in planned
+    assert "the shared network 'edge' would be created" in planned
     assert cluster.answer(cluster.hosts[0], "ps", {})["deployments"] == []
     (done,) = cluster.answer(cluster.hosts[0], "deploy", {"spec": to_json(SHOP)})["notes"]
-    assert "was made" in done
+    assert "was created" in done
     cluster.run(3.0)
     assert cluster.answer(cluster.hosts[1], "deploy", {"spec": to_json(FRONT)})["notes"] == []
     assert cluster.run_until(lambda: serves(cluster), 20.0)
@@ -122,7 +122,7 @@ def test_two_applications_that_made_their_network_apart_reach_each_other_when_th
     cluster.run(10.0)
     for host, spec in ((cluster.hosts[0], SHOP), (cluster.hosts[2], FRONT)):
         (note,) = cluster.answer(host, "deploy", {"spec": to_json(spec)})["notes"]
-        assert "was made" in note
+        assert "was created" in note
     cluster.heal()
     assert cluster.run_until(lambda: serves(cluster), 120.0)
 
@@ -151,7 +151,7 @@ def test_places_in_a_shared_network_stay_while_agents_restart_and_the_document_g
 def test_a_shared_network_stays_while_it_is_used_and_can_be_removed_then(seed: int) -> None:
     cluster = served(seed)
     assert len(edge_of(cluster)["containers"]) == 3
-    assert "with 3 containers" in refusal(cluster, cluster.hosts[5], "remove", {"app": "edge"})
+    assert "in use by 3 containers" in refusal(cluster, cluster.hosts[5], "remove", {"app": "edge"})
     for name in ("front", "shop"):
         cluster.answer(cluster.hosts[0], "remove", {"app": name})
     assert cluster.run_until(lambda: not edge_of(cluster)["containers"], 20.0)
@@ -163,7 +163,7 @@ def test_a_shared_network_stays_while_it_is_used_and_can_be_removed_then(seed: i
 def test_a_network_and_an_application_cannot_have_one_name() -> None:
     cluster = served(1)
     taken = replace(APART, name="edge")
-    assert "a network that applications share" in refusal(cluster, cluster.hosts[1], "deploy", {"spec": to_json(taken)})
+    assert "taken by a shared network" in refusal(cluster, cluster.hosts[1], "deploy", {"spec": to_json(taken)})
     network = replace(NETWORK, name="shop")
     assert "taken by an application" in refusal(cluster, cluster.hosts[1], "deploy", {"spec": to_json(network)})
 

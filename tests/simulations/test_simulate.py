@@ -149,18 +149,18 @@ def test_without_plots_all_commands_are_there_and_what_draws_is_refused_before_t
         assert (code, out) == (2, "")
         assert "pip install '.[plots]'" in err
     assert swept[0] == 0
-    assert "all is well in all 1 runs" in swept[1]
-    assert "no report as a page" in swept[2]
+    assert "all 1 runs passed" in swept[1]
+    assert "skipping the HTML report" in swept[2]
 
 
 @pytest.mark.parametrize(
     ("arguments", "said"),
     [
         (["--record", "."], "is a directory"),
-        (["--record", "nowhere/run.trace"], "there is no directory"),
-        (["--report", "nowhere/page.html"], "there is no directory"),
-        (["sweep", "--into", "file/sweep"], "cannot be made"),
-        (["growth", "--plots", "nowhere"], "no directory that can be written"),
+        (["--record", "nowhere/run.trace"], "directory nowhere does not exist"),
+        (["--report", "nowhere/page.html"], "directory nowhere does not exist"),
+        (["sweep", "--into", "file/sweep"], "cannot create file/sweep"),
+        (["growth", "--plots", "nowhere"], "is not a writable directory"),
     ],
 )
 def test_where_nothing_can_be_written_is_said_before_the_run(
@@ -183,7 +183,7 @@ def test_a_place_that_became_unfit_meanwhile_costs_no_result(
     assert run([*SMALL, "--json", "--report", str(place), "--record", str(tmp_path / "run.trace")]) == 2
     out, err = capsys.readouterr()
     assert from_json(out).passed
-    assert f"report: {place} could not be written: Is a directory" in err
+    assert f"cannot write report to {place}: Is a directory" in err
     assert (tmp_path / "run.trace").exists()
 
 
@@ -198,8 +198,8 @@ def test_a_fault_that_was_planned_and_breaks_nothing_is_a_finding() -> None:
     nobody = PlannedFault(PowerLoss(), HostSelector(hosts=("n99",)), at_s=2.0, times=2, every_s=3.0)
     result = played(Scenario(for_s=15.0, hosts=(Hosts(4),), faults=(quiet, nobody))).report()
     said = [finding.said for finding in result.findings if finding.check == "faults"]
-    assert any("changed nothing" in sentence for sentence in said)
-    assert any("at 5 s found nothing to break" in sentence for sentence in said)
+    assert any("(no effect)" in sentence for sentence in said)
+    assert any("at 5 s found nothing to affect" in sentence for sentence in said)
 
 
 def test_what_was_expected_and_did_not_come_is_a_finding() -> None:
@@ -244,7 +244,7 @@ def test_a_result_is_read_as_it_was_written() -> None:
     result = played(Scenario(for_s=10.0, hosts=(Hosts(4),))).report()
     assert from_json(result.to_json()) == result
     for wrong in ("{}", "[]", '{"format": 99}', '{"format": 1}'):
-        with pytest.raises(ValueError, match="this is no result"):
+        with pytest.raises(ValueError, match="invalid simulation result"):
             from_json(wrong)
 
 
@@ -286,13 +286,13 @@ def test_a_trace_that_is_not_the_run_any_more_says_so(tmp_path: Path, capsys: py
     lines[10] = json.dumps({**mark, "trace": "0" * 64})
     trace.write_text("\n".join(lines))
     assert run(["replay", str(trace)]) == 1
-    assert "not the run that was recorded" in capsys.readouterr().err
+    assert "differs from the recorded run" in capsys.readouterr().err
 
 
 def test_a_trace_of_another_version_says_so(tmp_path: Path) -> None:
     trace = tmp_path / "run.trace"
     run([*SMALL, "--record", str(trace)])
-    with pytest.raises(TraceError, match=re.escape(f"of version {__version__}, and this is version 9")):
+    with pytest.raises(TraceError, match=re.escape(f"a trace of Gary {__version__} with Gary 9")):
         decode(trace.read_text(), "9")
 
 
@@ -301,7 +301,7 @@ def test_what_is_no_trace_is_refused(data: bytes, tmp_path: Path, capsys: pytest
     trace = tmp_path / "run.trace"
     trace.write_bytes(data)
     assert run(["replay", str(trace)]) == 2
-    assert "no trace" in capsys.readouterr().err
+    assert "invalid trace file" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(
@@ -318,7 +318,7 @@ def test_a_damaged_trace_is_refused_with_the_line(
     lines[line - 1] = lines[line - 1].replace(*damage)
     trace.write_text("\n".join(lines))
     assert run(["replay", str(trace)]) == 2
-    assert capsys.readouterr().err == f"{trace}: line {line} is damaged; record the run anew\n"
+    assert capsys.readouterr().err == f"{trace}: line {line} of the trace is invalid; record the run again\n"
 
 
 # Sweeps
@@ -338,9 +338,9 @@ def test_a_sweep_goes_on_where_it_was_and_reports_all(tmp_path: Path, capsys: py
     results = [from_json(line) for line in out.splitlines()]
     assert sorted((result.seed, result.nodes) for result in results) == [(s, n) for s in (1, 2, 3) for n in (6, 7)]
     assert run([*arguments, "--seed", "2"]) == 0
-    assert "1 of 1 runs are there" in capsys.readouterr().err
+    assert "skipping 1 of 1 runs" in capsys.readouterr().err
     assert run([*arguments, "--seeds", "1-2"]) == 0
-    assert "2 of 2 runs are there already" in capsys.readouterr().err
+    assert "skipping 2 of 2 runs that already have results" in capsys.readouterr().err
     assert {file: file.stat().st_mtime_ns for file in kept} == kept
     Balance((into / "report.html").read_text())
 
@@ -376,7 +376,7 @@ def test_seeds_that_are_none_are_refused(seeds: str, capsys: pytest.CaptureFixtu
     with pytest.raises(SystemExit) as ended:
         run(["sweep", "--seeds", seeds])
     assert ended.value.code == 2
-    assert "range of seeds" in capsys.readouterr().err
+    assert "invalid seed range" in capsys.readouterr().err
 
 
 def test_numbers_of_which_there_can_be_none_are_refused(capsys: pytest.CaptureFixture[str]) -> None:
@@ -440,8 +440,8 @@ def test_a_terminal_shows_what_was_found_and_how_to_replay_it() -> None:
     assert "and 10 more" in text
     assert "gary simulate x --seed 1" in text
     assert max(map(len, text.splitlines())) <= 80
-    assert "no run has ended" in shown(merged_summary([]))
-    assert "1 of 2 runs found something" in shown(merged_summary([made_up(), made_up("y", findings=1)]))
+    assert "no run has finished" in shown(merged_summary([]))
+    assert "1 of 2 runs failed" in shown(merged_summary([made_up(), made_up("y", findings=1)]))
 
 
 def test_the_command_that_does_it_again_is_on_one_line(capsys: pytest.CaptureFixture[str]) -> None:
@@ -476,12 +476,12 @@ def test_traffic_at_rest_is_even_though_agents_speak_once_a_second() -> None:
 def test_orders_are_told_with_the_deployment_that_they_are_about() -> None:
     scale = PlannedFault(Scale(replicas=2), at_s=5.0)
     result = played(Scenario(for_s=10.0, hosts=(Hosts(4),), faults=(scale,))).report()
-    assert [happening.about for happening in result.happenings] == ["a deployment gets another size: app"]
+    assert [happening.about for happening in result.happenings] == ["a deployment is scaled: app"]
 
 
 def test_an_impossible_size_is_said_before_the_run_with_an_estimate() -> None:
     huge = Scenario(hosts=(Hosts(1_000_000),), deployments=(Deployments(),))
-    assert "nodes would take about" in memory_error(huge)
+    assert "cannot simulate 1000000 nodes: about" in memory_error(huge)
     assert memory_error(Scenario()) == ""
     assert memory_bytes(huge) > memory_bytes(Scenario())
 
@@ -490,4 +490,4 @@ def test_a_run_that_is_stopped_reports_so_far() -> None:
     result = played(Scenario(for_s=60.0, hosts=(Hosts(4),)), until_s=5.0).report()
     assert not result.passed
     assert result.samples
-    assert "stopped before its end" in shown(summary(result))
+    assert "Stopped before completion" in shown(summary(result))

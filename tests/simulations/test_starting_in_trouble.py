@@ -98,7 +98,7 @@ def test_a_node_that_started_on_a_full_disk_answers_with_the_reason_and_keeps_no
 
 def test_a_new_node_does_not_start_on_a_full_disk() -> None:
     cluster = Cluster(1, seed=1)
-    with pytest.raises(StorageFailed, match=f"{FULL}.*make room"):
+    with pytest.raises(StorageFailed, match=f"{FULL}.*free up space"):
         boot_with_full_disk(cluster, cluster.hosts[0])
 
 
@@ -131,7 +131,7 @@ def test_hosts_that_all_have_new_addresses_name_their_lost_peers_and_the_cure() 
     cluster.restart(cluster.hosts[0])
     found = troubles(cluster, cluster.hosts[0])["members"]
     assert found["verdict"] == "problem"
-    assert found["what"] == "away: n1 (last seen at 10.0.1.1:7946), n2 (last seen at 10.0.2.1:7946)"
+    assert found["what"] == "unreachable nodes: n1 (last seen at 10.0.1.1:7946), n2 (last seen at 10.0.2.1:7946)"
     assert "'gary join HOST:PORT'" in found["remedy"]
 
 
@@ -179,7 +179,7 @@ def test_two_live_nodes_with_one_name_are_told_apart_by_id_and_address() -> None
     cluster.run(5.0)
     for host in cluster.hosts:
         what = troubles(cluster, host)["names"]["what"]
-        assert what.startswith("2 nodes are called n1")
+        assert what.startswith("2 nodes are named n1")
         assert all(f"{twin.node[:8]} at {twin.address}" in what for twin in (original, clone))
     cluster.kill(original)
     cluster.run(15.0)

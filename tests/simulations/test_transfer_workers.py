@@ -41,10 +41,10 @@ def fetch(cluster: Cluster, *sources: Source) -> Any:
 @pytest.mark.parametrize(
     ("trouble", "reason"),
     [
-        (lambda cluster: cluster.cut(cluster.hosts[0]), "nothing has come"),
-        (lambda cluster: cluster.kill(cluster.hosts[0]), "nothing has come"),
-        (lambda cluster: cluster.restart(cluster.hosts[0]), "the ticket is refused"),
-        (lambda cluster: setattr(cluster.hosts[0].content_store, "damages", True), "damaged"),
+        (lambda cluster: cluster.cut(cluster.hosts[0]), "received no data"),
+        (lambda cluster: cluster.kill(cluster.hosts[0]), "received no data"),
+        (lambda cluster: cluster.restart(cluster.hosts[0]), "the peer rejected the transfer ticket"),
+        (lambda cluster: setattr(cluster.hosts[0].content_store, "damages", True), "does not match its digest"),
         (lambda cluster: setattr(cluster.hosts[2].storage, "failing", "full"), "no space left"),
     ],
 )
@@ -72,8 +72,8 @@ def test_what_still_arrives_is_passed_on(cluster: Cluster) -> None:
 def test_a_ticket_is_good_for_what_it_names_alone(cluster: Cluster) -> None:
     first, blob = cluster.hosts[0], Blob("sha256:1", 10)
     for other in (source_of(cluster, first, "other", IMAGE), source_of(cluster, first, "id", blob)):
-        assert fetch(cluster, other) == IoFailure("n0: the ticket is refused")
-    with pytest.raises(CommandError, match="the ticket is refused"):
+        assert fetch(cluster, other) == IoFailure("n0: the peer rejected the transfer ticket")
+    with pytest.raises(CommandError, match="the peer rejected the transfer ticket"):
         cluster.upload(cluster.hosts[1], other.ticket, blob)
     cluster.upload(cluster.hosts[1], answer(cluster, first, IssueTicket("id", (blob,), to_upload=True)), blob)
     assert cluster.transfer_service.holders(cluster.hosts, blob.digest) == [first]

@@ -253,7 +253,7 @@ def test_a_program_that_lives_without_its_engine_runs_once_and_is_replaced_when_
     assert cluster.started() == before
     (slot,) = cluster.answer(rest[0], "status", {"app": "shop"})["slots"]
     assert slot["state"] == PromiseState.HEALTHY
-    assert "the container engine does not answer; the program runs on" in slot["reason"]
+    assert "the container engine is not responding, but the container is still running" in slot["reason"]
     (endpoint,) = cluster.answer(rest[0], "endpoints", {"app": "shop"})["endpoints"]
     assert endpoint["node"] == keeper.node
     keeper.engine.crash(next(iter(before)), cluster.clock.now)

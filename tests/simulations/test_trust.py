@@ -70,12 +70,13 @@ def test_an_invitation_lets_in_as_many_as_it_says_and_both_sides_say_when_it_is_
     for host in cluster.hosts[1:3]:
         cluster.answer(host, "join", {"token": token})
     late = cluster.command(cluster.hosts[3], "join", {"token": token})
-    assert "used up" in refusal(late)
+    assert "maximum number of uses" in refusal(late)
     assert "gary invite" in refusal(late)
     assert any(
-        "n3 was not let in" in message and "used up" in message for message in events(cluster.hosts[0], "invitation")
+        "refused the join request of n3" in message and "maximum number of uses" in message
+        for message in events(cluster.hosts[0], "invitation")
     )
-    assert any("used up" in message for message in events(cluster.hosts[3], "invitation"))
+    assert any("maximum number of uses" in message for message in events(cluster.hosts[3], "invitation"))
     cluster.run(2.0)
     assert [len(host.agent.alive) for host in cluster.hosts if host.agent] == [3, 3, 3, 1]
 
@@ -90,8 +91,8 @@ def test_who_finds_nobody_at_the_door_is_told_so_and_comes_in_later_with_the_sam
     assert alone.error is not None
     error: Any = alone.error["error"]
     assert error["code"] == "unavailable"
-    assert f"cannot be reached: {inviting.address}: " in error["message"]
-    assert "is the agent there running?" in error["hint"]
+    assert f"cannot reach the node that issued the invitation: {inviting.address}: " in error["message"]
+    assert "check that the agent on that node is running" in error["hint"]
     cluster.start(inviting)
     cluster.run(0.5)
     assert cluster.answer(guest, "join", {"token": token})["nodes"] == 2
@@ -140,7 +141,7 @@ def test_who_asks_to_be_let_in_while_the_root_changes_is_told_so_and_let_in_once
     issuer.timing.write_s = (0.001, 0.001)  # What comes next is on the disk right after it.
     asked = cluster.post(guest, "join", {"token": token})
     assert cluster.run_until(lambda: any(reply.last for reply in guest.replies[asked]), 20.0)
-    assert "does not vouch for the cluster's present root" in refusal(guest.replies[asked][-1])
+    assert "does not hold the cluster's current CA key" in refusal(guest.replies[asked][-1])
     cluster.run(30.0)
     assert cluster.command(guest, "join", {"token": token}).error is None
     assert cluster.run_until(lambda: len(guest.agent.alive if guest.agent else ()) == 7, 20.0)
@@ -155,7 +156,7 @@ def test_who_gets_something_to_run_while_it_waits_to_be_let_in_stays_where_it_is
     joining = cluster.post(loner, "join", {"token": token})
     assert cluster.deploy(loner, app(1)).error is None
     cluster.run(20.0)
-    assert "runs deployments (shop)" in refusal(loner.replies[joining][-1])
+    assert "runs its own deployments (shop)" in refusal(loner.replies[joining][-1])
     assert loner.agent is not None
     assert len(loner.agent.alive) == 1
     cluster.answer(loner, "remove", {"app": "shop"})
@@ -175,7 +176,7 @@ def test_who_gets_company_while_it_waits_to_be_let_in_stays_with_it(seed: int) -
     cluster.answer(guest, "join", {"token": own})
     cluster.heal()
     cluster.run(20.0)
-    assert "in a cluster already, with 1 other node" in refusal(loner.replies[joining][-1])
+    assert "already in a cluster with 1 other node" in refusal(loner.replies[joining][-1])
     assert [len(host.agent.alive) for host in cluster.hosts if host.agent] == [2, 2, 2, 2]
 
 
@@ -200,7 +201,7 @@ def test_an_invitation_that_has_expired_was_revoked_or_is_somebody_elses_lets_no
 
     token = cluster.invite(issuer)
     wrong_node = cluster.command(guest, "join", {"token": token, "peer": fellow.address})
-    assert "only the one that issued it" in refusal(wrong_node)
+    assert "only the node that created it" in refusal(wrong_node)
     other_cluster = cluster.command(guest, "join", {"token": token, "peer": stranger.address})
     assert other_cluster.error is not None
     assert "itself" in refusal(cluster.command(issuer, "join", {"token": token}))
@@ -219,7 +220,7 @@ def test_an_invitation_and_its_uses_outlive_a_restart_of_the_issuer(seed: int) -
     cluster.restart(cluster.hosts[0])
     cluster.run(1.0)
     cluster.answer(cluster.hosts[2], "join", {"token": token})
-    assert "used up" in refusal(cluster.command(cluster.hosts[3], "join", {"token": token}))
+    assert "maximum number of uses" in refusal(cluster.command(cluster.hosts[3], "join", {"token": token}))
 
 
 @seeds
@@ -229,7 +230,7 @@ def test_a_host_that_runs_deployments_alone_does_not_join_another_cluster(seed: 
     token = cluster.invite(cluster.hosts[0])
     refused = refusal(cluster.command(cluster.hosts[1], "join", {"token": token}))
     assert "shop" in refused
-    assert "remove them first" in refused
+    assert "remove the deployments" in refused
 
 
 @seeds
@@ -255,11 +256,11 @@ def test_a_node_that_may_not_vouch_lets_nobody_in_and_says_who_can(seed: int) ->
     assert cluster.join(cluster.hosts[1], cluster.hosts[0]).error is None
     cluster.run(2.0)
     refused = refusal(cluster.command(cluster.hosts[1], "invite", {}))
-    assert "does not vouch" in refused
+    assert "does not hold the cluster's CA key" in refused
     assert "n0" in refused
     token = cluster.answer(cluster.hosts[0], "invite", {"vouch": False})["token"]
     cluster.answer(cluster.hosts[2], "join", {"token": token})
-    assert "does not vouch" in refusal(cluster.command(cluster.hosts[2], "invite", {}))
+    assert "does not hold the cluster's CA key" in refusal(cluster.command(cluster.hosts[2], "invite", {}))
 
 
 @seeds
@@ -269,8 +270,8 @@ def test_a_node_that_has_not_got_a_new_root_s_secret_yet_says_so(seed: int) -> N
     assert cluster.run_until(lambda: len({root_of(host) for host in cluster.hosts}) == 1, 2.0)
     waiting = next(host for host in cluster.hosts if host.agent is not None and not host.agent.standing.vouches)
     refused = refusal(cluster.command(waiting, "invite", {}))
-    assert "new root yet" in refused
-    assert "wait some seconds" in refused
+    assert "new CA key yet" in refused
+    assert "wait a few seconds" in refused
 
 
 # Expulsions
@@ -289,12 +290,14 @@ def test_an_expelled_node_is_refused_by_everybody_at_once_and_its_slots_are_repl
         ("deploy", {"spec": to_json(app(3))}),
         ("grant", {"operator": "00", "revoke": True}),
     ):
-        assert "nobody would hear of it" in refusal(cluster.command(victim, operation, {"app": "shop", **arguments}))
+        assert "the change would not reach any other node" in refusal(
+            cluster.command(victim, operation, {"app": "shop", **arguments})
+        )
     for host in others:
         assert host.agent is not None
         assert out not in host.agent.alive
         assert host.agent.swim.member(out) is None
-        assert any("n2 was expelled by n0" in message for message in events(host, "expelled"))
+        assert any("n2 was expelled from the cluster by n0" in message for message in events(host, "expelled"))
     assert any("expelled this node" in message for message in events(victim, "expelled"))
     assert "gary leave" in doctor(victim, cluster)["expulsions"]
     names = {host.name for host in others}
@@ -406,8 +409,8 @@ def test_who_was_off_when_it_was_expelled_is_told_by_the_first_who_refuses_it_an
 @seeds
 def test_who_expels_nobody_in_particular_is_told_so(seed: int) -> None:
     cluster = cluster_of(3, seed)
-    assert "there is no node" in refusal(cluster.command(cluster.hosts[0], "expel", {"node": "n9"}))
-    assert "does not expel itself" in refusal(cluster.command(cluster.hosts[0], "expel", {"node": "n0"}))
+    assert "no such node" in refusal(cluster.command(cluster.hosts[0], "expel", {"node": "n9"}))
+    assert "cannot expel itself" in refusal(cluster.command(cluster.hosts[0], "expel", {"node": "n0"}))
     cluster.answer(cluster.hosts[0], "expel", {"node": "n1"})
     cluster.run(2.0)
     cluster.answer(cluster.hosts[2], "expel", {"node": "n1"})
@@ -454,7 +457,7 @@ def test_a_root_whose_secret_nobody_else_keeps_is_not_named_unless_it_is_urgent(
     host, old = cluster.hosts[1], root_of(cluster.hosts[1])
     cluster.cut(host)
     refused = cluster.command(host, "rotate", {"overlap_s": 3600.0})  # It does not know yet that it is alone,
-    assert "could be reached to keep the new root's secret" in refusal(refused)
+    assert "cannot store a copy of the new CA key on another node" in refusal(refused)
     cluster.run(20.0)
     assert "n0, n2, n3" in refusal(cluster.command(host, "rotate", {"overlap_s": 3600.0}))  # and now it does.
     assert {root_of(other) for other in cluster.hosts} == {old}
@@ -489,7 +492,7 @@ def test_who_has_only_just_started_does_not_think_that_it_alone_vouches(seed: in
     if is_heard:
         assert any(holds_secret(other, str(reply.item["root"])) for other in others)
     else:
-        assert "could be reached to keep the new root's secret" in refusal(reply)
+        assert "cannot store a copy of the new CA key on another node" in refusal(reply)
         assert root_of(host) == old
 
 
@@ -596,7 +599,9 @@ def test_a_new_root_s_secret_goes_from_node_to_node_and_who_does_not_have_it_yet
     others = cluster.hosts[1:]
     assert cluster.run_until(lambda: all(root_of(host) == named and is_certified(host) for host in others), 15.0)
     assert sum(host.agent.counters["members_sent_on"] for host in others if host.agent is not None) > 0
-    assert not any("gave no certificate" in said for host in others for said in events(host, "trust"))
+    assert not any(
+        "refused to renew this node's certificate" in said for host in others for said in events(host, "trust")
+    )
 
 
 @seeds
@@ -711,7 +716,7 @@ def test_what_returns_within_the_overlap_catches_up_and_later_it_needs_an_invita
     cluster.run(30.0)
     assert late.agent is not None
     assert len(late.agent.alive) == 1
-    assert any("invitation" in message for message in events(late, "trust"))
+    assert any("gary invite" in message for message in events(late, "trust"))
     assert "gary invite" in doctor(late, cluster)["certificate"]
     assert late.agent.deployments
     token = cluster.invite(cluster.hosts[0])
@@ -771,7 +776,7 @@ def test_a_statement_that_cannot_be_read_any_more_keeps_no_agent_from_starting_a
     host.storage.write([PutRecord(Table.TRUST, name, b"nothing")])
     cluster.start(host)
     cluster.run(10.0)
-    assert any("could not be read" in event for event in events(host, "storage"))
+    assert any("cannot read 1 of the trust ledger's entries" in event for event in events(host, "storage"))
     assert host.storage.record(Table.TRUST, name) == said
 
 
@@ -784,7 +789,7 @@ def test_an_operator_that_was_admitted_commands_the_cluster_through_a_node_that_
     cluster.run(2.0)
     through = cluster.hosts[1]
     refused = refusal(cluster.command(through, "expel", {"node": "n3"}))
-    assert "may not command the cluster" in refused
+    assert "is not authorized for the cluster" in refused
     assert "gary grant --cluster" in refused
     assert cluster.sees_all()
     key = refused.split("the key ")[1].split()[0]

@@ -208,7 +208,7 @@ def test_a_thief_of_a_used_token_gets_nothing_and_the_issuer_says_so_once(seed: 
     for _ in range(5):
         assert cluster.command(thief, "join", {"token": token}).error is not None
     assert issuer.agent is not None
-    told = [event for event in issuer.agent.events if "n2 was not let in" in event.message]
+    told = [event for event in issuer.agent.events if "refused the join request of n2" in event.message]
     assert len(told) == 1
     assert issuer.agent.counters["guests_rejected"] == 5
 

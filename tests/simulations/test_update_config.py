@@ -259,7 +259,7 @@ def test_what_fails_on_the_way_back_goes_nowhere_else(shop: Shop) -> None:
     shop.behave("old", BEHAVIOURS["bad"])
     shop.deploy(web("bad", BACK, rollback=BACK), run_s=90.0)
     assert shop.status()["generation"] == 3
-    assert "the former version fails, too" in shop.status()["updates"][0]["reason"]
+    assert "the previous version also fails" in shop.status()["updates"][0]["reason"]
 
 
 def test_a_version_that_has_passed_stays_whatever_happens_later(shop: Shop) -> None:

@@ -301,7 +301,7 @@ def test_who_was_told_that_something_is_not_durable_yet_waits_no_longer(seed: in
     cluster = settled(cluster_of(3, seed), app(3))
     cluster.hosts[2].storage.failing = "no space left on the disk"
     reply = cluster.command(cluster.hosts[0], "scale", {"app": "shop", "services": {"web": 4}})
-    assert "not yet durable on 3 nodes" in str(reply.error)
+    assert "not saved on 3 nodes yet" in str(reply.error)
     assert cluster.hosts[0].agent is not None
     assert not any(held.replication.is_awaited for held in cluster.hosts[0].agent.deployments.values())
 
@@ -353,7 +353,7 @@ def test_who_cannot_leave_says_with_what_the_others_declined(seed: int) -> None:
     settled(cluster, app(2, constraints=(Constraint("node.hostname", True, leaver.name),)))
     reply = cluster.command(leaver, "leave", {"timeout_s": 12})
     why = "constraint node.hostname == n1 is not satisfied (2), the node is draining (1)"
-    assert f"nobody takes web/1: {why}" in str(reply.error)
+    assert f"no node can take web/1: {why}" in str(reply.error)
 
 
 @seeds
@@ -452,13 +452,13 @@ def test_joins_that_cannot_be_say_why_and_change_nothing(seed: int) -> None:
     cluster.run(0.5)
     own = cluster.command(cluster.hosts[0], "join", {"peer": cluster.hosts[0].address})
     assert own.error is not None
-    assert "very node" in str(own.error)
+    assert "this node's own address" in str(own.error)
     nobody = cluster.command(cluster.hosts[0], "join", {"peer": "10.9.9.9:7946"})
     assert nobody.error is not None
     assert nobody.error["error"]["code"] == "unavailable"  # type: ignore[index]
     stranger = cluster.command(cluster.hosts[0], "join", {"peer": cluster.hosts[1].address})
     assert stranger.error is not None
-    assert "an invitation is needed" in str(stranger.error)
+    assert "use an invitation" in str(stranger.error)
     token = cluster.invite(cluster.hosts[1])
     cluster.cut(cluster.hosts[1])
     silent = cluster.command(cluster.hosts[0], "join", {"token": token})
@@ -485,7 +485,7 @@ def test_endpoints_are_where_containers_listen_and_drop_dead_hosts_at_once(seed:
 @pytest.mark.parametrize(
     ("needs", "why"),
     [
-        ({"ports": (Port(80, host=8080),)}, "host port 8080/tcp is taken"),
+        ({"ports": (Port(80, host=8080),)}, "host port 8080/tcp is already in use"),
         ({"resources": Resources(reserve_memory_bytes=6 << 30)}, "not enough memory"),
         ({"resources": Resources(reserve_cpus=3.0)}, "not enough CPU"),
     ],
@@ -514,7 +514,7 @@ def test_an_update_to_a_port_of_another_program_stops_nothing() -> None:
     cluster.run(120.0)
     assert cluster.started() == before
     slots = cluster.answer(cluster.hosts[2], "status", {"app": "shop"})["slots"]
-    said = ("healthy", "it runs on, not updated: host port 8080/tcp is taken")
+    said = ("healthy", "it runs on, not updated: host port 8080/tcp is already in use")
     assert [(slot["state"], slot["reason"]) for slot in slots] == [said, ("healthy", "")]
 
 
@@ -550,4 +550,4 @@ def test_an_update_for_which_there_is_no_runtime_stops_nothing_and_says_so() -> 
     cluster.run(60.0)
     assert cluster.started() == before
     (slot,) = cluster.answer(cluster.hosts[0], "status", {"app": "shop"})["slots"]
-    assert slot["reason"] == "it runs on, not updated: no process runtime"
+    assert slot["reason"] == "it runs on, not updated: the process runtime is not available"

@@ -109,7 +109,7 @@ def test_nobody_is_suspected_whose_agent_is_exchanged(count: int) -> None:
 def test_what_is_new_is_refused_before_it_takes_anybody_s_way_back() -> None:
     cluster = cluster_of(3, upgraded=3)
     said = refusal(cluster, cluster.hosts[0], "deploy", {"spec": to_json(app(1, shm_size_bytes=1 << 26))})
-    assert said.startswith("services.web.shm_size: Gary 0.1 does not know that")
+    assert said.startswith("cannot use services.web.shm_size: not supported by Gary 0.1")
     assert "--no-way-back" in said
 
 
@@ -161,7 +161,7 @@ def test_what_waits_gives_way_to_what_is_deployed_meanwhile() -> None:
     assert formats_of(cluster.hosts) == {formats.FIRST}
     agent = cluster.hosts[0].agent
     assert agent is not None
-    assert any("something else was deployed meanwhile" in event.message for event in agent.events)
+    assert any("a newer deploy replaced it" in event.message for event in agent.events)
 
 
 def test_an_application_that_uses_what_is_new_runs_on_upgraded_nodes_alone_until_the_others_are() -> None:
@@ -184,10 +184,10 @@ def test_an_upgrade_ends_when_all_nodes_are_there_and_not_before(old: str) -> No
     cluster = cluster_of(3, upgraded=2, old=old)
     deploy(cluster.hosts[0], cluster)
     assert cluster.run_until(lambda: runs(cluster, 4), 30.0)
-    assert f"n2 has Gary {old}" in refusal(cluster, cluster.hosts[0], "finish", {})
+    assert f"n2 runs Gary {old}" in refusal(cluster, cluster.hosts[0], "finish", {})
     cluster.kill(cluster.hosts[2])
     cluster.run(20.0)
-    assert f"n2 has Gary {old} and is dead" in refusal(cluster, cluster.hosts[0], "finish", {})
+    assert f"n2 runs Gary {old} and is dead" in refusal(cluster, cluster.hosts[0], "finish", {})
     change(cluster, cluster.hosts[2], "")
     assert cluster.answer(cluster.hosts[1], "upgrade")["has_ended"] is False
     assert cluster.answer(cluster.hosts[1], "finish")["has_ended"] is True
@@ -195,7 +195,7 @@ def test_an_upgrade_ends_when_all_nodes_are_there_and_not_before(old: str) -> No
     assert cluster.run_until(lambda: formats_of(cluster.hosts) == {formats.READS}, 10.0)
     assert {host.storage.load().needed for host in cluster.hosts} == {formats.READS}
     deploy(cluster.hosts[0], cluster, shm_size_bytes=1 << 26)
-    with pytest.raises(StorageFailed, match=r"a later version .* cannot read"):
+    with pytest.raises(StorageFailed, match=r"cannot read .* a later version"):
         change(cluster, cluster.hosts[1], old)
 
 
@@ -203,7 +203,7 @@ def test_nodes_with_an_older_version_of_the_same_format_are_listed_and_can_alway
     cluster = cluster_of(3, upgraded=2, old="0.3.0")
     desk, _, last = cluster.hosts
     assert [node["is_upgraded"] for node in cluster.answer(desk, "upgrade")["nodes"]] == [True, True, False]
-    assert "n2 has Gary 0.3.0" in refusal(cluster, desk, "finish", {})
+    assert "n2 runs Gary 0.3.0" in refusal(cluster, desk, "finish", {})
     change(cluster, last, "")
     assert cluster.answer(desk, "finish")["has_ended"] is True
     change(cluster, last, "0.3.0")
@@ -273,4 +273,6 @@ def test_a_node_that_is_given_a_document_it_cannot_read_declines_and_says_what_i
     assert earlier.agent is not None
     assert not earlier.agent.deployments
     (said,) = [event.message for event in earlier.agent.events if event.kind == "upgrade"]
-    assert said.endswith(f"format {formats.READS + 1}, and this Gary reads up to {formats.READS}: upgrade this node")
+    assert said.endswith(
+        f"format {formats.READS + 1}, but this version reads only up to {formats.READS}; upgrade Gary on this node"
+    )
