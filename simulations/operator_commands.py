@@ -34,6 +34,7 @@ class IssuedCommand:
 
     - ``answered_s``: when its last reply arrived. If None, the command may or may not have taken effect.
     - ``was_no_op``: the receiving node already saw the requested state, so it sent no change to its peers.
+    - ``was_deferred``: the deploy takes effect only after the deployment's nodes have been upgraded.
     - ``clock_skew_s``: the largest clock skew between two hosts at the time of this or any earlier command. Earlier
       ones count because a generation dated in the future also moves all later generations of its deployment.
     """
@@ -46,6 +47,7 @@ class IssuedCommand:
     answered_s: float | None = None
     error: CommandError | None = None
     was_no_op: bool = False
+    was_deferred: bool = False
     clock_skew_s: float = 0.0
 
     @property
@@ -207,6 +209,7 @@ class CommandLog:
             order.error = outcome
         elif outcome:
             order.was_no_op = _reports_no_change(outcome[-1])
+            order.was_deferred = bool(outcome[-1].get("waits_for"))
         if self.witness is not None:
             self.witness.told(order)
 

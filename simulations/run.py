@@ -75,7 +75,7 @@ class Run:
         )
         judging = (*healed(Acknowledged(self.orders, copy_tracker), disk_log), ContentScope(self.cluster, disk_log))
         self.checkers = Checkers(watching, judging, IdleActivity(), Crashes())
-        self.cluster.watch(disk_log, *self.checkers.safety)
+        self.cluster.watch(disk_log, *self.checkers.all)
         self.cluster.driver.ended = lambda host, error: self.checkers.answering.ended(self.cluster, host, error)
         self._schedule = Schedule(
             FaultContext(

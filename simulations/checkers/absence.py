@@ -10,7 +10,7 @@ from crdt.chunks import open_change
 from gary.core.deployments.state import Promise, PromiseState, State
 from gary.core.effects import Effect, StopContainer
 from gary.identity import DeploymentId, Generation, Slot
-from gary.runtime.base import ContainerState
+from gary.runtime.base import Container, ContainerState
 from gary.storage.base import AppendChanges, PutSnapshot, Write
 from simulations.checkers.base import Checker
 from simulations.checkers.disk_records import DiskRecords
@@ -25,7 +25,7 @@ class JustifiedStops(Checker):
 
     Stopping is a violation if no disk has a promise to run the slot. It is also a violation if the host withdrew its
     promise while all other promises were failing, unless it was not healthy itself and another node is trying in its
-    place.
+    place. Finally, it is a violation if the host still promises that the slot is healthy there.
 
     A slot is not wanted on a host if an operator has moved it elsewhere, or if it was about to start without the data
     that another service writes elsewhere.
@@ -60,8 +60,10 @@ class JustifiedStops(Checker):
             return
         if all(p.state is PromiseState.WITHDRAWN for state in on_disks for p in state.by_slot.get(slot, ())):
             self.found(cluster, f"{host.name} stopped {slot} although no node has promised to run it")
-        elif (host.name, id, slot) in self._unjustified:
+        elif (host.name, id, slot) in self._unjustified or self._is_withdrawing_unjustified(host, id, slot):
             self.found(cluster, f"{host.name} stopped {slot} without knowing of another node that runs it")
+        elif own is not None and _is_promised_healthy(own.state, host, found, present):
+            self.found(cluster, f"{host.name} stopped {slot} although it promises that the slot is healthy there")
 
     def wrote(self, cluster: Cluster, host: Host, writes: Sequence[Write]) -> None:
         """Record the promises that a host withdraws without knowing of another node that runs the slot."""
@@ -82,14 +84,41 @@ class JustifiedStops(Checker):
         was, self._last_state[key] = self._last_state.get(key), promise.state if is_wanted else None
         if promise.state is not PromiseState.WITHDRAWN:
             self._unjustified.discard(key)
-        elif was not in (None, PromiseState.WITHDRAWN) and is_wanted:
-            others = [other for other in active_promises(state, promise.slot) if other.node != host.node]
-            is_misplaced = was is PromiseState.STARTING and _belongs_elsewhere(state, host, promise.slot)
-            is_kept = any(
-                other.state is not PromiseState.FAILING or _takes_over_failed(other, host, was) for other in others
-            )
-            if not is_kept and not is_misplaced:
-                self._unjustified.add(key)
+        elif _is_unjustified_withdrawal(state, host, promise, was):
+            self._unjustified.add(key)
+
+    def _is_withdrawing_unjustified(self, host: Host, id: DeploymentId, slot: Slot) -> bool:
+        """Whether the host has an unjustified withdrawal that is not on its disk yet. A stop does not wait for that."""
+        deployment = None if host.agent is None else host.agent.deployments.get(id)
+        if deployment is None or (promise := deployment.state.promise(host.node, slot)) is None:
+            return False
+        return _is_unjustified_withdrawal(deployment.state, host, promise, self._last_state.get((host.name, id, slot)))
+
+
+def _is_promised_healthy(state: State, host: Host, container: Container, present: Sequence[Container]) -> bool:
+    """Whether the host reports the slot as healthy, and ``container`` is its only container for the slot.
+
+    A container in a private network is excluded, because it is replaced when its address changes.
+    """
+    labels = container.labels
+    promise = state.promise(host.node, labels.slot)
+    if promise is None or promise.state is not PromiseState.HEALTHY or labels.wiring:
+        return False
+    of_slot = [
+        other for other in present if (other.labels.deployment, other.labels.slot) == (labels.deployment, labels.slot)
+    ]
+    return of_slot == [container] and labels.generation == str(promise.generation)
+
+
+def _is_unjustified_withdrawal(state: State, host: Host, promise: Promise, was: PromiseState | None) -> bool:
+    """Whether ``promise``, whose previous state is ``was``, gives up a wanted slot that no other node runs."""
+    is_withdrawal = promise.state is PromiseState.WITHDRAWN and was not in (None, PromiseState.WITHDRAWN)
+    if not is_withdrawal or not is_expected(state.spec, promise.slot):
+        return False
+    others = [other for other in active_promises(state, promise.slot) if other.node != host.node]
+    is_misplaced = was is PromiseState.STARTING and _belongs_elsewhere(state, host, promise.slot)
+    is_kept = any(other.state is not PromiseState.FAILING or _takes_over_failed(other, host, was) for other in others)
+    return not is_kept and not is_misplaced
 
 
 def _belongs_elsewhere(state: State, host: Host, slot: Slot) -> bool:

@@ -23,6 +23,7 @@ class Acknowledged(Checker):
       partition. The exception is a relayed retry whose first attempt took effect, which ``copy_tracker`` detects.
     - A command may be lost if every disk that had it when it was acknowledged has lost it. ``copy_tracker`` tracks
       this. Without it, all commands count as durable and as applying to the same deployment instance.
+    - A command must not be acknowledged before a disk has the state that it asks for. This needs ``copy_tracker``.
     - A service that rolled back automatically matches a deploy that set ``failure_action: rollback``.
     """
 
@@ -41,6 +42,9 @@ class Acknowledged(Checker):
             for state in by_host.values()
             if state.spec
         }
+        for order in self._orders.given:
+            if self._copy_tracker is not None and self._copy_tracker.was_ignored(order):
+                yield f"{order.operation} of {order.app} was acknowledged, but no disk had stored it"
         for app in sorted({order.app for order in self._orders.given if order.app}):
             orders = [o for o in self._orders.of(app) if o.operation in CHANGING and not self._had_no_effect(o)]
             binding = [order for order in orders if order.is_acknowledged and self._is_still_stored(order)]

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from dataclasses import dataclass
 
+from gary.core.deployments.state import State
 from gary.core.trust.keys import KeyPair, node_id_of
 from gary.identity import DeploymentId, Generation, NodeId
 from gary.spec import FailureAction, Spec, from_json
@@ -46,6 +47,7 @@ class DurableCopies:
         self._before: dict[IssuedCommand, _Before] = {}
         self._copies: dict[IssuedCommand, list[_Copy]] = {}
         self._instances: dict[IssuedCommand, frozenset[str]] = {}
+        self._ignored: set[IssuedCommand] = set()
 
     def given(self, order: IssuedCommand) -> None:
         if order.app:
@@ -66,6 +68,17 @@ class DurableCopies:
                     if stored:
                         copies.append(_Copy(host, id, _node_on(host), host.storage.losses_count(id)))
             self._instances[order] = frozenset(instances)
+            if (
+                not copies
+                and not order.was_deferred
+                and not self._may_have_been_stored(order)
+                and not self._repeats_unwritten_change(order)
+            ):
+                self._ignored.add(order)
+
+    def was_ignored(self, order: IssuedCommand) -> bool:
+        """Whether the command was acknowledged although no disk had ever stored what it asked for."""
+        return order in self._ignored
 
     def still_stored(self, order: IssuedCommand) -> bool:
         """Whether a host that stored the command's change has lost no data since, and has not been expelled."""
@@ -86,6 +99,23 @@ class DurableCopies:
         """
         first, second = self._instances.get(one), self._instances.get(other)
         return not (first and second) or not first.isdisjoint(second)
+
+    def _repeats_unwritten_change(self, order: IssuedCommand) -> bool:
+        """Whether the command asked for a state that an agent already had in memory. Gary answers that at once."""
+        deployments = (one for host in self._cluster.live() if host.agent for one in host.agent.deployments.values())
+        specs = (deployment.state.spec for deployment in deployments if deployment.name == order.app)
+        return order.was_no_op and any(spec is not None and matches_command(order, spec) for spec in specs)
+
+    def _may_have_been_stored(self, order: IssuedCommand) -> bool:
+        """Whether a disk has the requested state, or may have had it before a data loss, removal or compaction."""
+        for id in self._ids_named(order.app):
+            for host in self._hosts(id):
+                state = self._disk_log.on_disk(host, id) or State()
+                if host.storage.losses_count(id) or removed_instances(host, id) or state.removed or state.superseded:
+                    return True
+                if order.operation != "remove" and any(matches_command(order, spec) for spec in state.specs.values()):
+                    return True
+        return False
 
     def _stored_instances(self, host: Host, id: DeploymentId, order: IssuedCommand, before: _Before) -> set[str]:
         """Return the deployment instances for which the disk of ``host`` has newly stored the command's change."""

@@ -247,8 +247,9 @@ def test_safety_detects_a_start_without_a_promise_and_a_stop_without_another_pro
     safety.performs(cluster, there, StartContainer(1, "docker", request))
     assert "before writing its promise" in safety.pop()
     safety.performs(cluster, here, StartContainer(1, "docker", request))
-    safety.performs(cluster, here, StopContainer(1, "docker", container.id, 0.0))
     assert safety.violations == []
+    safety.performs(cluster, here, StopContainer(1, "docker", container.id, 0.0))
+    assert "promises that the slot is healthy there" in safety.pop()
     withdraw(cluster, here, container.labels.slot)
     safety.performs(cluster, here, StopContainer(1, "docker", container.id, 0.0))
     assert "no node has promised to run it" in safety.pop()
