@@ -1,0 +1,380 @@
+"""Deliberate one-line bugs in the product, each with the simulator check that must report it.
+
+``test_mutations.py`` applies them one at a time to a copy of the source. When a change to the product removes the text
+that a mutation replaces, express the same bug in the new code.
+"""
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, slots=True)
+class Mutation:
+    """A bug: in ``file``, the text ``old`` becomes ``new``. The check ``check`` must report it in ``scenario``."""
+
+    check: str
+    bug: str
+    file: str
+    old: str
+    new: str
+    scenario: str
+
+
+SCENARIOS = {
+    "no-faults": """
+        for = "15s"
+        hosts = [{ count = 5 }]
+    """,
+    "slow-disks": """
+        for = "15s"
+        hosts = [{ count = 4 }]
+        disks = { write = ["200ms", "400ms"] }
+    """,
+    "one-host-with-a-slow-disk": """
+        for = "15s"
+        hosts = [{ count = 1 }]
+        disks = { write = ["200ms", "400ms"] }
+    """,
+    "frequent-compaction": """
+        for = "20s"
+        epoch-changes = 5
+        hosts = [{ count = 3 }]
+        faults = [{ kind = "update", at = "10s" }]
+    """,
+    "private-networks": """
+        for = "15s"
+        hosts = [{ count = 3 }]
+        deployments = [{ networks = 1 }]
+    """,
+    "update": """
+        for = "30s"
+        hosts = [{ count = 3 }]
+        faults = [{ kind = "update", at = "15s" }]
+    """,
+    "scale-down": """
+        for = "20s"
+        hosts = [{ count = 5 }]
+        deployments = [{ replicas = 5 }]
+        faults = [{ kind = "scale", at = "15s", replicas = 1 }]
+    """,
+    "drain": """
+        for = "30s"
+        hosts = [{ count = 4 }]
+        faults = [{ kind = "drain", at = "15s", where = { holding = "app", count = 1 } }]
+    """,
+    "host-replaced": """
+        for = "30s"
+        hosts = [{ count = 4 }]
+        faults = [{ kind = "host-replaced", at = "15s", where = { holding = "app", count = 1 } }]
+    """,
+    "lost-messages": """
+        for = "20s"
+        hosts = [{ count = 3 }]
+        faults = [
+            { kind = "loss", at = "14s", lasts = "5s", chance = "50%" },
+            { kind = "scale", at = "15s", replicas = 6 },
+        ]
+    """,
+    "disk-full-for-long": """
+        for = "15m"
+        hosts = [{ count = 3 }]
+        deployments = [{ count = 10 }]
+        faults = [
+            { kind = "disk-full", at = "15s", where = { hosts = ["n0"] } },
+            { kind = "agent-crash", at = "16s", lasts = "1s", where = { hosts = ["n1"] } },
+        ]
+    """,
+    "ca-rotation": """
+        for = "10s"
+        hosts = [{ count = 2 }, { count = 2, vouch = false }]
+        faults = [{ kind = "rotate", at = "5s" }]
+    """,
+    "volume-and-drain": """
+        for = "40s"
+        hosts = [{ count = 4 }]
+        deployments = [{ replicas = 4, volume = "data" }]
+        faults = [{ kind = "drain", at = "15s", abandon-data = false, where = { hosts = ["n0"] } }]
+    """,
+    "local-image": """
+        for = "15s"
+        hosts = [{ count = 3 }]
+        images = [{ name = "built:1" }]
+        deployments = [{ image = "built:1", replicas = 1 }]
+    """,
+    "local-image-rebuilt": """
+        for = "30s"
+        hosts = [{ count = 3 }]
+        images = [{ name = "built:1" }]
+        deployments = [{ image = "built:1" }]
+        faults = [{ kind = "update", at = "15s" }]
+    """,
+    "files-removed": """
+        for = "25s"
+        hosts = [{ count = 3 }]
+        deployments = [{ files = true }]
+        faults = [{ kind = "remove", at = "20s" }]
+    """,
+    "files-updated": """
+        for = "40s"
+        hosts = [{ count = 3 }]
+        deployments = [{ files = true }]
+        faults = [{ kind = "update", at = "15s", times = 3, every = "10s" }]
+    """,
+    "files-and-lost-node-id": """
+        for = "90s"
+        hosts = [{ count = 1 }]
+        deployments = [{ files = true, replicas = 1 }]
+        faults = [{ kind = "disk-unreadable", at = "20s", lasts = "1s" }]
+    """,
+}
+"""Scenario files by name. Each passes all checks without a mutation. The seed is 1 unless the file sets another."""
+
+MUTATIONS = (
+    Mutation(
+        check="one writer",
+        bug="compaction rewrites the promises of other nodes",
+        file="gary/core/deployments/document.py",
+        old="if owner != self._node or place in self._writes:",
+        new="if place in self._writes:",
+        scenario="frequent-compaction",
+    ),
+    Mutation(
+        check="scope",
+        bug="changes are sent to nodes that are not members",
+        file="gary/core/deployments/replication.py",
+        old="{*state.holders, *filter(",
+        new="{*alive, *filter(",
+        scenario="no-faults",
+    ),
+    Mutation(
+        check="durability",
+        bug="a container starts before its promise is on disk",
+        file="gary/core/deployments/supervisor.py",
+        old="promise.slot in durable_promises",
+        new="True",
+        scenario="slow-disks",
+    ),
+    Mutation(
+        check="durability",
+        bug="sync replies do not wait for pending writes",
+        file="gary/core/deployments/replication.py",
+        old="if outgoing and self._outbox:",
+        new="if False:",
+        scenario="slow-disks",
+    ),
+    Mutation(
+        check="absence",
+        bug="a draining node stops its containers before another node takes over",
+        file="gary/core/deployments/supervisor.py",
+        old="replace(stated, yielding=True)",
+        new="replace(stated, state=PromiseState.WITHDRAWN)",
+        scenario="drain",
+    ),
+    Mutation(
+        check="absence",
+        bug="a draining node stops containers that it still promises to run",
+        file="gary/core/deployments/supervisor.py",
+        old="own.state is PromiseState.WITHDRAWN",
+        new="own.state is PromiseState.WITHDRAWN or own.yielding",
+        scenario="drain",
+    ),
+    Mutation(
+        check="decisions",
+        bug="each member computes a different failover order",
+        file="gary/core/deployments/assignment.py",
+        old="missing or str(state.effective)",
+        new="missing or view.node",
+        scenario="no-faults",
+    ),
+    Mutation(
+        check="rollout",
+        bug="an update replaces one replica too many at a time",
+        file="gary/core/deployments/updates/rollout.py",
+        old="len(pending) >= limit",
+        new="len(pending) > limit",
+        scenario="update",
+    ),
+    Mutation(
+        check="vacancy",
+        bug="a healthy replica counts as replaceable",
+        file="gary/core/deployments/assignment.py",
+        old="not working and not is_bound",
+        new="not is_bound",
+        scenario="no-faults",
+    ),
+    Mutation(
+        check="bounds",
+        bug="messages queue up behind a full disk",
+        file="gary/core/deployments/replication.py",
+        old="if self.failure:",
+        new="if False:",
+        scenario="disk-full-for-long",
+    ),
+    Mutation(
+        check="supply",
+        bug="a downloaded image is not loaded into the engine",
+        file="gary/core/content/deployment_content.py",
+        old="Want(isinstance(item.content, Image),",
+        new="Want(False,",
+        scenario="local-image",
+    ),
+    Mutation(
+        check="histories",
+        bug="a slot is not recognised as having data",
+        file="gary/core/deployments/state.py",
+        old="service_of(slot) in self._with_data",
+        new="slot in self._with_data",
+        scenario="volume-and-drain",
+    ),
+    Mutation(
+        check="mounts",
+        bug="a container starts without its files",
+        file="gary/core/content/mount_preparer.py",
+        old="has_files(service) or new",
+        new="has_files(service) and new",
+        scenario="files-removed",
+    ),
+    Mutation(
+        check="mounts",
+        bug="the cleanup removes the files of a running container",
+        file="gary/mounts/retention.py",
+        old="labels.deployment == deployment",
+        new="labels.deployment != deployment",
+        scenario="files-and-lost-node-id",
+    ),
+    Mutation(
+        check="membership",
+        bug="a dead node stays in the list of live nodes",
+        file="gary/core/cluster.py",
+        old="self.alive.pop(node)",
+        new="self.alive.get(node)",
+        scenario="host-replaced",
+    ),
+    Mutation(
+        check="trust",
+        bug="a node without the CA key does not renew its certificate",
+        file="gary/core/trust/renewal.py",
+        old=".is_certified or ",
+        new=".is_certified and ",
+        scenario="ca-rotation",
+    ),
+    Mutation(
+        check="agreement",
+        bug="a replica asks for missing changes, but its peer does not send them",
+        file="crdt/exchange.py",
+        old="self._pieces(missing)",
+        new="self._pieces(())",
+        scenario="lost-messages",
+    ),
+    Mutation(
+        check="wholeness",
+        bug="the last replica is never started",
+        file="gary/core/deployments/state.py",
+        old="self._counts.items() for index in range(1, count + 1)",
+        new="self._counts.items() for index in range(1, count)",
+        scenario="no-faults",
+    ),
+    Mutation(
+        check="promises",
+        bug="healthy replicas are never updated",
+        file="gary/core/deployments/updates/slot_updater.py",
+        old="and not tries_again",
+        new="or not tries_again",
+        scenario="update",
+    ),
+    Mutation(
+        check="members",
+        bug="one idle member too many stays",
+        file="gary/core/deployments/assignment.py",
+        old="[witnesses:]",
+        new="[witnesses + 1 :]",
+        scenario="scale-down",
+    ),
+    Mutation(
+        check="same image",
+        bug="a new image under the same tag does not replace the containers",
+        file="gary/spec/codec.py",
+        old='plain["edition"] = edition(service)',
+        new='plain["edition"] = service.image',
+        scenario="local-image-rebuilt",
+    ),
+    Mutation(
+        check="copies",
+        bug="locally built images are not replicated",
+        file="gary/core/content/deployment_content.py",
+        old="is not Origin.PUBLIC",
+        new="is Origin.PRIVATE",
+        scenario="local-image",
+    ),
+    Mutation(
+        check="uptake",
+        bug="the new value of an external secret counts as outdated",
+        file="gary/core/deployments/secret_values.py",
+        old="<= origin.order",
+        new=">= origin.order",
+        scenario="files-updated",
+    ),
+    Mutation(
+        check="acknowledged",
+        bug="the oldest generation stays in effect",
+        file="gary/core/deployments/state.py",
+        old="max(living,",
+        new="min(living,",
+        scenario="scale-down",
+    ),
+    Mutation(
+        check="acknowledged",
+        bug="scaling ignores the requested number of replicas",
+        file="gary/spec/changes.py",
+        old="replicas.get(service.name, service.replicas)",
+        new="service.replicas",
+        scenario="scale-down",
+    ),
+    Mutation(
+        check="acknowledged",
+        bug="a deploy is acknowledged before it is on disk",
+        file="gary/core/deployments/replication.py",
+        old="not self._waits or self._outbox",
+        new="not self._waits",
+        scenario="one-host-with-a-slow-disk",
+    ),
+    Mutation(
+        check="quiet",
+        bug="a membership update is gossiped forever",
+        file="gossip/dissemination.py",
+        old=", tier + 1)",
+        new=", tier)",
+        scenario="no-faults",
+    ),
+    Mutation(
+        check="connections",
+        bug="the DNS name of a replica is misspelled",
+        file="gary/core/deployments/service_names.py",
+        old="{service}.{index_of(slot)}",
+        new="{service}-{index_of(slot)}",
+        scenario="private-networks",
+    ),
+    Mutation(
+        check="content scope",
+        bug="the files of a removed deployment stay on disk",
+        file="gary/core/content/manager.py",
+        old="is_sweep or self._kept or ",
+        new="is_sweep or ",
+        scenario="files-removed",
+    ),
+    Mutation(
+        check="steadiness",
+        bug="a delay is used as a deadline, so documents are compared without a pause",
+        file="gary/core/deployments/replication.py",
+        old="now + pause_s",
+        new="pause_s",
+        scenario="no-faults",
+    ),
+    Mutation(
+        check="answering",
+        bug="the agent crashes on an empty list",
+        file="gary/core/deployments/recruitment.py",
+        old='absent, key=self._node.cluster.missing_since, default=""',
+        new="absent, key=self._node.cluster.missing_since",
+        scenario="no-faults",
+    ),
+)
