@@ -1,4 +1,4 @@
-"""Scenarios with images; each of their checkers is seen to fail."""
+"""Tests for scenarios with images, and that each image checker can fail."""
 
 from __future__ import annotations
 
@@ -30,10 +30,10 @@ def cluster() -> Cluster:
 
 
 def deploy(cluster: Cluster) -> None:
-    orders = CommandLog(cluster, builder=ImageBuilder(cluster, [DeclaredImage("img")]))
-    order = orders.give(cluster.hosts[0], "deploy", "shop", {"spec": to_json(app(3))})
+    commands = CommandLog(cluster, builder=ImageBuilder(cluster, [DeclaredImage("img")]))
+    command = commands.give(cluster.hosts[0], "deploy", "shop", {"spec": to_json(app(3))})
     cluster.run(10.0)
-    assert order.is_acknowledged
+    assert command.is_acknowledged
 
 
 def test_applications_heal_and_are_updated_without_their_registry() -> None:
@@ -44,52 +44,55 @@ def test_applications_heal_and_are_updated_without_their_registry() -> None:
 
 
 @pytest.mark.parametrize("is_excused", [False, True])
-def test_members_that_do_not_get_what_a_fellow_has_are_found(cluster: Cluster, is_excused: bool) -> None:
-    supply = ImageWait()
+def test_members_that_do_not_get_an_image_from_a_peer_are_detected(cluster: Cluster, is_excused: bool) -> None:
+    image_wait = ImageWait()
     cluster.transfer_service.watch(lambda sender, host, id, blob: host.content_store.stored.clear())
     cluster.hosts[0].content_store.damages = is_excused
     deploy(cluster)
     for _ in range(90):
         cluster.run(1.0)
-        supply.look(cluster)
-    assert any(finding.said.endswith("for an image that n0 has") for finding in supply.findings) is not is_excused
-    (said,) = Copies().judge(cluster)
-    assert said.startswith("only 1 of the")
+        image_wait.look(cluster)
+    assert any(finding.said.endswith("for an image that n0 has") for finding in image_wait.findings) is not is_excused
+    (violation,) = Copies().judge(cluster)
+    assert violation.startswith("only 1 of the")
 
 
-def test_replicas_of_a_tag_that_means_two_images_are_found_unless_it_is_pinned(cluster: Cluster) -> None:
+def test_replicas_that_run_different_images_for_one_tag_are_detected(cluster: Cluster) -> None:
     for version, host in enumerate(cluster.hosts, 2):
         cluster.transfer_service.give(host, "img", make_image("img", version=version))
     settled(cluster, app(3))
-    assert ["differs from that of the other replicas" in said for said in SameImage().judge(cluster)] == [True, True]
+    assert ["differs from that of the other replicas" in violation for violation in SameImage().judge(cluster)] == [
+        True,
+        True,
+    ]
     deploy(cluster)
     cluster.run(30.0)
     assert list(SameImage().judge(cluster)) == []
     for host in cluster.hosts:
         host.content_store.runs = dict.fromkeys(host.content_store.runs, "another")
-    assert ["differs from the pinned one" in said for said in SameImage().judge(cluster)] == [True] * 3
+    assert ["differs from the pinned one" in violation for violation in SameImage().judge(cluster)] == [True] * 3
 
 
-def test_a_stranger_that_gets_an_image_and_keeps_it_is_found(cluster: Cluster) -> None:
+def test_a_non_member_that_receives_and_stores_an_image_is_detected(cluster: Cluster) -> None:
     disk_log = DiskRecords()
     cluster.watch(disk_log)
     scope = ContentScope(cluster, disk_log)
     deploy(cluster)
     assert scope.findings == []
     (id,) = disk_log.hosts
-    stranger = cluster.add()
-    cluster.start(stranger)
+    non_member = cluster.add()
+    cluster.start(non_member)
     cluster.run(1.0)
-    assert cluster.join(stranger, cluster.hosts[0]).error is None
+    assert cluster.join(non_member, cluster.hosts[0]).error is None
     member = next(host for host in cluster.hosts if host.content_store.loaded)
     image = Image("img", make_image("img"), PLATFORM)
-    assert answer(cluster, stranger, Fetch(id, image, (source_of(cluster, member, id, image),))) is None
+    assert answer(cluster, non_member, Fetch(id, image, (source_of(cluster, member, id, image),))) is None
     assert [finding.said.endswith("to n4, which is not a member") for finding in scope.findings] == [True]
     assert list(scope.judge(cluster)) == [f"n4 keeps an image or file of deployment {id[:6]} but is not a member"]
 
 
 @pytest.mark.parametrize(
-    ("text", "said"),
+    ("text", "message"),
     [
         ('[[images]]\norigin = "hub"', "not one of public, private, local"),
         ('[[images]]\nsize = "0B"', "at least one byte"),
@@ -101,6 +104,6 @@ def test_a_stranger_that_gets_an_image_and_keeps_it_is_found(cluster: Cluster) -
         ('[[faults]]\nkind = "tag-moved"\nimage = "img"', "unknown image 'img'; available: none"),
     ],
 )
-def test_what_is_wrong_with_the_images_of_a_scenario_is_said(text: str, said: str) -> None:
-    with pytest.raises(ScenarioError, match=said):
+def test_invalid_images_in_a_scenario_are_reported(text: str, message: str) -> None:
+    with pytest.raises(ScenarioError, match=message):
         Source("my.toml", text).read()

@@ -1,4 +1,4 @@
-"""What a service writes beside its Compose file goes along once, and what hosts have already wins."""
+"""Tests that a writable relative bind mount is uploaded once, and that data already on a host takes precedence."""
 
 from __future__ import annotations
 
@@ -14,24 +14,24 @@ from simulations.host import Host
 from tests.simulations.support import app, cluster_of, is_whole
 
 DATA = "/etc/shop/data"
-OF_THE_HOST = Mount(MountType.BIND, DATA, "/data")
+HOST_MOUNT = Mount(MountType.BIND, DATA, "/data")
 
 
-def beside(imprint: str, path: str = "data", project: str = "/etc/shop") -> Mount:
-    payload = None if imprint in ("", UNKNOWN) else Payload.of(imprint.encode())
-    return Mount(MountType.BIND, f"{project}/{path}", f"/{path}", beside=path, payload=payload, imprint=imprint)
+def beside(content_hash: str, path: str = "data", project: str = "/etc/shop") -> Mount:
+    payload = None if content_hash in ("", UNKNOWN) else Payload.of(content_hash.encode())
+    return Mount(MountType.BIND, f"{project}/{path}", f"/{path}", beside=path, payload=payload, imprint=content_hash)
 
 
 def shop(*mounts: Mount, replicas: int = 1, **more: Any) -> Spec:
     return app(replicas, mounts=mounts, partition=Partition.HOLD, **more)
 
 
-def having(*imprints: str) -> Cluster:
-    """Four hosts, of which the first ones have these at ``DATA``. Commands are typed on the very first."""
+def cluster_with_data(*content_hashes: str) -> Cluster:
+    """Return four hosts, of which the first ones have these contents at ``DATA``. Commands go to the first host."""
     cluster = cluster_of(4, 1)
-    for host, imprint in zip(cluster.hosts, imprints, strict=False):
-        if imprint:
-            host.files.own[DATA] = imprint
+    for host, content_hash in zip(cluster.hosts, content_hashes, strict=False):
+        if content_hash:
+            host.files.own[DATA] = content_hash
     return cluster
 
 
@@ -52,11 +52,11 @@ def on_disks(cluster: Cluster) -> list[dict[str, str]]:
 
 
 def containers(cluster: Cluster) -> set[tuple[str, str]]:
-    return {(host.name, one.id) for host in cluster.hosts for one in host.engine.present(cluster.clock.now)}
+    return {(host.name, container.id) for host in cluster.hosts for container in host.engine.present(cluster.clock.now)}
 
 
-def test_a_directory_goes_along_once_whatever_changes_in_whichever_checkout() -> None:
-    cluster = having()
+def test_a_directory_is_uploaded_once_even_if_it_changes_in_any_checkout() -> None:
+    cluster = cluster_with_data()
     assert "./data will be uploaded once (1 KiB)" in deploy(cluster, shop(beside("tree:1")))["notes"][0]
     for later in (beside("tree:2"), beside(UNKNOWN), beside("", project="/srv/other")):
         answer = deploy(cluster, shop(later))
@@ -65,7 +65,7 @@ def test_a_directory_goes_along_once_whatever_changes_in_whichever_checkout() ->
 
 
 @pytest.mark.parametrize(
-    ("imprints", "winner"),
+    ("content_hashes", "winner"),
     [
         (("tree:1", EMPTY, "tree:rows", "tree:1"), 2),
         (("tree:1", UNKNOWN), 1),
@@ -73,41 +73,45 @@ def test_a_directory_goes_along_once_whatever_changes_in_whichever_checkout() ->
         (("tree:1", EMPTY), 0),
     ],
 )
-def test_the_host_that_has_most_at_the_path_is_the_home(imprints: tuple[str, ...], winner: int) -> None:
-    cluster = having(*imprints)
+def test_the_host_with_the_most_valuable_contents_becomes_the_home_node(
+    content_hashes: tuple[str, ...], winner: int
+) -> None:
+    cluster = cluster_with_data(*content_hashes)
     answer = deploy(cluster, shop(beside("tree:1")))
     assert home(cluster) is cluster.hosts[winner]
-    assert home(cluster).files.own == {DATA: imprints[winner]}
+    assert home(cluster).files.own == {DATA: content_hashes[winner]}
     assert f"./data already exists on {home(cluster).name}" in answer["notes"][0]
 
 
-def test_a_directory_is_seeded_before_another_service_makes_a_path_in_it() -> None:
-    cluster = having()
+def test_a_directory_is_initialized_before_another_service_creates_a_path_in_it() -> None:
+    cluster = cluster_with_data()
     spec = shop(beside("tree:all"), depends_on=(Dependency("db"),))
     first = replace(spec.services[0], name="db", mounts=(beside("tree:part", "data/db"),), depends_on=())
     deploy(cluster, replace(spec, services=(first, *spec.services)))
     assert list(home(cluster).files.own.values()) == ["tree:all", "tree:part"]
 
 
-def test_the_user_s_own_copy_does_not_draw_all_replicas() -> None:
-    cluster = having("file:1")
+def test_the_users_own_copy_does_not_attract_all_replicas_to_its_host() -> None:
+    cluster = cluster_with_data("file:1")
     deploy(cluster, shop(beside("file:1"), replicas=4))
     assert on_disks(cluster) == [{DATA: "file:1"}] * 4
 
 
-def test_hosts_that_may_not_run_it_or_are_away_are_named() -> None:
-    cluster = having("", "tree:rows")
-    _, barred, away, _ = cluster.hosts
-    cluster.kill(away)
+def test_warnings_name_excluded_hosts_with_data_and_unreachable_hosts() -> None:
+    cluster = cluster_with_data("", "tree:rows")
+    _, excluded, down, _ = cluster.hosts
+    cluster.kill(down)
     cluster.run(20.0)
-    spec = shop(beside("tree:1"), constraints=(Constraint(attribute="node.hostname", equal=False, value=barred.name),))
+    spec = shop(
+        beside("tree:1"), constraints=(Constraint(attribute="node.hostname", equal=False, value=excluded.name),)
+    )
     warnings = "\n".join(deploy(cluster, spec)["warnings"])
-    assert f"./data has different contents on {barred.name}" in warnings
-    assert f"cannot check for existing data at ./data on {away.name} (unreachable)" in warnings
+    assert f"./data has different contents on {excluded.name}" in warnings
+    assert f"cannot check for existing data at ./data on {down.name} (unreachable)" in warnings
 
 
-def test_what_cannot_go_along_has_to_be_where_each_replica_runs() -> None:
-    cluster = having(UNKNOWN)
+def test_a_path_that_cannot_be_uploaded_must_exist_on_the_host_of_each_replica() -> None:
+    cluster = cluster_with_data(UNKNOWN)
     assert "cannot upload ./data: it is too large" in str(
         cluster.deploy(cluster.hosts[0], shop(beside(UNKNOWN), replicas=2)).error
     )
@@ -115,8 +119,8 @@ def test_what_cannot_go_along_has_to_be_where_each_replica_runs() -> None:
     assert home(cluster) is cluster.hosts[0]
 
 
-def test_vanished_data_are_seeded_again_only_after_a_release() -> None:
-    cluster = having()
+def test_lost_data_is_initialized_again_only_after_a_release() -> None:
+    cluster = cluster_with_data()
     deploy(cluster, shop(beside("tree:1")))
     host = home(cluster)
     host.files.own.clear()
@@ -132,8 +136,8 @@ def test_vanished_data_are_seeded_again_only_after_a_release() -> None:
 
 
 @pytest.mark.parametrize("project", ["/etc/shop", "/srv/other"])
-def test_who_removes_and_deploys_again_finds_the_data(project: str) -> None:
-    cluster = having("", "tree:rows")
+def test_a_deploy_after_a_removal_reuses_the_data(project: str) -> None:
+    cluster = cluster_with_data("", "tree:rows")
     deploy(cluster, shop(beside("tree:1")))
     cluster.answer(cluster.hosts[0], "remove", {"app": "shop"})
     cluster.run(20.0)
@@ -145,22 +149,22 @@ def test_who_removes_and_deploys_again_finds_the_data(project: str) -> None:
     assert home(cluster).files.own == {DATA: "tree:rows"}
 
 
-def test_a_path_that_an_update_adds_is_seeded_at_the_home() -> None:
-    cluster = having()
+def test_a_path_that_an_update_adds_is_initialized_on_the_home_node() -> None:
+    cluster = cluster_with_data()
     deploy(cluster, shop(beside("tree:1")))
     deploy(cluster, shop(beside("tree:1"), beside("", "logs")))
     assert on_disks(cluster) == [{DATA: "tree:1", "/etc/shop/logs": EMPTY}]
 
 
-def test_who_reads_a_part_of_what_another_writes_runs_beside_it() -> None:
-    cluster, spec = having(), shop(beside("tree:1"))
+def test_a_service_that_reads_part_of_a_writable_mount_runs_on_the_writers_host() -> None:
+    cluster, spec = cluster_with_data(), shop(beside("tree:1"))
     reader = Service("backup", image="img", mounts=(replace(beside("", "data/dumps"), read_only=True),))
     deploy(cluster, replace(spec, services=(reader, *spec.services)))
     assert home(cluster, "backup/1") is home(cluster)
 
 
-def test_a_file_follows_the_user_s_copy_until_the_service_changes_it() -> None:
-    cluster = having()
+def test_a_file_follows_the_users_copy_until_the_service_changes_it() -> None:
+    cluster = cluster_with_data()
     deploy(cluster, shop(beside("file:1")))
     for version in ("file:2", "file:1"):
         before = containers(cluster)
@@ -176,9 +180,9 @@ def test_a_file_follows_the_user_s_copy_until_the_service_changes_it() -> None:
 
 
 @pytest.mark.parametrize("read_only", [False, True])
-def test_what_was_deployed_as_a_path_of_the_hosts_stays_so_until_its_service_changes(read_only: bool) -> None:
-    cluster = having(*["tree:rows"] * 4)
-    deploy(cluster, app(2, mounts=(replace(OF_THE_HOST, read_only=read_only),)))
+def test_a_mount_deployed_as_a_host_path_stays_a_host_path_until_its_service_changes(read_only: bool) -> None:
+    cluster = cluster_with_data(*["tree:rows"] * 4)
+    deploy(cluster, app(2, mounts=(replace(HOST_MOUNT, read_only=read_only),)))
     mounts, partition = (replace(beside("tree:1"), read_only=read_only),), Partition("heal" if read_only else "hold")
     places = cluster.running()
     answer = deploy(cluster, app(2, mounts=mounts, partition=partition))
@@ -189,8 +193,8 @@ def test_what_was_deployed_as_a_path_of_the_hosts_stays_so_until_its_service_cha
 
 
 @pytest.mark.parametrize("versions", [("file:rows",), ("file:empty", "file:rows")])
-def test_another_checkout_does_not_replace_a_file_that_was_deployed_on_its_home(versions: tuple[str, ...]) -> None:
-    cluster = having()
+def test_another_checkout_does_not_replace_a_file_that_was_deployed_on_its_home_node(versions: tuple[str, ...]) -> None:
+    cluster = cluster_with_data()
     for version in versions:
         cluster.hosts[0].files.own[DATA] = version
         deploy(cluster, shop(beside(version)))
@@ -203,8 +207,8 @@ def test_another_checkout_does_not_replace_a_file_that_was_deployed_on_its_home(
     assert on_disks(cluster) == [{DATA: "file:next"}]
 
 
-def test_a_file_that_is_edited_on_one_home_reaches_the_others() -> None:
-    cluster = having()
+def test_a_file_that_is_edited_on_one_home_node_reaches_the_others() -> None:
+    cluster = cluster_with_data()
     for version in ("file:1", "file:2", "file:3"):
         cluster.hosts[0].files.own[DATA] = version
         deploy(cluster, shop(beside(version), replicas=2))
@@ -212,18 +216,18 @@ def test_a_file_that_is_edited_on_one_home_reaches_the_others() -> None:
 
 
 @pytest.mark.parametrize(("mine", "is_warned"), [("tree:new", True), ("tree:old", False), ("", False)])
-def test_who_has_other_contents_than_the_host_that_wins_is_warned(mine: str, is_warned: bool) -> None:
-    answer = deploy(having(mine, "tree:old"), shop(beside(mine)))
+def test_a_deploy_warns_if_the_local_contents_differ_from_those_on_the_chosen_host(mine: str, is_warned: bool) -> None:
+    answer = deploy(cluster_with_data(mine, "tree:old"), shop(beside(mine)))
     assert ("./data on n1 differs from your copy" in str(answer["warnings"])) is is_warned
 
 
-def test_a_path_of_the_hosts_is_to_be_packed_once_one_of_its_two_services_changes() -> None:
+def test_a_host_path_must_be_uploaded_once_one_of_its_two_services_changes() -> None:
     def both(mount: Mount, user: str) -> Spec:
         (web,) = shop(mount).services
         return Spec("shop", (replace(web, user=user), replace(web, name="worker")))
 
     cluster = cluster_of(2, 1)
-    deploy(cluster, both(replace(OF_THE_HOST, source="/srv/shop/data"), ""))
+    deploy(cluster, both(replace(HOST_MOUNT, source="/srv/shop/data"), ""))
     home(cluster).files.own["/srv/shop/data"] = "tree:rows"
     answer = deploy(cluster, both(beside("tree:1", project="/srv/shop"), "1"))
     assert not {"host_paths", "seeds_needless"} & answer.keys()
@@ -232,9 +236,9 @@ def test_a_path_of_the_hosts_is_to_be_packed_once_one_of_its_two_services_change
     assert on_disks(cluster) == [{"/srv/shop/data": "tree:rows"}]
 
 
-def test_who_brings_a_copy_of_what_a_service_has_read_from_its_host_is_warned_once() -> None:
-    cluster = having(*["tree:certificates"] * 4)
-    deploy(cluster, app(1, mounts=(replace(OF_THE_HOST, read_only=True),)))
+def test_a_deploy_warns_once_when_an_upload_replaces_a_read_only_host_path() -> None:
+    cluster = cluster_with_data(*["tree:certificates"] * 4)
+    deploy(cluster, app(1, mounts=(replace(HOST_MOUNT, read_only=True),)))
     mounts = (replace(beside("tree:1"), read_only=True),)
-    said = [str(deploy(cluster, app(1, mounts=mounts, user=user))["warnings"]) for user in ("", "1", "2")]
-    assert ["web now reads your uploaded ./data" in one for one in said] == [False, True, False]
+    warnings = [str(deploy(cluster, app(1, mounts=mounts, user=user))["warnings"]) for user in ("", "1", "2")]
+    assert ["web now reads your uploaded ./data" in text for text in warnings] == [False, True, False]

@@ -1,4 +1,4 @@
-"""Whole agents in virtual time: containers that end for good, and what becomes of them when nodes come and go."""
+"""Tests that finished and failed jobs keep their result when nodes restart, fail or leave."""
 
 from __future__ import annotations
 
@@ -29,15 +29,15 @@ def cluster_with(exit_code: int, changes_per_epoch: int = 1000) -> Cluster:
 
 
 def runs(cluster: Cluster) -> list[tuple[Host, Container]]:
-    """The last run of each container of the job, wherever there is one."""
+    """Return the job's containers on all hosts, each in the state of its last run."""
     found = [(host, container) for host in cluster.hosts for container in host.engine.present(cluster.clock.now)]
     return [(host, container) for host, container in found if container.labels.slot == "job/1"]
 
 
-def keeper(cluster: Cluster) -> Host:
-    """The host that answers for the job."""
-    said = cluster.answer(cluster.live()[0], "status", {"app": "shop"})["slots"]
-    (node,) = [slot["node"] for slot in said if slot["slot"] == "job/1"]
+def job_host(cluster: Cluster) -> Host:
+    """Return the host that is assigned the job's slot."""
+    slots = cluster.answer(cluster.live()[0], "status", {"app": "shop"})["slots"]
+    (node,) = [slot["node"] for slot in slots if slot["slot"] == "job/1"]
     return cluster.host_of(node)
 
 
@@ -51,13 +51,13 @@ def deploy(cluster: Cluster, spec: Spec) -> None:
     cluster.run(5.0)
 
 
-def test_a_finished_job_never_runs_again_though_all_that_knew_of_it_first_are_gone() -> None:
+def test_a_finished_job_does_not_run_again_after_several_host_losses_and_compactions() -> None:
     cluster = settled(cluster_with(exit_code=0, changes_per_epoch=20), shop())
     cluster.run(5.0)
     before = runs(cluster)
     assert len(before) == 1
     for _ in range(3):
-        lost = keeper(cluster)
+        lost = job_host(cluster)
         cluster.kill(lost)
         cluster.run(10.0)
         cluster.answer(cluster.live()[0], "expel", {"node": lost.name})
@@ -74,10 +74,10 @@ def test_a_finished_job_never_runs_again_though_all_that_knew_of_it_first_are_go
     assert (slot["state"], slot["reason"]) == ("healthy", "completed")
 
 
-def test_a_finished_job_does_not_run_again_on_the_host_that_another_one_leaves_it_to() -> None:
+def test_a_finished_job_does_not_run_again_when_its_host_leaves() -> None:
     cluster = settled(cluster_with(exit_code=0), shop())
     cluster.run(5.0)
-    cluster.answer(keeper(cluster), "leave", {})
+    cluster.answer(job_host(cluster), "leave", {})
     cluster.run(30.0)
     assert len(cluster.live()) == 4
     assert is_whole(cluster, cluster.live()[0])
@@ -89,21 +89,21 @@ def test_a_finished_job_does_not_run_again_on_the_host_that_another_one_leaves_i
     [(shop("another"),), (shop(jobs=0), shop()), (shop("another"), shop())],
     ids=["changed", "scaled", "back"],
 )
-def test_a_job_that_finished_on_a_lost_host_runs_again_when_that_is_asked_for(changes: tuple[Spec, ...]) -> None:
+def test_a_job_that_finished_on_a_lost_host_runs_again_when_it_is_changed_or_scaled(changes: tuple[Spec, ...]) -> None:
     cluster = settled(cluster_with(exit_code=0), shop())
     cluster.run(5.0)
-    lost = keeper(cluster)
+    lost = job_host(cluster)
     cluster.kill(lost)
     cluster.run(10.0)
-    asked_at = cluster.clock.now
+    deployed_at = cluster.clock.now
     for spec in changes:
         deploy(cluster, spec)
     ((_, container),) = [(host, container) for host, container in runs(cluster) if host is not lost]
-    assert container.started_at_s > asked_at
+    assert container.started_at_s > deployed_at
 
 
 @pytest.mark.parametrize("restarts", [False, True], ids=["", "after a restart"])
-def test_a_job_that_was_given_up_is_tried_again_with_the_next_deploy_of_the_same_file(restarts: bool) -> None:
+def test_a_job_that_exhausted_its_retries_runs_again_with_the_next_deploy_of_the_same_file(restarts: bool) -> None:
     job = shop(restart=TWICE_MORE)
     cluster = settled(cluster_with(exit_code=1), shop("web"))
     cluster.answer(cluster.hosts[0], "deploy", {"spec": to_json(job)})
@@ -113,19 +113,19 @@ def test_a_job_that_was_given_up_is_tried_again_with_the_next_deploy_of_the_same
         cluster.restart(host)
         cluster.run(60.0)
         assert runs(cluster) == [(host, before)]
-    for one in cluster.hosts:
-        one.engine.behave("job", Behaviour(ends_after_s=2.0, exit_code=0))
-    asked_at = cluster.clock.now
+    for other in cluster.hosts:
+        other.engine.behave("job", Behaviour(ends_after_s=2.0, exit_code=0))
+    deployed_at = cluster.clock.now
     deploy(cluster, job)
     ((_, after),) = runs(cluster)
-    assert (after.exit_code, after.started_at_s > asked_at) == (0, True)
+    assert (after.exit_code, after.started_at_s > deployed_at) == (0, True)
     deploy(cluster, job)
     assert runs(cluster) == [(host, after)]
 
 
 @pytest.mark.parametrize("is_pruned", [False, True], ids=["", "without its container"])
 @pytest.mark.parametrize("exit_code", [0, 1], ids=["finished", "given up"])
-def test_what_has_ended_for_good_does_not_begin_anew_with_the_agent(exit_code: int, is_pruned: bool) -> None:
+def test_a_finished_or_failed_job_does_not_run_again_when_the_agent_restarts(exit_code: int, is_pruned: bool) -> None:
     cluster = settled(cluster_of(3, 1), shop("web"))
     for host in cluster.hosts:
         host.engine.behave("job", Behaviour(ends_after_s=2.0, exit_code=exit_code))
@@ -138,4 +138,4 @@ def test_what_has_ended_for_good_does_not_begin_anew_with_the_agent(exit_code: i
     cluster.restart(host)
     cluster.run(60.0)
     assert runs(cluster) == before
-    assert keeper(cluster) is host
+    assert job_host(cluster) is host

@@ -1,4 +1,4 @@
-"""Letting hosts into a simulated cluster, but not those that it has expelled; and where its operators sit."""
+"""Tests for how the simulator joins hosts to a cluster, and which hosts it runs operator commands on."""
 
 import random
 
@@ -8,26 +8,26 @@ from simulations.joins import Joins
 from tests.simulations.support import cluster_of
 
 
-def test_nobody_invites_a_host_that_the_cluster_has_expelled() -> None:
+def test_an_expelled_host_is_not_invited_again() -> None:
     cluster = cluster_of(4, 1)
     host = cluster.hosts[3]
     node = host.node
     cluster.kill(host, with_host=False)
     cluster.answer(cluster.hosts[0], "expel", {"node": node})
     host.storage.write([DeleteRecord(Table.PEER, peer) for peer in host.storage.load().records[Table.PEER]])
-    entering = Joins(cluster, random.Random(1))
-    entering.start(host)
+    joins = Joins(cluster, random.Random(1))
+    joins.start(host)
     assert host.node == node
-    given = cluster.counters["commands"]
+    commands_before = cluster.counters["commands"]
     for _ in range(60):
         cluster.run(0.5)
-        entering.look()
-    assert cluster.counters["commands"] == given
+        joins.look()
+    assert cluster.counters["commands"] == commands_before
     assert host.agent is not None
     assert len(host.agent.alive) == 1
 
 
-def test_operators_give_no_orders_at_a_host_that_has_lost_its_cluster() -> None:
+def test_operators_run_no_commands_on_a_host_that_has_left_the_cluster() -> None:
     cluster = cluster_of(4, 1)
     out = cluster.hosts[2]
     cluster.answer(out, "leave")

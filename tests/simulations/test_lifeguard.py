@@ -1,4 +1,4 @@
-"""The Lifeguard experiment at a size that takes seconds, and what is made of its results."""
+"""Tests for the Lifeguard experiment, at a size that takes seconds, and for the report on its results."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ NOTHING = Outcome(0, 0, (), (), 1000, 100_000, 120.0)
 FALSE_POSITIVES = {"SWIM": 1000, "LHA-Probe": 677, "LHA-Suspicion": 30, "Buddy System": 941, "Lifeguard": 15}
 
 
-def results_like_the_paper_s() -> list[tuple[Trial, Outcome]]:
+def paper_results() -> list[tuple[Trial, Outcome]]:
     repeated = [
         (Trial(variant, 8, 16.0, 1.0, 1), replace(NOTHING, false_positives=count))
         for variant, count in FALSE_POSITIVES.items()
@@ -32,14 +32,15 @@ def results_like_the_paper_s() -> list[tuple[Trial, Outcome]]:
 
 
 @pytest.mark.soak
-def test_the_smoke_size_shows_what_each_part_is_worth() -> None:
+def test_the_smoke_run_shows_the_benefit_of_each_lifeguard_component() -> None:
     found = {
-        row.variant: row for row in rows(from_json(_said_by("-m", "simulations", "lifeguard", "--smoke", "--json")))
+        row.variant: row
+        for row in rows(from_json(_python_output("-m", "simulations", "lifeguard", "--smoke", "--json")))
     }
-    plain, probe, suspicion, buddy, whole = (found[name].false_positives for name in FALSE_POSITIVES)
-    # Which of LHA-Probe and the Buddy System prevents more is chance, in one run of each.
+    plain, probe, suspicion, buddy, complete = (found[name].false_positives for name in FALSE_POSITIVES)
+    # With one run of each, it is random whether LHA-Probe or the Buddy System prevents more false positives.
     assert suspicion * 3 < min(probe, buddy) <= max(probe, buddy) < plain
-    assert whole <= 0.05 * plain
+    assert complete <= 0.05 * plain
     medians = [found[name].dissemination for name in ("SWIM", "Lifeguard", "Lifeguard, alpha 4")]
     swim_s, lifeguard_s, faster_s = (latency.p50_s for latency in medians if latency is not None)
     assert lifeguard_s <= 1.05 * swim_s
@@ -48,45 +49,45 @@ def test_the_smoke_size_shows_what_each_part_is_worth() -> None:
 
 def test_a_trial_is_the_same_whatever_the_hash_seed() -> None:
     program = "from simulations.lifeguard import Trial, run; print(run(Trial('Lifeguard', 4, 4.0, 0.0, 1, agents=16)))"
-    first, second = (_said_by("-c", program, hash_seed=seed) for seed in ("1", "4711"))
+    first, second = (_python_output("-c", program, hash_seed=seed) for seed in ("1", "4711"))
     assert first == second != ""
 
 
-def _said_by(*arguments: str, hash_seed: str = "1") -> str:
-    """What a Python prints that was started with these."""
+def _python_output(*arguments: str, hash_seed: str = "1") -> str:
+    """Run Python with ``arguments`` and return its output."""
     environment = {**os.environ, "PYTHONHASHSEED": hash_seed}
     command = [sys.executable, *arguments]
     return subprocess.run(command, env=environment, capture_output=True, text=True, timeout=240, check=True).stdout
 
 
-def test_another_seed_is_another_run() -> None:
+def test_a_different_seed_gives_a_different_run() -> None:
     trial = Trial("SWIM", 4, 4.0, 0.0, 1, agents=8)
     assert run(trial) == run(trial)
     assert run(trial) != run(replace(trial, seed=2))
 
 
-def test_the_variants_differ_from_each_other_in_lifeguard_s_parts_only() -> None:
-    plain, whole = VARIANTS["SWIM"], VARIANTS["Lifeguard"]
+def test_the_variants_differ_only_in_lifeguard_components() -> None:
+    plain, complete = VARIANTS["SWIM"], VARIANTS["Lifeguard"]
     probe, suspicion = VARIANTS["LHA-Probe"], VARIANTS["LHA-Suspicion"]
     assert replace(probe, awareness_max=0) == replace(VARIANTS["Buddy System"], buddy=False) == plain
     assert replace(suspicion, suspicion_confirmations=0, suspicion_max_factor=1.0) == plain
-    assert replace(whole, awareness_max=0, buddy=False) == suspicion
+    assert replace(complete, awareness_max=0, buddy=False) == suspicion
 
 
-def test_every_trial_of_every_grid_is_of_a_known_variant_and_none_is_there_twice() -> None:
+def test_all_trials_of_a_grid_are_unique_and_use_a_known_variant() -> None:
     for grid in GRIDS.values():
         trials = grid.trials()
         assert len(set(trials)) == len(trials)
         assert {trial.variant for trial in trials} <= set(VARIANTS)
 
 
-def test_results_survive_being_written_down() -> None:
-    results = results_like_the_paper_s()
+def test_results_survive_a_json_round_trip() -> None:
+    results = paper_results()
     assert from_json(to_json(results)) == results
 
 
-def test_what_the_paper_found_is_a_reproduction_of_itself() -> None:
-    assert [verdict for verdict in verdicts(results_like_the_paper_s()) if not verdict.holds] == []
+def test_the_results_of_the_paper_pass_all_criteria() -> None:
+    assert [verdict for verdict in verdicts(paper_results()) if not verdict.holds] == []
 
 
 @pytest.mark.parametrize(
@@ -99,30 +100,30 @@ def test_what_the_paper_found_is_a_reproduction_of_itself() -> None:
         ("LHA-Suspicion", {"false_positives": 300}),
     ],
 )
-def test_each_figure_can_make_it_fail(variant: str, change: dict[str, int]) -> None:
+def test_each_measurement_can_fail_a_criterion(variant: str, change: dict[str, int]) -> None:
     results = [
         (trial, replace(outcome, **change) if trial.variant == variant and trial.interval_s else outcome)  # type: ignore[arg-type]
-        for trial, outcome in results_like_the_paper_s()
+        for trial, outcome in paper_results()
     ]
     assert len([verdict for verdict in verdicts(results) if not verdict.holds]) == 1
 
 
-def test_a_slower_detection_makes_it_fail() -> None:
+def test_slower_detection_fails_a_criterion() -> None:
     results = [
         (
             trial,
             replace(outcome, detection_s=(10.6,)) if trial.variant == "Lifeguard" and outcome.detection_s else outcome,
         )
-        for trial, outcome in results_like_the_paper_s()
+        for trial, outcome in paper_results()
     ]
     assert [verdict.found for verdict in verdicts(results) if not verdict.holds] == ["106.0%"]
 
 
-def test_latencies_are_those_of_single_anomalies_and_counts_those_of_repeated_ones() -> None:
-    whole = next(row for row in rows(results_like_the_paper_s()) if row.variant == "Lifeguard")
-    assert whole.detection is not None
-    assert (whole.detection.p50_s, whole.detection.samples) == (10.2, 1)
-    assert whole.messages == 1000
+def test_latencies_come_from_single_anomalies_and_counts_from_repeated_ones() -> None:
+    complete = next(row for row in rows(paper_results()) if row.variant == "Lifeguard")
+    assert complete.detection is not None
+    assert (complete.detection.p50_s, complete.detection.samples) == (10.2, 1)
+    assert complete.messages == 1000
 
 
 def test_a_percentile_is_one_of_the_samples() -> None:
@@ -131,7 +132,7 @@ def test_a_percentile_is_one_of_the_samples() -> None:
     assert percentile([float(sample) for sample in range(1, 101)], 99) == 99.0
 
 
-def test_a_plot_of_the_same_data_is_the_same_text_and_tells_no_date() -> None:
+def test_a_plot_is_reproducible_and_contains_no_date() -> None:
     series = {"SWIM": [(1.0, 0.0), (8.0, 40.0)], "Lifeguard": [(1.0, 0.0), (8.0, 1.0)]}
     plotted = [lines(series, title="t", x="x", y="y", logarithmic=True) for _ in range(2)]
     assert plotted[0] == plotted[1]
@@ -139,7 +140,7 @@ def test_a_plot_of_the_same_data_is_the_same_text_and_tells_no_date() -> None:
     assert "<dc:date>" not in plotted[0]
 
 
-def test_the_plots_in_the_documents_are_of_the_results_beside_them() -> None:
+def test_the_plots_in_the_docs_match_the_stored_results() -> None:
     results = from_json((INTERNALS / "lifeguard.json").read_text(encoding="utf-8"))
     for name, svg in plots(results).items():
         assert (INTERNALS / name).read_text(encoding="utf-8") == svg, "make docs"

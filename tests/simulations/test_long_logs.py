@@ -1,4 +1,4 @@
-"""Long logs through other nodes, in virtual time: in few frames, and whole or with a word."""
+"""Tests that long logs pass through other nodes in few frames, and arrive complete or with a warning."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ LINES = [f"line {number}" for number in range(5000)]
 
 
 class Frames:
-    """Counts those that all nodes send."""
+    """Counts the frames that all nodes send."""
 
     watches = (Send,)
     count = 0
@@ -30,8 +30,8 @@ class Frames:
         pass
 
 
-def having_written(text: str) -> Cluster:
-    """Three hosts. Two are members and have a container each, which has written ``text``."""
+def cluster_with_logs(text: str) -> Cluster:
+    """Return three hosts. Two are members, and each of those runs a container that has written ``text``."""
     cluster = settled(cluster_of(3, seed=1), app(2, resilience=2))
     for host in cluster.hosts:
         for container in host.engine.present(cluster.clock.now):
@@ -39,8 +39,8 @@ def having_written(text: str) -> Cluster:
     return cluster
 
 
-def test_a_long_log_comes_whole_and_in_few_frames_wherever_it_is_asked_for() -> None:
-    cluster, frames = having_written("\n".join(LINES)), Frames()
+def test_a_long_log_arrives_complete_and_in_few_frames_through_any_node() -> None:
+    cluster, frames = cluster_with_logs("\n".join(LINES)), Frames()
     cluster.watch(frames)
     for host in cluster.hosts:
         items = list(cluster.operator(host).command("logs", {"app": "shop"}))
@@ -49,21 +49,21 @@ def test_a_long_log_comes_whole_and_in_few_frames_wherever_it_is_asked_for() -> 
     assert frames.count < len(LINES) / 10
 
 
-def test_nothing_is_cut_off_a_very_long_line() -> None:
+def test_a_very_long_line_is_not_truncated() -> None:
     line = "".join(LINES) * 4
-    cluster = having_written(line)
+    cluster = cluster_with_logs(line)
     items = cluster.operator(cluster.hosts[0]).command("logs", {"app": "shop", "index": "1"})
     assert sum(len(item["line"]) for item in items) == len(line)
 
 
 @pytest.mark.parametrize("follow", [False, True])
-def test_the_reader_is_told_once_of_a_keeper_that_does_not_answer(follow: bool) -> None:
-    cluster = having_written("hello\n")
-    here, away = (host for host in cluster.hosts if host.engine.present(cluster.clock.now))
-    cluster.cut(away)
+def test_logs_warn_once_about_a_node_that_does_not_respond(follow: bool) -> None:
+    cluster = cluster_with_logs("hello\n")
+    here, unreachable = (host for host in cluster.hosts if host.engine.present(cluster.clock.now))
+    cluster.cut(unreachable)
     command = cluster.post(here, "logs", {"app": "shop", "follow": follow})
     cluster.run(15.0)
     assert [item["line"] for item in reply_items(here.replies[command])] == [
         "hello",
-        f"gary: some log lines are missing: {away.name} is not responding; see 'gary nodes'",
+        f"gary: some log lines are missing: {unreachable.name} is not responding; see 'gary nodes'",
     ]

@@ -1,4 +1,4 @@
-"""Whole agents in virtual time: hosts die, in any order and number, and the application is whole again by itself."""
+"""Tests that an application recovers by itself when any number of hosts fail, in any order."""
 
 import pytest
 
@@ -17,7 +17,7 @@ def five_with_twenty(seed: int) -> Cluster:
 
 
 @seeds
-def test_twenty_replicas_spread_over_five_hosts_and_every_node_tells_the_same(seed: int) -> None:
+def test_twenty_replicas_spread_over_five_hosts_and_every_node_reports_convergence(seed: int) -> None:
     cluster = cluster_of(6, seed)
     outsider = cluster.hosts[5]
     outsider.labels = {"zone": "elsewhere"}
@@ -30,13 +30,13 @@ def test_twenty_replicas_spread_over_five_hosts_and_every_node_tells_the_same(se
 
 
 @seeds
-def test_five_hosts_keep_four_of_twenty_each(seed: int) -> None:
+def test_five_hosts_run_four_of_twenty_replicas_each(seed: int) -> None:
     cluster = five_with_twenty(seed)
     assert sorted(per_host(cluster).values()) == [4, 4, 4, 4, 4]
 
 
 @seeds
-def test_a_dead_hosts_share_runs_elsewhere_within_six_seconds(seed: int) -> None:
+def test_the_replicas_of_a_failed_host_run_elsewhere_within_six_seconds(seed: int) -> None:
     cluster = five_with_twenty(seed)
     before = cluster.started()
     cluster.kill(cluster.hosts[seed])
@@ -46,10 +46,10 @@ def test_a_dead_hosts_share_runs_elsewhere_within_six_seconds(seed: int) -> None
 
 
 @seeds
-def test_a_host_that_dies_after_the_others_agents_were_restarted_is_replaced_as_soon(seed: int) -> None:
+def test_failover_is_as_fast_after_the_other_agents_were_restarted(seed: int) -> None:
     cluster = five_with_twenty(seed)
     lost, *others = cluster.hosts
-    cluster.run(15.0)  # By then each has written down who was there.
+    cluster.run(15.0)  # By then each node has stored its peers.
     for host in others:
         cluster.stop(host)
         cluster.start(host)
@@ -59,7 +59,7 @@ def test_a_host_that_dies_after_the_others_agents_were_restarted_is_replaced_as_
 
 
 @seeds
-def test_three_of_five_die_in_one_instant_with_the_sponsor_among_them(seed: int) -> None:
+def test_three_of_five_hosts_fail_at_once_including_the_one_that_received_the_deploy(seed: int) -> None:
     cluster = five_with_twenty(seed)
     for host in cluster.hosts[:3]:
         cluster.kill(host)
@@ -69,7 +69,7 @@ def test_three_of_five_die_in_one_instant_with_the_sponsor_among_them(seed: int)
 
 
 @seeds
-def test_all_but_one_die_in_one_instant(seed: int) -> None:
+def test_all_hosts_but_one_fail_at_once(seed: int) -> None:
     cluster = five_with_twenty(seed)
     for host in cluster.hosts[1:]:
         cluster.kill(host)
@@ -77,7 +77,7 @@ def test_all_but_one_die_in_one_instant(seed: int) -> None:
 
 
 @seeds
-def test_four_of_five_die_one_after_the_other_and_return_with_their_disks(seed: int) -> None:
+def test_four_of_five_hosts_fail_in_turn_and_return_with_their_disks(seed: int) -> None:
     cluster = five_with_twenty(seed)
     for host in cluster.hosts[:4]:
         cluster.kill(host)
@@ -91,7 +91,7 @@ def test_four_of_five_die_one_after_the_other_and_return_with_their_disks(seed: 
 
 
 @seeds
-def test_volunteers_come_from_outside_until_two_hosts_are_left(seed: int) -> None:
+def test_non_members_volunteer_until_two_hosts_are_left(seed: int) -> None:
     cluster = settled(cluster_of(8, seed), app(5, replicas_per_node_max=2))
     while len(cluster.live()) > 3:
         victim = next(host for host in cluster.live() if per_host(cluster)[host.name])
@@ -108,7 +108,7 @@ def test_volunteers_come_from_outside_until_two_hosts_are_left(seed: int) -> Non
 
 
 @seeds
-def test_a_single_replica_walks_to_the_last_host(seed: int) -> None:
+def test_a_single_replica_fails_over_until_one_host_is_left(seed: int) -> None:
     cluster = settled(cluster_of(6, seed), app(1))
     while len(cluster.live()) > 1:
         assert cluster.run_until(lambda: len(documents(cluster)) >= min(3, len(cluster.live())), 15.0)
@@ -134,7 +134,7 @@ def test_an_agent_killed_and_started_again_restarts_no_container_and_moves_no_sl
 
 
 @seeds
-def test_an_agent_that_stays_away_finds_its_slots_taken_and_stops_what_is_doubled(seed: int) -> None:
+def test_an_agent_that_returns_after_failover_stops_its_duplicate_containers(seed: int) -> None:
     cluster = five_with_twenty(seed)
     cluster.kill(cluster.hosts[1], with_host=False)
     rest = [host for host in cluster.hosts if host is not cluster.hosts[1]]
@@ -147,13 +147,13 @@ def test_an_agent_that_stays_away_finds_its_slots_taken_and_stops_what_is_double
 
 
 @seeds
-@pytest.mark.parametrize("away_s", [0.2, 10.0])
-def test_containers_of_a_wiped_disk_are_adopted_or_released(seed: int, away_s: float) -> None:
+@pytest.mark.parametrize("down_s", [0.2, 10.0])
+def test_containers_of_a_wiped_disk_are_adopted_or_released(seed: int, down_s: float) -> None:
     cluster = five_with_twenty(seed)
     host = cluster.hosts[2]
     cluster.kill(host, with_host=False)
     host.storage.wipe()
-    cluster.run(away_s)
+    cluster.run(down_s)
     cluster.start(host)
     cluster.run(1.0)
     assert cluster.join(host, cluster.hosts[0]).error is None
@@ -178,7 +178,7 @@ def test_the_whole_cluster_loses_power_and_comes_back(seed: int) -> None:
 
 
 @seeds
-def test_the_list_of_nodes_says_who_misses_one_that_is_dead(seed: int) -> None:
+def test_the_node_list_shows_which_nodes_cannot_reach_a_dead_node(seed: int) -> None:
     cluster = cluster_of(5, seed)
     cluster.kill(cluster.hosts[4])
     cluster.run(5.0)
@@ -190,9 +190,9 @@ def test_the_list_of_nodes_says_who_misses_one_that_is_dead(seed: int) -> None:
 
 
 @seeds
-def test_hosts_that_come_back_at_each_other_s_addresses_stay_who_they_were(seed: int) -> None:
+def test_hosts_that_swap_addresses_keep_their_identities(seed: int) -> None:
     cluster = settled(cluster_of(4, seed), app(4, partition=Partition.HOLD, resilience=4))
-    cluster.run(15.0)  # Until all disks know all peers.
+    cluster.run(15.0)  # By then each node has stored all of its peers.
     first, second = cluster.hosts[2:]
     for host in (first, second):
         cluster.kill(host)
@@ -200,29 +200,29 @@ def test_hosts_that_come_back_at_each_other_s_addresses_stay_who_they_were(seed:
     first.address, second.address = second.address, first.address
     cluster.start(first)
     cluster.run(10.0)
-    assert len(cluster.running()) == 3, "what is reserved for the other one is given to nobody"
+    assert len(cluster.running()) == 3, "the slot that is reserved for the other host stays unassigned"
     cluster.start(second)
     assert cluster.run_until(cluster.sees_all, 20.0)
     assert cluster.run_until(lambda: runs(cluster, 4), 20.0)
 
 
 @seeds
-def test_a_new_host_at_the_address_of_one_that_was_away_knows_it_when_it_is_back(seed: int) -> None:
+def test_a_new_host_that_took_the_address_of_a_failed_host_sees_it_when_it_returns(seed: int) -> None:
     cluster = cluster_of(4, seed)
-    away, new = cluster.hosts[3], cluster.add()
-    cluster.kill(away)
-    away.address, new.address = new.address, away.address
+    down, new = cluster.hosts[3], cluster.add()
+    cluster.kill(down)
+    down.address, new.address = new.address, down.address
     cluster.start(new)
     cluster.run(2.0)
     cluster.answer(new, "join", {"token": cluster.invite(cluster.hosts[0])})
     cluster.run(10.0)
-    cluster.start(away)
+    cluster.start(down)
     assert cluster.run_until(cluster.sees_all, 20.0)
     cluster.restart(new)
     assert cluster.run_until(cluster.sees_all, 20.0)
 
 
-def test_who_is_forgotten_is_no_peer_on_disk_any_more() -> None:
+def test_a_forgotten_node_is_removed_from_the_stored_peers() -> None:
     cluster = cluster_of(4, 1, swim=SwimConfig(forget_after_s=60.0))
     gone = cluster.hosts[3]
     node = gone.node

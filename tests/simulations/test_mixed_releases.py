@@ -1,4 +1,4 @@
-"""In a cluster of several versions, everything works that all of them know."""
+"""Tests that a cluster of mixed Gary versions supports every feature that all of those versions have."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from simulations.releases.release import release_of
 from tests.gary.spec.test_codec import EVERYTHING
 from tests.simulations.support import Safely, app, is_whole, runs, settled
 from tests.simulations.test_content import ONE
-from tests.simulations.test_private_networks import all_reach, keeper_of
+from tests.simulations.test_private_networks import all_reach, host_of
 from tests.simulations.test_upgrading_gary import change, deploy, formats_of, refusal
 
 pytestmark = pytest.mark.long
@@ -35,7 +35,7 @@ SHOP = Spec(
 
 
 def cluster_with(*releases: str) -> Cluster:
-    """A host for each of ``releases``; an empty one is the present version."""
+    """Return a cluster with a host for each of ``releases``. An empty string means the current version."""
     cluster = Cluster(len(releases), seed=1, has_private_networks=True)
     for host, release in zip(cluster.hosts, releases, strict=True):
         host.release = release
@@ -45,17 +45,17 @@ def cluster_with(*releases: str) -> Cluster:
 
 
 @pytest.mark.parametrize("at", [0, 1], ids=["through an upgraded node", "through a node of 0.2"])
-def test_networks_secrets_files_pins_and_homes_work_until_the_upgrade_ends_and_after(at: int) -> None:
+def test_networks_secrets_files_pins_and_volumes_work_during_and_after_an_upgrade(at: int) -> None:
     cluster = cluster_with("", SECOND, "", SECOND)
-    watch, desk = Safely(), cluster.hosts[at]
+    watch, entry_host = Safely(), cluster.hosts[at]
     cluster.watch(watch)
-    cluster.transfer_service.give(desk, "img", ONE)
-    settled(cluster, SHOP, desk)
+    cluster.transfer_service.give(entry_host, "img", ONE)
+    settled(cluster, SHOP, entry_host)
     assert cluster.run_until(lambda: all_reach(cluster), 5.0)
 
-    home = keeper_of(cluster, "db/1")
+    home = host_of(cluster, "db/1")
     other = next(host for host in cluster.hosts if host.release != home.release)
-    cluster.answer(desk, "release", {"app": "shop", "slot": "db/1", "to": other.name})
+    cluster.answer(entry_host, "release", {"app": "shop", "slot": "db/1", "to": other.name})
     assert cluster.run_until(lambda: cluster.running().get("db/1") == [other.name] and all_reach(cluster), 30.0)
     cluster.run(5.0)
     running = cluster.started()
@@ -65,13 +65,13 @@ def test_networks_secrets_files_pins_and_homes_work_until_the_upgrade_ends_and_a
 
     for host in cluster.hosts[::2]:
         change(cluster, host, "")
-    cluster.answer(desk, "finish")
+    cluster.answer(entry_host, "finish")
     assert cluster.run_until(lambda: formats_of(cluster.hosts) == {formats.READS}, 10.0)
-    assert (cluster.started(), is_whole(cluster, desk), all_reach(cluster)) == (running, True, True)
+    assert (cluster.started(), is_whole(cluster, entry_host), all_reach(cluster)) == (running, True, True)
     assert watch.violations == []
 
 
-def test_three_versions_keep_one_application_in_the_format_of_the_oldest() -> None:
+def test_three_versions_run_one_application_in_the_format_of_the_oldest() -> None:
     cluster = cluster_with("", SECOND, "0.1.0")
     new, _, oldest = cluster.hosts
     deploy(new, cluster)
@@ -86,7 +86,7 @@ def test_three_versions_keep_one_application_in_the_format_of_the_oldest() -> No
     assert cluster.run_until(lambda: formats_of(cluster.hosts) == {2}, 10.0), "0.2 can read that"
 
 
-def test_a_node_that_goes_back_does_not_deploy_a_waiting_spec_of_a_later_format() -> None:
+def test_a_downgraded_node_ignores_a_pending_deploy_in_a_newer_format() -> None:
     def stored(spec: Spec) -> tuple[PendingDeploy, bytes]:
         waiting = PendingDeploy(Generation("life", 1, "a" * 32), spec)
         write = waiting.write("shop")
@@ -104,7 +104,7 @@ def test_a_node_that_goes_back_does_not_deploy_a_waiting_spec_of_a_later_format(
 
 
 @pytest.mark.parametrize("version", releases())
-def test_each_field_of_a_service_that_a_release_lacks_needs_a_later_format_than_it_reads(version: str) -> None:
+def test_each_service_field_that_a_release_lacks_needs_a_newer_format_than_it_reads(version: str) -> None:
     release, plain = release_of(version), Service("db", image="db")
     known = {field.name for field in fields(release.own(Service))}
     for name in sorted({field.name for field in fields(Service)} - {"unread"}):

@@ -1,4 +1,4 @@
-"""Containers get what they mount, and the checkers that say so can fail."""
+"""Tests that containers get the files that they mount, and that the mount checkers can fail."""
 
 from __future__ import annotations
 
@@ -27,18 +27,18 @@ def running() -> tuple[Run, Host]:
     return run, run.cluster.hosts[0]
 
 
-def said(run: Run) -> list[str]:
+def violations(run: Run) -> list[str]:
     return [finding.said for finding in run.checkers.findings]
 
 
-def test_values_change_while_hosts_reboot_and_each_container_gets_its_own() -> None:
+def test_each_container_gets_the_right_secrets_while_values_change_and_hosts_reboot() -> None:
     run = Run(find("changing-secrets").read())
     assert run.run_to_completion().findings == []
-    changed = {order.app for order in run.orders.given[3:] if order.is_acknowledged}
+    changed = {command.app for command in run.orders.given[3:] if command.is_acknowledged}
     assert changed > {"secret.token"}
 
 
-def test_a_reboot_takes_the_secrets_and_a_restart_of_the_agent_does_not() -> None:
+def test_a_reboot_clears_the_secrets_and_an_agent_restart_does_not() -> None:
     run, host = running()
     before = dict(host.files.laid)
     run.cluster.restart(host)
@@ -48,11 +48,11 @@ def test_a_reboot_takes_the_secrets_and_a_restart_of_the_agent_does_not() -> Non
     assert sorted(path.rpartition("/")[2] for path in host.files.laid) == ["settings", "site"]
     run.cluster.start(host)
     assert run.cluster.run_until(lambda: bool(run.cluster.running()), 30.0)
-    assert (host.files.laid, said(run)) == (before, [])
+    assert (host.files.laid, violations(run)) == (before, [])
 
 
-def mix_up(files: Files) -> None:
-    files.laid = {path: one._replace(digest=small("former").digest) for path, one in files.laid.items()}
+def replace_with_old_version(files: Files) -> None:
+    files.laid = {path: file._replace(digest=small("former").digest) for path, file in files.laid.items()}
 
 
 @pytest.mark.parametrize(
@@ -61,7 +61,7 @@ def mix_up(files: Files) -> None:
         (lambda files: files.lose(IN_MEMORY), "without /run/secrets/password"),
         (lambda files: files.lose(ON_DISK), "without /site"),
         (lambda files: files.own.clear(), "without /data"),
-        (mix_up, "with the wrong version of /run/secrets/token"),
+        (replace_with_old_version, "with the wrong version of /run/secrets/token"),
     ],
 )
 def test_a_start_without_what_belongs_to_it_is_found(spoil: Callable[[Files], None], what: str) -> None:
@@ -70,26 +70,26 @@ def test_a_start_without_what_belongs_to_it_is_found(spoil: Callable[[Files], No
     run.cluster.kill(host)
     run.cluster.start(host)
     assert run.cluster.run_until(lambda: bool(run.cluster.running()), 30.0)
-    assert f"n0 started web/1 {what}" in said(run)
+    assert f"n0 started web/1 {what}" in violations(run)
 
 
 @pytest.mark.parametrize("lists_containers", [True, False])
-def test_a_clean_up_that_removes_the_files_of_a_running_container_is_found(lists_containers, monkeypatch) -> None:
+def test_a_cleanup_that_removes_the_files_of_a_running_container_is_detected(lists_containers, monkeypatch) -> None:
     run, host = running()
     if not lists_containers:
         monkeypatch.setattr("simulations.content.files.retained_fingerprints", lambda *arguments: frozenset())
     run.cluster.act(host, lambda agent, now: [RequestIo(0, KeepFiles({}))])
     run.cluster.run(1.0)
-    assert ("n0 removed the file mounted at /site while web/1 was running" in said(run)) is not lists_containers
+    assert ("n0 removed the file mounted at /site while web/1 was running" in violations(run)) is not lists_containers
 
 
-def test_a_value_in_an_answer_is_found_at_a_member_too() -> None:
+def test_a_secret_in_an_api_reply_is_detected_even_on_a_member() -> None:
     run, host = running()
     run.cluster.act(host, lambda agent, now: [Reply(0, to_json(external("token")))])
-    assert said(run) == ["an API reply of n0 reveals the value of a secret, config or file"]
+    assert violations(run) == ["an API reply of n0 reveals the value of a secret, config or file"]
 
 
-def test_a_changed_secret_that_is_not_taken_up_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_changed_secret_that_is_not_propagated_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     run, host = running()
     monkeypatch.setattr("gary.core.deployments.secret_propagation.SecretPropagation.consider", lambda *arguments: None)
     run.cluster.deploy(host, external("token", "next"))

@@ -1,4 +1,4 @@
-"""What names resolve to in running clusters: before services are healthy, and where applications share a network."""
+"""Tests for DNS in running clusters: before services are healthy, and where applications share a network."""
 
 from __future__ import annotations
 
@@ -31,7 +31,10 @@ CHECKED = Healthcheck(("CMD", "true"))
 
 
 class Containers(Checker):
-    """Asks for names on behalf of containers. ``unnamed``: those that started before they could resolve themselves."""
+    """Resolves DNS names on behalf of containers.
+
+    ``unnamed`` lists the containers that started before they could resolve their own service name.
+    """
 
     name = about = "containers"
     watches = (RequestIo, CreateContainer, StartContainer)
@@ -42,7 +45,7 @@ class Containers(Checker):
         self._cluster = cluster
         self._requests: dict[str, tuple[Host, StartRequest]] = {}
         self._served_at_s: dict[str, float] = {}
-        """When the network was set up for each address. The simulation applies a change before its time has passed."""
+        """The time at which each address became usable. The simulation applies a network change ahead of that time."""
         cluster.watch(self)
 
     def performs(self, cluster: Cluster, host: Host, effect: Effect) -> None:
@@ -60,28 +63,35 @@ class Containers(Checker):
             if is_early or own.isdisjoint(self._resolved(host, request, request.service.name)[:1]):
                 self.unnamed.append(request.name)
 
-    def running(self, who: str) -> list[tuple[Host, StartRequest]]:
-        """``who``: as ``shop-web-1``."""
+    def running(self, replica: str) -> list[tuple[Host, StartRequest]]:
+        """Return the host and start request of each running container of ``replica``, such as ``shop-web-1``."""
         now, live = self._cluster.clock.now, self._cluster.live()
-        names = (one.name for host in live for one in host.engine.present(now) if one.state is ContainerState.RUNNING)
-        return [self._requests[name] for name in names if name.startswith(f"{who}-")]
+        names = (
+            container.name
+            for host in live
+            for container in host.engine.present(now)
+            if container.state is ContainerState.RUNNING
+        )
+        return [self._requests[name] for name in names if name.startswith(f"{replica}-")]
 
-    def host_name(self, who: str) -> str:
-        ((_, request),) = self.running(who)
+    def host_name(self, replica: str) -> str:
+        ((_, request),) = self.running(replica)
         return request.service.hostname or default_host_name(request.name)
 
-    def reached(self, who: str, name: str) -> set[str]:
-        """The containers that answer at the addresses which ``who`` gets for ``name``."""
-        ((host, request),) = self.running(who)
+    def reached(self, replica: str, name: str) -> set[str]:
+        """Return the containers that answer at the addresses to which ``name`` resolves for ``replica``."""
+        ((host, request),) = self.running(replica)
         assert host.private_network is not None
-        ends = {
+        endpoints = {
             host.private_network.reaches(place.address, target)
             for target in self._resolved(host, request, name)
             for place in request.attachments
             if IPv4Address(target) in IPv4Network(place.addresses)
         }
         others = (other for _, other in self._requests.values())
-        return {one.name.rsplit("-", 2)[0] for one in others if ends & {place.address for place in one.attachments}}
+        return {
+            peer.name.rsplit("-", 2)[0] for peer in others if endpoints & {place.address for place in peer.attachments}
+        }
 
     def _resolved(self, host: Host, request: StartRequest, name: str) -> Sequence[str]:
         assert host.private_network is not None
@@ -89,7 +99,7 @@ class Containers(Checker):
 
 
 def networked(hosts: int = 3) -> tuple[Cluster, Containers]:
-    """Containers of the image ``slow`` become healthy after 20 s."""
+    """Return a cluster with private networks, where containers of the image ``slow`` become healthy after 20 s."""
     cluster = cluster_of(hosts, 1, has_private_networks=True)
     for host in cluster.hosts:
         host.engine.behave("slow", Behaviour(healthy_after_s=20.0))
@@ -109,7 +119,7 @@ DB_NAMES = ("db", "store", "tasks.db", "db.1")
 
 
 @pytest.mark.parametrize("networks", [("wiki",), ("proxy",), ("proxy", "wiki")])
-def test_an_applications_own_service_wins_also_while_it_has_no_replica(networks: tuple[str, ...]) -> None:
+def test_an_applications_own_service_takes_precedence_even_without_replicas(networks: tuple[str, ...]) -> None:
     cluster, containers = networked()
     settled(cluster, BLOG)
     db = service("db", *networks, aliases=(Alias("store"),))
@@ -126,7 +136,7 @@ def test_an_applications_own_service_wins_also_while_it_has_no_replica(networks:
     assert [containers.reached("docs-app-1", name) for name in DB_NAMES] == [set()] * len(DB_NAMES)
 
 
-def test_a_container_in_no_network_of_its_own_service_does_not_get_another_applications() -> None:
+def test_a_service_name_does_not_resolve_to_another_application_from_outside_the_services_networks() -> None:
     cluster, containers = networked()
     settled(cluster, BLOG)
     docs = shared("docs", service("db", "wiki", aliases=(Alias("store"),)), service("app", "proxy"))
@@ -137,7 +147,7 @@ def test_a_container_in_no_network_of_its_own_service_does_not_get_another_appli
     assert [containers.reached("docs-app-1", name) for name in DB_NAMES] == [set()] * len(DB_NAMES)
 
 
-def test_namesakes_in_a_shared_network_can_be_told_apart_by_containers_and_by_people() -> None:
+def test_services_with_the_same_name_in_a_shared_network_are_distinguished_in_dns_and_output() -> None:
     cluster, containers = networked()
     settled(cluster, shared("front", service("traefik", "proxy")))
     settled(cluster, BLOG)
@@ -159,8 +169,8 @@ def test_namesakes_in_a_shared_network_can_be_told_apart_by_containers_and_by_pe
     listed = sorted(row[:2] for row in shown(network_containers_table(status))[2:])
     assert listed == [["blog", "db"], ["blog", "web"], ["front", "traefik"], ["shop", "web"]]
     endpoints = cluster.answer(cluster.hosts[0], "endpoints", {"app": "proxy"})
-    whose = {row["name"]: row["applications"] for row in endpoints["names"]}
-    assert (whose["web"], whose["shop_web"]) == (["blog", "shop"], ["shop"])
+    owners = {row["name"]: row["applications"] for row in endpoints["names"]}
+    assert (owners["web"], owners["shop_web"]) == (["blog", "shop"], ["shop"])
     assert ["shop_web", "shop"] in [row[:2] for row in shown(dns_table(endpoints))]
     assert deployed(cluster, cluster.hosts[1], shared("front", service("traefik", "proxy")))["warnings"] == []
 
@@ -181,7 +191,7 @@ def test_peers_reach_each_other_before_they_are_healthy_and_other_applications_d
     assert cluster.run_until(lambda: containers.reached("front-traefik-1", "right") == {"quorum-right-1"}, 30.0)
 
 
-def test_a_container_resolves_its_own_name_from_its_start_also_beside_the_one_that_it_replaces() -> None:
+def test_a_container_resolves_its_own_name_from_its_start_even_during_a_start_first_update() -> None:
     cluster, containers = networked()
     web = service("web", "own", "proxy", replicas=3, healthcheck=CHECKED, update=Update(Order.START_FIRST))
     settled(cluster, shared("shop", web, service("db")))
@@ -203,15 +213,15 @@ def test_hostnames_resolve_from_every_host_with_templates_and_domains() -> None:
         service("fixed", hostname="boss", aliases=(Alias("boss"),), domainname="grid.example"),
     )
     settled(cluster, Spec("grid", services))
-    everybody = [f"grid-{one.name}-1" for one in services]
-    assert len({containers.running(who)[0][0].name for who in everybody}) > 1
-    for asker in everybody:
-        for who in everybody:
-            for name in (containers.host_name(who), f"{containers.host_name(who)}.grid.example"):
-                assert containers.reached(asker, name) == {who}, name
+    replicas = [f"grid-{entry.name}-1" for entry in services]
+    assert len({containers.running(replica)[0][0].name for replica in replicas}) > 1
+    for client in replicas:
+        for replica in replicas:
+            for name in (containers.host_name(replica), f"{containers.host_name(replica)}.grid.example"):
+                assert containers.reached(client, name) == {replica}, name
 
 
-def test_nodes_of_the_last_release_share_a_network_with_present_ones_and_an_upgrade_replaces_nothing() -> None:
+def test_released_and_current_nodes_share_a_network_and_an_upgrade_replaces_no_container() -> None:
     cluster = Cluster(3, 1, has_private_networks=True)
     for host in cluster.hosts[1:]:
         host.release = "0.3.0"
@@ -221,7 +231,7 @@ def test_nodes_of_the_last_release_share_a_network_with_present_ones_and_an_upgr
 
     def applications(host: Host) -> list[str | None]:
         status = cluster.answer(host, "status", {"app": "proxy"})
-        return [one.get("application") for one in status["network"]["containers"] if one["healthy"]]
+        return [container.get("application") for container in status["network"]["containers"] if container["healthy"]]
 
     assert [applications(host) for host in cluster.hosts] == [["shop"] * 3, [None] * 3, [None] * 3]
     before = cluster.started()

@@ -1,4 +1,4 @@
-"""What the virtual network does to frames, and that it does nothing of it unless told."""
+"""Tests for the simulated network: delays, ordering, and faults, which occur only when configured."""
 
 import random
 from collections.abc import Callable, Sequence
@@ -11,11 +11,11 @@ from simulations.clock import Clock
 from simulations.network import CONNECTIONS_MAX, RETRANSMIT_S, UPLINK_QUEUE_S, Endpoint, Impairment, Link, Network
 
 STEADY = Link(delay_s=(0.01, 0.01))
-SHOWN = Credentials("<it by <root>>", "", ("<root>",))
+CREDENTIALS = Credentials("<it by <root>>", "", ("<root>",))
 
 
 class Wire:
-    """A network with hosts that note when each frame arrives."""
+    """A network whose hosts record when each frame arrives."""
 
     def __init__(
         self,
@@ -36,7 +36,7 @@ class Wire:
             name,
             Endpoint(
                 f"node {name}",
-                lambda: SHOWN,
+                lambda: CREDENTIALS,
                 lambda sender, lane, frame: self.arrived.append((self.clock.now, name, frame)),
                 lambda peer, reason: self.refused.append(reason),
             ),
@@ -46,7 +46,7 @@ class Wire:
         self.network.send(source, f"node {source}", Peer(f"node {to}", to), lane, frame)
 
     def warm(self) -> None:
-        """Let there be a connection."""
+        """Open a connection from h0 to h1."""
         self.send(b"hello")
         self.clock.run_until(self.clock.now + 1.0)
         self.arrived.clear()
@@ -74,7 +74,7 @@ def test_a_restarted_process_has_to_be_dialled_again() -> None:
     assert wire.network.counters["dials"] == 2
 
 
-def test_a_host_keeps_so_many_connections_and_gives_up_the_oldest() -> None:
+def test_a_host_closes_its_oldest_connection_at_the_limit() -> None:
     wire = Wire(hosts=CONNECTIONS_MAX + 3)
     for number in range(1, CONNECTIONS_MAX + 2):
         wire.send(b"x", to=f"h{number}")
@@ -95,13 +95,13 @@ def test_frames_of_one_lane_keep_their_order_whatever_their_delays() -> None:
     assert [frame[0] for _, _, frame in wire.arrived] == list(range(50))
 
 
-def test_what_is_sent_again_holds_up_what_comes_after_it_on_its_lane_only() -> None:
-    chance = KnownChance()
-    wire = Wire(rng=chance)
+def test_a_retransmission_delays_later_frames_on_its_lane_only() -> None:
+    rng = ScriptedRandom()
+    wire = Wire(rng=rng)
     wire.warm()
     began = wire.clock.now
     wire.network.link = Link(delay_s=(0.01, 0.01), stalls=0.999999)
-    chance.numbers = [0.5, 0.0, 1.0]
+    rng.numbers = [0.5, 0.0, 1.0]
     wire.send(b"late", lane=Lane.BULK)
     wire.network.link = STEADY
     wire.send(b"behind it", lane=Lane.BULK)
@@ -122,7 +122,7 @@ def test_what_is_sent_again_holds_up_what_comes_after_it_on_its_lane_only() -> N
         (STEADY, "frames", 1),
     ],
 )
-def test_trouble_strikes_where_it_is_and_is_counted(link: Link, counter: str, count: int) -> None:
+def test_each_configured_fault_occurs_and_is_counted(link: Link, counter: str, count: int) -> None:
     wire = Wire()
     wire.warm()
     before = _counted(wire, counter)
@@ -137,7 +137,7 @@ def _counted(wire: Wire, counter: str) -> int:
     return {**wire.network.counters, **wire.network.sent}.get(counter, 0)
 
 
-def test_an_uplink_takes_its_time_and_drops_what_would_wait_too_long() -> None:
+def test_an_uplink_limits_bandwidth_and_drops_frames_when_its_queue_is_full() -> None:
     wire = Wire(Link(delay_s=(0.01, 0.01), bytes_per_s=1000.0))
     wire.warm()
     began = wire.clock.now
@@ -159,7 +159,9 @@ def test_an_uplink_takes_its_time_and_drops_what_would_wait_too_long() -> None:
         (lambda network: network.impair(Impairment(lambda a, b: a == "h0", None)), False, True),
     ],
 )
-def test_cuts_go_one_way_or_both_and_end(cut: Callable[[Network], object], there: bool, back: bool) -> None:
+def test_a_cut_blocks_one_or_both_directions_until_it_heals(
+    cut: Callable[[Network], object], there: bool, back: bool
+) -> None:
     wire = Wire()
     wire.warm()
     cut(wire.network)
@@ -174,7 +176,7 @@ def test_cuts_go_one_way_or_both_and_end(cut: Callable[[Network], object], there
     assert wire.arrived[-1][2] == b"again"
 
 
-def test_an_impairment_ends_when_it_is_mended_and_others_stay() -> None:
+def test_undoing_an_impairment_leaves_the_others_in_place() -> None:
     wire = Wire()
     undo = wire.network.impair(Impairment(lambda a, b: True, None))
     wire.network.impair(Impairment(lambda a, b: b == "h2", None))
@@ -185,7 +187,7 @@ def test_an_impairment_ends_when_it_is_mended_and_others_stay() -> None:
     assert [frame for _, _, frame in wire.arrived] == [b"one"]
 
 
-def test_a_host_that_is_up_refuses_and_one_that_is_down_says_nothing() -> None:
+def test_a_host_that_is_up_refuses_connections_and_one_that_is_down_does_not_respond() -> None:
     wire = Wire()
     wire.network.detach("h1", host_is_up=True)
     wire.network.detach("h2", host_is_up=False)
@@ -196,8 +198,8 @@ def test_a_host_that_is_up_refuses_and_one_that_is_down_says_nothing() -> None:
     assert wire.arrived == []
 
 
-class KnownChance(random.Random):
-    """Chance that is known: ``numbers``, one after the other, and 0.5 thereafter."""
+class ScriptedRandom(random.Random):
+    """A random number generator that returns ``numbers`` in order, and then always 0.5."""
 
     numbers: Sequence[float] = ()
 

@@ -1,4 +1,4 @@
-"""What operators see of private networks, and what agents do to their hosts' when they start and when all is gone."""
+"""Tests for private networks in command output, and for host networking at agent start and after a removal."""
 
 from __future__ import annotations
 
@@ -34,17 +34,21 @@ def network_of(host: Host) -> MemoryNetwork:
     return host.private_network
 
 
-def shown(what: RenderableType) -> list[list[str]]:
-    """The words of each line."""
+def shown(renderable: RenderableType) -> list[list[str]]:
+    """Render ``renderable`` and return the words of each line."""
     text = io.StringIO()
-    Console(width=200, file=text).print(what)
+    Console(width=200, file=text).print(renderable)
     return [line.split() for line in text.getvalue().splitlines()]
 
 
 def test_status_names_the_networks_with_their_ranges_and_services() -> None:
     services = (Service("db", image="db", networks=("back",)), Service("web", image="web", networks=("back", "front")))
     cluster = running(Spec("shop", services, networks=(Network("back", internal=True), Network("front"))))
-    ranges = {one.is_internal: one.addresses for host in cluster.hosts for one in network_of(host).applied.networks}
+    ranges = {
+        network.is_internal: network.addresses
+        for host in cluster.hosts
+        for network in network_of(host).applied.networks
+    }
     status = cluster.answer(cluster.hosts[0], "status", {"app": "shop"})
     assert status["networks"] == [
         {"name": "back", "range": ranges[True], "internal": True, "shared": None, "services": ["db", "web"]},
@@ -62,21 +66,21 @@ def test_status_names_a_shared_network_and_not_its_key() -> None:
     edge = Network("edge", external_name="proxy", key=key)
     assert cluster.deploy(host, Spec("shop", (Service("web", image="web", networks=("edge",)),), networks=(edge,)))
     cluster.run(15.0)
-    status, (made,) = cluster.answer(host, "status", {"app": "shop"}), network_of(host).applied.networks
-    assert ["edge", made.addresses, "internal,", "shared", "as", "proxy", "web"] in shown(status_page(status))
+    status, (applied,) = cluster.answer(host, "status", {"app": "shop"}), network_of(host).applied.networks
+    assert ["edge", applied.addresses, "internal,", "shared", "as", "proxy", "web"] in shown(status_page(status))
     assert key not in repr(status)
     assert "web" in [row["name"] for row in cluster.answer(host, "endpoints", {"app": "proxy"})["names"]]
 
 
-def test_endpoints_shows_the_names_that_containers_hear_also_at_a_member_that_runs_nothing() -> None:
+def test_endpoints_shows_the_dns_names_even_on_a_member_without_containers() -> None:
     cluster = running(Spec("shop", (Service("db", image="db"),)))
-    (made,) = (one for host in cluster.hosts for one in network_of(host).applied.networks)
+    (applied,) = (network for host in cluster.hosts for network in network_of(host).applied.networks)
     for host in cluster.hosts:
         answer = cluster.answer(host, "endpoints", {"app": "shop"})
         assert {row["name"]: tuple(row["addresses"]) for row in answer["names"]} == {
-            name: addresses for name, addresses in made.names if not name.endswith(".shop_default")
+            name: addresses for name, addresses in applied.names if not name.endswith(".shop_default")
         }
-        assert ["db", "default", *dict(made.names)["db"]] in shown(endpoints_table(answer))
+        assert ["db", "default", *dict(applied.names)["db"]] in shown(endpoints_table(answer))
 
 
 def test_several_services_on_a_host_without_networks_run_with_a_warning_that_names_it() -> None:
@@ -94,7 +98,7 @@ def test_several_services_on_a_host_without_networks_run_with_a_warning_that_nam
             assert ["n1" in line and "gary doctor" in line for line in network_warnings(answer)] == [True] * len(hosts)
 
 
-def test_private_addresses_of_a_host_are_avoided_outside_its_own_range_too() -> None:
+def test_private_routes_of_a_host_are_avoided_even_outside_its_network_range() -> None:
     cluster = running()
     host = cluster.hosts[0]
     network_of(host).routes = ("192.168.7.0/24", "203.0.113.0/24")
@@ -106,11 +110,15 @@ def test_private_addresses_of_a_host_are_avoided_outside_its_own_range_too() -> 
 
 def findings(cluster: Cluster, host: Host, check: str) -> list[tuple[str, str]]:
     found = cluster.answer(host, "doctor", {})["findings"]
-    return [(one["verdict"], f"{one['what']}; {one['remedy']}") for one in found if one["check"] == check]
+    return [
+        (finding["verdict"], f"{finding['what']}; {finding['remedy']}")
+        for finding in found
+        if finding["check"] == check
+    ]
 
 
 @pytest.mark.parametrize(
-    ("size_bytes", "verdict", "words"),
+    ("size_bytes", "verdict", "message"),
     [
         (1420, "ok", "1420 bytes reach n1, n2"),
         (1360, "problem", "to n1; set network_mtu = 1360"),
@@ -118,25 +126,25 @@ def findings(cluster: Cluster, host: Host, check: str) -> list[tuple[str, str]]:
         (0, "problem", "n1 (UDP port 51820); open"),
     ],
 )
-def test_doctor_tries_the_tunnel_and_says_the_cure(size_bytes: int, verdict: str, words: str) -> None:
+def test_doctor_probes_the_tunnel_and_suggests_a_fix(size_bytes: int, verdict: str, message: str) -> None:
     cluster = running()
     network_of(cluster.hosts[1]).size_bytes_max = size_bytes
     (found,) = findings(cluster, cluster.hosts[0], "tunnel")
-    assert (found[0], words in found[1]) == (verdict, True), found
+    assert (found[0], message in found[1]) == (verdict, True), found
 
 
-def test_doctor_blames_no_port_for_a_peer_that_is_dead() -> None:
+def test_doctor_reports_no_blocked_port_for_a_dead_peer() -> None:
     cluster = running()
     cluster.kill(cluster.hosts[1])
     cluster.run(30.0)
     assert [verdict for verdict, _ in findings(cluster, cluster.hosts[0], "tunnel")] == ["ok"]
 
 
-def test_doctor_names_routes_of_the_host_that_are_in_the_way() -> None:
+def test_doctor_reports_host_routes_that_overlap_the_network_range() -> None:
     cluster = running()
     host = cluster.hosts[0]
     used = network_of(host).applied.networks[0].addresses
-    unused = next(one for one in ("10.128.0.0/20", "10.129.0.0/20") if one != used)
+    unused = next(subnet for subnet in ("10.128.0.0/20", "10.129.0.0/20") if subnet != used)
     for route, verdict in (
         ("192.168.7.0/24", "ok"),
         (unused, "warning"),
@@ -149,25 +157,25 @@ def test_doctor_names_routes_of_the_host_that_are_in_the_way() -> None:
         assert verdict == "ok" or (route in found[1] and "network_range" in found[1])
 
 
-def test_an_agent_answers_for_all_names_before_it_has_heard_of_anybody_and_changes_nothing_else() -> None:
+def test_a_restarted_agent_serves_all_dns_names_before_it_reaches_a_peer_and_changes_nothing_else() -> None:
     cluster = running(replace(SHOP, services=(Service("all", image="all", mode=Mode.GLOBAL), *SHOP.services)))
     network = network_of(cluster.hosts[0])
     before = network.applied
     for host in cluster.hosts:
         cluster.kill(host, with_host=False)
-    network.applied = replace(before, networks=tuple(replace(one, names=()) for one in before.networks))
+    network.applied = replace(before, networks=tuple(replace(applied, names=()) for applied in before.networks))
     cluster.start(cluster.hosts[0])
     for _ in range(16):
         cluster.run(0.5)
         assert network.applied == before
 
 
-@pytest.mark.parametrize("away", [1, 2])
-def test_an_agent_that_starts_while_others_are_away_keeps_the_tunnel_to_their_hosts(away: int) -> None:
+@pytest.mark.parametrize("down", [1, 2])
+def test_an_agent_that_starts_while_others_are_down_keeps_the_tunnels_to_their_hosts(down: int) -> None:
     cluster = running()
     network = network_of(cluster.hosts[0])
     before = set(network.applied.peers)
-    for host in cluster.hosts[: 1 + away]:
+    for host in cluster.hosts[: 1 + down]:
         cluster.kill(host, with_host=False)
     cluster.run(8.0)
     cluster.start(cluster.hosts[0])
@@ -176,23 +184,23 @@ def test_an_agent_that_starts_while_others_are_away_keeps_the_tunnel_to_their_ho
         assert set(network.applied.peers) == before
 
 
-@pytest.mark.parametrize(("is_away", "engine_is_slow"), [(False, False), (True, False), (True, True)])
-def test_networks_are_cleared_away_after_the_last_container_of_a_removed_application(
-    is_away: bool, engine_is_slow: bool
+@pytest.mark.parametrize(("is_down", "engine_is_slow"), [(False, False), (True, False), (True, True)])
+def test_networks_are_removed_after_the_last_container_of_a_removed_application(
+    is_down: bool, engine_is_slow: bool
 ) -> None:
-    """An engine refuses to remove a network before that."""
+    """An engine refuses to remove a network that still has containers."""
     cluster = running()
     host = cluster.hosts[0]
     network, before = network_of(host), network_of(host).applied
-    if is_away:
+    if is_down:
         cluster.kill(host, with_host=False)
     cluster.answer(cluster.hosts[1], "remove", {"app": "shop"})
-    if is_away:
+    if is_down:
         cluster.run(5.0)
         if engine_is_slow:
             host.engine.go_down()
         cluster.start(host)
-    if engine_is_slow:  # The agent hears of the removal before it knows its containers.
+    if engine_is_slow:  # The agent learns of the removal before it has listed its containers.
         cluster.run(3.0)
         host.engine.come_up()
     for _ in range(2000):
@@ -200,4 +208,4 @@ def test_networks_are_cleared_away_after_the_last_container_of_a_removed_applica
             network.applied = before
         cluster.run(0.01)
     assert not cluster.running()
-    assert [network_of(one).applied for one in cluster.hosts] == [Wanted()] * 3
+    assert [network_of(each).applied for each in cluster.hosts] == [Wanted()] * 3

@@ -1,4 +1,4 @@
-"""Operators and their keys: commands from anywhere, for those who may give them, and nothing to see for others."""
+"""Tests for operator keys: authorized operators can run commands through any node, and non-members see no data."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def canary_app(replicas: int = 2) -> Spec:
 
 
 def two_members(seed: int, spec: Spec, *watchers: Watcher) -> tuple[Cluster, list[Host], list[Host]]:
-    """A cluster in which two hosts of six hold ``spec``; those two, and the others."""
+    """Return a cluster of six hosts that runs ``spec``, its two members, and the other hosts."""
     cluster = cluster_of(6, seed)
     cluster.watch(*watchers)
     settled(cluster, spec)
@@ -72,7 +72,7 @@ def refusal(cluster: Cluster, host: Host, key: KeyPair, operation: str, argument
 
 
 def documents(cluster: Cluster) -> list[object]:
-    """All that is held anywhere, in memory and on disks, and what runs."""
+    """Return a snapshot of all documents, in memory and on disk, and of the running containers."""
     live = [host.agent for host in cluster.live() if host.agent is not None]
     held = [(id, d.document.replica.heads()) for agent in live for id, d in sorted(agent.deployments.items())]
     return [held, cluster.started(), [host.storage.load().documents for host in cluster.hosts]]
@@ -86,7 +86,7 @@ def told(cluster: Cluster, kind: str) -> list[str]:
     return [e.message for host in cluster.live() if host.agent for e in host.agent.events if e.kind == kind]
 
 
-# What a node in between sees
+# Relaying nodes
 
 
 @seeds
@@ -103,9 +103,9 @@ def test_a_node_in_between_sees_nothing_of_what_it_passes_on_and_keeps_nothing(s
         assert name in str(cluster.answer(relaying, "status", {"app": name}))
         assert cluster.answer(relaying, operation, {"app": name, **arguments})
     assert [row["name"] for row in cluster.answer(relaying, "ps")["deployments"]] == [name, "secret.token"]
-    # Each time some member answers, and one that has only guarded the document so far has no event about it.
-    told = [item for _ in range(8) for item in cluster.operator(relaying).command("events", {"app": name})]
-    assert any(item.get("deployment") == name for item in told)
+    # Any member may answer, and one that has only been a witness has no events for the deployment.
+    events = [item for _ in range(8) for item in cluster.operator(relaying).command("events", {"app": name})]
+    assert any(item.get("deployment") == name for item in events)
     assert deployed(cluster, relaying, edited(planted(canary_app(3)), "2"))["generation"] == 2
     assert cluster.answer(relaying, "scale", {"app": name, "services": {"web": 4}})["generation"] == 3
     cluster.answer(relaying, "grant", {"app": name, "operator": cluster.operator(relaying, OTHER).credential(name)})
@@ -122,7 +122,7 @@ def test_a_node_in_between_sees_nothing_of_what_it_passes_on_and_keeps_nothing(s
 
 
 @seeds
-def test_a_node_is_shown_no_deployment_whose_members_cannot_be_reached(seed: int) -> None:
+def test_a_non_member_is_not_sent_the_spec_when_the_members_are_unreachable(seed: int) -> None:
     safety = Safely(*(word.encode() for word in CANARIES.values()))
     cluster, members, others = two_members(seed, canary_app(), safety)
     for host in members:
@@ -136,30 +136,30 @@ def test_a_node_is_shown_no_deployment_whose_members_cannot_be_reached(seed: int
 
 
 def memory(root: object) -> bytes:
-    """Every text and all bytes that can be reached from an object, but for the code that it runs."""
+    """Return all strings and bytes that are reachable from ``root``, excluding modules and classes."""
     seen: set[int] = set()
     found: list[bytes] = []
     waiting = [root]
     while waiting:
-        one = waiting.pop()
-        if id(one) in seen or isinstance(one, ModuleType | type):
+        value = waiting.pop()
+        if id(value) in seen or isinstance(value, ModuleType | type):
             continue
-        seen.add(id(one))
-        if isinstance(one, str | bytes | bytearray):
-            found.append(one.encode() if isinstance(one, str) else bytes(one))
-        waiting.extend(_reached(one))
+        seen.add(id(value))
+        if isinstance(value, str | bytes | bytearray):
+            found.append(value.encode() if isinstance(value, str) else bytes(value))
+        waiting.extend(_reached(value))
     return b"\0".join(found)
 
 
-def _reached(one: object) -> Iterator[object]:
-    if isinstance(one, FunctionType):
-        yield from (cell.cell_contents for cell in one.__closure__ or ())
-        yield one.__defaults__
+def _reached(value: object) -> Iterator[object]:
+    if isinstance(value, FunctionType):
+        yield from (cell.cell_contents for cell in value.__closure__ or ())
+        yield value.__defaults__
     else:
-        yield from gc.get_referents(one)
+        yield from gc.get_referents(value)
 
 
-def test_safety_sees_a_node_in_between_that_is_shown_something() -> None:
+def test_the_scope_checker_detects_data_that_reaches_a_relaying_node() -> None:
     cluster = cluster_of(3, 1)
     safety = Safely(CANARIES["name"].encode())
     cluster.watch(safety)
@@ -168,11 +168,11 @@ def test_safety_sees_a_node_in_between_that_is_shown_something() -> None:
     assert "an API reply of n0 reveals" in safety.pop()
 
 
-# Who may
+# Authorization
 
 
 @seeds
-def test_who_is_not_listed_may_nothing_and_is_told_which_key_it_was(seed: int) -> None:
+def test_an_unauthorized_key_is_refused_for_every_command_and_named_in_the_error(seed: int) -> None:
     cluster, members, others = two_members(seed, app(2, resilience=2))
     before = documents(cluster)
     for operation, arguments in COMMANDS:
@@ -187,14 +187,14 @@ def test_who_is_not_listed_may_nothing_and_is_told_which_key_it_was(seed: int) -
     assert counted(cluster, "orders_refused") == 2 * (len(COMMANDS) + 1)
     refusals = told(cluster, "order")
     assert refusals
-    assert all(OTHER.public.hex() in words for words in refusals)
+    assert all(OTHER.public.hex() in message for message in refusals)
     (answer,) = commands(cluster, others[0], OTHER, "ps", {})
     assert (answer["deployments"], len(answer["withheld"])) == ([], 1)
     assert cluster.answer(members[0], "status", {"app": "shop"})["state"] == "whole"
 
 
 @seeds
-def test_who_is_refused_all_the_time_fills_no_log(seed: int) -> None:
+def test_repeated_refusals_do_not_flood_the_event_log(seed: int) -> None:
     cluster, _, others = two_members(seed, app(2, resilience=2))
     for _ in range(50):
         refusal(cluster, others[0], OTHER, "status", {"app": "shop"})
@@ -203,7 +203,7 @@ def test_who_is_refused_all_the_time_fills_no_log(seed: int) -> None:
 
 
 @seeds
-def test_a_key_that_was_granted_may_command_until_it_is_revoked(seed: int) -> None:
+def test_a_granted_key_is_authorized_until_it_is_revoked(seed: int) -> None:
     cluster, _, others = two_members(seed, app(2, resilience=2))
     credential = cluster.operator(others[0], OTHER).credential("shop")
     cluster.answer(others[1], "grant", {"app": "shop", "operator": credential})
@@ -218,7 +218,7 @@ def test_a_key_that_was_granted_may_command_until_it_is_revoked(seed: int) -> No
 
 
 @seeds
-def test_the_only_key_is_not_revoked_from_afar_but_by_the_socket_of_a_member(seed: int) -> None:
+def test_the_only_key_can_be_revoked_only_through_the_socket_of_a_member(seed: int) -> None:
     cluster, members, others = two_members(seed, app(2, resilience=2))
     own = {"app": "shop", "operator": cluster.operator_key.public.hex(), "revoke": True}
     refused = refusal(cluster, others[0], cluster.operator_key, "grant", own)
@@ -231,7 +231,7 @@ def test_the_only_key_is_not_revoked_from_afar_but_by_the_socket_of_a_member(see
 
 
 @seeds
-def test_a_deployment_without_operators_is_commanded_by_its_members_sockets_alone(seed: int) -> None:
+def test_a_deployment_without_operators_accepts_commands_only_through_its_members_sockets(seed: int) -> None:
     cluster = cluster_of(5, seed)
     number = cluster.post(cluster.hosts[0], "deploy", {"spec": to_json(app(2, resilience=2))})
     assert cluster.run_until(lambda: bool(cluster.hosts[0].replies[number]), 10.0)
@@ -249,7 +249,7 @@ def test_a_deployment_without_operators_is_commanded_by_its_members_sockets_alon
 @pytest.mark.parametrize(
     "given", ["", "x", "0" * 64, f"{'0' * 64}:", f"{'0' * 63}g:{'0' * 32}", f"{'A' * 64}:{'0' * 32}"]
 )
-def test_what_is_no_credential_is_not_granted(given: str) -> None:
+def test_an_invalid_credential_is_not_granted(given: str) -> None:
     cluster = settled(cluster_of(3, 1), app(2))
     reply = cluster.command(cluster.hosts[0], "grant", {"app": "shop", "operator": given})
     assert reply.error is not None
@@ -257,7 +257,7 @@ def test_what_is_no_credential_is_not_granted(given: str) -> None:
 
 
 @seeds
-def test_grants_last_over_epochs_restarts_and_the_death_of_those_who_wrote_them(seed: int) -> None:
+def test_grants_survive_compaction_restarts_and_the_loss_of_the_granting_node(seed: int) -> None:
     cluster = settled(cluster_of(5, seed, changes_per_epoch=20), app(3))
     credential = cluster.operator(cluster.hosts[0], OTHER).credential("shop")
     cluster.answer(cluster.hosts[0], "grant", {"app": "shop", "operator": credential})
@@ -276,7 +276,7 @@ def test_grants_last_over_epochs_restarts_and_the_death_of_those_who_wrote_them(
 
 
 @seeds
-def test_what_is_followed_goes_on_however_long_nothing_happens(seed: int) -> None:
+def test_following_events_continues_after_a_long_idle_period(seed: int) -> None:
     cluster, members, others = two_members(seed, app(2, resilience=2))
     number = cluster.post(members[0], "events", {"app": "shop", "follow": True})
     cluster.run(60.0)
@@ -285,45 +285,45 @@ def test_what_is_followed_goes_on_however_long_nothing_happens(seed: int) -> Non
     for host in members:
         cluster.answer(host, "grant", {"app": "shop", "operator": credential})
         cluster.run(1.0)
-    heard = [reply.item for reply in members[0].replies[number][past:]]
-    assert [item["node"] for item in heard if item.get("kind") == "grant"] == [host.node for host in members]
+    received = [reply.item for reply in members[0].replies[number][past:]]
+    assert [item["node"] for item in received if item.get("kind") == "grant"] == [host.node for host in members]
 
 
 @pytest.mark.parametrize("comes_back", [True, False])
 @seeds
-def test_nobody_goes_on_telling_a_node_what_it_followed_before_it_died(seed: int, comes_back: bool) -> None:
+def test_peers_stop_sending_events_to_a_follower_that_failed_or_restarted(seed: int, comes_back: bool) -> None:
     cluster = cluster_of(3, seed)
-    follower, teller, _ = cluster.hosts
+    follower, sender, _ = cluster.hosts
     cluster.post(follower, "events", {"follow": True})
     cluster.run(5.0)
     tap = Tap()
     cluster.watch(tap)
 
-    def happen(agent: Agent, now: float) -> list[Effect]:
+    def emit_event(agent: Agent, now: float) -> list[Effect]:
         agent.here.events.tell("test", "something happened")
         return agent.here.take_effects()
 
-    def is_told() -> bool:
+    def is_event_sent() -> bool:
         tap.sent.clear()
-        cluster.act(teller, happen)
+        cluster.act(sender, emit_event)
         return any(isinstance(message, Response) for message in tap.to(follower))
 
-    assert is_told()
+    assert is_event_sent()
     if comes_back:
         cluster.restart(follower)
     else:
         cluster.kill(follower)
     cluster.run(20.0)
-    is_told()  # Who has come back says at the first word that it does not follow.
+    is_event_sent()  # A restarted node replies to the first event that it is no longer following.
     cluster.run(1.0)
-    assert not is_told()
+    assert not is_event_sent()
 
 
-# Clocks and lives
+# Clocks and restarts
 
 
 @seeds
-def test_an_operator_whose_clock_is_wrong_is_told_so(seed: int) -> None:
+def test_an_operator_with_a_wrong_clock_gets_an_error_that_says_so(seed: int) -> None:
     cluster, members, others = two_members(seed, app(2, resilience=2))
     others[0].wall_skew_s = -WINDOW_S - 60
     refused = refusal(cluster, others[0], cluster.operator_key, "status", {"app": "shop"})
@@ -335,7 +335,7 @@ def test_an_operator_whose_clock_is_wrong_is_told_so(seed: int) -> None:
 
 
 @seeds
-def test_when_one_holder_is_dead_or_has_just_started_anew_another_one_answers(seed: int) -> None:
+def test_another_member_answers_when_one_is_dead_or_has_just_restarted(seed: int) -> None:
     cluster, members, others = two_members(seed, app(2, resilience=2))
     cluster.restart(members[0])
     assert cluster.answer(others[0], "status", {"app": "shop"})

@@ -1,4 +1,4 @@
-"""Whole agents in virtual time: containers whose agent holds no document of them."""
+"""Tests for orphans: containers whose agent does not have their deployment's document."""
 
 import pytest
 
@@ -11,8 +11,8 @@ from tests.simulations.support import SEEDS, app, cluster_of, per_host, settled
 seeds = pytest.mark.parametrize("seed", SEEDS)
 
 
-def strike_off(cluster: Cluster, affected: Host) -> None:
-    """``affected`` was told to be no member any more, and the members agree."""
+def remove_member(cluster: Cluster, affected: Host) -> None:
+    """Make ``affected`` leave the deployment, and have another member record its removal."""
     other = next(host for host in cluster.hosts if host is not affected and host.agent and host.agent.deployments)
     assert affected.agent is not None
     assert other.agent is not None
@@ -25,38 +25,38 @@ def strike_off(cluster: Cluster, affected: Host) -> None:
         deployment.write(draft, now)
         return agent.here.take_effects()
 
-    def part(agent: Agent, now: float) -> list[Effect]:
+    def leave(agent: Agent, now: float) -> list[Effect]:
         agent.here.leave_deployment(id)
         return agent.here.take_effects()
 
-    cluster.act(affected, part)
+    cluster.act(affected, leave)
     cluster.act(other, forget)
 
 
-def of_one_container(cluster: Cluster) -> Host:
+def host_with_one_container(cluster: Cluster) -> Host:
     return next(host for host in cluster.hosts if len(host.engine.present(cluster.clock.now)) == 1)
 
 
 @seeds
-def test_a_container_that_comes_up_after_its_node_was_struck_off_is_stopped(seed: int) -> None:
+def test_a_container_that_starts_after_its_node_was_removed_is_stopped(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(4))
-    affected = of_one_container(cluster)
+    affected = host_with_one_container(cluster)
     affected.timing.start_s = (12.0, 12.0)
     (container,) = affected.engine.present(cluster.clock.now)
     affected.engine.crash(container.id, cluster.clock.now)
     cluster.run(3.0)
-    strike_off(cluster, affected)
+    remove_member(cluster, affected)
     cluster.run(7.0)
     assert cluster.run_until(lambda: per_host(cluster)[affected.name] == 1, 10.0)
     assert cluster.run_until(lambda: not affected.engine.present(cluster.clock.now), 20.0)
 
 
 @seeds
-def test_who_hears_nobody_that_knows_of_its_containers_asks_again(seed: int) -> None:
+def test_a_node_repeats_its_orphan_query_until_a_member_is_reachable(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(4))
-    affected = of_one_container(cluster)
+    affected = host_with_one_container(cluster)
     cluster.cut(affected)
-    strike_off(cluster, affected)
+    remove_member(cluster, affected)
     cluster.run(30.0)
     assert per_host(cluster)[affected.name] == 1
     cluster.heal()

@@ -1,4 +1,4 @@
-"""Whole agents in virtual time: sides of a partition, links that work one way, nodes that miss what was said."""
+"""Tests for network partitions, one-way links, and nodes that miss updates."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -16,14 +16,14 @@ seeds = pytest.mark.parametrize("seed", SEEDS)
 
 
 @seeds
-def test_a_host_cut_off_and_back_withdraws_the_surplus_and_restarts_nothing_else(seed: int) -> None:
+def test_a_host_that_rejoins_stops_its_surplus_replicas_and_restarts_nothing_else(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(20))
-    lonely, before = cluster.hosts[2], cluster.started()
-    rest = [host for host in cluster.hosts if host is not lonely]
-    cluster.cut(lonely)
+    isolated, before = cluster.hosts[2], cluster.started()
+    rest = [host for host in cluster.hosts if host is not isolated]
+    cluster.cut(isolated)
     assert cluster.run_until(lambda: has_all(cluster, 20, rest), 6.0)
     cluster.run(20.0)
-    assert has_all(cluster, 20, [lonely])
+    assert has_all(cluster, 20, [isolated])
     everything = cluster.started()
     cluster.heal()
     assert cluster.run_until(lambda: runs(cluster, 20), 10.0)
@@ -36,16 +36,14 @@ def test_a_host_cut_off_and_back_withdraws_the_surplus_and_restarts_nothing_else
 
 
 @seeds
-@pytest.mark.parametrize("away_s", [3.0, 4.0, 5.0, 6.0])
-def test_a_host_that_was_cut_off_for_seconds_starts_nothing_when_the_others_return_to_it(
-    seed: int, away_s: float
-) -> None:
-    """They return one after the other. That the last ones are still missing then says nothing about them."""
+@pytest.mark.parametrize("cut_s", [3.0, 4.0, 5.0, 6.0])
+def test_a_host_that_was_cut_off_for_seconds_starts_nothing_while_its_peers_reappear(seed: int, cut_s: float) -> None:
+    """Peers reappear one at a time, so the host must not conclude that the last ones have failed."""
     cluster = settled(cluster_of(5, seed), app(20))
-    lonely, before = cluster.hosts[2], cluster.started()
-    cluster.cut(lonely)
-    cluster.run(away_s)
-    starts = Starts(lonely)
+    isolated, before = cluster.hosts[2], cluster.started()
+    cluster.cut(isolated)
+    cluster.run(cut_s)
+    starts = Starts(isolated)
     cluster.watch(starts)
     cluster.heal()
     cluster.run(20.0)
@@ -56,7 +54,7 @@ def test_a_host_that_was_cut_off_for_seconds_starts_nothing_when_the_others_retu
 
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 6))])
 def test_a_partition_that_heals_starts_nothing(seed: int) -> None:
-    """Word of a slot that was withdrawn may come before word of the node in whose favour it was."""
+    """A node may learn that a slot was withdrawn before it learns about the node that now runs the slot."""
     cluster = settled(cluster_of(5, seed), app(20))
     cluster.partition(cluster.hosts[:2], cluster.hosts[2:])
     cluster.run(20.0)
@@ -69,7 +67,7 @@ def test_a_partition_that_heals_starts_nothing(seed: int) -> None:
 
 
 class Starts:
-    """Which slots some hosts start a container for."""
+    """Records the slots for which the given hosts start a container."""
 
     watches = (StartContainer,)
 
@@ -86,7 +84,7 @@ class Starts:
 
 
 @seeds
-def test_each_side_of_a_partition_is_whole_and_a_scale_on_one_side_holds_for_both(seed: int) -> None:
+def test_each_side_of_a_partition_runs_all_replicas_and_a_scale_on_one_side_applies_to_both(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(10))
     two, three = cluster.hosts[:2], cluster.hosts[2:]
     cluster.partition(two, three)
@@ -104,7 +102,7 @@ def test_each_side_of_a_partition_is_whole_and_a_scale_on_one_side_holds_for_bot
 
 
 @seeds
-def test_a_removal_on_one_side_outlives_scales_on_the_other_and_says_so(seed: int) -> None:
+def test_a_removal_on_one_side_supersedes_scales_on_the_other_and_emits_an_event(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(10))
     two, three = cluster.hosts[:2], cluster.hosts[2:]
     cluster.partition(two, three)
@@ -122,7 +120,7 @@ def test_a_removal_on_one_side_outlives_scales_on_the_other_and_says_so(seed: in
 
 
 @seeds
-def test_scales_on_both_sides_end_with_the_later_one_and_the_earlier_author_is_told(seed: int) -> None:
+def test_the_later_of_two_concurrent_scales_wins_and_the_other_node_emits_an_event(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(4))
     two, three = cluster.hosts[:2], cluster.hosts[2:]
     cluster.partition(two, three)
@@ -139,7 +137,7 @@ def test_scales_on_both_sides_end_with_the_later_one_and_the_earlier_author_is_t
 
 
 @seeds
-def test_nobody_is_told_that_what_it_deployed_was_updated_or_removed_by_somebody_who_knew_it(seed: int) -> None:
+def test_sequential_updates_and_removals_emit_no_superseded_event(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(10))
     scale(cluster, cluster.hosts[1], 12)
     cluster.run(5.0)
@@ -158,12 +156,12 @@ def test_nobody_is_told_that_what_it_deployed_was_updated_or_removed_by_somebody
 @seeds
 def test_a_host_that_was_cut_off_during_the_removal_removes_its_containers_when_it_returns(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(10))
-    lonely = cluster.hosts[3]
-    cluster.cut(lonely)
+    isolated = cluster.hosts[3]
+    cluster.cut(isolated)
     cluster.run(5.0)
     cluster.answer(cluster.hosts[0], "remove", {"app": "shop"})
     cluster.run(20.0)
-    assert set(per_host(cluster)) == {lonely.name}
+    assert set(per_host(cluster)) == {isolated.name}
     cluster.heal()
     assert cluster.run_until(lambda: not cluster.running(), 15.0)
     cluster.run(20.0)
@@ -197,7 +195,7 @@ def test_a_link_that_works_one_way_moves_no_slot(seed: int) -> None:
 
 
 @seeds
-def test_a_service_that_holds_waits_for_its_host_until_it_is_released(seed: int) -> None:
+def test_a_slot_with_partition_hold_waits_for_its_host_until_it_is_released(seed: int) -> None:
     from gary.spec import Partition
 
     cluster = settled(cluster_of(5, seed), app(5, partition=Partition.HOLD))
@@ -217,7 +215,7 @@ def test_a_service_that_holds_waits_for_its_host_until_it_is_released(seed: int)
 
 
 @seeds
-def test_frames_lost_now_and_then_move_no_slot_and_lose_no_command(seed: int) -> None:
+def test_occasional_frame_loss_moves_no_slot_and_loses_no_command(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(10))
     cluster.network.link = type(cluster.network.link)(loss=0.05)
     before = cluster.started()
@@ -245,9 +243,7 @@ def pass_days(cluster: Cluster, days: float) -> None:
 
 @seeds
 @pytest.mark.parametrize("sides", [(2, 3), (3, 3), (4, 4)])
-def test_two_parts_that_have_struck_each_other_off_are_one_again_and_lose_no_order(
-    seed: int, sides: tuple[int, int]
-) -> None:
+def test_two_sides_that_removed_each_other_merge_again_and_lose_no_command(seed: int, sides: tuple[int, int]) -> None:
     cluster, safely = cluster_of(sum(sides), seed), Safely()
     cluster.watch(safely)
     settled(cluster, app(3))
@@ -264,7 +260,7 @@ def test_two_parts_that_have_struck_each_other_off_are_one_again_and_lose_no_ord
     assert safely.violations == []
 
 
-def test_a_host_is_struck_off_after_seven_days_however_long_the_others_have_been_there() -> None:
+def test_a_host_is_removed_after_seven_days_regardless_of_the_uptime_of_the_others() -> None:
     cluster = settled(cluster_of(5, 1), app(3))
     pass_days(cluster, 8.0)
     cluster.run(70.0)
@@ -273,13 +269,13 @@ def test_a_host_is_struck_off_after_seven_days_however_long_the_others_have_been
     cluster.kill(gone)
     cluster.run(20.0)
 
-    def is_struck_off() -> bool:
+    def is_removed() -> bool:
         agents = [host.agent for host in cluster.live() if host.agent]
         return any(deployment.state.is_gone(node) for agent in agents for deployment in agent.deployments.values())
 
     for days in (3.5, 3.0):
         pass_days(cluster, days)
         cluster.run(130.0)
-        assert not is_struck_off()
+        assert not is_removed()
     pass_days(cluster, 1.0)
-    assert cluster.run_until(is_struck_off, 130.0)
+    assert cluster.run_until(is_removed, 130.0)

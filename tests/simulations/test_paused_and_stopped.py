@@ -1,4 +1,4 @@
-"""Whole agents in virtual time: containers that somebody pauses, that a shutdown stops, or that keep exiting with 0."""
+"""Tests for containers that are paused, that are stopped by a shutdown, or that keep exiting with code 0."""
 
 from __future__ import annotations
 
@@ -41,13 +41,13 @@ class Shop:
         return self.cluster.answer(self.cluster.live()[0], operation, {"app": "shop"})
 
     def web(self) -> tuple[Host, Container]:
-        """The container of ``web/1`` that has started last."""
-        found = [(host, one) for host in self.cluster.hosts for one in host.engine.present(self.cluster.clock.now)]
-        return max((one for one in found if one[1].labels.slot == "web/1"), key=lambda one: one[1].started_at_s)
+        """Return the most recently started container of ``web/1``, with its host."""
+        found = [(host, each) for host in self.cluster.hosts for each in host.engine.present(self.cluster.clock.now)]
+        return max((pair for pair in found if pair[1].labels.slot == "web/1"), key=lambda pair: pair[1].started_at_s)
 
     def serving(self) -> int:
-        """How many replicas of ``web`` get traffic."""
-        return len(next(one for one in self.ask("endpoints")["names"] if one["name"] == "web")["addresses"])
+        """Return the number of ``web`` replicas that get traffic."""
+        return len(next(row for row in self.ask("endpoints")["names"] if row["name"] == "web")["addresses"])
 
 
 @pytest.mark.parametrize("check", ["", CHECK])
@@ -91,7 +91,7 @@ def test_a_pause_does_not_fail_an_update(order: str) -> None:
     update = f"{{order: {order}, monitor: 10s, failure_action: rollback}}"
     shop.deploy(f"image: new, {CHECK}, deploy: {{update_config: {update}}}", 4.0)
     host, new = shop.web()
-    host.engine.crash(new.id, shop.cluster.clock.now)  # One failure is put up with.
+    host.engine.crash(new.id, shop.cluster.clock.now)  # One failure is tolerated.
     shop.cluster.run(7.0)
     host.engine.set_paused(new.id, is_paused=True)
     shop.cluster.run(60.0)
@@ -101,7 +101,7 @@ def test_a_pause_does_not_fail_an_update(order: str) -> None:
 
 
 def shut_down(shop: Shop, what: str) -> None:
-    """The container of ``web/1`` exits with 0 because its host or its engine is restarted."""
+    """Make the container of ``web/1`` exit with code 0 because its host or its engine restarts."""
     cluster, (host, container) = shop.cluster, shop.web()
     if what == "host":
         cluster.stop(host)
@@ -124,11 +124,11 @@ def test_an_on_failure_server_runs_again_after_a_shutdown_has_stopped_it(what: s
     shop = Shop("image: web, restart: on-failure")
     shut_down(shop, what)
     assert shop.web()[1].state is ContainerState.RUNNING
-    assert [(one["state"], one["healthy"]) for one in shop.ask("ps")["deployments"]] == [("whole", 2)]
+    assert [(row["state"], row["healthy"]) for row in shop.ask("ps")["deployments"]] == [("whole", 2)]
 
 
 @pytest.mark.parametrize("what", ["host", "engine"])
-def test_a_job_that_has_finished_unwatched_does_not_run_again(what: str) -> None:
+def test_a_job_that_finished_during_a_shutdown_does_not_run_again(what: str) -> None:
     shop = Shop("image: web")
     shop.deploy("image: job, deploy: {mode: replicated-job}", 10.0)
     shut_down(shop, what)

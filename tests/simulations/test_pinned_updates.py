@@ -1,4 +1,4 @@
-"""Updates in which the name of the image stays, and only its pin moves."""
+"""Tests for updates in which the image name stays the same and only its pinned digest changes."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def behave(cluster: Cluster, behaviour: Behaviour) -> None:
 
 
 @pytest.mark.parametrize(("order", "mode"), [(Order.STOP_FIRST, Mode.REPLICATED), (Order.START_FIRST, Mode.GLOBAL)])
-def test_a_rollback_brings_back_the_image_that_the_tag_meant_before(order: Order, mode: Mode) -> None:
+def test_a_rollback_restores_the_image_that_the_tag_resolved_to_before(order: Order, mode: Mode) -> None:
     cluster = cluster_of(3, 1)
     update = Update(order=order, failure_action=FailureAction.ROLLBACK, monitor_s=30.0)
     more: dict[str, Any] = {"update": update, "mode": mode, "replicas": 1 if mode is Mode.GLOBAL else 3}
@@ -35,7 +35,7 @@ def test_a_rollback_brings_back_the_image_that_the_tag_meant_before(order: Order
     assert cluster.run_until(lambda: running(cluster) == [id_of(TWO)] * 3, 14.0)
     behave(cluster, Behaviour())
     cluster.run(40.0)
-    assert [one["state"] for one in status(cluster)["updates"]] == ["rolled back"]
+    assert [entry["state"] for entry in status(cluster)["updates"]] == ["rolled back"]
     assert running(cluster) == [id_of(ONE)] * 3
 
 
@@ -50,7 +50,7 @@ def test_a_finished_job_runs_again_only_with_another_image() -> None:
         assert [slot["job"] for slot in status(cluster)["slots"]] == ["completed"]
 
 
-def test_a_global_service_is_whole_without_the_hosts_that_its_image_is_not_for() -> None:
+def test_a_global_service_converges_without_hosts_of_a_platform_that_its_image_lacks() -> None:
     cluster = Cluster(2, 1)
     cluster.add(replace(DEFAULT_CAPACITY, architecture="aarch64"))
     cluster.join_all()

@@ -1,4 +1,4 @@
-"""A replica is out of service on all hosts before it gets its stop signal."""
+"""Tests that all hosts stop routing to a replica before it gets its stop signal."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ STOPS: dict[str, Callable[[Traffic, Spec], object]] = {
         pytest.param("update", shop(replicas=1, update=Update(order=Order.START_FIRST)), id="start-first"),
     ],
 )
-def test_no_host_leads_to_a_replica_when_it_gets_its_stop_signal(stop: str, spec: Spec) -> None:
+def test_no_host_routes_to_a_replica_when_it_gets_its_stop_signal(stop: str, spec: Spec) -> None:
     traffic = traffic_of(FRONT, spec, hosts=4)
     assert len(traffic.routed_by(traffic.one("web/1"))) >= 3
     STOPS[stop](traffic, spec)
@@ -56,10 +56,10 @@ def test_no_host_leads_to_a_replica_when_it_gets_its_stop_signal(stop: str, spec
     assert not any(signal.routed_by for signal in signals)
 
 
-def test_a_slow_member_of_the_shared_network_alone_is_waited_for() -> None:
+def test_a_drain_waits_for_a_slow_node_that_is_only_a_member_of_the_shared_network() -> None:
     traffic = traffic_of(FRONT, replace(shop(), resilience=1), hosts=4)
     members = [traffic.one(slot).host for slot in ("web/1", "web/2")]
-    slow = next(one.host for one in traffic.running() if one.host not in members)
+    slow = next(replica.host for replica in traffic.running() if replica.host not in members)
     slow.timing.write_s = (4.0, 4.0)
     began_s = traffic.cluster.clock.now
     command(traffic, "scale", services={"web": 1})

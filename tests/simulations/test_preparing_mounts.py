@@ -1,4 +1,4 @@
-"""How whole agents get large files from each other, have them laid down, and let them go."""
+"""Tests for how agents fetch large files from each other, prepare them as mounts, and delete them."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ SECRET = File(FileKind.SECRET, "key", "/run/secrets/key", payload=Payload.of(b"s
 
 
 def deploy(cluster: Cluster, payload: Payload, *, read_only: bool = True, **more: Any) -> None:
-    """Nobody has the blob yet."""
+    """Deploy a mount of ``payload`` without uploading its blob."""
     mount = Mount(MountType.BIND, "/srv/site", "/site", read_only=read_only, beside="site", payload=payload)
     assert cluster.deploy(cluster.hosts[0], app(1, mounts=(mount,), **more)).error is None
 
 
-def bring(cluster: Cluster, payload: Payload) -> None:
+def store_blob(cluster: Cluster, payload: Payload) -> None:
     host, id = next((host, id) for host in cluster.live() if host.agent for id in host.agent.deployments)
     host.content_store.stored[id, payload.digest] = payload.size_bytes
 
@@ -33,8 +33,8 @@ def holders(cluster: Cluster) -> list[Host]:
     return [host for host in cluster.live() if ONE.size_bytes in host.content_store.stored.values()]
 
 
-def laid(cluster: Cluster) -> list[str]:
-    return [one.digest for host in cluster.live() for one in host.files.laid.values()]
+def prepared(cluster: Cluster) -> list[str]:
+    return [file.digest for host in cluster.live() for file in host.files.laid.values()]
 
 
 def status(cluster: Cluster) -> Any:
@@ -44,22 +44,22 @@ def status(cluster: Cluster) -> Any:
 def running(count: int, **more: Any) -> Cluster:
     cluster = cluster_of(count, 1)
     deploy(cluster, ONE, **more)
-    bring(cluster, ONE)
+    store_blob(cluster, ONE)
     assert cluster.run_until(lambda: runs(cluster, 1) and len(holders(cluster)) >= 3, 60.0)
     cluster.run(10.0)
     return cluster
 
 
-def test_a_large_file_outlives_all_that_had_it_at_first_and_goes_with_its_application() -> None:
+def test_a_large_file_survives_the_loss_of_all_original_copies_and_is_deleted_with_its_application() -> None:
     cluster = running(6)
-    (said,) = status(cluster)["large_files"]
-    assert (said["name"], len(said["held_by"]), said["wanted"]) == ("the path site", 3, 3)
+    (large_file,) = status(cluster)["large_files"]
+    assert (large_file["name"], len(large_file["held_by"]), large_file["wanted"]) == ("the path site", 3, 3)
     assert not growth(cluster, 60.0)
     for host in holders(cluster):
         cluster.kill(host)
         assert cluster.run_until(lambda: runs(cluster, 1) and len(holders(cluster)) >= 3, 60.0)
     cluster.answer(cluster.live()[0], "remove", {"app": "shop"})
-    assert cluster.run_until(lambda: not holders(cluster) and not laid(cluster), 30.0)
+    assert cluster.run_until(lambda: not holders(cluster) and not prepared(cluster), 30.0)
 
 
 @pytest.mark.parametrize("order", Order)
@@ -68,13 +68,13 @@ def test_the_old_container_keeps_its_files_until_the_new_ones_are_there(order: O
     before = cluster.started()
     deploy(cluster, TWO, update=Update(order=order))
     cluster.run(2.0)
-    assert (cluster.started(), laid(cluster)) == (before, [ONE.digest])
+    assert (cluster.started(), prepared(cluster)) == (before, [ONE.digest])
     assert "it waits for the path site" in str(status(cluster))
-    bring(cluster, TWO)
-    assert cluster.run_until(lambda: laid(cluster) == [TWO.digest] and runs(cluster, 1), 60.0)
+    store_blob(cluster, TWO)
+    assert cluster.run_until(lambda: prepared(cluster) == [TWO.digest] and runs(cluster, 1), 60.0)
 
 
-def test_a_home_starts_after_a_reboot_although_nobody_has_its_seed() -> None:
+def test_a_home_node_starts_its_replica_after_a_reboot_although_no_node_has_the_initial_contents() -> None:
     cluster = running(3, read_only=False, partition=Partition.HOLD, files=(SECRET,))
     (home,) = [host for host in cluster.hosts if host.files.own]
     cluster.kill(home)
@@ -85,7 +85,7 @@ def test_a_home_starts_after_a_reboot_although_nobody_has_its_seed() -> None:
     assert len(home.files.laid) == 1
 
 
-def test_a_node_whose_engine_is_elsewhere_declines_secrets() -> None:
+def test_a_node_with_a_remote_engine_declines_secrets() -> None:
     cluster = Cluster(0, 1)
     for is_remote in (True, False):
         cluster.add(capacity=replace(DEFAULT_CAPACITY, is_remote=is_remote))
@@ -97,7 +97,7 @@ def test_a_node_whose_engine_is_elsewhere_declines_secrets() -> None:
     assert cluster.run_until(lambda: NO_FILES in str(status(cluster)), 120.0, 5.0)
 
 
-def test_files_stay_while_a_slow_engine_starts_what_is_outdated_by_then() -> None:
+def test_files_are_kept_while_a_slow_engine_starts_an_outdated_container() -> None:
     cluster = cluster_of(1, 1)
     (host,) = cluster.hosts
     cluster.deploy(host, app(1, files=(SECRET,)))

@@ -1,4 +1,4 @@
-"""Whole agents in virtual time: the output of failed containers is kept on their hosts, and shown."""
+"""Tests that hosts store the output of failed containers, and that commands show it."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ CHECK = Healthcheck(("CMD", "true"))
 
 
 class Shop:
-    """Commands go through ``at``, as those of the command line do."""
+    """A client for the application ``shop`` that sends commands through the host ``at``, as the CLI does."""
 
     def __init__(self, cluster: Cluster, spec: Spec) -> None:
         self.cluster = cluster
@@ -45,7 +45,7 @@ class Shop:
         return [item for item in self.stream("logs", previous=True, **arguments) if item]
 
     def run(self, seconds: float) -> None:
-        """Meanwhile the health checks of the image ``sick`` fail."""
+        """Advance the time, then fail the health checks of containers of the image ``sick``."""
         self.cluster.run(seconds)
         for host in self.cluster.hosts:
             for container in host.engine.present(self.cluster.clock.now):
@@ -55,7 +55,7 @@ class Shop:
                     host.engine.set_health(container.id, Health.UNHEALTHY)
 
     def failed_deploy(self, spec: Spec) -> str:
-        """What ``gary deploy`` prints."""
+        """Deploy ``spec``, expect it to fail, and return the error that ``gary deploy`` prints."""
         answer = self.cluster.deploy(self.at, spec).item
         client: Any = self
         with pytest.raises(NotConverged) as raised:
@@ -85,17 +85,17 @@ def test_a_deploy_that_rolls_back_prints_what_the_failed_container_wrote(
 ) -> None:
     update = Update(order=order, failure_action=FailureAction.ROLLBACK)
     shop = Shop(cluster_of(2, 1), app(1, healthcheck=CHECK, update=update))
-    told = shop.failed_deploy(app(1, image=image, healthcheck=CHECK, update=update))
-    assert "rolled back" in told
-    assert "web/1 (generation 2) failed on" in told
-    assert f"  | {expected}\n" in told
+    output = shop.failed_deploy(app(1, image=image, healthcheck=CHECK, update=update))
+    assert "rolled back" in output
+    assert "web/1 (generation 2) failed on" in output
+    assert f"  | {expected}\n" in output
     assert bool(failed_container_logs.failing_checks(shop.call("status"))) == (image == "sick")
     settled(shop.cluster, app(1, image="fixed", healthcheck=CHECK, update=update))
     assert shop.call("status")["failures"] == []
     assert len(shop.previous()) == 1
 
 
-def test_output_is_had_through_any_node_survives_restarts_rests_only_on_its_host_and_goes_with_the_deployment() -> None:
+def test_output_is_readable_through_any_node_and_stored_only_on_its_host_until_the_removal() -> None:
     cluster, tap = cluster_of(3, 1), Tap()
     update = Update(failure_action=FailureAction.ROLLBACK)
     shop = Shop(cluster, app(1, resilience=2, update=update))
@@ -108,11 +108,11 @@ def test_output_is_had_through_any_node_survives_restarts_rests_only_on_its_host
         (item,) = shop.previous()
         assert (item["node_name"], item["reason"]) == (runner.name, "the container ended with code 3")
         assert texts(item) == ["starting", OUTPUT]
-        assert [texts(one) for one in shop.previous(service="web", index="1", tail=1)] == [[OUTPUT]]
+        assert [texts(failure) for failure in shop.previous(service="web", index="1", tail=1)] == [[OUTPUT]]
         assert shop.previous(service="db") == shop.previous(service="web", index="2") == []
     assert shop.hosts_with(OUTPUT) == [runner]
     assert not any(
-        OUTPUT in repr(held.state) for one in cluster.hosts if one.agent for held in one.agent.deployments.values()
+        OUTPUT in repr(held.state) for host in cluster.hosts if host.agent for held in host.agent.deployments.values()
     )
     outsider = next(host for host in cluster.hosts if host.agent and not host.agent.deployments)
     assert not any(OUTPUT.encode() in frame for _, peer, frame in tap.sent if peer.node == outsider.node)
@@ -133,7 +133,7 @@ def test_a_host_that_leaves_the_deployment_keeps_no_output() -> None:
     assert len(shop.hosts_with(OUTPUT)) == 1
 
 
-def test_of_a_crash_loop_the_last_run_is_kept_and_a_clean_update_does_not_replace_it() -> None:
+def test_the_last_run_of_a_crash_loop_is_kept_and_a_clean_update_does_not_replace_it() -> None:
     shop = Shop(cluster_of(1, 1), app(1))
     engine = shop.at.engine
     for text in ("first", "second"):
@@ -143,7 +143,7 @@ def test_of_a_crash_loop_the_last_run_is_kept_and_a_clean_update_does_not_replac
         engine.crash(container.id, shop.cluster.clock.now)
     shop.cluster.run(5.0)
     settled(shop.cluster, app(1, image="next"))
-    assert [one["lines"] for one in shop.previous()] == [[{"stream": "stderr", "line": "second"}]]
+    assert [failure["lines"] for failure in shop.previous()] == [[{"stream": "stderr", "line": "second"}]]
 
 
 @pytest.mark.parametrize("exit_code", [None, 0, 143, 3])
@@ -158,7 +158,7 @@ def test_a_reboot_does_not_replace_the_kept_output_but_a_crash_meanwhile_does(ex
         host.engine.crash(container.id, cluster.clock.now, exit_code)
     cluster.start(host)
     cluster.run(20.0)
-    assert [OUTPUT in texts(one) for one in shop.previous()] == [exit_code != 3]
+    assert [OUTPUT in texts(failure) for failure in shop.previous()] == [exit_code != 3]
 
 
 def test_a_host_keeps_the_output_of_a_bounded_number_of_slots() -> None:
@@ -170,7 +170,7 @@ def test_a_host_keeps_the_output_of_a_bounded_number_of_slots() -> None:
     assert repr(shop.at.storage.load().records).count(OUTPUT) == SLOTS_MAX
 
 
-def test_older_and_silent_members_are_named() -> None:
+def test_warnings_name_members_that_are_too_old_or_do_not_respond() -> None:
     cluster = Cluster(3, 1)
     _, old, lost = cluster.hosts
     old.release = "0.1.0"
@@ -188,7 +188,7 @@ def test_older_and_silent_members_are_named() -> None:
     ]
 
 
-def test_an_older_holder_does_not_give_the_current_output_instead() -> None:
+def test_an_older_member_does_not_return_the_current_output_instead() -> None:
     cluster = Cluster(2, 1)
     old, new = cluster.hosts
     old.release = "0.1.0"

@@ -1,4 +1,4 @@
-"""Containers find each other by name, whatever becomes of hosts and agents, on a network that is only remembered."""
+"""Tests that containers reach each other by DNS name on simulated private networks while hosts and agents fail."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ SHOP = Spec("shop", (Service("db", image="db"), Service("web", image="web", repl
 
 
 def addresses(cluster: Cluster) -> dict[str, str]:
-    """Where each running container is, by the document of its own host."""
+    """Return the address of each slot's container, according to the document on its own host."""
     found = {}
     for host in cluster.live():
         assert host.agent is not None
@@ -35,7 +35,7 @@ def addresses(cluster: Cluster) -> dict[str, str]:
 
 
 def reaches(cluster: Cluster, slot: str, name: str) -> str:
-    """The address of the container that answers when the one on ``slot`` connects to ``name``; empty: none."""
+    """Return the address that answers when the container of ``slot`` connects to ``name``, or "" if none does."""
     wire, source = cluster.wire, addresses(cluster).get(slot, "")
     assert wire is not None
     asking = next((host for host in wire.hosts.values() if source and host.network_of(source)), None)
@@ -48,7 +48,7 @@ def all_reach(cluster: Cluster) -> bool:
     return database != "" and all(reaches(cluster, f"web/{index}", "db") == database for index in (1, 2, 3))
 
 
-def keeper_of(cluster: Cluster, slot: str) -> Host:
+def host_of(cluster: Cluster, slot: str) -> Host:
     name = cluster.running()[slot][0]
     return next(host for host in cluster.hosts if host.name == name)
 
@@ -70,14 +70,14 @@ def test_each_container_has_an_address_of_its_own_and_reaches_the_others_by_name
 @seeds
 def test_a_name_follows_its_service_when_the_host_dies(seed: int) -> None:
     cluster = connected(seed)
-    before, home = addresses(cluster)["db/1"], keeper_of(cluster, "db/1")
+    before, home = addresses(cluster)["db/1"], host_of(cluster, "db/1")
     cluster.kill(home)
     assert cluster.run_until(lambda: len(cluster.running()) == 4 and all_reach(cluster), 60.0)
     assert addresses(cluster)["db/1"] != before
 
 
 @seeds
-def test_containers_reach_each_other_while_agents_are_away_and_when_they_return(seed: int) -> None:
+def test_containers_reach_each_other_while_agents_are_down_and_when_they_return(seed: int) -> None:
     cluster = connected(seed)
     before = addresses(cluster)
     wire = cluster.wire
@@ -95,12 +95,12 @@ def test_containers_reach_each_other_while_agents_are_away_and_when_they_return(
 
 
 @seeds
-def test_an_agent_that_is_away_takes_its_containers_out_of_no_name(seed: int) -> None:
+def test_containers_stay_in_dns_while_their_agent_is_down(seed: int) -> None:
     cluster = connected(seed)
-    home = keeper_of(cluster, "db/1")
+    home = host_of(cluster, "db/1")
     cluster.kill(home, with_host=False)
     cluster.run(15.0)
-    asking = [slot for slot in ("web/1", "web/2", "web/3") if keeper_of(cluster, slot) is not home]
+    asking = [slot for slot in ("web/1", "web/2", "web/3") if host_of(cluster, slot) is not home]
     wire = cluster.wire
     assert wire is not None
     for slot in asking:
@@ -111,7 +111,7 @@ def test_an_agent_that_is_away_takes_its_containers_out_of_no_name(seed: int) ->
 
 
 @seeds
-def test_where_some_hosts_have_no_private_networks_everything_runs(seed: int) -> None:
+def test_all_replicas_run_although_some_hosts_have_no_private_networks(seed: int) -> None:
     cluster = Cluster(4, seed, has_private_networks=True)
     for host in cluster.hosts[:2]:
         host.lacks_network = True
@@ -123,7 +123,7 @@ def test_where_some_hosts_have_no_private_networks_everything_runs(seed: int) ->
 
 
 @seeds
-def test_what_needs_private_networks_runs_where_there_are_some_and_status_says_what_it_waits_for(seed: int) -> None:
+def test_a_service_that_needs_private_networks_runs_only_on_hosts_that_have_them_and_status_says_why(seed: int) -> None:
     cluster = Cluster(4, seed, has_private_networks=True)
     for host in cluster.hosts[:2]:
         host.lacks_network = True
@@ -140,22 +140,22 @@ def test_what_needs_private_networks_runs_where_there_are_some_and_status_says_w
 
 
 @seeds
-def test_a_network_makes_way_for_addresses_that_a_host_needs_otherwise(seed: int) -> None:
+def test_a_network_changes_its_range_when_a_host_route_overlaps_it(seed: int) -> None:
     cluster = connected(seed)
-    host, before = keeper_of(cluster, "db/1"), addresses(cluster)["db/1"]
+    host, before = host_of(cluster, "db/1"), addresses(cluster)["db/1"]
     assert host.private_network is not None
-    host.private_network.routes = (f"{before}/32",)  # As that of a VPN which somebody has just started.
+    host.private_network.routes = (f"{before}/32",)  # Like the route of a VPN that has just started.
     assert cluster.run_until(lambda: before not in addresses(cluster).values(), 120.0)
     assert cluster.run_until(lambda: len(cluster.running()) == 4 and all_reach(cluster), 60.0)
     taken = IPv4Network(f"{before}/32")
-    assert not any(taken.subnet_of(IPv4Network(one.addresses)) for one in host.private_network.applied.networks)
+    assert not any(taken.subnet_of(IPv4Network(network.addresses)) for network in host.private_network.applied.networks)
 
 
 # Several networks
 
 
 def in_two_networks(seed: int) -> tuple[Cluster, Connections]:
-    """Two applications. In each ``web`` is in both networks, ``db`` in one and ``proxy`` in the other one."""
+    """Deploy two applications. In each, ``web`` is in both networks, ``db`` in one and ``proxy`` in the other."""
     cluster, checker = cluster_of(6, seed, has_private_networks=True), Connections()
     cluster.watch(checker)
     networks = {"db": ("back",), "proxy": ("front",), "web": ("back", "front")}
@@ -167,16 +167,16 @@ def in_two_networks(seed: int) -> tuple[Cluster, Connections]:
 
 
 @seeds
-def test_in_several_networks_containers_find_those_of_their_own_and_nobody_else(seed: int) -> None:
+def test_containers_resolve_only_containers_that_share_a_network_with_them(seed: int) -> None:
     cluster, checker = in_two_networks(seed)
-    cluster.kill(keeper_of(cluster, "db/1"))
+    cluster.kill(host_of(cluster, "db/1"))
     found = cluster.running
     assert cluster.run_until(lambda: len(found().get("db/1", ())) == 2 and not list(checker.judge(cluster)), 60.0)
 
 
-def test_containers_start_anew_when_their_network_gets_other_addresses() -> None:
+def test_containers_are_recreated_when_their_network_changes_its_range() -> None:
     cluster, checker = in_two_networks(1)
-    host = keeper_of(cluster, "db/1")
+    host = host_of(cluster, "db/1")
     assert isinstance(host.agent, Agent)
     deployment = next(iter(host.agent.deployments.values()))
     draft, before = deployment.document.draft(), cluster.started()
@@ -184,44 +184,50 @@ def test_containers_start_anew_when_their_network_gets_other_addresses() -> None
     deployment.write(draft, cluster.clock.now)
     assert cluster.run_until(lambda: len(before.keys() - cluster.started().keys()) == 2, 30.0)
     assert cluster.run_until(lambda: len(cluster.started()) == len(before) and not list(checker.judge(cluster)), 30.0)
-    assert len(before.keys() - cluster.started().keys()) == 2, "db and web of one application, and nobody else"
+    assert len(before.keys() - cluster.started().keys()) == 2, "only db and web of one application are recreated"
 
 
-def test_the_checker_sees_who_is_not_reached_and_who_should_not_be() -> None:
+def test_the_checker_detects_missing_and_forbidden_connectivity() -> None:
     cluster, checker = in_two_networks(1)
     hosts = [host.private_network for host in cluster.hosts if host.private_network is not None]
     before = [host.applied for host in hosts]
     for host in hosts:
-        host.applied = replace(host.applied, networks=tuple(replace(one, names=()) for one in host.applied.networks))
+        host.applied = replace(
+            host.applied, networks=tuple(replace(network, names=()) for network in host.applied.networks)
+        )
     for complaint in ("by its DNS name", "by the hostname", "cannot reach the virtual IP"):
-        assert any(complaint in said for said in checker.judge(cluster)), complaint
+        assert any(complaint in violation for violation in checker.judge(cluster)), complaint
     for host, applied in zip(hosts, before, strict=True):
-        host.applied = replace(applied, networks=tuple(replace(one, clients=()) for one in applied.networks))
-    assert any("its own address first" in said for said in checker.judge(cluster))
-    all_names = tuple({name: given for host in before for one in host.networks for name, given in one.names}.items())
+        host.applied = replace(applied, networks=tuple(replace(network, clients=()) for network in applied.networks))
+    assert any("its own address first" in violation for violation in checker.judge(cluster))
+    all_names = tuple(
+        {name: given for host in before for network in host.networks for name, given in network.names}.items()
+    )
     for host, applied in zip(hosts, before, strict=True):
-        host.applied = replace(applied, networks=tuple(replace(one, names=all_names) for one in applied.networks))
-    assert any("can resolve the name" in said for said in checker.judge(cluster))
+        host.applied = replace(
+            applied, networks=tuple(replace(network, names=all_names) for network in applied.networks)
+        )
+    assert any("can resolve the name" in violation for violation in checker.judge(cluster))
 
 
-def test_containers_start_anew_when_their_network_got_other_addresses_while_their_agent_was_away() -> None:
+def test_containers_are_recreated_when_their_network_changed_its_range_while_their_agent_was_down() -> None:
     cluster, checker = cluster_of(6, 1, has_private_networks=True), Connections()
     cluster.watch(checker)
     settled(cluster, SHOP)
-    away, other = keeper_of(cluster, "db/1"), keeper_of(cluster, "web/1")
-    cluster.kill(away, with_host=False)
+    down, other = host_of(cluster, "db/1"), host_of(cluster, "web/1")
+    cluster.kill(down, with_host=False)
     (deployment,) = other.agent.deployments.values()
     draft = deployment.document.draft()
     draft.claim_range(RangeClaim(other.node, DEFAULT_NETWORK, 1, 1, IPv4Network("10.250.0.0/20")))
     deployment.write(draft, cluster.clock.now)
     cluster.run(5.0)
-    cluster.start(away)
+    cluster.start(down)
     cluster.run(70.0)
     assert len(cluster.running()) == 4
     assert list(checker.judge(cluster)) == []
 
 
-# Addresses that the file chooses
+# Addresses that are set in the Compose file
 
 
 def with_subnet(subnet: str, replicas: int = 3) -> Spec:
@@ -231,16 +237,16 @@ def with_subnet(subnet: str, replicas: int = 3) -> Spec:
 
 
 @pytest.mark.parametrize("subnet", ["172.20.0.0/24", "172.20.0.0/16"])
-def test_a_service_keeps_the_address_that_the_file_gives_it_on_any_host(subnet: str) -> None:
+def test_a_service_keeps_its_static_address_on_any_host(subnet: str) -> None:
     cluster = settled(cluster_of(6, 1, has_private_networks=True), with_subnet(subnet))
-    cluster.kill(keeper_of(cluster, "db/1"))
+    cluster.kill(host_of(cluster, "db/1"))
     assert cluster.run_until(lambda: len(cluster.running()) == 4 and all_reach(cluster), 60.0)
     found = addresses(cluster)
     assert all(IPv4Network(address).subnet_of(IPv4Network(subnet)) for address in found.values())
     assert cluster.wire.reaches(found["web/1"], "172.20.0.20") == found["db/1"]
 
 
-def test_hosts_that_use_the_files_subnet_otherwise_decline_and_say_so() -> None:
+def test_hosts_with_a_route_that_overlaps_the_subnet_decline_and_report_it() -> None:
     cluster = cluster_of(3, 1, has_private_networks=True)
     for host in cluster.hosts[:2]:
         host.private_network.routes = ("172.20.0.0/16",)
@@ -259,11 +265,11 @@ def test_replicas_run_on_as_many_hosts_as_a_small_subnet_has_room_for() -> None:
     assert len({host for where in cluster.running().values() for host in where}) == 5
 
 
-# Entries
+# Ingress nodes
 
 
 @seeds
-def test_the_nodes_that_the_file_names_answer_for_what_runs_elsewhere_and_no_others_do(seed: int) -> None:
+def test_only_the_selected_ingress_nodes_publish_the_port_of_a_service_that_runs_elsewhere(seed: int) -> None:
     cluster = cluster_of(9, seed, has_private_networks=True)
     edge = Constraint("node.labels.zone", True, "z2")
     elsewhere = (replace(edge, equal=False),)
@@ -273,7 +279,7 @@ def test_the_nodes_that_the_file_names_answer_for_what_runs_elsewhere_and_no_oth
         return [host.name for host in cluster.live() if host.private_network.enters("tcp", 8080)]
 
     settled(cluster, Spec("shop", (replace(web, entries=(edge,)),)))
-    cluster.run(100.0)  # Members without a purpose leave meanwhile.
+    cluster.run(100.0)  # Members that are no longer needed leave during this time.
     assert answering() == ["n2", "n5", "n8"]
     assert growth(cluster, 70.0) == []
     settled(cluster, Spec("shop", (replace(web, entries=(Constraint("node.hostname", True, "n5"),)),)))
@@ -290,7 +296,7 @@ def test_a_node_that_has_left_a_deployment_gets_the_same_addresses_when_it_comes
         assert sum(bool(host.agent.deployments) for host in cluster.hosts) == replicas
 
 
-def test_a_network_makes_way_for_the_only_host_that_a_service_may_run_on() -> None:
+def test_a_network_changes_its_range_for_the_only_host_that_a_service_may_run_on() -> None:
     cluster = connected(1)
     host = next(host for host in cluster.hosts if not host.agent.deployments)
     host.private_network.routes = (f"{addresses(cluster)['db/1']}/32",)

@@ -1,4 +1,4 @@
-"""Users' own Compose files in ``gary simulate``."""
+"""Tests for users' own Compose files in ``gary simulate``."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ deployments = [{ compose = "compose.yaml" }]
 
 
 def test_no_value_of_a_project_is_in_a_result_trace_or_page(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    words = {where: canary(where) for where in PLACES}
+    canaries = {where: canary(where) for where in PLACES}
     project, trace, page = tmp_path / "shop", tmp_path / "run.trace", tmp_path / "run.html"
     project.mkdir()
     web = {
@@ -32,7 +32,7 @@ def test_no_value_of_a_project_is_in_a_result_trace_or_page(tmp_path: Path, caps
         "healthcheck": {"test": "ping $TOKEN"},
         "deploy": {"replicas": 3},
     }
-    plant({"services": {"web": web, "db": {"image": "postgres", "volumes": ["./data:/data"]}}}, project, words)
+    plant({"services": {"web": web, "db": {"image": "postgres", "volumes": ["./data:/data"]}}}, project, canaries)
     (project / "mine.toml").write_text(SCENARIO)
 
     assert run(["run", str(project / "mine.toml"), "--json", "--record", str(trace), "--report", str(page)]) == 0
@@ -43,7 +43,7 @@ def test_no_value_of_a_project_is_in_a_result_trace_or_page(tmp_path: Path, caps
     assert json.loads(result.out)["samples"][-1]["kept"] == 4
     assert json.loads(result.out)["counters"]["uploads"] == 5, "an image for two platforms, and three paths"
     printed += "".join(capsys.readouterr())
-    assert found(words, printed.encode() + trace.read_bytes() + page.read_bytes()) == []
+    assert found(canaries, printed.encode() + trace.read_bytes() + page.read_bytes()) == []
 
 
 @pytest.mark.parametrize("outline", ["", "[]", "{}", '{"spec": 1, "built": []}'])

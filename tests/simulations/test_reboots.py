@@ -12,7 +12,7 @@ SHOP = Spec("shop", (Service("web", image="web", replicas=3, networks=(DEFAULT_N
 
 
 @pytest.mark.parametrize("down_s", [0.5, 8.0], ids=["unnoticed", "found dead"])
-def test_no_host_leads_to_a_container_that_died_with_its_host(down_s: float) -> None:
+def test_no_host_routes_to_a_container_that_died_with_its_host(down_s: float) -> None:
     traffic = traffic_of(FRONT, SHOP)
     cluster, web = traffic.cluster, traffic.one("web/1")
     for other in cluster.hosts:
@@ -29,7 +29,9 @@ def test_no_host_leads_to_a_container_that_died_with_its_host(down_s: float) -> 
     for other in cluster.hosts:
         other.timing.start_s = (0.1, 0.1)
     web.host.engine.come_up()
-    assert cluster.run_until(lambda: [len(traffic.routed_by(one)) for one in traffic.running("web/1")] == [3], 40.0)
+    assert cluster.run_until(
+        lambda: [len(traffic.routed_by(replica)) for replica in traffic.running("web/1")] == [3], 40.0
+    )
 
 
 def test_a_restart_of_the_agent_takes_no_replica_out_of_service_even_after_an_earlier_reboot() -> None:

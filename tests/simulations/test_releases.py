@@ -1,4 +1,4 @@
-"""Agents of released versions: their sources, what passes between them and present code, and clusters of both."""
+"""Tests for agents of released versions: their archived sources, value translation, and mixed clusters."""
 
 import subprocess
 import sys
@@ -27,21 +27,21 @@ pytestmark = pytest.mark.long
 
 REPOSITORY = Path(__file__).parents[2]
 
-# What ships
+# Archived sources
 
 
 @pytest.mark.parametrize("version", releases())
 def test_the_sources_of_a_release_are_those_of_its_commit(version: str) -> None:
     commit, sources = read(version)
-    there = subprocess.run(["git", "cat-file", "-e", commit], cwd=REPOSITORY, capture_output=True, check=False)
-    if there.returncode != 0:
-        pytest.skip(f"there is no history here that has {commit}")
+    lookup = subprocess.run(["git", "cat-file", "-e", commit], cwd=REPOSITORY, capture_output=True, check=False)
+    if lookup.returncode != 0:
+        pytest.skip(f"the Git history does not contain {commit}")
     assert unpack(make(commit)) == (commit, sources)
     assert f'"{version}"' in sources["gary/__init__.py"]
 
 
 @pytest.mark.parametrize("version", releases())
-def test_a_release_has_all_that_it_imports_and_nothing_of_it_is_of_the_present_version(version: str) -> None:
+def test_a_release_imports_no_module_of_the_current_version(version: str) -> None:
     program = f"""
 import importlib, sys
 sys.modules.update(dict.fromkeys(("crdt", "gary", "gossip")))
@@ -54,7 +54,7 @@ for path in archive.read({version!r})[1]:
     assert ran.stderr == ""
 
 
-# What passes between versions
+# Translation between versions
 
 
 class Colour(StrEnum):
@@ -96,12 +96,12 @@ def translation(**options: Any) -> Translation:
     return Translation(lambda kind: OTHER.get(kind, kind), **options)
 
 
-def test_values_are_made_anew_of_the_fields_and_members_that_both_versions_know() -> None:
+def test_values_are_rebuilt_from_the_fields_and_members_that_both_versions_have() -> None:
     thing = Thing("lamp", (Place(1, Colour.RED),))
     assert translation(drops_unknown=False)({"a": [thing]}) == {"a": [Item((Spot(Hue.RED, 1),), "lamp")]}
 
 
-def test_what_the_other_version_does_not_know_is_left_out_or_an_error() -> None:
+def test_values_unknown_to_the_other_version_are_dropped_or_raise_an_error() -> None:
     thing = Thing("lamp", (Place(1, Colour.GREEN),))
     assert translation(drops_unknown=True)([{Colour.GREEN: 1, Colour.RED: 2}, thing]) == [
         {Hue.RED: 2},
@@ -117,7 +117,7 @@ def test_what_the_other_version_does_not_know_is_left_out_or_an_error() -> None:
 
 
 @pytest.mark.parametrize("version", releases())
-def test_hosts_of_a_release_and_present_ones_join_each_other_and_containers_outlive_every_change(version: str) -> None:
+def test_released_and_current_hosts_form_a_cluster_and_containers_survive_version_changes(version: str) -> None:
     cluster = Cluster(6, 1)
     for host in cluster.hosts[::2]:
         host.release = version
@@ -137,7 +137,7 @@ def test_hosts_of_a_release_and_present_ones_join_each_other_and_containers_outl
 
 
 @pytest.mark.parametrize("version", releases())
-def test_a_host_of_a_release_that_was_off_when_it_was_expelled_believes_the_farewell(version: str) -> None:
+def test_a_released_host_that_was_off_when_it_was_expelled_accepts_the_expulsion(version: str) -> None:
     cluster = Cluster(4, 1)
     present, *_, released, victim = cluster.hosts
     released.release = victim.release = version
@@ -154,12 +154,12 @@ def test_a_host_of_a_release_that_was_off_when_it_was_expelled_believes_the_fare
 
 
 def mixed_versions() -> Scenario:
-    """The scenario that ships, with fewer hosts, and only its first minute."""
+    """Return the first minute of the built-in scenario, with fewer hosts."""
     return replace(Overrides(nodes=8, deployments=2, seed=1).apply(find("mixed-versions")), for_s=60.0)
 
 
 def from_the_first_release() -> Scenario:
-    """Likewise, with hosts of 0.1.0 and deployments that need nothing else."""
+    """Return ``mixed_versions`` with hosts of 0.1.0, and deployments that use only its features."""
     scenario = mixed_versions()
     hosts = tuple(replace(group, release="0.1.0") for group in scenario.hosts)
     deployments = tuple(replace(group, networks=0, files=False) for group in scenario.deployments)
@@ -167,7 +167,7 @@ def from_the_first_release() -> Scenario:
 
 
 def from_the_second_release() -> Scenario:
-    """Likewise, with hosts of 0.2.0, which read an earlier format."""
+    """Return ``mixed_versions`` with hosts of 0.2.0, which read an older format."""
     scenario = mixed_versions()
     return replace(scenario, hosts=tuple(replace(group, release="0.2.0") for group in scenario.hosts))
 
@@ -176,7 +176,7 @@ def from_the_second_release() -> Scenario:
     "scenario",
     [
         mixed_versions,
-        *(pytest.param(one, marks=pytest.mark.soak) for one in (from_the_first_release, from_the_second_release)),
+        *(pytest.param(build, marks=pytest.mark.soak) for build in (from_the_first_release, from_the_second_release)),
     ],
 )
 def test_while_hosts_are_upgraded_all_checks_hold(scenario: Callable[[], Scenario]) -> None:
@@ -187,27 +187,29 @@ Fields = list[Any]
 MORE = "more than 0.1.0 knows"
 
 
-def with_one_more(fields: Fields) -> Fields:
-    return [*without_it(fields), MORE]
+def with_extra_field(fields: Fields) -> Fields:
+    return [*without_extra_field(fields), MORE]
 
 
-def without_it(fields: Fields) -> Fields:
+def without_extra_field(fields: Fields) -> Fields:
     return [field for field in fields if field != MORE]
 
 
-def in_other_words(fields: Fields) -> Fields:
+def with_unknown_state(fields: Fields) -> Fields:
     return [MORE if field == PromiseState.HEALTHY else field for field in fields]
 
 
-def in_known_words(fields: Fields) -> Fields:
+def with_known_state(fields: Fields) -> Fields:
     return [PromiseState.HEALTHY if field == MORE else field for field in fields]
 
 
-@pytest.mark.parametrize(("written", "read"), [(with_one_more, without_it), (in_other_words, in_known_words)])
+@pytest.mark.parametrize(
+    ("written", "read"), [(with_extra_field, without_extra_field), (with_unknown_state, with_known_state)]
+)
 def test_who_writes_what_released_versions_cannot_read_is_found(
     written: Callable[[Fields], Fields], read: Callable[[Fields], Fields], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Present agents promise in a form that 0.1.0 does not know: to that the slot is vacant."""
+    """Current agents write promises in a form that 0.1.0 cannot read, so 0.1.0 sees their slots as vacant."""
 
     def in_form(form: Callable[[Fields], Fields], place: facts.Place, value: bytes) -> bytes:
         packed: bytes = msgpack.packb(form(msgpack.unpackb(value))) if place[0] == facts.PROMISES else value
@@ -219,8 +221,8 @@ def test_who_writes_what_released_versions_cannot_read_is_found(
             return {place: in_form(written, place, value) for place, value in super().writes.items()}
 
     def read_document(replica: Replica) -> tuple[facts.Facts, int]:
-        said, malformed = facts.read(replica)
-        understood = {place: replace(fact, value=in_form(read, place, fact.value)) for place, fact in said.items()}
+        stored, malformed = facts.read(replica)
+        understood = {place: replace(fact, value=in_form(read, place, fact.value)) for place, fact in stored.items()}
         return understood, malformed
 
     monkeypatch.setattr(document, "Draft", Draft)

@@ -1,4 +1,4 @@
-"""A deploy resolves the names of its images: from the operator to the containers that run."""
+"""Tests for how a deploy resolves image names, from the operator's command to the running containers."""
 
 from __future__ import annotations
 
@@ -27,10 +27,10 @@ BLOB = Blob("sha256:" + "b" * 64, 1000)
 
 
 def deploy(cluster: Cluster, host: Host, spec: Spec = SHOP, *, dry_run: bool = False, **has: Any) -> Mapping[str, Any]:
-    cargo = LocalArtifacts(
+    artifacts = LocalArtifacts(
         lambda node, ticket, content: cluster.upload(host, ticket, content), lambda line: None, **has
     )
-    answer = cluster.operator(host, wait_s=300.0).deploy({"spec": to_json(spec), "dry_run": dry_run}, cargo)
+    answer = cluster.operator(host, wait_s=300.0).deploy({"spec": to_json(spec), "dry_run": dry_run}, artifacts)
     cluster.run(20.0)
     return answer
 
@@ -44,7 +44,7 @@ def outsider(cluster: Cluster) -> Host:
 
 
 def pinned(cluster: Cluster) -> Pin | None:
-    held = (one for host in cluster.hosts if host.agent for one in host.agent.deployments.values())
+    held = (deployment for host in cluster.hosts if host.agent for deployment in host.agent.deployments.values())
     pin: Pin | None = next(held).state.services["web"].pin
     return pin
 
@@ -54,7 +54,7 @@ def pushed(cluster: Cluster, origin: Origin, **more: Any) -> Pin:
     return cluster.registry.tags["img"]
 
 
-def test_containers_follow_the_tag_and_stay_when_the_registry_is_away() -> None:
+def test_containers_follow_the_tag_and_keep_running_when_the_registry_is_down() -> None:
     cluster = cluster_of(3, 1)
     pushed(cluster, Origin.PUBLIC)
     deploy(cluster, cluster.hosts[0])
@@ -74,7 +74,7 @@ def test_containers_follow_the_tag_and_stay_when_the_registry_is_away() -> None:
     assert pin.digest == moved.digest
 
 
-def test_a_dry_run_says_what_the_tag_means_and_moves_nothing() -> None:
+def test_a_dry_run_reports_what_the_tag_resolves_to_and_transfers_nothing() -> None:
     cluster = cluster_of(2, 1)
     pin = pushed(cluster, Origin.PRIVATE)
     notes = deploy(cluster, cluster.hosts[0], dry_run=True, logins={"img": LOGIN})["notes"]
@@ -95,7 +95,7 @@ def test_a_private_image_is_pulled_once_for_each_platform_of_the_cluster() -> No
     assert cluster.counters["images_pulled"] == 2
 
 
-def test_a_refused_login_deploys_nothing() -> None:
+def test_rejected_registry_credentials_deploy_nothing() -> None:
     cluster = cluster_of(2, 1)
     cluster.registry.push("team/img", make_image("team/img", Origin.PRIVATE))
     spec = replace(SHOP, services=(replace(SHOP.services[0], image="team/img"),))
@@ -107,24 +107,24 @@ def test_a_refused_login_deploys_nothing() -> None:
 def test_an_outsider_is_told_neither_spec_nor_login_and_no_member_keeps_it(monkeypatch: pytest.MonkeyPatch) -> None:
     def logins() -> int:
         gc.collect()
-        return sum(type(one) is RegistryCredentials for one in gc.get_objects())
+        return sum(type(value) is RegistryCredentials for value in gc.get_objects())
 
     cluster = settled(cluster_of(4, 1), SHOP)
-    pin, post, told = pushed(cluster, Origin.PRIVATE), cluster.post, []
+    pin, post, posted = pushed(cluster, Origin.PRIVATE), cluster.post, []
 
-    def telling(host: Host, operation: str, arguments: Mapping[str, Any]) -> int:
-        told.append(repr(arguments))
+    def recording_post(host: Host, operation: str, arguments: Mapping[str, Any]) -> int:
+        posted.append(repr(arguments))
         return post(host, operation, arguments)
 
-    monkeypatch.setattr(cluster, "post", telling)
+    monkeypatch.setattr(cluster, "post", recording_post)
     before = logins()
     deploy(cluster, outsider(cluster), logins={"img": LOGIN})
     assert pinned(cluster) == pin
-    assert not [one for one in told if "'img'" in one or LOGIN.fields["password"] in one]
+    assert not [text for text in posted if "'img'" in text or LOGIN.fields["password"] in text]
     assert logins() <= before
 
 
-def test_a_member_whose_engine_is_away_has_a_fellow_pull() -> None:
+def test_a_member_whose_engine_is_down_asks_a_peer_to_pull() -> None:
     cluster = settled(cluster_of(2, 1), SHOP)
     pin = pushed(cluster, Origin.PRIVATE)
     cluster.hosts[0].engine.go_down("it was stopped")
@@ -144,12 +144,12 @@ def test_only_what_the_member_lacks_is_uploaded() -> None:
 
 
 def test_nothing_is_uploaded_that_was_not_offered() -> None:
-    cargo = LocalArtifacts(lambda node, ticket, content: pytest.fail("it was uploaded"), lambda line: None)
+    artifacts = LocalArtifacts(lambda node, ticket, content: pytest.fail("it was uploaded"), lambda line: None)
     with pytest.raises(CommandError, match="not an image or file that this deploy offered"):
-        cargo.deliver({"uploads": [content_out(BLOB)], "ticket": {"port": 1, "certificate": "c", "secret": "s"}})
+        artifacts.deliver({"uploads": [content_out(BLOB)], "ticket": {"port": 1, "certificate": "c", "secret": "s"}})
 
 
-def test_a_local_image_is_found_at_a_fellow_and_no_registry_is_asked() -> None:
+def test_a_local_image_is_found_on_a_peer_without_querying_a_registry() -> None:
     cluster = settled(cluster_of(2, 1), SHOP)
     cluster.registry.is_silent = True
     cluster.transfer_service.give(cluster.hosts[1], "img", make_image("img"))
@@ -170,7 +170,7 @@ def test_the_first_pin_replaces_containers_only_if_the_tag_has_moved(version: in
     assert (cluster.started() == before) is (version == 1)
 
 
-def test_before_the_upgrade_has_ended_nothing_is_pinned_and_nothing_can_be_uploaded() -> None:
+def test_nothing_is_pinned_or_uploaded_before_the_upgrade_is_finished() -> None:
     cluster = upgrading.cluster_of(3, upgraded=1)
     for host in reversed(cluster.hosts):
         assert deploy(cluster, host, app(2, resilience=2, pull_policy=PullPolicy.MISSING))["generation"] == 1
@@ -180,10 +180,12 @@ def test_before_the_upgrade_has_ended_nothing_is_pinned_and_nothing_can_be_uploa
     assert runs(cluster, 2)
 
 
-@pytest.mark.parametrize("keeper", [0, 1])
-def test_without_a_registry_the_first_pin_is_what_runs_whatever_the_tag_means_elsewhere(keeper: int) -> None:
+@pytest.mark.parametrize("host_index", [0, 1])
+def test_without_a_registry_the_first_pin_is_the_running_image_even_if_the_tag_differs_elsewhere(
+    host_index: int,
+) -> None:
     cluster = cluster_of(2, 1)
-    spec, other = app(1, constraints=on(cluster.hosts[keeper])), cluster.hosts[1 - keeper]
+    spec, other = app(1, constraints=on(cluster.hosts[host_index])), cluster.hosts[1 - host_index]
     cluster.transfer_service.give(other, "img", pushed(cluster, Origin.PUBLIC))
     running = pushed(cluster, Origin.PUBLIC, version=2)
     before = settled(cluster, spec).started()

@@ -1,4 +1,4 @@
-"""Whole agents in virtual time: hosts that come back with disks of earlier days."""
+"""Tests for hosts whose disks are restored from an earlier backup."""
 
 import pytest
 
@@ -27,7 +27,7 @@ def holders(cluster: Cluster) -> list[Host]:
     return [host for host in cluster.live() if host.agent is not None and host.agent.deployments]
 
 
-def keeper(cluster: Cluster) -> Host:
+def host_with_container(cluster: Cluster) -> Host:
     return next(host for host in cluster.hosts[1:] if host.engine.present(cluster.clock.now))
 
 
@@ -38,7 +38,7 @@ def test_a_member_whose_disk_is_from_before_it_was_invited_is_given_the_document
     safety = Safely()
     cluster.watch(safety)
     settled(cluster, app(5))
-    host, started = keeper(cluster), cluster.started()
+    host, started = host_with_container(cluster), cluster.started()
     restore(cluster, host, copies[host.name])
     assert not host.storage.load().documents
     assert cluster.run_until(lambda: not liveness(cluster), 90.0, 1.0), liveness(cluster)
@@ -49,7 +49,7 @@ def test_a_member_whose_disk_is_from_before_it_was_invited_is_given_the_document
 
 
 @seeds
-def test_a_witness_whose_disk_is_from_before_it_was_invited_guards_again(seed: int) -> None:
+def test_a_witness_whose_disk_is_from_before_it_was_invited_becomes_a_witness_again(seed: int) -> None:
     cluster = cluster_of(5, seed)
     copies = {host.name: host.storage.copy() for host in cluster.hosts}
     settled(cluster, app(1))
@@ -61,7 +61,7 @@ def test_a_witness_whose_disk_is_from_before_it_was_invited_guards_again(seed: i
 
 
 @seeds
-def test_who_left_and_told_only_a_disk_that_forgot_it_leaves_once_more(seed: int) -> None:
+def test_a_node_leaves_again_if_the_only_record_of_its_departure_is_lost_in_a_restore(seed: int) -> None:
     cluster = settled(cluster_of(6, seed), app(3, resilience=1))
     side = [host for host in cluster.hosts if host.engine.present(cluster.clock.now)][:2]
     cluster.partition(side, [host for host in cluster.hosts if host not in side])
@@ -69,16 +69,16 @@ def test_who_left_and_told_only_a_disk_that_forgot_it_leaves_once_more(seed: int
     cluster.answer(side[0], "scale", {"app": "shop", "services": {"web": 1}})
     cluster.run(2.0)
     (name,) = set(cluster.running("web/1")["web/1"]) & {host.name for host in side}
-    keeper, leaver = sorted(side, key=lambda host: host.name != name)
-    copy = keeper.storage.copy()
+    remaining, leaver = sorted(side, key=lambda host: host.name != name)
+    copy = remaining.storage.copy()
     assert cluster.run_until(lambda: not leaver.storage.load().documents, 60.0)
-    restore(cluster, keeper, copy)
+    restore(cluster, remaining, copy)
     cluster.heal()
     assert cluster.run_until(lambda: not liveness(cluster), 120.0, 1.0), liveness(cluster)
 
 
 @seeds
-def test_who_holds_the_next_instance_says_what_it_knows_of_the_removed_one(seed: int) -> None:
+def test_a_member_of_a_redeployed_application_reports_the_earlier_instance_as_removed(seed: int) -> None:
     cluster = settled(cluster_of(3, seed), app(3))
     orphaned, host = cluster.hosts[0], cluster.hosts[1]
     container = orphaned.engine.present(cluster.clock.now)[0]
@@ -96,12 +96,12 @@ def test_who_holds_the_next_instance_says_what_it_knows_of_the_removed_one(seed:
     instance = container.labels.generation.partition(".")[0]
     frame = payload(host, cluster.hosts[2].node, OrphanQuery(id, (container.labels.slot,), ()))
     effects = agent.received(cluster.hosts[2].node, Lane.BULK, frame, cluster.clock.now)
-    told = [m for e in effects if isinstance(e, Send) for m in messages(e.frame) if isinstance(m, Gone)]
-    assert [digest(instance) in gone.digests for gone in told] == [True]
+    replies = [m for e in effects if isinstance(e, Send) for m in messages(e.frame) if isinstance(m, Gone)]
+    assert [digest(instance) in gone.digests for gone in replies] == [True]
 
 
 @seeds
-def test_a_removal_is_remembered_while_one_lives_who_knows_of_it_though_no_restored_disk_knows_of_that_one(
+def test_a_removal_takes_effect_again_through_a_node_that_no_restored_disk_knows(
     seed: int,
 ) -> None:
     cluster = settled(cluster_of(6, seed), app(3, resilience=2))
@@ -118,13 +118,13 @@ def test_a_removal_is_remembered_while_one_lives_who_knows_of_it_though_no_resto
     for host in first:
         restore(cluster, host, copies[host.name])
     cluster.run(30.0)
-    assert holders(cluster), "nobody whom they know is left to tell them"
+    assert holders(cluster), "no reachable node knows of the removal"
     cluster.start(late)
     assert cluster.run_until(lambda: not holders(cluster) and not cluster.running(), 60.0)
 
 
 @seeds
-def test_who_knows_an_earlier_life_to_be_removed_does_no_harm_to_the_next_one(seed: int) -> None:
+def test_the_tombstone_of_an_earlier_instance_does_not_affect_the_next_one(seed: int) -> None:
     cluster = settled(cluster_of(6, seed), app(3, resilience=2))
     first = holders(cluster)
     cluster.answer(first[0], "remove", {"app": "shop"})
@@ -141,29 +141,29 @@ def test_who_knows_an_earlier_life_to_be_removed_does_no_harm_to_the_next_one(se
 
 
 @seeds
-def test_a_node_goes_on_in_the_life_in_which_others_have_seen_it(seed: int) -> None:
+def test_a_restored_node_continues_with_the_boot_epoch_that_its_peers_have_seen(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(5))
-    host = keeper(cluster)
+    host = host_with_container(cluster)
     copy = host.storage.copy()
     for _ in range(3):
         cluster.restart(host)
         cluster.run(5.0)
     assert host.agent is not None
-    lived = host.agent.swim.incarnation.epoch
+    boot_epoch = host.agent.swim.incarnation.epoch
     restore(cluster, host, copy)
     assert cluster.run_until(lambda: not liveness(cluster), 60.0, 1.0), liveness(cluster)
-    assert host.agent.swim.incarnation.epoch >= lived
+    assert host.agent.swim.incarnation.epoch >= boot_epoch
     seen = {other.agent.alive[host.node] for other in cluster.live() if other.agent is not None}
     assert seen == {host.agent.swim.incarnation.epoch}
     (deployment,) = host.agent.deployments.values()
     assert {promise.boot_epoch for promise in deployment.state.promises_of(host.node)} == seen
     cluster.run(1.0)
     cluster.restart(host)
-    assert host.agent.swim.incarnation.epoch > lived
+    assert host.agent.swim.incarnation.epoch > boot_epoch
 
 
 @seeds
-def test_no_word_of_others_uses_up_the_epochs_of_a_node(seed: int) -> None:
+def test_peers_cannot_exhaust_the_boot_epochs_of_a_node(seed: int) -> None:
     cluster = cluster_of(3, seed)
     host = cluster.hosts[1]
     before = host.storage.load().records[Table.NODE]["epoch"]
@@ -175,7 +175,7 @@ def test_no_word_of_others_uses_up_the_epochs_of_a_node(seed: int) -> None:
 
 
 @seeds
-def test_who_left_and_comes_back_as_it_was_before_does_not_wait_for_those_that_hold_nothing(seed: int) -> None:
+def test_a_restored_former_member_does_not_wait_for_nodes_without_the_document(seed: int) -> None:
     cluster = cluster_of(6, seed)
     settled(cluster, app(3))
     members = [host for host in cluster.hosts if host.agent and host.agent.deployments]
