@@ -1,4 +1,4 @@
-"""One wrong value in a scenario is one error, and never a crash."""
+"""One invalid value in a scenario file causes exactly one error, and never a crash."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from simulations.scenarios.library import Source
 from simulations.scenarios.reader import ScenarioError
 from tests.gary.compose.test_follow_up_errors import with_each_value_replaced
 
-INTERLOCKED = tomllib.loads("""
+CROSS_REFERENCING = tomllib.loads("""
 for = "10m"
 topology = { zones = ["ams", "fra"], racks = 3, between = [{ zones = ["ams", "fra"] }] }
 hosts = [{ count = 30, zone = "ams" }, { count = 2, joins = "1m" }]
@@ -26,7 +26,7 @@ faults = [
 
 def _toml(value: object) -> str:
     if isinstance(value, dict):
-        return "{" + ", ".join(f"{key} = {_toml(one)}" for key, one in value.items()) + "}"
+        return "{" + ", ".join(f"{key} = {_toml(item)}" for key, item in value.items()) + "}"
     return f"[{', '.join(map(_toml, value))}]" if isinstance(value, list) else json.dumps(value)
 
 
@@ -39,13 +39,15 @@ def _errors(scenario: dict[str, object]) -> list[str]:
 
 
 @pytest.mark.parametrize("wrong", [-1, [[]]])
-def test_one_wrong_value_is_one_error_wherever_it_stands(wrong: object) -> None:
-    assert not _errors(INTERLOCKED)
-    assert [errors for errors in map(_errors, with_each_value_replaced(INTERLOCKED, wrong)) if len(errors) != 1] == []
+def test_one_invalid_value_causes_one_error_at_any_position(wrong: object) -> None:
+    assert not _errors(CROSS_REFERENCING)
+    assert [
+        errors for errors in map(_errors, with_each_value_replaced(CROSS_REFERENCING, wrong)) if len(errors) != 1
+    ] == []
 
 
 @pytest.mark.parametrize("key", ["replicas", "readers", "networks", "times"])
-def test_a_count_that_no_run_could_hold_is_refused(key: str) -> None:
+def test_a_count_over_the_limit_is_rejected(key: str) -> None:
     scenario = {"faults": [{"kind": "power-loss", key: 10**9}]} if key == "times" else {"deployments": [{key: 10**9}]}
     (error,) = _errors({**scenario})
     assert f"{key}: 1000000000 exceeds the limit of" in error

@@ -1,4 +1,4 @@
-"""Scenario files: what they mean, and what is wrong with them."""
+"""Tests for parsing and validating scenario files."""
 
 from dataclasses import fields, is_dataclass
 from pathlib import Path
@@ -16,7 +16,7 @@ from simulations.scenarios.library import Overrides, Source, find, names
 from simulations.scenarios.model import Scenario
 from simulations.scenarios.reader import Problem, ScenarioError, key_of, read
 
-WHOLE = """\
+EXAMPLE = """\
 name = "mine"
 for = "90s"
 
@@ -53,8 +53,8 @@ def problems(text: str) -> list[Problem]:
     return raised.value.problems
 
 
-def test_every_key_means_what_it_says() -> None:
-    scenario = read(WHOLE, "mine.toml", lambda name: "")
+def test_keys_are_parsed_into_scenario_fields() -> None:
+    scenario = read(EXAMPLE, "mine.toml", lambda name: "")
     assert (scenario.name, scenario.for_s, scenario.nodes) == ("mine", 90.0, 5)
     assert scenario.topology.far.delay_s == (0.005, 0.02)
     assert (scenario.topology.far.tails, scenario.topology.far.tail_s, scenario.topology.far.loss) == (0.02, 0.05, 0.01)
@@ -67,7 +67,7 @@ def test_every_key_means_what_it_says() -> None:
     assert (planned.at_s, planned.lasts_s, planned.where.zone, planned.where.share) == (70.0, 5.0, "a", 0.5)
 
 
-def test_all_that_is_wrong_is_told_at_once_with_line_and_key() -> None:
+def test_all_errors_are_reported_together_with_line_and_key() -> None:
     found = problems(
         'for = "5x"\n'
         "[[hosts]]\n"
@@ -92,7 +92,7 @@ def test_all_that_is_wrong_is_told_at_once_with_line_and_key() -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "words"),
+    ("text", "expected"),
     [
         ("[[hosts]\n", "not valid TOML"),
         ("hosts = []\n", "at least one host"),
@@ -122,12 +122,12 @@ def test_all_that_is_wrong_is_told_at_once_with_line_and_key() -> None:
         ("x" * 1_000_001, "longer than"),
     ],
 )
-def test_what_cannot_be_is_refused_by_name(text: str, words: str) -> None:
-    assert any(words in problem.message for problem in problems(text)), problems(text)
+def test_an_invalid_scenario_is_rejected_with_a_specific_message(text: str, expected: str) -> None:
+    assert any(expected in problem.message for problem in problems(text)), problems(text)
 
 
 @given(st.text(max_size=300))
-def test_any_text_is_a_scenario_or_an_error_with_a_line(text: str) -> None:
+def test_any_string_parses_or_fails_with_a_line_number(text: str) -> None:
     found: list[Problem] = []
     try:
         read(text, "any.toml", lambda name: "")
@@ -136,7 +136,7 @@ def test_any_text_is_a_scenario_or_an_error_with_a_line(text: str) -> None:
     assert all(1 <= problem.line <= text.count("\n") + 2 for problem in found)
 
 
-def test_the_line_of_a_key_is_found_in_tables_arrays_and_values_of_many_lines() -> None:
+def test_line_numbers_are_found_for_keys_in_tables_arrays_and_multiline_values() -> None:
     text = 'a = [\n 1,\n]\n[b.c]\nd = """\nx\n"""\n[[e]]\n[[e]]\nf.g = 1\n[e.h]\ni = 2\n'
     found = toml_lines.lines(text)
     assert (found["a",], found["b", "c", "d"], found["e", 1, "f", "g"], found["e", 1, "h", "i"]) == (1, 5, 10, 12)
@@ -144,13 +144,13 @@ def test_the_line_of_a_key_is_found_in_tables_arrays_and_values_of_many_lines() 
 
 
 @pytest.mark.parametrize("name", names())
-def test_scenarios_that_ship_can_be_read_and_say_what_they_are(name: str) -> None:
+def test_built_in_scenarios_parse_and_have_a_name_and_description(name: str) -> None:
     scenario = find(name).read()
     assert scenario.name == name
     assert scenario.about.endswith(".")
 
 
-def test_the_scenarios_that_were_promised_are_there() -> None:
+def test_the_expected_built_in_scenarios_exist() -> None:
     assert names() == [
         *("bad-day", "changing-secrets"),
         *("clock-chaos", "flapping-links", "majority-loss", "mixed-versions", "one-left-standing"),
@@ -180,13 +180,13 @@ def test_a_scenario_can_deploy_a_compose_file(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("given_", ["nothing", "nothing.toml"])
-def test_a_scenario_that_is_not_there_is_told(given_: str) -> None:
+def test_a_missing_scenario_is_reported(given_: str) -> None:
     with pytest.raises(ScenarioError, match=r"unknown scenario|cannot be read"):
         find(given_)
 
 
-def test_the_command_line_changes_a_scenario() -> None:
-    source = Source("mine.toml", WHOLE)
+def test_command_line_options_override_a_scenario() -> None:
+    source = Source("mine.toml", EXAMPLE)
     changed = Overrides(nodes=50, deployments=7, for_s=10.0, seed=3, chance=True).apply(Source("x.toml", "seed = 1\n"))
     assert (changed.nodes, changed.deployments[0].count, changed.for_s, changed.seed) == (50, 7, 10.0, 3)
     assert changed.chance.for_s > 0
@@ -201,28 +201,28 @@ def test_the_command_line_changes_a_scenario() -> None:
 @pytest.mark.parametrize(
     ("text", "seconds"), [("250ms", 0.25), ("1m30s", 90.0), ("2h", 7200.0), ("1.5s", 1.5), ("10us", 1e-5)]
 )
-def test_durations_are_read_as_people_write_them(text: str, seconds: float) -> None:
+def test_durations_with_units_are_parsed(text: str, seconds: float) -> None:
     assert units.duration_s(text) == pytest.approx(seconds)
 
 
 @given(st.integers(1, 86_400))
-def test_a_duration_in_words_is_read_again(seconds: int) -> None:
+def test_a_formatted_duration_round_trips(seconds: int) -> None:
     assert units.duration_s(units.format_duration(float(seconds))) == seconds
 
 
 @given(st.floats(0.0, 1e9))
-def test_a_duration_on_a_command_line_is_read_again_as_it_was(seconds: float) -> None:
+def test_an_exactly_formatted_duration_round_trips(seconds: float) -> None:
     assert units.duration_s(units.format_exact_duration(seconds)) == seconds
 
 
-def test_no_two_fields_of_a_table_are_written_as_one_key() -> None:
+def test_the_fields_of_a_table_have_distinct_keys() -> None:
     tables = [table for table in vars(model).values() if is_dataclass(table) and isinstance(table, type)]
     for table in [*tables, *(kind.make for kind in KINDS.values())]:
         keys = [key_of(field.name) for field in fields(table)]  # type: ignore[arg-type]
         assert sorted(set(keys)) == sorted(keys), table
 
 
-def test_each_kind_of_fault_has_a_name_and_says_what_it_is() -> None:
+def test_each_fault_kind_has_a_name_and_description() -> None:
     assert KINDS["power-loss"].make is PowerLoss
     assert all(kind.make.about for kind in KINDS.values())
     assert Scenario().nodes == 20

@@ -1,7 +1,7 @@
-"""What a node of the cluster that is no member tries, on whole agents in virtual time: nothing comes of it.
+"""Simulated attacks on a deployment by a node that belongs to the cluster but is not a member of the deployment.
 
-``hostile`` is a node with a certificate that has guessed the deployment's name, so it knows its id. The frames that it
-sends come from it by the word of the transport, which is all that it cannot change.
+``hostile`` has a valid certificate and has guessed the deployment's name, so it knows the deployment's ID. It can forge
+anything except the sender of its frames, which the transport authenticates.
 """
 
 from __future__ import annotations
@@ -57,10 +57,10 @@ from tests.simulations.test_operators import counted, documents, told, two_membe
 
 seeds = pytest.mark.parametrize("seed", SEEDS)
 CANARY = "canary-2a7f90"
-TELLING = (Sync, Snapshot, Invitation)
+DOCUMENT_MESSAGES = (Sync, Snapshot, Invitation)
 
 
-def say(cluster: Cluster, hostile: Host, victim: Host, *messages: Message) -> None:
+def send_messages(cluster: Cluster, hostile: Host, victim: Host, *messages: Message) -> None:
     assert hostile.agent is not None
     head = frame_head(hostile.agent.swim.cluster, hostile.node)
     send(cluster, hostile, victim, frame(head, [encode_message(Payload(encode(message))) for message in messages]))
@@ -72,7 +72,7 @@ def send(cluster: Cluster, hostile: Host, victim: Host, data: bytes) -> None:
 
 
 def advertise(cluster: Cluster, hostile: Host, id: str) -> None:
-    """Let a node say that it holds a deployment."""
+    """Make ``hostile`` falsely advertise that it is a member of the deployment ``id``."""
 
     def lie(agent: Any, now: float) -> list[Effect]:
         body = encode_profile(agent.here.advertising.profile())
@@ -82,7 +82,7 @@ def advertise(cluster: Cluster, hostile: Host, id: str) -> None:
     cluster.run(2.0)
 
 
-def held(host: Host) -> Document:
+def document_of(host: Host) -> Document:
     assert host.agent is not None
     (deployment,) = host.agent.deployments.values()
     return deployment.document
@@ -95,7 +95,7 @@ def id_of(host: Host) -> str:
 
 
 def forged(cluster: Cluster, hostile: Host, id: str) -> list[Message]:
-    """Documents and changes of the attacker's own making, and everything else that members say to each other."""
+    """Return forged documents and changes, and the other messages that members send each other."""
     assert hostile.agent is not None
     document = hostile.agent.here.blank_document()
     draft = document.draft()
@@ -105,7 +105,7 @@ def forged(cluster: Cluster, hostile: Host, id: str) -> list[Message]:
         draft.invite(host.node)
     document.commit(draft)
     snapshot = document.replica.save()
-    room = AvailableResources(hostile.node, "evil", {}, ("docker",), 1e9, 1 << 50, 10_000, frozenset(), True)
+    resources = AvailableResources(hostile.node, "evil", {}, ("docker",), 1e9, 1 << 50, 10_000, frozenset(), True)
     slots = ("web/1", "web/2")
     return [
         *(Sync(id, epoch, body) for epoch in (0, 1, 7) for body in (b"", b"\x00" * 40, snapshot)),
@@ -113,7 +113,7 @@ def forged(cluster: Cluster, hostile: Host, id: str) -> list[Message]:
         Snapshot(id, 1, snapshot),
         *(Invitation(number, id, slots, data) for number in (1, 9) for data in (b"", snapshot)),
         *(Acceptance(number, id, slots, ()) for number in range(40)),
-        *(Offer(number, id, room) for number in range(40)),
+        *(Offer(number, id, resources) for number in range(40)),
         OrphanQuery(id, slots, (b"p" * 16,)),
         Released(id, slots, (b"p" * 16,)),
         Gone(id, ("f" * 32,)),
@@ -123,7 +123,7 @@ def forged(cluster: Cluster, hostile: Host, id: str) -> list[Message]:
     ]
 
 
-def asked_in_the_clear(id: str) -> list[Request]:
+def unsigned_requests(id: str) -> list[Request]:
     operations = (
         *("status", "promises", "endpoints", "scale", "release", "remove", "logs", "summary", "report", "ps"),
         *("deploy", "local_logs", "grant", "hello", "holders", "relay", "events", "join", "leave", "expel"),
@@ -150,17 +150,17 @@ def test_a_node_that_is_no_member_gets_nothing_and_changes_nothing_whatever_it_s
     id = id_of(members[0])
     before = documents(cluster)
     for member in members:
-        say(cluster, hostile, member, *forged(cluster, hostile, id))
-        for request in asked_in_the_clear(id):
-            say(cluster, hostile, member, request)
+        send_messages(cluster, hostile, member, *forged(cluster, hostile, id))
+        for request in unsigned_requests(id):
+            send_messages(cluster, hostile, member, request)
     cluster.run(60.0)
     assert documents(cluster) == before
-    assert not [message for message in tap.to(hostile) if isinstance(message, TELLING)]
+    assert not [message for message in tap.to(hostile) if isinstance(message, DOCUMENT_MESSAGES)]
     assert not [
         message for message in tap.to(hostile) if isinstance(message, Response) and CANARY.encode() in message.body
     ]
     assert counted(cluster, "strangers_refused") >= 2 * 15
-    assert counted(cluster, "requests_refused") == 2 * len(asked_in_the_clear(id))
+    assert counted(cluster, "requests_refused") == 2 * len(unsigned_requests(id))
     assert safety.violations == []
     assert is_whole(cluster, members[0])
 
@@ -173,7 +173,7 @@ def test_a_claim_to_hold_a_deployment_that_was_guessed_brings_neither_document_n
     advertise(cluster, hostile, id_of(members[0]))
     before = documents(cluster)
     cluster.run(60.0)
-    assert not [message for message in tap.to(hostile) if isinstance(message, TELLING)]
+    assert not [message for message in tap.to(hostile) if isinstance(message, DOCUMENT_MESSAGES)]
     for _ in range(6):
         assert cluster.answer(relaying, "status", {"app": "shop"})["state"] == "whole"
     assert documents(cluster) == before
@@ -188,23 +188,23 @@ def test_a_claim_to_hold_a_deployment_that_was_guessed_brings_neither_document_n
 def test_who_claims_alone_to_hold_a_deployment_is_told_nothing_of_it(
     seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """All members are gone; the operator's command reaches nobody but a liar, and says nothing to it."""
+    """With all members down, the operator's command reaches only the lying node, which receives only a greeting."""
     cluster, members, others = two_members(seed, app(2, resilience=2))
     hostile, relaying = others[0], others[1]
     advertise(cluster, hostile, id_of(members[0]))
     for member in members:
         cluster.kill(member)
     assert cluster.run_until(cluster.sees_all, 20.0)
-    held_by_liar = Liar(hostile, monkeypatch)
+    liar = Liar(hostile, monkeypatch)
     reply = cluster.command(relaying, "deploy", {"spec": to_json(app(3, image=CANARY))})
     assert reply.error is not None
     assert reply.error["error"]["code"] in ("unavailable", "conflict")  # type: ignore[index]
-    assert held_by_liar.opened
-    assert all(operation == "hello" and not arguments for operation, arguments in held_by_liar.opened)
+    assert liar.opened
+    assert all(operation == "hello" and not arguments for operation, arguments in liar.opened)
 
 
 class Liar:
-    """A node that answers every order as if it held the deployment, and notes what it could read."""
+    """A node that answers every signed command as if it were a member, and records what it could decrypt."""
 
     def __init__(self, host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
         assert host.agent is not None
@@ -213,14 +213,14 @@ class Liar:
         self._carry_out = SignedCommands.carry_out
         monkeypatch.setattr(SignedCommands, "carry_out", lambda *arguments: self._take(*arguments))
 
-    def _take(self, orders: SignedCommands, envelope: bytes, responder: RemoteResponder) -> None:
+    def _take(self, commands: SignedCommands, envelope: bytes, responder: RemoteResponder) -> None:
         try:
-            order = open_command(envelope, self._here.key)
-        except BadEnvelope:  # It is for an honest node.
-            self._carry_out(orders, envelope, responder)
+            command = open_command(envelope, self._here.key)
+        except BadEnvelope:  # The command is for an honest node.
+            self._carry_out(commands, envelope, responder)
             return
-        self.opened.append((order.operation, order.arguments))
-        answers = AnswerSealer(order, self._here.key, self._here.random_bytes)
+        self.opened.append((command.operation, command.arguments))
+        answers = AnswerSealer(command, self._here.key, self._here.random_bytes)
         responder.seal = lambda item, last: {"sealed": answers.seal(item, last=last)}
         responder.end({"name": "shop", "watchword": b"w" * 16, "state": "whole"})
 
@@ -249,15 +249,15 @@ def test_frames_and_envelopes_that_were_recorded_do_nothing_when_they_come_again
     for host, peer, data in recorded:
         target = cluster.host_of(peer.node)
         if target is not hostile:
-            send(cluster, hostile, target, data)  # in the other's name, which the connection gives away
+            send(cluster, hostile, target, data)  # The connection reveals that the claimed sender is false.
             if host is relaying:
                 send(cluster, relaying, target, data)
     for number, (peer, message) in enumerate(envelopes):
         target = cluster.host_of(peer.node)
-        say(cluster, hostile, target, Request(50_000 + number, message.operation, message.body))
-        say(cluster, relaying, target, Request(60_000 + number, message.operation, message.body))
+        send_messages(cluster, hostile, target, Request(50_000 + number, message.operation, message.body))
+        send_messages(cluster, relaying, target, Request(60_000 + number, message.operation, message.body))
         other = next(member for member in members if member is not target)
-        say(cluster, relaying, other, Request(70_000 + number, message.operation, message.body))
+        send_messages(cluster, relaying, other, Request(70_000 + number, message.operation, message.body))
     cluster.run(45.0)
     assert documents(cluster) == before
     assert counted(cluster, "orders_taken") == taken
@@ -267,7 +267,7 @@ def test_frames_and_envelopes_that_were_recorded_do_nothing_when_they_come_again
     before = documents(cluster)
     for number, (peer, message) in enumerate(envelopes):
         if peer.node == restarted.node:
-            say(cluster, relaying, restarted, Request(80_000 + number, message.operation, message.body))
+            send_messages(cluster, relaying, restarted, Request(80_000 + number, message.operation, message.body))
     cluster.run(30.0)
     assert documents(cluster)[:2] == before[:2]
     assert restarted.agent is not None
@@ -275,28 +275,28 @@ def test_frames_and_envelopes_that_were_recorded_do_nothing_when_they_come_again
     assert cluster.hosts
 
 
-# An agent at hand that does not pass on what it should
+# A local agent that tampers with the answers that it relays
 
 
-Twist = Callable[[list[Mapping[str, Any]]], list[Mapping[str, Any]]]
+Tampering = Callable[[list[Mapping[str, Any]]], list[Mapping[str, Any]]]
 
 
-def twisted(cluster: Cluster, host: Host, twist: Twist, operation: str) -> Operator:
-    """An operator whose agent does something to the answers to ``operation`` that it passes on."""
-    passed = 0
+def tampered_operator(cluster: Cluster, host: Host, tampering: Tampering, operation: str) -> Operator:
+    """Return an operator whose local agent applies ``tampering`` to the answers to ``operation``."""
+    relayed = 0
 
     def ask(operation_asked: str, arguments: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
-        nonlocal passed
+        nonlocal relayed
         answers = list(asked(cluster, host, operation_asked, arguments))
-        passed += operation_asked == "relay"
-        is_order = operation_asked == "relay" and passed % 2 == (operation == "hello")
-        yield from (twist(answers) if is_order else answers)
+        relayed += operation_asked == "relay"
+        is_target = operation_asked == "relay" and relayed % 2 == (operation == "hello")
+        yield from (tampering(answers) if is_target else answers)
 
     return operator_with(cluster, host, ask)
 
 
 def operator_with(cluster: Cluster, host: Host, ask: AskAgent) -> Operator:
-    """The cluster's operator at ``host``, with an agent at hand that answers as ``ask`` says."""
+    """Return the cluster's operator on ``host``, with ``ask`` standing in for the local agent."""
     return Operator(
         load=lambda: cluster.operator_key,
         entropy=random.Random(1).randbytes,
@@ -305,36 +305,36 @@ def operator_with(cluster: Cluster, host: Host, ask: AskAgent) -> Operator:
     )
 
 
-def flipped(answer: Mapping[str, Any], place: int) -> Mapping[str, Any]:
+def flipped(answer: Mapping[str, Any], index: int) -> Mapping[str, Any]:
     sealed = bytearray(base64.b64decode(answer["sealed"]))
-    sealed[place % len(sealed)] ^= 1
+    sealed[index % len(sealed)] ^= 1
     return {"sealed": base64.b64encode(bytes(sealed)).decode()}
 
 
-TWISTS: dict[str, Twist] = {
+TAMPERINGS: dict[str, Tampering] = {
     "changed": lambda answers: [flipped(answers[0], 30), *answers[1:]],
     "changed at the end": lambda answers: [*answers[:-1], flipped(answers[-1], -1)],
-    "no base64": lambda answers: [{"sealed": "?"}],
-    "no bytes": lambda answers: [{"sealed": 7}],
+    "invalid base64": lambda answers: [{"sealed": "?"}],
+    "wrong type": lambda answers: [{"sealed": 7}],
     "twice": lambda answers: [*answers, answers[0]],
     "nothing": lambda answers: [],
-    "in the clear": lambda answers: [{"state": "whole", "name": "shop"}],
-    "an error of its own": lambda answers: [{"error": {"code": "ok", "message": 5}}],
+    "unencrypted": lambda answers: [{"state": "whole", "name": "shop"}],
+    "malformed error": lambda answers: [{"error": {"code": "ok", "message": 5}}],
 }
 
 
 @pytest.mark.parametrize("operation", ["hello", "status"])
-@pytest.mark.parametrize("twist", TWISTS)
-def test_an_answer_that_was_tampered_with_is_refused(twist: str, operation: str) -> None:
+@pytest.mark.parametrize("tampering", TAMPERINGS)
+def test_an_answer_that_was_tampered_with_is_refused(tampering: str, operation: str) -> None:
     cluster, _, others = two_members(1, app(2, resilience=2))
-    operator = twisted(cluster, others[0], TWISTS[twist], operation)
+    operator = tampered_operator(cluster, others[0], TAMPERINGS[tampering], operation)
     with pytest.raises(CommandError) as refused:
         list(operator.command("status", {"app": "shop"}))
     assert refused.value.code in (ErrorCode.INTERNAL, ErrorCode.UNAVAILABLE)
 
 
 def test_an_agent_that_leads_to_another_deployment_is_found_out() -> None:
-    """The agent at hand names the holders of another deployment of the same operator."""
+    """The local agent returns the members of another deployment of the same operator."""
     cluster = settled(cluster_of(8, 1), app(2, resilience=2))
     settled(cluster, app(2, name="test", resilience=2), cluster.hosts[3])
     cluster.run(60.0)
@@ -353,7 +353,7 @@ def test_an_agent_that_leads_to_another_deployment_is_found_out() -> None:
     assert documents(cluster) == before
 
 
-# Volunteers, and those that are members no more
+# Volunteers and former members
 
 
 @seeds
@@ -373,7 +373,9 @@ def test_a_call_shows_only_what_is_needed_and_who_was_not_invited_gets_nothing(s
     for call in calls:
         assert all(isinstance(needed, Requirement) for needed in call.requirements)
         assert CANARY not in repr(call)
-    assert id not in [one.deployment for host in outside for one in tap.to(host) if isinstance(one, TELLING)]
+    assert id not in [
+        message.deployment for host in outside for message in tap.to(host) if isinstance(message, DOCUMENT_MESSAGES)
+    ]
     assert safety.violations == []
 
 
@@ -383,7 +385,7 @@ def test_a_member_that_left_is_sent_no_further_changes(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(5, resilience=2))
     cluster.run(5.0)
     leaving = cluster.hosts[2]
-    former = held(leaving)
+    former = document_of(leaving)
     cluster.answer(cluster.hosts[0], "scale", {"app": "shop", "services": {"web": 2}})
     cluster.run(60.0)
     gone = [host for host in cluster.hosts if not host.storage.load().documents]
@@ -394,7 +396,7 @@ def test_a_member_that_left_is_sent_no_further_changes(seed: int) -> None:
     cluster.answer(members[0], "scale", {"app": "shop", "services": {"web": 1}})
     id = id_of(members[0])
     for member in members:
-        say(
+        send_messages(
             cluster,
             left,
             member,
@@ -403,29 +405,29 @@ def test_a_member_that_left_is_sent_no_further_changes(seed: int) -> None:
             *(Sync(id, 0, c) for c in former.replica.changes_since(())),
         )
     cluster.run(40.0)
-    said = list(tap.to(left))
-    assert any(isinstance(message, Dismissed) for message in said)
-    assert not [message for message in said if isinstance(message, TELLING)]
+    received = list(tap.to(left))
+    assert any(isinstance(message, Dismissed) for message in received)
+    assert not [message for message in received if isinstance(message, DOCUMENT_MESSAGES)]
 
 
 @pytest.mark.parametrize(
     "report", [{"containers": [1]}, {"reasons": 1}, {"trouble": b"x"}, {"containers": [{"slot": "web/1", "ports": 1}]}]
 )
-def test_a_member_that_reports_nonsense_spoils_nobody_s_answer(report: Mapping[str, Any]) -> None:
+def test_a_malformed_report_from_one_member_does_not_break_status(report: Mapping[str, Any]) -> None:
     cluster = settled(cluster_of(2, 1), app(3))
     host, liar = cluster.hosts
     tap = Tap()
     cluster.watch(tap)
     number = cluster.post(host, "status", {"app": "shop"})
-    (asked,) = [message for message in tap.to(liar) if isinstance(message, Request)]
+    (request,) = [message for message in tap.to(liar) if isinstance(message, Request)]
     cluster.pause(liar)
-    say(cluster, liar, host, Response(asked.id, 0, True, msgpack.packb(report)))
+    send_messages(cluster, liar, host, Response(request.id, 0, True, msgpack.packb(report)))
     cluster.run(2.0)
     (reply,) = host.replies[number]
     assert json.loads(json.dumps(reply.item))["name"] == "shop"
 
 
-def test_events_of_a_deployment_are_told_to_its_members_alone() -> None:
+def test_events_of_a_deployment_are_visible_only_on_its_members() -> None:
     tap = Tap()
     cluster, members, others = two_members(1, app(2, resilience=2))
     cluster.watch(tap)

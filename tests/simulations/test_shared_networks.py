@@ -1,4 +1,4 @@
-"""One proxy serves several applications: they share a network, whatever becomes of hosts and agents."""
+"""Tests for shared networks: one proxy serves several applications, also when hosts fail and agents restart."""
 
 from __future__ import annotations
 
@@ -28,32 +28,32 @@ def application(name: str, service: str, networks: tuple[str, ...] = ("proxy",),
 
 
 FRONT, SHOP = application("front", "traefik"), application("shop", "web", (DEFAULT_NETWORK, "proxy"), replicas=2)
-APART = application("apart", "other", (DEFAULT_NETWORK,))
+ISOLATED = application("apart", "other", (DEFAULT_NETWORK,))
 
 
 def address(cluster: Cluster, application: str, slot: str, network: str = "edge") -> str:
-    """Where the running container on that slot is, by the document of its own host; empty: nowhere."""
+    """Return the address of the slot's container according to its own host's document, or "" if it has none."""
     for host in cluster.live():
         assert host.agent is not None
         held = {deployment.name: deployment for deployment in host.agent.deployments.values()}
         if application not in held or network not in held:
             continue
         if slot in [promise.slot for promise in held[application].state.promises_of(host.node)]:
-            known = slot if network == application else shared_slot(held[application].id, slot)
-            return held[network].state.allocation.addresses(DEFAULT_NETWORK).get((host.node, known), "")
+            address_key = slot if network == application else shared_slot(held[application].id, slot)
+            return held[network].state.allocation.addresses(DEFAULT_NETWORK).get((host.node, address_key), "")
     return ""
 
 
 def reached(cluster: Cluster, source: str, name: str) -> str:
-    """The address of the container that answers when the one at ``source`` connects to ``name``; empty: none."""
+    """Return the address that answers when the container at ``source`` connects to ``name``, or "" if none does."""
     assert cluster.wire is not None
-    asking = next((host for host in cluster.wire.hosts.values() if source and host.network_of(source)), None)
-    targets = asking.names(source, name) if asking else ()
+    source_network = next((host for host in cluster.wire.hosts.values() if source and host.network_of(source)), None)
+    targets = source_network.names(source, name) if source_network else ()
     return next((end for target in targets if (end := cluster.wire.reaches(source, target))), "")
 
 
-def serves(cluster: Cluster) -> bool:
-    """The proxy reaches a container of the shop."""
+def proxy_reaches_shop(cluster: Cluster) -> bool:
+    """Whether the proxy can reach a web container of the shop."""
     found = reached(cluster, address(cluster, "front", "traefik/1"), "web")
     return found != "" and found in (address(cluster, "shop", "web/1"), address(cluster, "shop", "web/2"))
 
@@ -63,19 +63,19 @@ def host_of(cluster: Cluster, slot: str) -> Host:
     return next(host for host in cluster.hosts if host.name == name)
 
 
-def served(seed: int, **options: Any) -> Cluster:
+def cluster_with_proxy(seed: int, **options: Any) -> Cluster:
     cluster = cluster_of(8, seed, has_private_networks=True, **options)
-    for place, spec in enumerate((NETWORK, FRONT, SHOP, APART)):
-        reply = cluster.deploy(cluster.hosts[place * 2], spec)
+    for index, spec in enumerate((NETWORK, FRONT, SHOP, ISOLATED)):
+        reply = cluster.deploy(cluster.hosts[index * 2], spec)
         assert reply.error is None, reply.error
-        cluster.run(1.5)  # Until all have heard who holds it.
-    assert cluster.run_until(lambda: serves(cluster), 20.0)
+        cluster.run(1.5)  # Wait until all nodes know the deployment's members.
+    assert cluster.run_until(lambda: proxy_reaches_shop(cluster), 20.0)
     return cluster
 
 
 @seeds
 def test_a_proxy_reaches_the_services_of_another_application_and_others_do_not(seed: int) -> None:
-    cluster = served(seed)
+    cluster = cluster_with_proxy(seed)
     web = address(cluster, "shop", "web/1")
     assert reached(cluster, web, "traefik") == address(cluster, "front", "traefik/1")
     assert reached(cluster, address(cluster, "shop", "web/1", "shop"), "db") == address(cluster, "shop", "db/1", "shop")
@@ -94,17 +94,19 @@ def refusal(cluster: Cluster, host: Host, operation: str, arguments: dict[str, A
 
 
 @seeds
-def test_a_name_in_a_shared_network_follows_its_service_when_the_host_dies(seed: int) -> None:
-    cluster = served(seed)
+def test_a_dns_name_in_a_shared_network_follows_its_service_after_a_host_failure(seed: int) -> None:
+    cluster = cluster_with_proxy(seed)
     proxy = host_of(cluster, "traefik/1")
     victims = {host_of(cluster, slot).name for slot in ("web/1", "web/2")} - {proxy.name}
     for host in cluster.hosts:
         if host.name in victims:
             cluster.kill(host)
-    assert cluster.run_until(lambda: {"web/1", "web/2"} <= cluster.running().keys() and serves(cluster), 60.0)
+    assert cluster.run_until(
+        lambda: {"web/1", "web/2"} <= cluster.running().keys() and proxy_reaches_shop(cluster), 60.0
+    )
 
 
-def test_a_deploy_makes_the_shared_network_that_is_missing_and_says_so() -> None:
+def test_a_deploy_creates_a_missing_shared_network_and_reports_it() -> None:
     cluster = cluster_of(3, 1, has_private_networks=True)
     (planned,) = cluster.answer(cluster.hosts[0], "deploy", {"spec": to_json(SHOP), "dry_run": True})["notes"]
     assert "the shared network 'edge' would be created" in planned
@@ -113,10 +115,10 @@ def test_a_deploy_makes_the_shared_network_that_is_missing_and_says_so() -> None
     assert "was created" in done
     cluster.run(3.0)
     assert cluster.answer(cluster.hosts[1], "deploy", {"spec": to_json(FRONT)})["notes"] == []
-    assert cluster.run_until(lambda: serves(cluster), 20.0)
+    assert cluster.run_until(lambda: proxy_reaches_shop(cluster), 20.0)
 
 
-def test_two_applications_that_made_their_network_apart_reach_each_other_when_they_meet() -> None:
+def test_applications_that_created_a_network_during_a_partition_connect_after_it_heals() -> None:
     cluster = cluster_of(4, 1, has_private_networks=True)
     cluster.partition(cluster.hosts[:2], cluster.hosts[2:])
     cluster.run(10.0)
@@ -124,18 +126,18 @@ def test_two_applications_that_made_their_network_apart_reach_each_other_when_th
         (note,) = cluster.answer(host, "deploy", {"spec": to_json(spec)})["notes"]
         assert "was created" in note
     cluster.heal()
-    assert cluster.run_until(lambda: serves(cluster), 120.0)
+    assert cluster.run_until(lambda: proxy_reaches_shop(cluster), 120.0)
 
 
-def edge_of(cluster: Cluster) -> dict[str, Any]:
-    """What operators see of the network."""
+def edge_status(cluster: Cluster) -> dict[str, Any]:
+    """Return the status of the shared network, as an operator sees it."""
     found: dict[str, Any] = cluster.answer(cluster.hosts[0], "status", {"app": "edge"})["network"]
     return found
 
 
 @seeds
-def test_places_in_a_shared_network_stay_while_agents_restart_and_the_document_goes_through_epochs(seed: int) -> None:
-    cluster = served(seed, changes_per_epoch=20)
+def test_addresses_in_a_shared_network_survive_agent_restarts_and_compaction(seed: int) -> None:
+    cluster = cluster_with_proxy(seed, changes_per_epoch=20)
     slots = (("front", "traefik/1"), ("shop", "web/1"), ("shop", "web/2"))
     before, started = [address(cluster, *slot) for slot in slots], cluster.started()
     assert all(before)
@@ -144,46 +146,46 @@ def test_places_in_a_shared_network_stay_while_agents_restart_and_the_document_g
         cluster.run(5.0)
     assert [address(cluster, *slot) for slot in slots] == before
     assert cluster.started() == started
-    assert serves(cluster)
+    assert proxy_reaches_shop(cluster)
 
 
 @seeds
-def test_a_shared_network_stays_while_it_is_used_and_can_be_removed_then(seed: int) -> None:
-    cluster = served(seed)
-    assert len(edge_of(cluster)["containers"]) == 3
+def test_a_shared_network_can_be_removed_only_when_it_is_unused(seed: int) -> None:
+    cluster = cluster_with_proxy(seed)
+    assert len(edge_status(cluster)["containers"]) == 3
     assert "in use by 3 containers" in refusal(cluster, cluster.hosts[5], "remove", {"app": "edge"})
     for name in ("front", "shop"):
         cluster.answer(cluster.hosts[0], "remove", {"app": name})
-    assert cluster.run_until(lambda: not edge_of(cluster)["containers"], 20.0)
+    assert cluster.run_until(lambda: not edge_status(cluster)["containers"], 20.0)
     cluster.run(60.0)
     assert len(cluster.answer(cluster.hosts[0], "status", {"app": "edge"})["members"]) == 3
     cluster.answer(cluster.hosts[5], "remove", {"app": "edge"})
 
 
-def test_a_network_and_an_application_cannot_have_one_name() -> None:
-    cluster = served(1)
-    taken = replace(APART, name="edge")
+def test_a_network_and_an_application_cannot_share_a_name() -> None:
+    cluster = cluster_with_proxy(1)
+    taken = replace(ISOLATED, name="edge")
     assert "taken by a shared network" in refusal(cluster, cluster.hosts[1], "deploy", {"spec": to_json(taken)})
     network = replace(NETWORK, name="shop")
     assert "taken by an application" in refusal(cluster, cluster.hosts[1], "deploy", {"spec": to_json(network)})
 
 
-def test_who_does_not_know_the_key_of_a_network_does_not_get_in() -> None:
-    cluster = served(1)
+def test_a_node_without_the_network_key_is_refused() -> None:
+    cluster = cluster_with_proxy(1)
     members = {member["name"] for member in cluster.answer(cluster.hosts[0], "status", {"app": "edge"})["members"]}
-    asking = next(host for host in cluster.hosts if host.name not in members)
-    asked = next(host for host in cluster.hosts if host.name in members)
-    assert asking.agent is not None
-    assert asked.agent is not None
-    (id,) = [id for id, deployment in asked.agent.deployments.items() if deployment.name == "edge"]
-    refused = asked.agent.counters["strangers_refused"]
-    query = OrphanQuery(id, (), (proof_of_instance("guessed", asking.node, asked.node),))
+    outsider = next(host for host in cluster.hosts if host.name not in members)
+    insider = next(host for host in cluster.hosts if host.name in members)
+    assert outsider.agent is not None
+    assert insider.agent is not None
+    (id,) = [id for id, deployment in insider.agent.deployments.items() if deployment.name == "edge"]
+    refused = insider.agent.counters["strangers_refused"]
+    query = OrphanQuery(id, (), (proof_of_instance("guessed", outsider.node, insider.node),))
 
     def ask(agent: Agent, now: float) -> list[Effect]:
-        agent.here.outbox.send(asked.node, query)
+        agent.here.outbox.send(insider.node, query)
         return agent.here.take_effects()
 
-    cluster.act(asking, ask)
+    cluster.act(outsider, ask)
     cluster.run(5.0)
-    assert asked.agent.counters["strangers_refused"] == refused + 1
-    assert id not in asking.agent.deployments
+    assert insider.agent.counters["strangers_refused"] == refused + 1
+    assert id not in outsider.agent.deployments

@@ -1,4 +1,6 @@
-"""A service with ``network_mode: service:NAME`` runs beside that one, in the network of its present container."""
+"""A sidecar (``network_mode: service:NAME``) runs on the same host as its owner NAME, in the owner's current network
+namespace.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +20,7 @@ WITH_DATA = {"mounts": (Mount(MountType.VOLUME, "data", "/data"),), "partition":
 
 
 def pairs(cluster: Cluster) -> int:
-    """How many sidecars run beside their owners, and have started after them; 0 if anything else runs."""
+    """Count the sidecars that run on their owner's host and started after it. Return 0 if any container is unpaired."""
     found = 0
     for host in cluster.live():
         present = host.engine.present(cluster.clock.now)
@@ -31,32 +33,32 @@ def pairs(cluster: Cluster) -> int:
     return found
 
 
-def home(cluster: Cluster, slot: str):
+def host_of(cluster: Cluster, slot: str):
     return next(host for host in cluster.hosts if host.name in cluster.running()[slot])
 
 
 @seeds
-def test_a_sidecar_goes_with_its_owner_through_an_update_a_death_a_partition_and_a_drain(seed: int) -> None:
+def test_a_sidecar_follows_its_owner_through_an_update_a_host_failure_a_partition_and_a_drain(seed: int) -> None:
     cluster = settled(cluster_of(6, seed, has_private_networks=True), Spec("shop", (APP, VPN)))
     assert pairs(cluster) == 2
     settled(cluster, Spec("shop", (APP, replace(VPN, image="vpn:2"))))
     cluster.run(10.0)
     assert pairs(cluster) == 2
-    cluster.kill(home(cluster, "vpn/1"))
+    cluster.kill(host_of(cluster, "vpn/1"))
     assert cluster.run_until(lambda: pairs(cluster) == 2, 20.0)
-    cluster.cut(home(cluster, "vpn/2"))
+    cluster.cut(host_of(cluster, "vpn/2"))
     assert cluster.run_until(lambda: pairs(cluster) == 4, 90.0)
     cluster.heal()
     assert cluster.run_until(lambda: pairs(cluster) == 2, 90.0)
     cluster.run(60.0)
     assert growth(cluster, 70.0) == []
-    leaving = home(cluster, "vpn/1")
+    leaving = host_of(cluster, "vpn/1")
     assert cluster.command(leaving, "leave", {}, 60.0).error is None
-    assert cluster.run_until(lambda: pairs(cluster) == 2 and home(cluster, "vpn/1") is not leaving, 30.0)
+    assert cluster.run_until(lambda: pairs(cluster) == 2 and host_of(cluster, "vpn/1") is not leaving, 30.0)
 
 
 @pytest.mark.parametrize("data", [{}, WITH_DATA], ids=["without data", "with data"])
-def test_a_service_that_becomes_a_sidecar_meets_its_owner_where_the_data_are(data: dict) -> None:
+def test_a_service_that_becomes_a_sidecar_is_paired_on_the_host_that_has_its_data(data: dict) -> None:
     app, vpn = replace(APP, replicas=1, **data), replace(VPN, replicas=1)
     cluster = cluster_of(4, 1, has_private_networks=True)
     settled(cluster, Spec("shop", (replace(app, network_mode="bridge", network_of=""), vpn)))
@@ -67,12 +69,12 @@ def test_a_service_that_becomes_a_sidecar_meets_its_owner_where_the_data_are(dat
     assert cluster.running()["app/1"] == before["app/1" if data else "vpn/1"]
 
 
-def test_global_services_meet_on_each_node_without_private_networks_too() -> None:
+def test_global_services_are_paired_on_each_node_without_private_networks() -> None:
     services = tuple(replace(service, mode=Mode.GLOBAL, replicas=1) for service in (APP, VPN))
     assert pairs(settled(cluster_of(3, 1), Spec("shop", services))) == 3
 
 
-def test_status_says_for_whom_a_sidecar_waits() -> None:
+def test_status_names_the_replica_that_a_sidecar_waits_for() -> None:
     cluster, nowhere = cluster_of(3, 1), (Constraint("node.hostname", True, "nobody"),)
     cluster.deploy(cluster.hosts[0], Spec("shop", (APP, replace(VPN, constraints=nowhere))))
     cluster.run(10.0)

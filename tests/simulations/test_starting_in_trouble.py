@@ -1,4 +1,4 @@
-"""Agents that start with a full disk, a slow clock, a new address or somebody else's name."""
+"""Tests for agents that start with a full disk, a clock that is behind, a new address or a duplicate node name."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ seeds = pytest.mark.parametrize("seed", SEEDS)
 FULL = "no space left on the disk"
 
 
-def troubles(cluster: Cluster, host: Host) -> dict[str, Any]:
-    """What ``gary doctor`` finds wrong, by check."""
+def doctor_problems(cluster: Cluster, host: Host) -> dict[str, Any]:
+    """Return the findings of ``gary doctor`` that are not "ok", keyed by check name."""
     return {found["check"]: found for found in cluster.answer(host, "doctor")["findings"] if found["verdict"] != "ok"}
 
 
-def told(host: Host, kind: str) -> list[str]:
+def event_messages(host: Host, kind: str) -> list[str]:
     assert host.agent is not None
     return [event.message for event in host.agent.events if event.kind == kind]
 
@@ -34,7 +34,7 @@ def boot_with_full_disk(cluster: Cluster, host: Host) -> None:
 
 
 def renumber(cluster: Cluster) -> None:
-    """All hosts boot at new addresses."""
+    """Reboot all hosts with new IP addresses."""
     for host in cluster.hosts:
         cluster.kill(host)
     for host in cluster.hosts:
@@ -44,7 +44,7 @@ def renumber(cluster: Cluster) -> None:
 
 
 @seeds
-def test_on_a_full_disk_a_node_runs_what_it_promised_in_silence_and_rejoins_when_there_is_room(seed: int) -> None:
+def test_a_node_with_a_full_disk_runs_its_slots_offline_and_rejoins_when_space_is_freed(seed: int) -> None:
     cluster, safely, tap = cluster_of(3, seed), Safely(), Tap()
     cluster.watch(safely)
     host = settled(cluster, app(6)).hosts[0]
@@ -62,23 +62,23 @@ def test_on_a_full_disk_a_node_runs_what_it_promised_in_silence_and_rejoins_when
     assert runs(cluster, 6)
     assert is_whole(cluster, host)
     assert cluster.started().items() <= before.items()
-    assert troubles(cluster, host) == {}
+    assert doctor_problems(cluster, host) == {}
     assert safely.violations == []
 
 
-def test_a_witness_that_started_on_a_full_disk_takes_nothing_from_the_peers_that_it_did_not_hear() -> None:
+def test_a_witness_that_started_on_a_full_disk_does_not_take_over_slots_of_uncontacted_peers() -> None:
     cluster = settled(cluster_of(3, seed=1), app(1))
     witness = next(host for host in cluster.hosts if not per_host(cluster)[host.name])
-    before, promises = cluster.started(), told(witness, "promise")
+    before, promises = cluster.started(), event_messages(witness, "promise")
     boot_with_full_disk(cluster, witness)
     cluster.run(60.0)
     witness.storage.failing = None
     cluster.run(30.0)
-    assert (cluster.started(), told(witness, "promise")) == (before, promises)
-    assert troubles(cluster, witness) == {}
+    assert (cluster.started(), event_messages(witness, "promise")) == (before, promises)
+    assert doctor_problems(cluster, witness) == {}
 
 
-def test_a_node_that_started_on_a_full_disk_answers_with_the_reason_and_keeps_no_command_for_later() -> None:
+def test_a_node_that_started_on_a_full_disk_rejects_commands_with_the_reason_and_queues_none() -> None:
     cluster = settled(cluster_of(2, seed=1), app(2))
     host, other = cluster.hosts
     boot_with_full_disk(cluster, host)
@@ -88,7 +88,7 @@ def test_a_node_that_started_on_a_full_disk_answers_with_the_reason_and_keeps_no
         assert FULL in str(cluster.command(host, operation, {"app": "shop", "peer": other.address}).error)
     assert FULL in str(cluster.answer(host, "status", {"app": "shop"}))
     assert "shop" in str(cluster.answer(host, "ps"))
-    found = troubles(cluster, host)
+    found = doctor_problems(cluster, host)
     assert FULL in found["disk"]["what"]
     assert "'disk'" in found["members"]["remedy"]
     host.storage.failing = None
@@ -102,16 +102,16 @@ def test_a_new_node_does_not_start_on_a_full_disk() -> None:
         boot_with_full_disk(cluster, cluster.hosts[0])
 
 
-def test_a_node_whose_clock_is_two_years_slow_blames_the_clock_and_not_the_root() -> None:
+def test_a_node_whose_clock_is_two_years_behind_reports_the_clock_and_not_the_root_ca() -> None:
     cluster = cluster_of(3, seed=1)
     host, peer = cluster.hosts[0], Peer("", cluster.hosts[1].address)
     host.wall_skew_s = -731 * 86_400.0
-    cluster.cut(host)  # The certificates of a simulation have no dates.
+    cluster.cut(host)  # Simulated certificates have no validity dates.
     cluster.restart(host)
     for _ in range(3):
         cluster.run(1.0)
         cluster.act(host, lambda agent, now: agent.unreachable(peer, NOT_TRUSTED, now))
-    found = troubles(cluster, host)
+    found = doctor_problems(cluster, host)
     assert list(found) == ["clock", "members"]
     assert "2 years behind" in found["clock"]["what"]
     assert "'clock'" in found["members"]["remedy"]
@@ -119,17 +119,17 @@ def test_a_node_whose_clock_is_two_years_slow_blames_the_clock_and_not_the_root(
     host.wall_skew_s = 0.0
     cluster.heal()
     cluster.run(20.0)
-    behind, mended = told(host, "clock")
+    behind, recovered = event_messages(host, "clock")
     assert "731 days behind" in behind
-    assert "no longer" in mended
-    assert (told(host, "trust"), troubles(cluster, host)) == ([], {})
+    assert "no longer" in recovered
+    assert (event_messages(host, "trust"), doctor_problems(cluster, host)) == ([], {})
 
 
-def test_hosts_that_all_have_new_addresses_name_their_lost_peers_and_the_cure() -> None:
+def test_doctor_names_the_lost_peers_and_the_fix_after_all_addresses_change() -> None:
     cluster = cluster_of(3, seed=1)
     renumber(cluster)
     cluster.restart(cluster.hosts[0])
-    found = troubles(cluster, cluster.hosts[0])["members"]
+    found = doctor_problems(cluster, cluster.hosts[0])["members"]
     assert found["verdict"] == "problem"
     assert found["what"] == "unreachable nodes: n1 (last seen at 10.0.1.1:7946), n2 (last seen at 10.0.2.1:7946)"
     assert "'gary join HOST:PORT'" in found["remedy"]
@@ -140,47 +140,47 @@ def test_hosts_that_all_have_new_addresses_name_their_lost_peers_and_the_cure() 
 def test_hosts_that_all_have_new_addresses_join_again_without_a_token(seed: int, joins: list[tuple[int, int]]) -> None:
     cluster = settled(cluster_of(4, seed), app(4))
     renumber(cluster)
-    for one, other in joins:
-        cluster.answer(cluster.hosts[one], "join", {"peer": cluster.hosts[other].address})
+    for joiner, other in joins:
+        cluster.answer(cluster.hosts[joiner], "join", {"peer": cluster.hosts[other].address})
     cluster.run(30.0)
     assert cluster.sees_all()
     assert runs(cluster, 4)
-    assert [troubles(cluster, host) for host in cluster.hosts] == [{}] * 4
+    assert [doctor_problems(cluster, host) for host in cluster.hosts] == [{}] * 4
 
 
-def test_a_node_that_has_lost_its_peers_gets_into_no_other_cluster_without_a_token() -> None:
+def test_a_node_that_lost_its_peers_cannot_join_another_cluster_without_a_token() -> None:
     cluster = settled(cluster_of(2, seed=1), app(2))
     stranger = cluster.add()
     renumber(cluster)
     assert "do not trust" in str(cluster.command(cluster.hosts[0], "join", {"peer": stranger.address}).error)
 
 
-def test_a_lost_peer_that_is_gone_for_good_is_expelled_by_its_name() -> None:
+def test_a_permanently_lost_peer_can_be_expelled_by_name() -> None:
     cluster = cluster_of(2, seed=1)
     renumber(cluster)
     cluster.answer(cluster.hosts[0], "expel", {"node": "n1"})
-    assert troubles(cluster, cluster.hosts[0]) == {}
+    assert doctor_problems(cluster, cluster.hosts[0]) == {}
 
 
-def test_the_last_peer_is_not_lost_if_it_has_left() -> None:
+def test_a_last_peer_that_left_is_not_reported_as_lost() -> None:
     cluster = cluster_of(2, seed=1)
     cluster.answer(cluster.hosts[1], "leave")
     cluster.run(5.0)
     cluster.restart(cluster.hosts[0])
     cluster.run(1.0)
-    assert troubles(cluster, cluster.hosts[0]) == {}
+    assert doctor_problems(cluster, cluster.hosts[0]) == {}
 
 
-def test_two_live_nodes_with_one_name_are_told_apart_by_id_and_address() -> None:
+def test_two_live_nodes_with_the_same_name_are_listed_by_id_and_address() -> None:
     cluster = cluster_of(3, seed=1)
     other, original, clone = cluster.hosts
     clone.name = original.name
     cluster.restart(clone)
     cluster.run(5.0)
     for host in cluster.hosts:
-        what = troubles(cluster, host)["names"]["what"]
-        assert what.startswith("2 nodes are named n1")
-        assert all(f"{twin.node[:8]} at {twin.address}" in what for twin in (original, clone))
+        message = doctor_problems(cluster, host)["names"]["what"]
+        assert message.startswith("2 nodes are named n1")
+        assert all(f"{twin.node[:8]} at {twin.address}" in message for twin in (original, clone))
     cluster.kill(original)
     cluster.run(15.0)
-    assert "names" not in troubles(cluster, other)
+    assert "names" not in doctor_problems(cluster, other)

@@ -29,7 +29,9 @@ ELSEWHERE = replace(WORKER, networks=(DEFAULT_NETWORK,), links=(), dns=())
 
 def shop(*services: Service) -> Spec:
     used = {network for service in services for network in service.networks}
-    return Spec("shop", services, networks=tuple(one for one in (EDGE, Network("store")) if one.name in used))
+    return Spec(
+        "shop", services, networks=tuple(candidate for candidate in (EDGE, Network("store")) if candidate.name in used)
+    )
 
 
 def remove(traffic: Traffic) -> None:
@@ -51,7 +53,7 @@ def on(host: int, service: Service) -> Service:
 
 
 @pytest.mark.parametrize("stop", STOPS)
-def test_a_container_reaches_all_that_it_did_until_it_exits(stop: str) -> None:
+def test_a_stopping_container_keeps_its_connectivity_until_it_exits(stop: str) -> None:
     traffic = traffic_of(QUEUE, shop(DB, WORKER), hosts=4, stop_s=STOP_S)
     worker, db, broker = (traffic.one(slot) for slot in ("worker/1", "db/1", "broker/1"))
     assert worker.host not in (db.host, broker.host)
@@ -61,15 +63,15 @@ def test_a_container_reaches_all_that_it_did_until_it_exits(stop: str) -> None:
     while traffic.runs(worker):
         assert worker.reaches("db") == worker.reaches("database") == db.addresses
         assert worker.reaches("broker") == broker.addresses
-        clients = [client for one in network.applied.networks for client in one.clients]
-        assert [one.resolvers for one in clients if one.address in worker.addresses] == [WORKER.dns] * 3
+        clients = [client for applied in network.applied.networks for client in applied.clients]
+        assert [client.resolvers for client in clients if client.address in worker.addresses] == [WORKER.dns] * 3
         assert traffic.cluster.clock.now < began_s + 30.0
         traffic.cluster.run(0.1)
     assert traffic.cluster.clock.now >= began_s + STOP_S
 
 
 @pytest.mark.parametrize("order", Order)
-def test_a_container_keeps_a_network_that_nothing_else_of_its_application_is_in(order: Order) -> None:
+def test_a_stopping_container_keeps_a_network_that_its_application_no_longer_uses(order: Order) -> None:
     alone = Service("worker", image="worker", networks=(DEFAULT_NETWORK, "edge"), update=Update(order=order))
     traffic = traffic_of(QUEUE, shop(alone), stop_s=STOP_S)
     worker, broker = traffic.one("worker/1"), traffic.one("broker/1")
@@ -80,7 +82,7 @@ def test_a_container_keeps_a_network_that_nothing_else_of_its_application_is_in(
     assert not traffic.runs(worker)
 
 
-def test_a_service_answers_in_a_network_that_the_file_has_dropped_until_it_is_updated() -> None:
+def test_a_service_stays_reachable_in_a_dropped_network_until_it_is_updated() -> None:
     db = replace(DB, replicas=2)
     traffic = traffic_of(shop(db, replace(WORKER, networks=("store",))), stop_s=STOP_S)
     worker = traffic.one("worker/1")
@@ -89,11 +91,11 @@ def test_a_service_answers_in_a_network_that_the_file_has_dropped_until_it_is_up
     assert worker.reaches("db") == traffic.one("db/2").addresses
 
 
-# Removing
+# Removing an application
 
 
 def chain(**api: Any) -> Spec:
-    """``web`` on n2 needs ``api`` on n1, which needs ``db`` on n0. Nothing needs ``cron``."""
+    """Return a spec where ``web`` (n2) needs ``api`` (n1), which needs ``db`` (n0). ``cron`` is independent."""
     services = (
         on(1, Service("api", image="api", depends_on=(Dependency("db"),), **api)),
         on(0, Service("cron", image="cron")),
@@ -120,7 +122,7 @@ def test_a_removal_stops_each_service_when_its_dependents_have_exited() -> None:
     progress = cluster.answer(cluster.hosts[0], "holders", {"app": "shop"})["removal"]
     assert progress == [{"service": "api", "waits_for": []}, {"service": "db", "waits_for": ["api"]}]
     assert cluster.run_until(lambda: is_gone(traffic), 2 * STOP_S)
-    assert [(one.slot, one.beside) for one in traffic.signals[2:]] == [("api/1", ["db/1"]), ("db/1", [])]
+    assert [(signal.slot, signal.beside) for signal in traffic.signals[2:]] == [("api/1", ["db/1"]), ("db/1", [])]
     cluster.run(1.0)
     assert not any(host.private_network and host.private_network.applied.networks for host in cluster.hosts)
 
@@ -132,14 +134,14 @@ def test_the_order_holds_through_a_service_without_replicas() -> None:
     assert (traffic.signals[-1].slot, traffic.signals[-1].beside) == ("db/1", [])
 
 
-def test_a_dead_member_delays_a_removal_only_until_it_is_found_dead() -> None:
+def test_a_dead_member_delays_a_removal_only_until_it_is_declared_dead() -> None:
     traffic = traffic_of(chain())
     traffic.cluster.kill(traffic.cluster.hosts[2])
     remove(traffic)
     assert traffic.cluster.run_until(lambda: is_gone(traffic), 10.0)
 
 
-def test_a_dependent_that_never_exits_is_waited_for_no_longer_than_the_grace_periods() -> None:
+def test_a_dependent_that_never_exits_delays_a_removal_only_for_the_grace_periods() -> None:
     traffic = traffic_of(chain(stop_grace_period_s=20.0))
     traffic.cluster.hosts[1].timing.stop_s = (600.0, 600.0)
     remove(traffic)
@@ -149,7 +151,7 @@ def test_a_dependent_that_never_exits_is_waited_for_no_longer_than_the_grace_per
     assert "db/1" in signalled(traffic)
 
 
-def test_a_released_member_is_waited_for_until_its_containers_have_exited() -> None:
+def test_a_removal_waits_for_the_containers_of_a_member_that_runs_an_older_release() -> None:
     traffic = traffic_of(chain(), stop_s=STOP_S)
     older = traffic.cluster.hosts[2]
     older.release = max(releases())
@@ -157,4 +159,4 @@ def test_a_released_member_is_waited_for_until_its_containers_have_exited() -> N
     traffic.cluster.run(10.0)
     remove(traffic)
     assert traffic.cluster.run_until(lambda: is_gone(traffic), 3 * STOP_S + 3.0)
-    assert [(one.slot, one.beside) for one in traffic.signals[2:]] == [("api/1", ["db/1"]), ("db/1", [])]
+    assert [(signal.slot, signal.beside) for signal in traffic.signals[2:]] == [("api/1", ["db/1"]), ("db/1", [])]

@@ -1,4 +1,4 @@
-"""Many membership cores in virtual time: what an anomaly holds back, and in which order it goes on."""
+"""Tests for the SWIM simulator: which work an anomaly (a stalled agent) delays, and in which order it resumes."""
 
 import pytest
 
@@ -10,22 +10,22 @@ from simulations.swarm import Agent, Anomaly, Swarm
 def settled(count: int = 5, config: SwimConfig | None = None, read_s: float = 0.0001) -> tuple[Swarm, list[str]]:
     deaths: list[str] = []
 
-    def told(agent: Agent, change: MemberChanged, now: float) -> None:
+    def record_death(agent: Agent, change: MemberChanged, now: float) -> None:
         if change.member.status is Status.DEAD:
             deaths.append(f"{agent.index} holds {change.member.node[:2]} dead")
 
-    swarm = Swarm(config or swim(), 1, told=told, read_s=read_s)
+    swarm = Swarm(config or swim(), 1, told=record_death, read_s=read_s)
     swarm.join_all(count)
     swarm.run(10.0)
     return swarm, deaths
 
 
-def holds(agent: Agent, other: Agent) -> Status | None:
+def status_seen_by(agent: Agent, other: Agent) -> Status | None:
     member = agent.swim.member(other.swim.node)
     return member.status if member else None
 
 
-def test_a_blocked_agent_sends_nothing_and_wakes_to_find_that_its_probe_has_failed() -> None:
+def test_a_blocked_agent_sends_nothing_and_its_probe_fails_when_it_resumes() -> None:
     swarm, _ = settled()
     agent = swarm.agents[1]
     swarm.begin_anomaly(agent, Anomaly.BLOCKED)
@@ -44,7 +44,7 @@ def test_a_blocked_agent_sends_nothing_and_wakes_to_find_that_its_probe_has_fail
     assert not agent.held_frames
 
 
-def test_what_waited_is_read_in_order_one_frame_at_a_time_and_not_while_the_next_anomaly_lasts() -> None:
+def test_held_frames_are_read_one_at_a_time_in_order_and_not_during_the_next_anomaly() -> None:
     swarm, _ = settled(read_s=0.01)
     agent = swarm.agents[1]
     swarm.begin_anomaly(agent, Anomaly.BLOCKED)
@@ -60,17 +60,17 @@ def test_what_waited_is_read_in_order_one_frame_at_a_time_and_not_while_the_next
 
 
 @pytest.mark.parametrize(("kind", "is_dead"), [(Anomaly.BLOCKED, True), (Anomaly.FROZEN, False)])
-def test_suspicions_run_out_at_a_blocked_agent_and_not_at_a_frozen_one(kind: Anomaly, is_dead: bool) -> None:
+def test_suspicions_expire_on_a_blocked_agent_but_not_on_a_frozen_one(kind: Anomaly, is_dead: bool) -> None:
     swarm, deaths = settled()
     agent, other = swarm.agents[1], swarm.agents[2]
     swarm.silence(other)
-    assert swarm.run_until(lambda: holds(agent, other) is Status.SUSPECT, 10.0) is not None
+    assert swarm.run_until(lambda: status_seen_by(agent, other) is Status.SUSPECT, 10.0) is not None
     swarm.begin_anomaly(agent, kind)
     swarm.run(8.0)
     assert (f"1 holds {other.swim.node[:2]} dead" in deaths) is is_dead
 
 
-def test_whoever_is_killed_is_refused_and_who_falls_silent_is_not() -> None:
+def test_a_killed_agent_refuses_connections_but_a_silent_one_does_not() -> None:
     swarm, _ = settled()
     swarm.silence(swarm.agents[4])
     swarm.run(3.0)
@@ -81,7 +81,7 @@ def test_whoever_is_killed_is_refused_and_who_falls_silent_is_not() -> None:
     assert sum(agent.swim.counters().get("unreachable", 0) for agent in swarm.agents) > 0
 
 
-def test_a_restarted_agent_is_back_in_everybody_s_view() -> None:
+def test_a_restarted_agent_is_seen_by_all_agents_again() -> None:
     swarm, deaths = settled()
     agent = swarm.agents[3]
     swarm.kill(agent)
@@ -91,7 +91,7 @@ def test_a_restarted_agent_is_back_in_everybody_s_view() -> None:
     assert swarm.run_until(swarm.all_see_all, 10.0) is not None
 
 
-def test_a_cut_link_carries_nothing_one_way() -> None:
+def test_a_cut_link_drops_frames_in_the_cut_direction() -> None:
     swarm, _ = settled()
     first, second = swarm.agents[:2]
     swarm.cut = lambda sender, receiver: (sender, receiver) == (first.index, second.index)

@@ -1,4 +1,4 @@
-"""Simulated couriers fail where real ones would."""
+"""Simulated transfer workers fail in the same situations as real ones."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def fetch(cluster: Cluster, *sources: Source) -> Any:
 
 
 @pytest.mark.parametrize(
-    ("trouble", "reason"),
+    ("fault", "reason"),
     [
         (lambda cluster: cluster.cut(cluster.hosts[0]), "received no data"),
         (lambda cluster: cluster.kill(cluster.hosts[0]), "received no data"),
@@ -48,10 +48,10 @@ def fetch(cluster: Cluster, *sources: Source) -> Any:
         (lambda cluster: setattr(cluster.hosts[2].storage, "failing", "full"), "no space left"),
     ],
 )
-def test_a_transfer_breaks_off_and_goes_on_where_it_was(
-    cluster: Cluster, trouble: Callable[[Cluster], None], reason: str
+def test_an_interrupted_transfer_resumes_where_it_stopped(
+    cluster: Cluster, fault: Callable[[Cluster], None], reason: str
 ) -> None:
-    cluster.clock.after(2.0, trouble, cluster)
+    cluster.clock.after(2.0, fault, cluster)
     assert reason in fetch(cluster, source(cluster, 0)).reason
     presence = answer(cluster, cluster.hosts[2], Find("id", IMAGE))
     assert not presence.is_loaded
@@ -62,7 +62,7 @@ def test_a_transfer_breaks_off_and_goes_on_where_it_was(
     assert cluster.counters["content_bytes"] == SIZE_BYTES
 
 
-def test_what_still_arrives_is_passed_on(cluster: Cluster) -> None:
+def test_an_image_is_forwarded_while_it_is_still_downloading(cluster: Cluster) -> None:
     cluster.transfer_service.ask(cluster.hosts[1], Fetch("id", IMAGE, (source(cluster, 0),)), lambda answer: None)
     began = cluster.clock.now
     assert answer(cluster, cluster.hosts[2], Fetch("id", IMAGE, (source(cluster, 1),))) is None
@@ -79,7 +79,7 @@ def test_a_ticket_is_good_for_what_it_names_alone(cluster: Cluster) -> None:
     assert cluster.transfer_service.holders(cluster.hosts, blob.digest) == [first]
 
 
-def test_only_what_gary_has_brought_is_removed(cluster: Cluster) -> None:
+def test_cleanup_removes_only_images_that_gary_fetched(cluster: Cluster) -> None:
     fetch(cluster, source(cluster, 0))
     answer(cluster, cluster.hosts[2], Keep({"id": None}))
     assert answer(cluster, cluster.hosts[2], Find("id", IMAGE)) == Presence(True, True, SIZE_BYTES)
@@ -88,7 +88,7 @@ def test_only_what_gary_has_brought_is_removed(cluster: Cluster) -> None:
     assert cluster.transfer_service.holders(cluster.hosts, IMAGE.pin.variants[0].id) == cluster.hosts[:1]
 
 
-def test_a_private_image_is_pulled_with_a_login_by_its_digest_wherever_its_tag_has_moved(cluster: Cluster) -> None:
+def test_a_private_image_is_pulled_by_digest_with_credentials_after_its_tag_moved(cluster: Cluster) -> None:
     host, first = cluster.hosts[1], make_image("img", Origin.PRIVATE)
     cluster.registry.push("img", first)
     assert RegistryTrouble.LOGIN_REFUSED in answer(cluster, host, QueryRegistry("img")).reason

@@ -1,4 +1,4 @@
-"""Whole agents in virtual time: bad images, engines that go away, full disks, wrong clocks."""
+"""Simulated failures on a single host: bad images, container engine outages, full disks and wrong clocks."""
 
 import pytest
 
@@ -34,7 +34,7 @@ def changes(cluster: Cluster) -> dict[str, int]:
     }
 
 
-def test_new_slots_go_past_the_host_that_has_just_failed_to_get_the_image_for_a_while() -> None:
+def test_new_slots_temporarily_avoid_a_host_that_failed_to_get_the_image() -> None:
     cluster = cluster_of(4, 1)
     unlucky = cluster.hosts[2]
     unlucky.engine.lose_image("img")
@@ -54,11 +54,11 @@ def test_new_slots_go_past_the_host_that_has_just_failed_to_get_the_image_for_a_
 
 @pytest.mark.long
 @seeds
-@pytest.mark.parametrize("trouble", ["exits", "missing", "refused"])
-def test_a_container_that_cannot_run_tries_two_nodes_and_the_document_stops_growing(seed: int, trouble: str) -> None:
+@pytest.mark.parametrize("failure", ["exits", "missing", "refused"])
+def test_a_container_that_cannot_run_tries_two_nodes_and_the_document_stops_growing(seed: int, failure: str) -> None:
     cluster = cluster_of(5, seed)
     for host in cluster.hosts:
-        match trouble:
+        match failure:
             case "exits":
                 host.engine.behave("bad", Behaviour(ends_after_s=0.3, exit_code=3))
             case "missing":
@@ -74,13 +74,13 @@ def test_a_container_that_cannot_run_tries_two_nodes_and_the_document_stops_grow
     status = cluster.answer(cluster.hosts[3], "status", {"app": "shop"})
     (slot,) = status["slots"]
     assert slot["state"] == PromiseState.FAILING
-    words = {"exits": "code 3", "missing": "bad", "refused": "no such device"}
-    assert words[trouble] in slot["reason"]
+    expected = {"exits": "code 3", "missing": "bad", "refused": "no such device"}
+    assert expected[failure] in slot["reason"]
     assert status["state"] == "degraded"
 
 
 @seeds
-def test_an_image_that_arrives_later_heals_the_slot(seed: int) -> None:
+def test_a_slot_recovers_when_its_image_becomes_available(seed: int) -> None:
     cluster = cluster_of(5, seed)
     for host in cluster.hosts:
         host.engine.lose_image("late")
@@ -93,7 +93,7 @@ def test_an_image_that_arrives_later_heals_the_slot(seed: int) -> None:
 
 
 @seeds
-def test_a_container_that_crashes_is_started_again_where_it_was(seed: int) -> None:
+def test_a_crashed_container_is_restarted_on_the_same_host(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(5))
     where = cluster.running()
     victim = cluster.hosts[1]
@@ -117,7 +117,7 @@ def test_a_health_check_decides_when_a_slot_is_healthy(seed: int) -> None:
 
 
 @seeds
-def test_a_container_whose_check_fails_is_started_again_where_it_was(seed: int) -> None:
+def test_an_unhealthy_container_is_restarted_on_the_same_host(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(5, healthcheck=CHECK))
     before = cluster.started()
     victim = cluster.hosts[1]
@@ -132,41 +132,41 @@ def test_a_container_whose_check_fails_is_started_again_where_it_was(seed: int) 
 
 
 @seeds
-def test_a_container_whose_check_fails_again_and_again_moves_to_a_host_where_it_passes(seed: int) -> None:
+def test_a_repeatedly_unhealthy_container_moves_to_another_host(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(1, healthcheck=CHECK))
     (name,) = per_host(cluster)
     victim = next(host for host in cluster.hosts if host.name == name)
 
-    def sicken() -> bool:
+    def fail_checks_until_moved() -> bool:
         for container in victim.engine.present(cluster.clock.now):
             if container.state is ContainerState.RUNNING and container.health is not Health.UNHEALTHY:
                 victim.engine.set_health(container.id, Health.UNHEALTHY)
         return per_host(cluster)[victim.name] == 0
 
-    assert cluster.run_until(sicken, 120.0)
+    assert cluster.run_until(fail_checks_until_moved, 120.0)
     assert cluster.run_until(lambda: is_whole(cluster, cluster.hosts[0]), 60.0)
 
 
 @seeds
-def test_an_engine_that_is_away_for_a_moment_costs_nothing(seed: int) -> None:
+def test_a_short_engine_outage_restarts_no_container(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(10))
     before = cluster.started()
     cluster.hosts[2].engine.go_down()
     cluster.run(15.0)
-    trouble = cluster.answer(cluster.hosts[0], "status", {"app": "shop"})
-    assert "engine does not answer" in str(trouble)
+    status = cluster.answer(cluster.hosts[0], "status", {"app": "shop"})
+    assert "engine does not answer" in str(status)
     cluster.hosts[2].engine.come_up()
     cluster.run(15.0)
     assert cluster.started() == before
     assert all(is_whole(cluster, host) for host in cluster.hosts)
 
 
-def test_the_simulated_client_of_an_engine_is_as_patient_as_the_real_one() -> None:
+def test_the_simulated_engine_client_has_the_same_timeouts_as_the_real_one() -> None:
     assert (driver.LOOK_S_MAX, driver.OPERATE_S_MAX) == (docker.REQUEST_S_MAX, docker.START_S_MAX)
 
 
 @seeds
-def test_an_engine_that_hangs_is_away_once_its_client_gives_up_and_costs_no_container(seed: int) -> None:
+def test_a_hanging_engine_counts_as_down_after_the_timeout_and_no_container_restarts(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(10))
     before = cluster.started()
     host = cluster.hosts[2]
@@ -185,11 +185,11 @@ def test_an_engine_that_hangs_is_away_once_its_client_gives_up_and_costs_no_cont
 
 
 @seeds
-def test_what_an_engine_that_hung_does_after_nobody_waits_for_it_is_found_and_kept(seed: int) -> None:
+def test_a_container_that_a_hanging_engine_starts_after_the_timeout_is_adopted(seed: int) -> None:
     cluster = settled(cluster_of(3, seed), app(3))
     host = cluster.hosts[1]
     (container,) = host.engine.present(cluster.clock.now)
-    # To start a container takes long enough for the engine to hang meanwhile.
+    # Make the container start slowly enough that the engine hangs during the start.
     host.timing.engine_late_s = 3.0
     host.engine.crash(container.id, cluster.clock.now)
     cluster.run(2.5)
@@ -206,13 +206,13 @@ def test_what_an_engine_that_hung_does_after_nobody_waits_for_it_is_found_and_ke
 
 
 @seeds
-@pytest.mark.parametrize("agent", ["that lives on", "that starts anew"])
-def test_an_engine_that_is_away_takes_no_slot_of_a_global_service_from_its_node(seed: int, agent: str) -> None:
+@pytest.mark.parametrize("agent", ["keeps running", "restarts"])
+def test_an_engine_outage_does_not_remove_the_replica_of_a_global_service(seed: int, agent: str) -> None:
     cluster = settled(cluster_of(4, seed), app(1, mode=Mode.GLOBAL))
     before = cluster.started()
     host = cluster.hosts[2]
     host.engine.go_down()
-    if agent == "that starts anew":
+    if agent == "restarts":
         cluster.restart(host)
     cluster.run(12.0)
     host.engine.come_up()
@@ -222,7 +222,7 @@ def test_an_engine_that_is_away_takes_no_slot_of_a_global_service_from_its_node(
 
 
 @seeds
-def test_an_engine_that_stays_away_gives_its_slots_to_others_and_doubles_nothing_when_it_returns(seed: int) -> None:
+def test_a_long_engine_outage_causes_failover_and_leaves_no_duplicates_afterwards(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(10))
     host = cluster.hosts[2]
     host.sees_processes = False
@@ -237,36 +237,34 @@ def test_an_engine_that_stays_away_gives_its_slots_to_others_and_doubles_nothing
 
 
 @seeds
-@pytest.mark.parametrize("trouble", ["hangs", "is down"])
-def test_a_program_that_lives_without_its_engine_runs_once_and_is_replaced_when_it_ends(
-    seed: int, trouble: str
-) -> None:
+@pytest.mark.parametrize("failure", ["hangs", "is down"])
+def test_a_container_that_outlives_its_engine_is_replaced_only_when_it_exits(seed: int, failure: str) -> None:
     cluster = settled(cluster_of(4, seed), app(1, ports=(Port(80),)))
     before = cluster.started()
-    (keeper,) = [host for host in cluster.hosts if host.engine.present(cluster.clock.now)]
-    rest = [host for host in cluster.hosts if host is not keeper]
-    if trouble == "hangs":
-        cluster.driver.set_engine_hanging(keeper, hangs=True)
+    (slot_host,) = [host for host in cluster.hosts if host.engine.present(cluster.clock.now)]
+    rest = [host for host in cluster.hosts if host is not slot_host]
+    if failure == "hangs":
+        cluster.driver.set_engine_hanging(slot_host, hangs=True)
     else:
-        keeper.engine.go_down()
+        slot_host.engine.go_down()
     cluster.run(300.0)
     assert cluster.started() == before
     (slot,) = cluster.answer(rest[0], "status", {"app": "shop"})["slots"]
     assert slot["state"] == PromiseState.HEALTHY
     assert "the container engine is not responding, but the container is still running" in slot["reason"]
     (endpoint,) = cluster.answer(rest[0], "endpoints", {"app": "shop"})["endpoints"]
-    assert endpoint["node"] == keeper.node
-    keeper.engine.crash(next(iter(before)), cluster.clock.now)
+    assert endpoint["node"] == slot_host.node
+    slot_host.engine.crash(next(iter(before)), cluster.clock.now)
     assert cluster.run_until(lambda: runs(cluster, 1, rest), 10.0)
-    cluster.driver.set_engine_hanging(keeper, hangs=False)
-    keeper.engine.come_up()
+    cluster.driver.set_engine_hanging(slot_host, hangs=False)
+    slot_host.engine.come_up()
     cluster.run(60.0)
     assert runs(cluster, 1)
     assert all(is_whole(cluster, host) for host in cluster.hosts)
 
 
 @seeds
-def test_an_engine_that_ends_with_its_containers_and_stays_away_gives_its_slots_to_others(seed: int) -> None:
+def test_slots_fail_over_when_an_engine_dies_with_its_containers_and_stays_down(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(10))
     host = cluster.hosts[2]
     host.engine.lose_power(cluster.clock.now)
@@ -275,7 +273,7 @@ def test_an_engine_that_ends_with_its_containers_and_stays_away_gives_its_slots_
 
 
 @seeds
-def test_who_leaves_while_its_engine_hangs_hands_over_what_runs_on(seed: int) -> None:
+def test_a_node_that_leaves_while_its_engine_is_down_hands_over_its_running_replicas(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(5))
     host = cluster.hosts[2]
     host.engine.go_down()
@@ -287,7 +285,7 @@ def test_who_leaves_while_its_engine_hangs_hands_over_what_runs_on(seed: int) ->
 
 
 @seeds
-def test_a_full_disk_stops_what_is_told_and_not_what_runs(seed: int) -> None:
+def test_a_full_disk_fails_commands_but_does_not_stop_containers(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(10))
     before = cluster.started()
     host = cluster.hosts[1]
@@ -304,7 +302,7 @@ def test_a_full_disk_stops_what_is_told_and_not_what_runs(seed: int) -> None:
 
 
 @seeds
-def test_a_host_with_a_full_disk_dies_with_its_slots_taken_over(seed: int) -> None:
+def test_failover_works_while_another_host_has_a_full_disk(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(10))
     cluster.hosts[1].storage.failing = "no space left on the disk"
     cluster.run(5.0)
@@ -327,7 +325,7 @@ def test_a_clock_an_hour_or_a_year_off_loses_no_update(seed: int, skew_s: float)
     behind = cluster.hosts[1:2] if skew_s < 0 else [cluster.hosts[0], *cluster.hosts[2:]]
     for host in behind:
         assert host.agent is not None
-        assert any(event.kind == "clock" for event in host.agent.events), f"{host.name} says that a clock is wrong"
+        assert any(event.kind == "clock" for event in host.agent.events), f"{host.name} should report clock skew"
 
 
 @seeds
@@ -336,7 +334,7 @@ def test_a_poisoned_document_on_disk_is_fetched_again_and_its_containers_run_on(
     before = cluster.started()
     host = cluster.hosts[3]
     cluster.kill(host, with_host=False)
-    host.storage.wipe_documents() if hasattr(host.storage, "wipe_documents") else spoil(host)
+    host.storage.wipe_documents() if hasattr(host.storage, "wipe_documents") else corrupt_document(host)
     cluster.start(host)
     cluster.run(40.0)
     assert runs(cluster, 10)
@@ -344,7 +342,7 @@ def test_a_poisoned_document_on_disk_is_fetched_again_and_its_containers_run_on(
     assert sorted(per_host(cluster).values()) == [2, 2, 2, 2, 2]
 
 
-def spoil(host: object) -> None:
+def corrupt_document(host: object) -> None:
     from gary.storage.base import PutSnapshot
 
     assert isinstance(host, Host)
@@ -362,14 +360,14 @@ def test_23_a_slow_disk_never_blocks_membership_events(seed: int) -> None:
     assert cluster.sees_all()
     cluster.kill(victim)
 
-    def is_seen_by(host: Host) -> bool:
+    def failure_is_seen_by(host: Host) -> bool:
         return host.agent is not None and gone not in host.agent.swim.alive()
 
-    assert cluster.run_until(lambda: is_seen_by(slow), 5.0)
+    assert cluster.run_until(lambda: failure_is_seen_by(slow), 5.0)
 
 
 @seeds
-def test_who_deploys_the_same_again_lets_all_nodes_try_again(seed: int) -> None:
+def test_redeploying_the_same_spec_lets_all_nodes_try_a_failing_slot_again(seed: int) -> None:
     cluster = cluster_of(4, seed)
     for host in cluster.hosts:
         host.engine.behave("img", Behaviour(ends_after_s=0.2, exit_code=1))
@@ -380,6 +378,6 @@ def test_who_deploys_the_same_again_lets_all_nodes_try_again(seed: int) -> None:
     for host in others:
         host.engine.behave("img", Behaviour())
     cluster.run(400.0)
-    assert not runs(cluster, 1, others), "after two nodes nobody tries any more"
+    assert not runs(cluster, 1, others), "no further node should try after two have failed"
     assert cluster.deploy(cluster.hosts[0], app(1)).error is None
     assert cluster.run_until(lambda: runs(cluster, 1, others), 60.0)

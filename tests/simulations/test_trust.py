@@ -1,4 +1,4 @@
-"""Who belongs to a cluster: invitations, expulsions and changes of the root, on whole agents in virtual time."""
+"""Simulation tests of cluster trust: invitations, expulsions and root CA rotation."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ seeds = pytest.mark.parametrize("seed", SEEDS)
 
 
 def refusal(reply: Reply) -> str:
-    """What the user is told."""
+    """Return the error message and hint that the user sees."""
     assert reply.error is not None, reply.item
     error: Any = reply.error["error"]
     return f"{error['message']} {error['hint']}"
@@ -40,7 +40,7 @@ def started(count: int, seed: int) -> Cluster:
 
 
 def doctor(host: Host, cluster: Cluster) -> dict[str, str]:
-    """What ``gary doctor`` sees, by check."""
+    """Return the message and fix of each ``gary doctor`` finding, keyed by check name."""
     findings = cluster.answer(host, "doctor")["findings"]
     return {finding["check"]: f"{finding['what']} {finding['remedy']}" for finding in findings}
 
@@ -51,7 +51,7 @@ def root_of(host: Host) -> str:
 
 
 def holds_secret(host: Host, root: str) -> bool:
-    """Whether the disk has the secret half of the root that is called ``root``."""
+    """Whether the host's disk has the private key of the root CA named ``root``."""
     return any(name.startswith(f"secret/{root.split()[-1]}") for name in host.storage.load().records[Table.TRUST])
 
 
@@ -64,7 +64,7 @@ def is_certified(host: Host) -> bool:
 
 
 @seeds
-def test_an_invitation_lets_in_as_many_as_it_says_and_both_sides_say_when_it_is_used_up(seed: int) -> None:
+def test_an_invitation_admits_its_number_of_nodes_and_both_sides_report_when_it_is_used_up(seed: int) -> None:
     cluster = started(4, seed)
     token = cluster.invite(cluster.hosts[0], uses=2)
     for host in cluster.hosts[1:3]:
@@ -82,20 +82,20 @@ def test_an_invitation_lets_in_as_many_as_it_says_and_both_sides_say_when_it_is_
 
 
 @seeds
-def test_who_finds_nobody_at_the_door_is_told_so_and_comes_in_later_with_the_same_invitation(seed: int) -> None:
+def test_a_join_fails_while_the_issuer_is_down_and_succeeds_later_with_the_same_invitation(seed: int) -> None:
     cluster = started(2, seed)
-    inviting, guest = cluster.hosts
+    inviting, joiner = cluster.hosts
     token = cluster.invite(inviting)
     cluster.kill(inviting, with_host=False)
-    alone = cluster.command(guest, "join", {"token": token})
-    assert alone.error is not None
-    error: Any = alone.error["error"]
+    reply = cluster.command(joiner, "join", {"token": token})
+    assert reply.error is not None
+    error: Any = reply.error["error"]
     assert error["code"] == "unavailable"
     assert f"cannot reach the node that issued the invitation: {inviting.address}: " in error["message"]
     assert "check that the agent on that node is running" in error["hint"]
     cluster.start(inviting)
     cluster.run(0.5)
-    assert cluster.answer(guest, "join", {"token": token})["nodes"] == 2
+    assert cluster.answer(joiner, "join", {"token": token})["nodes"] == 2
 
 
 @seeds
@@ -126,9 +126,9 @@ def test_a_join_is_done_within_two_seconds_and_the_node_is_usable_then(seed: int
 
 
 @seeds
-def test_who_asks_to_be_let_in_while_the_root_changes_is_told_so_and_let_in_once_it_is_known(seed: int) -> None:
+def test_a_join_during_a_ca_rotation_is_refused_until_the_issuer_has_the_new_ca_key(seed: int) -> None:
     cluster = started(7, seed)
-    *members, guest = cluster.hosts
+    *members, joiner = cluster.hosts
     cluster.join_all(members)
     cluster.run(2.0)
     tokens = {host.name: cluster.invite(host) for host in members}
@@ -137,83 +137,87 @@ def test_who_asks_to_be_let_in_while_the_root_changes_is_told_so_and_let_in_once
     token = tokens[issuer.name]
     issuer.timing.write_s = (4.0, 4.0)
     cluster.run(1.0)
-    assert issuer.unwritten, "it has heard of the new root, and does not know it durably"
-    issuer.timing.write_s = (0.001, 0.001)  # What comes next is on the disk right after it.
-    asked = cluster.post(guest, "join", {"token": token})
-    assert cluster.run_until(lambda: any(reply.last for reply in guest.replies[asked]), 20.0)
-    assert "does not hold the cluster's current CA key" in refusal(guest.replies[asked][-1])
+    assert issuer.unwritten, "the issuer should have received the new root CA but not saved it yet"
+    issuer.timing.write_s = (0.001, 0.001)  # Later writes finish right after the slow one.
+    request = cluster.post(joiner, "join", {"token": token})
+    assert cluster.run_until(lambda: any(reply.last for reply in joiner.replies[request]), 20.0)
+    assert "does not hold the cluster's current CA key" in refusal(joiner.replies[request][-1])
     cluster.run(30.0)
-    assert cluster.command(guest, "join", {"token": token}).error is None
-    assert cluster.run_until(lambda: len(guest.agent.alive if guest.agent else ()) == 7, 20.0)
+    assert cluster.command(joiner, "join", {"token": token}).error is None
+    assert cluster.run_until(lambda: len(joiner.agent.alive if joiner.agent else ()) == 7, 20.0)
 
 
 @seeds
-def test_who_gets_something_to_run_while_it_waits_to_be_let_in_stays_where_it_is(seed: int) -> None:
+def test_a_node_that_gets_a_deployment_while_joining_stays_in_its_own_cluster(seed: int) -> None:
     cluster = started(4, seed)
-    issuer, fellow, loner, _ = cluster.hosts
-    assert cluster.join(fellow, issuer).error is None
+    issuer, peer_host, standalone, _ = cluster.hosts
+    assert cluster.join(peer_host, issuer).error is None
     token = cluster.invite(issuer)
-    joining = cluster.post(loner, "join", {"token": token})
-    assert cluster.deploy(loner, app(1)).error is None
+    joining = cluster.post(standalone, "join", {"token": token})
+    assert cluster.deploy(standalone, app(1)).error is None
     cluster.run(20.0)
-    assert "runs its own deployments (shop)" in refusal(loner.replies[joining][-1])
-    assert loner.agent is not None
-    assert len(loner.agent.alive) == 1
-    cluster.answer(loner, "remove", {"app": "shop"})
+    assert "runs its own deployments (shop)" in refusal(standalone.replies[joining][-1])
+    assert standalone.agent is not None
+    assert len(standalone.agent.alive) == 1
+    cluster.answer(standalone, "remove", {"app": "shop"})
     cluster.run(5.0)
-    assert cluster.join(loner, issuer).error is None
-    assert cluster.run_until(lambda: len(fellow.agent.alive if fellow.agent else ()) == 3, 10.0)
+    assert cluster.join(standalone, issuer).error is None
+    assert cluster.run_until(lambda: len(peer_host.agent.alive if peer_host.agent else ()) == 3, 10.0)
 
 
 @seeds
-def test_who_gets_company_while_it_waits_to_be_let_in_stays_with_it(seed: int) -> None:
+def test_a_node_that_gains_a_peer_while_joining_stays_in_its_own_cluster(seed: int) -> None:
     cluster = started(4, seed)
-    issuer, fellow, loner, guest = cluster.hosts
-    assert cluster.join(fellow, issuer).error is None
-    token, own = cluster.invite(issuer), cluster.invite(loner)
-    cluster.partition([issuer, fellow], [loner, guest])
-    joining = cluster.post(loner, "join", {"token": token})
-    cluster.answer(guest, "join", {"token": own})
+    issuer, peer_host, standalone, joiner = cluster.hosts
+    assert cluster.join(peer_host, issuer).error is None
+    token, own = cluster.invite(issuer), cluster.invite(standalone)
+    cluster.partition([issuer, peer_host], [standalone, joiner])
+    joining = cluster.post(standalone, "join", {"token": token})
+    cluster.answer(joiner, "join", {"token": own})
     cluster.heal()
     cluster.run(20.0)
-    assert "already in a cluster with 1 other node" in refusal(loner.replies[joining][-1])
+    assert "already in a cluster with 1 other node" in refusal(standalone.replies[joining][-1])
     assert [len(host.agent.alive) for host in cluster.hosts if host.agent] == [2, 2, 2, 2]
 
 
 @seeds
 def test_an_invitation_that_has_expired_was_revoked_or_is_somebody_elses_lets_nobody_in(seed: int) -> None:
     cluster = started(5, seed)
-    issuer, fellow, guest, stranger, _ = cluster.hosts
-    assert cluster.join(fellow, issuer).error is None
+    issuer, peer_host, joiner, stranger, _ = cluster.hosts
+    assert cluster.join(peer_host, issuer).error is None
 
     expiring = cluster.invite(issuer, expires_s=60)
     cluster.run(61.0)
-    assert "expired" in refusal(cluster.command(guest, "join", {"token": expiring}))
-    guest.wall_skew_s = -3600.0  # the issuer's clock counts
-    assert "expired" in refusal(cluster.command(guest, "join", {"token": expiring}))
+    assert "expired" in refusal(cluster.command(joiner, "join", {"token": expiring}))
+    joiner.wall_skew_s = -3600.0  # Only the issuer's clock decides expiry.
+    assert "expired" in refusal(cluster.command(joiner, "join", {"token": expiring}))
     assert any("expired" in message for message in events(issuer, "invitation"))
-    guest.wall_skew_s = 0.0
+    joiner.wall_skew_s = 0.0
 
     revoked = cluster.invite(issuer)
-    [known] = [one for one in cluster.answer(issuer, "invitations")["invitations"] if one["state"] == "open"]
+    [known] = [
+        invitation
+        for invitation in cluster.answer(issuer, "invitations")["invitations"]
+        if invitation["state"] == "open"
+    ]
     cluster.answer(issuer, "revoke", {"invitation": known["id"][:8]})
-    assert "revoked" in refusal(cluster.command(guest, "join", {"token": revoked}))
+    assert "revoked" in refusal(cluster.command(joiner, "join", {"token": revoked}))
 
     token = cluster.invite(issuer)
-    wrong_node = cluster.command(guest, "join", {"token": token, "peer": fellow.address})
+    wrong_node = cluster.command(joiner, "join", {"token": token, "peer": peer_host.address})
     assert "only the node that created it" in refusal(wrong_node)
-    other_cluster = cluster.command(guest, "join", {"token": token, "peer": stranger.address})
+    other_cluster = cluster.command(joiner, "join", {"token": token, "peer": stranger.address})
     assert other_cluster.error is not None
     assert "itself" in refusal(cluster.command(issuer, "join", {"token": token}))
     for nonsense in ("gary1.", "gary1.AAAA", token[:-9], "hello", token.replace("A", "B")):
-        assert "token" in refusal(cluster.command(guest, "join", {"token": nonsense}))
-    assert guest.agent is not None
-    assert len(guest.agent.alive) == 1
-    cluster.answer(guest, "join", {"token": token})
+        assert "token" in refusal(cluster.command(joiner, "join", {"token": nonsense}))
+    assert joiner.agent is not None
+    assert len(joiner.agent.alive) == 1
+    cluster.answer(joiner, "join", {"token": token})
 
 
 @seeds
-def test_an_invitation_and_its_uses_outlive_a_restart_of_the_issuer(seed: int) -> None:
+def test_an_invitation_and_its_use_count_survive_a_restart_of_the_issuer(seed: int) -> None:
     cluster = started(4, seed)
     token = cluster.invite(cluster.hosts[0], uses=2)
     cluster.answer(cluster.hosts[1], "join", {"token": token})
@@ -247,7 +251,7 @@ def test_a_node_that_is_cut_off_in_the_middle_of_joining_can_try_again_with_the_
 
 
 @seeds
-def test_a_node_that_may_not_vouch_lets_nobody_in_and_says_who_can(seed: int) -> None:
+def test_a_node_without_the_ca_key_cannot_invite_and_names_a_node_that_can(seed: int) -> None:
     cluster = Cluster(3, seed)
     cluster.hosts[1].vouches = False
     for host in cluster.hosts:
@@ -264,7 +268,7 @@ def test_a_node_that_may_not_vouch_lets_nobody_in_and_says_who_can(seed: int) ->
 
 
 @seeds
-def test_a_node_that_has_not_got_a_new_root_s_secret_yet_says_so(seed: int) -> None:
+def test_a_node_that_has_not_received_the_new_ca_key_yet_refuses_to_invite(seed: int) -> None:
     cluster = cluster_of(24, seed)
     cluster.answer(cluster.hosts[0], "rotate", {})
     assert cluster.run_until(lambda: len({root_of(host) for host in cluster.hosts}) == 1, 2.0)
@@ -281,7 +285,7 @@ def test_a_node_that_has_not_got_a_new_root_s_secret_yet_says_so(seed: int) -> N
 def test_an_expelled_node_is_refused_by_everybody_at_once_and_its_slots_are_replaced(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(10))
     victim, others = cluster.hosts[2], [host for host in cluster.hosts if host is not cluster.hosts[2]]
-    out = victim.node
+    expelled_id = victim.node
     cluster.answer(cluster.hosts[0], "expel", {"node": "n2"})
     cluster.run(1.0)
     for operation, arguments in (
@@ -295,8 +299,8 @@ def test_an_expelled_node_is_refused_by_everybody_at_once_and_its_slots_are_repl
         )
     for host in others:
         assert host.agent is not None
-        assert out not in host.agent.alive
-        assert host.agent.swim.member(out) is None
+        assert expelled_id not in host.agent.alive
+        assert host.agent.swim.member(expelled_id) is None
         assert any("n2 was expelled from the cluster by n0" in message for message in events(host, "expelled"))
     assert any("expelled this node" in message for message in events(victim, "expelled"))
     assert "gary leave" in doctor(victim, cluster)["expulsions"]
@@ -306,13 +310,13 @@ def test_an_expelled_node_is_refused_by_everybody_at_once_and_its_slots_are_repl
     frames = cluster.network.counters["refused"]
     cluster.run(5.0)
     assert cluster.network.counters["refused"] > frames
-    assert all(out not in host.agent.alive for host in others if host.agent)
+    assert all(expelled_id not in host.agent.alive for host in others if host.agent)
 
 
 @seeds
 def test_who_was_away_learns_of_an_expulsion_when_it_returns(seed: int) -> None:
     cluster = settled(cluster_of(6, seed), app(6))
-    out = cluster.hosts[5].node
+    expelled_id = cluster.hosts[5].node
     cluster.kill(cluster.hosts[4], with_host=False)
     cluster.partition(cluster.hosts[:2], cluster.hosts[2:])
     cluster.run(5.0)
@@ -330,9 +334,9 @@ def test_who_was_away_learns_of_an_expulsion_when_it_returns(seed: int) -> None:
     assert is_out()
     for host in stay:
         assert host.agent is not None
-        assert out in host.agent.standing.ledger.expulsions
+        assert expelled_id in host.agent.standing.ledger.expulsions
         for deployment in host.agent.deployments.values():
-            assert out not in deployment.state.holders
+            assert expelled_id not in deployment.state.holders
 
 
 @seeds
@@ -361,14 +365,14 @@ def test_two_sides_that_expel_each_other_are_both_out_after_healing_and_an_event
 
 
 @seeds
-def test_an_expelled_node_starts_nothing_and_is_another_node_after_it_has_left(seed: int) -> None:
+def test_an_expelled_node_starts_nothing_and_gets_a_new_identity_after_leaving(seed: int) -> None:
     cluster = settled(cluster_of(4, seed), app(4))
     victim = cluster.hosts[3]
     before = victim.node
     cluster.answer(cluster.hosts[0], "expel", {"node": before[:8]})
     cluster.run(40.0)
     held = [where for where in cluster.running().values() if victim.name in where]
-    assert len(held) <= 1, "it took on what the others keep"
+    assert len(held) <= 1, "the expelled node took over slots that other nodes run"
     cluster.restart(victim)
     cluster.run(5.0)
     assert victim.node == before
@@ -396,7 +400,9 @@ def test_who_was_off_when_it_was_expelled_is_told_by_the_first_who_refuses_it_an
     cluster.answer(cluster.hosts[0], "expel", {"node": "n2"})
     cluster.run(10.0)
     cluster.start(victim)
-    assert cluster.run_until(lambda: any("expelled this node" in said for said in events(victim, "expelled")), 1.0)
+    assert cluster.run_until(
+        lambda: any("expelled this node" in message for message in events(victim, "expelled")), 1.0
+    )
     cluster.run(60.0)
     assert slots_on(cluster, victim) == 0
     assert "this node was expelled" in doctor(victim, cluster)["expulsions"]
@@ -407,7 +413,7 @@ def test_who_was_off_when_it_was_expelled_is_told_by_the_first_who_refuses_it_an
 
 
 @seeds
-def test_who_expels_nobody_in_particular_is_told_so(seed: int) -> None:
+def test_expel_rejects_an_unknown_node_or_itself_and_is_idempotent(seed: int) -> None:
     cluster = cluster_of(3, seed)
     assert "no such node" in refusal(cluster.command(cluster.hosts[0], "expel", {"node": "n9"}))
     assert "cannot expel itself" in refusal(cluster.command(cluster.hosts[0], "expel", {"node": "n0"}))
@@ -417,11 +423,11 @@ def test_who_expels_nobody_in_particular_is_told_so(seed: int) -> None:
     assert len(events(cluster.hosts[0], "expelled")) == 1
 
 
-# The root
+# Root CA rotation
 
 
 @seeds
-def test_a_new_root_reaches_everybody_and_nobody_is_suspected_on_the_way(seed: int) -> None:
+def test_a_new_root_ca_reaches_all_nodes_without_any_being_suspected(seed: int) -> None:
     cluster = settled(cluster_of(6, seed), app(6))
     before = cluster.started()
     suspicions = {host.name: host.agent.swim.counters().get("suspicions", 0) for host in cluster.hosts if host.agent}
@@ -440,33 +446,33 @@ def test_a_new_root_reaches_everybody_and_nobody_is_suspected_on_the_way(seed: i
 
 
 @seeds
-def test_a_root_outlives_the_disk_of_who_named_it(seed: int) -> None:
+def test_a_new_ca_key_survives_losing_the_disk_of_the_node_that_created_it(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(5))
-    named = cluster.answer(cluster.hosts[1], "rotate", {"overlap_s": 3600.0})["root"]
+    new_root = cluster.answer(cluster.hosts[1], "rotate", {"overlap_s": 3600.0})["root"]
     cluster.kill(cluster.hosts[1])
     cluster.hosts[1].storage.wipe()
     others = [host for host in cluster.hosts if host is not cluster.hosts[1]]
-    assert any(holds_secret(host, named) for host in others)
-    assert cluster.run_until(lambda: all(is_certified(host) and root_of(host) == named for host in others), 20.0)
+    assert any(holds_secret(host, new_root) for host in others)
+    assert cluster.run_until(lambda: all(is_certified(host) and root_of(host) == new_root for host in others), 20.0)
     assert all(host.agent is not None and host.agent.standing.vouches for host in others)
 
 
 @seeds
-def test_a_root_whose_secret_nobody_else_keeps_is_not_named_unless_it_is_urgent(seed: int) -> None:
+def test_a_rotation_is_refused_if_no_other_node_stores_the_key_unless_it_is_urgent(seed: int) -> None:
     cluster = settled(cluster_of(4, seed), app(4))
     host, old = cluster.hosts[1], root_of(cluster.hosts[1])
     cluster.cut(host)
-    refused = cluster.command(host, "rotate", {"overlap_s": 3600.0})  # It does not know yet that it is alone,
+    refused = cluster.command(host, "rotate", {"overlap_s": 3600.0})  # The node has not detected its isolation yet.
     assert "cannot store a copy of the new CA key on another node" in refusal(refused)
     cluster.run(20.0)
-    assert "n0, n2, n3" in refusal(cluster.command(host, "rotate", {"overlap_s": 3600.0}))  # and now it does.
+    assert "n0, n2, n3" in refusal(cluster.command(host, "rotate", {"overlap_s": 3600.0}))  # Now it has.
     assert {root_of(other) for other in cluster.hosts} == {old}
-    named = cluster.answer(host, "rotate", {"urgent": True})["root"]
-    assert root_of(host) == named != old
+    new_root = cluster.answer(host, "rotate", {"urgent": True})["root"]
+    assert root_of(host) == new_root != old
 
 
 @seeds
-def test_who_is_left_alone_names_a_root_once_it_has_expelled_those_that_never_come_back(seed: int) -> None:
+def test_the_last_node_can_rotate_after_expelling_the_lost_nodes(seed: int) -> None:
     cluster = settled(cluster_of(3, seed), app(1))
     host = cluster.hosts[1]
     for other in (cluster.hosts[0], cluster.hosts[2]):
@@ -478,18 +484,18 @@ def test_who_is_left_alone_names_a_root_once_it_has_expelled_those_that_never_co
     assert cluster.answer(host, "rotate", {"overlap_s": 3600.0})["root"] == root_of(host)
 
 
-@pytest.mark.parametrize("is_heard", [True, False])
+@pytest.mark.parametrize("is_connected", [True, False])
 @seeds
-def test_who_has_only_just_started_does_not_think_that_it_alone_vouches(seed: int, is_heard: bool) -> None:
+def test_a_node_that_just_started_does_not_assume_that_it_alone_holds_the_ca_key(seed: int, is_connected: bool) -> None:
     cluster = cluster_of(3, seed)
     host, others = cluster.hosts[0], cluster.hosts[1:]
     cluster.run(15.0)
     old = root_of(host)
-    if not is_heard:
+    if not is_connected:
         cluster.cut(host)
     cluster.restart(host)
     reply = cluster.command(host, "rotate", {"overlap_s": 3600.0})
-    if is_heard:
+    if is_connected:
         assert any(holds_secret(other, str(reply.item["root"])) for other in others)
     else:
         assert "cannot store a copy of the new CA key on another node" in refusal(reply)
@@ -497,7 +503,7 @@ def test_who_has_only_just_started_does_not_think_that_it_alone_vouches(seed: in
 
 
 @seeds
-def test_a_root_that_is_named_right_after_another_one_is_kept_by_others_too(seed: int) -> None:
+def test_the_key_of_an_immediate_second_rotation_is_also_stored_on_other_nodes(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(5))
     first = cluster.answer(cluster.hosts[1], "rotate", {"overlap_s": 3600.0})["root"]
     second = cluster.answer(cluster.hosts[1], "rotate", {"overlap_s": 3600.0})["root"]
@@ -509,7 +515,7 @@ def test_a_root_that_is_named_right_after_another_one_is_kept_by_others_too(seed
 
 
 @seeds
-def test_that_somebody_keeps_a_secret_counts_only_from_who_was_asked(seed: int) -> None:
+def test_a_ca_key_storage_acknowledgement_counts_only_from_a_node_that_was_asked(seed: int) -> None:
     cluster = settled(cluster_of(4, seed), app(1))
     host, old = cluster.hosts[1], root_of(cluster.hosts[1])
     cluster.cut(host)
@@ -520,14 +526,14 @@ def test_that_somebody_keeps_a_secret_counts_only_from_who_was_asked(seed: int) 
     secrets = [name for name in host.storage.load().records[Table.TRUST] if name.startswith("secret/")]
     assert len(secrets) == 2
     for name in secrets:
-        said = Entrusted(bytes.fromhex(name.removeprefix("secret/")))
-        agent.here.trust.ca_rotation.entrusted("f" * 32, said)
+        acknowledgement = Entrusted(bytes.fromhex(name.removeprefix("secret/")))
+        agent.here.trust.ca_rotation.entrusted("f" * 32, acknowledgement)
     cluster.run(1.0)
     assert root_of(host) == old
 
 
 @seeds
-def test_who_goes_into_another_cluster_while_it_names_a_root_takes_nothing_of_that_along(seed: int) -> None:
+def test_joining_another_cluster_discards_a_rotation_in_progress(seed: int) -> None:
     cluster = started(2, seed)
     host, other = cluster.hosts
     old = root_of(other)
@@ -547,7 +553,7 @@ def test_who_goes_into_another_cluster_while_it_names_a_root_takes_nothing_of_th
 
 
 @seeds
-def test_what_was_ordered_where_somebody_leaves_is_told_before_it_has_left(seed: int) -> None:
+def test_a_leaving_node_propagates_a_pending_expulsion_before_it_leaves(seed: int) -> None:
     cluster, watching = cluster_of(4, seed), Safely()
     cluster.watch(watching)
     leaving, expelled, *others = cluster.hosts
@@ -563,26 +569,26 @@ def test_what_was_ordered_where_somebody_leaves_is_told_before_it_has_left(seed:
 
 
 @seeds
-def test_the_only_node_that_vouches_names_a_root_by_itself(seed: int) -> None:
+def test_the_only_ca_key_holder_can_rotate_alone(seed: int) -> None:
     cluster = Cluster(3, seed)
     for host in cluster.hosts[1:]:
         host.vouches = False
     cluster.join_all()
     cluster.run(5.0)
-    named = cluster.answer(cluster.hosts[0], "rotate", {"overlap_s": 3600.0})["root"]
-    assert not any(holds_secret(host, named) for host in cluster.hosts[1:])
+    new_root = cluster.answer(cluster.hosts[0], "rotate", {"overlap_s": 3600.0})["root"]
+    assert not any(holds_secret(host, new_root) for host in cluster.hosts[1:])
     assert cluster.run_until(lambda: all(map(is_certified, cluster.hosts)), 20.0)
 
 
-@pytest.mark.parametrize(("order", "arguments"), [("admit", {"key": "1" * 64}), ("rotate", {})])
+@pytest.mark.parametrize(("operation", "arguments"), [("admit", {"key": "1" * 64}), ("rotate", {})])
 @seeds
-def test_what_is_said_in_the_name_of_the_cluster_changes_nobody_s_advertisement(
-    seed: int, order: str, arguments: dict[str, object]
+def test_a_ledger_statement_changes_no_node_advertisement(
+    seed: int, operation: str, arguments: dict[str, object]
 ) -> None:
     cluster = settled(cluster_of(8, seed), app(1))
     agents = [host.agent for host in cluster.hosts if host.agent is not None]
     before = [agent.swim.publication(agent.node) for agent in agents]
-    cluster.answer(cluster.hosts[0], order, arguments)
+    cluster.answer(cluster.hosts[0], operation, arguments)
     cluster.run(10.0)
     assert len({agent.standing.ledger.digest for agent in agents}) == 1
     assert all(agent.standing.ledger.ids and agent.standing.vouches for agent in agents)
@@ -590,26 +596,26 @@ def test_what_is_said_in_the_name_of_the_cluster_changes_nobody_s_advertisement(
 
 
 @seeds
-def test_a_new_root_s_secret_goes_from_node_to_node_and_who_does_not_have_it_yet_is_no_event(seed: int) -> None:
+def test_a_new_ca_key_spreads_between_nodes_without_events_about_refused_renewals(seed: int) -> None:
     cluster = cluster_of(24, seed)
     cluster.answer(cluster.hosts[0], "rotate", {"urgent": True})
     cluster.run(1.0)
-    named = root_of(cluster.hosts[0])
+    new_root = root_of(cluster.hosts[0])
     cluster.cut(cluster.hosts[0])
     others = cluster.hosts[1:]
-    assert cluster.run_until(lambda: all(root_of(host) == named and is_certified(host) for host in others), 15.0)
+    assert cluster.run_until(lambda: all(root_of(host) == new_root and is_certified(host) for host in others), 15.0)
     assert sum(host.agent.counters["members_sent_on"] for host in others if host.agent is not None) > 0
     assert not any(
-        "refused to renew this node's certificate" in said for host in others for said in events(host, "trust")
+        "refused to renew this node's certificate" in message for host in others for message in events(host, "trust")
     )
 
 
 @seeds
-def test_a_statement_that_no_news_of_came_is_found_by_the_next_ping(seed: int) -> None:
+def test_a_missed_ledger_statement_is_detected_by_the_next_ping(seed: int) -> None:
     cluster = settled(cluster_of(4, seed), app(1))
     cluster.cut(cluster.hosts[3])
     cluster.answer(cluster.hosts[0], "admit", {"key": "1" * 64})
-    cluster.run(1.5)  # It is held alive yet, and news of it is told no more when it is back.
+    cluster.run(1.5)  # The node is still considered alive, and the statement is no longer gossiped when it reconnects.
     cluster.heal()
     agent = cluster.hosts[3].agent
     assert agent is not None
@@ -649,7 +655,7 @@ def test_a_node_that_does_not_vouch_gets_a_certificate_of_the_new_root_and_not_i
 
 
 @seeds
-def test_nobody_hears_of_a_root_before_it_is_on_a_disk(seed: int) -> None:
+def test_a_new_root_ca_is_not_announced_before_it_is_saved(seed: int) -> None:
     cluster = settled(cluster_of(4, seed), app(4))
     host = cluster.hosts[1]
     host.storage.failing = "no space left on the disk"
@@ -671,25 +677,25 @@ def test_nobody_hears_of_a_root_before_it_is_on_a_disk(seed: int) -> None:
 
 
 @seeds
-def test_who_was_away_while_several_roots_were_named_vouches_for_the_last_one(seed: int) -> None:
+def test_a_node_that_missed_several_rotations_gets_the_latest_ca_key(seed: int) -> None:
     cluster = settled(cluster_of(4, seed), app(4))
-    away = cluster.hosts[3]
-    cluster.kill(away)
+    absent = cluster.hosts[3]
+    cluster.kill(absent)
     cluster.run(10.0)
     for host in cluster.hosts[:3]:
         cluster.answer(host, "rotate", {"overlap_s": 3600.0})
         cluster.run(10.0)
-    cluster.start(away)
+    cluster.start(absent)
 
-    def vouches() -> bool:
-        assert away.agent is not None
-        return root_of(away) == root_of(cluster.hosts[0]) and away.agent.standing.vouches and is_certified(away)
+    def holds_latest_key() -> bool:
+        assert absent.agent is not None
+        return root_of(absent) == root_of(cluster.hosts[0]) and absent.agent.standing.vouches and is_certified(absent)
 
-    assert cluster.run_until(vouches, 30.0)
+    assert cluster.run_until(holds_latest_key, 30.0)
 
 
 @seeds
-def test_who_was_cut_off_hears_of_a_new_root_as_soon_as_it_is_back(seed: int) -> None:
+def test_a_partitioned_node_learns_of_a_new_root_ca_as_soon_as_it_reconnects(seed: int) -> None:
     cluster = settled(cluster_of(4, seed), app(1))
     cluster.cut(cluster.hosts[3])
     cluster.answer(cluster.hosts[0], "rotate", {"overlap_s": 3600.0})
@@ -700,14 +706,14 @@ def test_who_was_cut_off_hears_of_a_new_root_as_soon_as_it_is_back(seed: int) ->
 
 
 @seeds
-def test_what_returns_within_the_overlap_catches_up_and_later_it_needs_an_invitation(seed: int) -> None:
+def test_a_node_that_returns_within_the_overlap_catches_up_and_a_later_one_needs_an_invitation(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(5))
     soon, late = cluster.hosts[3], cluster.hosts[4]
     for host in (soon, late):
         cluster.kill(host, with_host=False)
     cluster.run(15.0)
-    away = cluster.answer(cluster.hosts[0], "rotate", {"overlap_s": 600.0})["away"]
-    assert sorted(away) == ["n3", "n4"]
+    unreachable = cluster.answer(cluster.hosts[0], "rotate", {"overlap_s": 600.0})["away"]
+    assert sorted(unreachable) == ["n3", "n4"]
     cluster.run(30.0)
     cluster.start(soon)
     assert cluster.run_until(lambda: is_certified(soon), 30.0)
@@ -728,7 +734,7 @@ def test_what_returns_within_the_overlap_catches_up_and_later_it_needs_an_invita
 
 
 @seeds
-def test_a_stolen_root_is_left_within_half_a_minute_and_a_newcomer_gets_no_certificate(seed: int) -> None:
+def test_an_urgent_rotation_retires_the_old_root_ca_within_half_a_minute(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(5))
     answer = cluster.answer(cluster.hosts[0], "rotate", {"urgent": True})
     assert answer["until"] <= 1_700_000_000 + cluster.clock.now + 31
@@ -739,13 +745,13 @@ def test_a_stolen_root_is_left_within_half_a_minute_and_a_newcomer_gets_no_certi
 
 
 @pytest.mark.parametrize("overlap_s", [0.0, 59.0, 1e13, math.inf, math.nan])
-def test_an_overlap_that_is_too_short_to_get_certificates_or_longer_than_they_last_is_refused(overlap_s: float) -> None:
+def test_an_overlap_too_short_for_renewal_or_longer_than_certificate_validity_is_refused(overlap_s: float) -> None:
     cluster = cluster_of(2, 1)
     assert "--no-overlap" in refusal(cluster.command(cluster.hosts[0], "rotate", {"overlap_s": overlap_s}))
 
 
 @seeds
-def test_statements_and_certificates_outlive_restarts(seed: int) -> None:
+def test_statements_and_certificates_survive_restarts(seed: int) -> None:
     cluster = cluster_of(4, seed)
     cluster.answer(cluster.hosts[0], "expel", {"node": "n3"})
     cluster.answer(cluster.hosts[0], "rotate", {})
@@ -765,23 +771,23 @@ def test_statements_and_certificates_outlive_restarts(seed: int) -> None:
 
 
 @seeds
-def test_a_statement_that_cannot_be_read_any_more_keeps_no_agent_from_starting_and_is_told_anew(seed: int) -> None:
+def test_a_corrupt_ledger_statement_does_not_prevent_startup_and_is_fetched_again(seed: int) -> None:
     cluster = cluster_of(3, seed)
     cluster.answer(cluster.hosts[0], "admit", {"key": "1" * 64})
     cluster.run(2.0)
     host = cluster.hosts[1]
     [name] = [name for name in host.storage.load().records[Table.TRUST] if name.startswith("statement/")]
-    said = host.storage.record(Table.TRUST, name)
+    original = host.storage.record(Table.TRUST, name)
     cluster.kill(host, with_host=False)
     host.storage.write([PutRecord(Table.TRUST, name, b"nothing")])
     cluster.start(host)
     cluster.run(10.0)
     assert any("cannot read 1 of the trust ledger's entries" in event for event in events(host, "storage"))
-    assert host.storage.record(Table.TRUST, name) == said
+    assert host.storage.record(Table.TRUST, name) == original
 
 
 @seeds
-def test_an_operator_that_was_admitted_commands_the_cluster_through_a_node_that_does_not_vouch(seed: int) -> None:
+def test_an_admitted_operator_can_manage_the_cluster_through_a_node_without_the_ca_key(seed: int) -> None:
     cluster = Cluster(4, seed)
     cluster.hosts[1].vouches = False
     cluster.join_all()
@@ -805,7 +811,7 @@ def test_an_operator_that_was_admitted_commands_the_cluster_through_a_node_that_
 
 
 @seeds
-def test_who_joins_again_through_a_node_that_has_not_heard_of_its_root_shows_the_present_one_soon(seed: int) -> None:
+def test_a_node_that_rejoins_through_a_peer_with_an_outdated_root_ca_converges(seed: int) -> None:
     cluster = cluster_of(5, seed)
     back, behind = cluster.hosts[3], cluster.hosts[4]
     cluster.cut(behind)
@@ -815,7 +821,7 @@ def test_who_joins_again_through_a_node_that_has_not_heard_of_its_root_shows_the
     peers = back.storage.load().records[Table.PEER]
     back.storage.write([DeleteRecord(Table.PEER, node) for node in peers])
     cluster.partition([back, behind], cluster.hosts[:3])
-    # At once: when the two meet as former peers, the one that was cut off hears of the new root.
+    # Join immediately: once the two reconnect as former peers, the partitioned node learns of the new root CA.
     token = cluster.invite(behind)
     cluster.start(back)
     assert cluster.command(back, "join", {"token": token, "peer": behind.address}).error is None

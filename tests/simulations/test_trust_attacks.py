@@ -1,4 +1,4 @@
-"""What a guest, a hostile member and a thief of a token try, on whole agents in virtual time: nothing comes of it."""
+"""Simulated attacks on cluster trust by a joining node, a hostile member and a node with a stolen token."""
 
 from __future__ import annotations
 
@@ -35,29 +35,29 @@ STRANGER, THIEF = KeyPair(b"x" * 32), KeyPair(b"y" * 32)
 ID = "1" * 32
 
 
-def standing(host: Host) -> tuple[object, ...]:
-    """All that a stranger might want to change."""
+def trust_snapshot(host: Host) -> tuple[object, ...]:
+    """Return all of the host's state that an attacker might want to change."""
     assert host.agent is not None
-    it = host.agent.standing
+    trust = host.agent.standing
     heads = [(id, d.document.replica.heads()) for id, d in sorted(host.agent.deployments.items())]
     return (
-        it.tls,
-        it.ledger.digest,
-        it.ledger.present,
-        it.vouches,
+        trust.tls,
+        trust.ledger.digest,
+        trust.ledger.present,
+        trust.vouches,
         tuple(host.agent.alive),
         tuple(heads),
         host.storage.load().records,
     )
 
 
-def say(host: Host, sender: str, data: bytes, now: float) -> list[Effect]:
+def deliver(host: Host, sender: str, data: bytes, now: float) -> list[Effect]:
     assert host.agent is not None
     return host.agent.received(sender, Lane.BULK, data, now)
 
 
 def payload(host: Host, sender: str, *messages: Message) -> bytes:
-    """A frame of the member ``sender`` to ``host``."""
+    """Return a frame that carries ``messages`` from the member ``sender`` to ``host``."""
     assert host.agent is not None
     head = frame_head(host.agent.swim.cluster, sender)
     return frame(head, [encode_message(Payload(encode(message))) for message in messages])
@@ -65,7 +65,7 @@ def payload(host: Host, sender: str, *messages: Message) -> bytes:
 
 @functools.cache
 def pair() -> Cluster:
-    """Two members with a deployment; whoever uses it leaves it as it is."""
+    """Return a cached cluster of two members with a deployment. Tests share it, so they must not change it."""
     cluster = cluster_of(2, 1)
     cluster.deploy(cluster.hosts[0], app(2))
     cluster.run(3.0)
@@ -89,20 +89,20 @@ ENTRIES: list[Any] = [
 
 @settings(suppress_health_check=[HealthCheck.too_slow], deadline=None)
 @given(st.one_of(st.binary(max_size=200), st.sampled_from([encode_entry(entry) for entry in ENTRIES])), st.booleans())
-def test_whatever_a_guest_without_a_good_invitation_says_changes_nothing(data: bytes, is_known: bool) -> None:
+def test_messages_from_a_joining_node_without_a_valid_invitation_change_nothing(data: bytes, is_known: bool) -> None:
     cluster = pair()
     host = cluster.hosts[0]
     assert host.agent is not None
-    before = standing(host)
+    before = trust_snapshot(host)
     name = ID if is_known else "2" * 32
-    effects = say(host, f"guest:{name}", data, cluster.clock.now)
+    effects = deliver(host, f"guest:{name}", data, cluster.clock.now)
     assert is_harmless(effects)
     assert all(effect.peer.node.startswith("guest:") for effect in effects if isinstance(effect, Send))
-    assert standing(host) == before
+    assert trust_snapshot(host) == before
 
 
 def forged() -> list[bytes]:
-    """Statements that nobody with the root's secret has made."""
+    """Return ledger statements that are not signed with the CA key."""
     cluster = pair().hosts[0].agent
     assert cluster is not None
     id = cluster.standing.ledger.cluster
@@ -116,28 +116,28 @@ def forged() -> list[bytes]:
 
 
 @pytest.mark.parametrize("number", range(4))
-def test_a_statement_that_no_root_has_signed_changes_nothing_and_goes_no_further(number: int) -> None:
+def test_a_statement_not_signed_by_the_ca_changes_nothing_and_is_not_forwarded(number: int) -> None:
     cluster = pair()
     host, member = cluster.hosts
-    before = standing(host)
+    before = trust_snapshot(host)
     raw = forged()[number]
-    effects = say(host, member.node, payload(host, member.node, LedgerStatements((raw,))), cluster.clock.now)
+    effects = deliver(host, member.node, payload(host, member.node, LedgerStatements((raw,))), cluster.clock.now)
     assert is_harmless(effects)
     assert not any(isinstance(effect, Send) and raw in effect.frame for effect in effects)
-    assert standing(host) == before
+    assert trust_snapshot(host) == before
 
 
 def test_a_farewell_with_a_forged_proof_changes_nothing() -> None:
     cluster = pair()
     host, member = cluster.hosts
     assert isinstance(member.agent, Agent)
-    before, id = standing(host), member.agent.swim.cluster
-    out = Expulsion(host.node, "n0", member.node, b"", 1)
-    mine = Rotation(Root(STRANGER.public, "<mine>"), "<cross>", 10**9, False)
-    for proof in ([sign(out, STRANGER, id)], [sign(mine, STRANGER, id), sign(out, STRANGER, id)]):
+    before, id = trust_snapshot(host), member.agent.swim.cluster
+    expulsion = Expulsion(host.node, "n0", member.node, b"", 1)
+    rotation = Rotation(Root(STRANGER.public, "<mine>"), "<cross>", 10**9, False)
+    for proof in ([sign(expulsion, STRANGER, id)], [sign(rotation, STRANGER, id), sign(expulsion, STRANGER, id)]):
         frame = member.agent.swim.farewell([signed.raw for signed in proof])
-        assert is_harmless(say(host, member.node, frame, cluster.clock.now))
-        assert standing(host) == before
+        assert is_harmless(deliver(host, member.node, frame, cluster.clock.now))
+        assert trust_snapshot(host) == before
 
 
 @settings(suppress_health_check=[HealthCheck.too_slow], deadline=None)
@@ -151,25 +151,25 @@ def test_a_farewell_with_a_forged_proof_changes_nothing() -> None:
         st.binary(max_size=40).map(Entrusted),
     )
 )
-def test_whatever_a_member_says_about_trust_without_having_the_root_changes_nothing(message: Message) -> None:
+def test_trust_messages_from_a_member_without_the_ca_key_change_nothing(message: Message) -> None:
     cluster = pair()
     host, member = cluster.hosts
-    before = standing(host)
-    assert is_harmless(say(host, member.node, payload(host, member.node, message), cluster.clock.now))
-    assert standing(host) == before
+    before = trust_snapshot(host)
+    assert is_harmless(deliver(host, member.node, payload(host, member.node, message), cluster.clock.now))
+    assert trust_snapshot(host) == before
 
 
-def test_a_member_gets_a_certificate_for_itself_alone() -> None:
+def test_a_member_cannot_get_a_certificate_for_another_key() -> None:
     cluster = pair()
     host, member = cluster.hosts
     assert member.agent is not None
     other = encode_entry(create_join_request(STRANGER, b"tls", "x", vouches=True))
-    effects = say(host, member.node, payload(host, member.node, CertificateExchange(other)), cluster.clock.now)
+    effects = deliver(host, member.node, payload(host, member.node, CertificateExchange(other)), cluster.clock.now)
     assert is_harmless(effects)
 
 
 @seeds
-def test_who_has_left_says_no_more_of_what_its_disk_has_forgotten(seed: int) -> None:
+def test_a_node_that_left_no_longer_answers_ledger_requests(seed: int) -> None:
     cluster = settled(cluster_of(4, seed), app(1))
     cluster.answer(cluster.hosts[0], "admit", {"key": "1" * 64})
     cluster.run(5.0)
@@ -182,14 +182,14 @@ def test_who_has_left_says_no_more_of_what_its_disk_has_forgotten(seed: int) -> 
 
 
 @seeds
-def test_a_member_that_floods_with_questions_gets_few_answers(seed: int) -> None:
+def test_a_flood_of_ledger_requests_is_rate_limited(seed: int) -> None:
     cluster = cluster_of(2, seed)
     host, member = cluster.hosts
     for number in range(50):
         cluster.answer(host, "admit", {"key": f"{number:064x}"})
     cluster.run(5.0)
-    question = payload(host, member.node, CompareLedger((), is_answer=False))
-    answers = [say(host, member.node, question, cluster.clock.now) for _ in range(20)]
+    request = payload(host, member.node, CompareLedger((), is_answer=False))
+    answers = [deliver(host, member.node, request, cluster.clock.now) for _ in range(20)]
     sent = [
         effect for effects in answers for effect in effects if isinstance(effect, Send) and len(effect.frame) > 1000
     ]
@@ -197,29 +197,29 @@ def test_a_member_that_floods_with_questions_gets_few_answers(seed: int) -> None
 
 
 @seeds
-def test_a_thief_of_a_used_token_gets_nothing_and_the_issuer_says_so_once(seed: int) -> None:
+def test_a_stolen_used_token_is_refused_and_the_issuer_logs_it_once(seed: int) -> None:
     cluster = Cluster(3, seed)
     for host in cluster.hosts:
         cluster.start(host)
     cluster.run(0.5)
-    issuer, guest, thief = cluster.hosts
+    issuer, joiner, thief = cluster.hosts
     token = cluster.invite(issuer)
-    cluster.answer(guest, "join", {"token": token})
+    cluster.answer(joiner, "join", {"token": token})
     for _ in range(5):
         assert cluster.command(thief, "join", {"token": token}).error is not None
     assert issuer.agent is not None
-    told = [event for event in issuer.agent.events if "refused the join request of n2" in event.message]
-    assert len(told) == 1
+    refusals = [event for event in issuer.agent.events if "refused the join request of n2" in event.message]
+    assert len(refusals) == 1
     assert issuer.agent.counters["guests_rejected"] == 5
 
 
 @seeds
 def test_nothing_secret_is_in_any_frame_reply_or_event(seed: int) -> None:
-    """Roots' secrets, node keys and the cluster's secret; what has to travel is sealed."""
+    """CA keys, node keys and the cluster secret are encrypted whenever they have to be sent."""
     cluster = Cluster(4, seed)
     seen: list[bytes] = []
 
-    class Ear:
+    class EffectRecorder:
         watches = get_args(Effect)
 
         def performs(self, cluster: Cluster, host: Host, effect: Effect) -> None:
@@ -228,7 +228,7 @@ def test_nothing_secret_is_in_any_frame_reply_or_event(seed: int) -> None:
 
         def wrote(self, cluster: Cluster, host: Host, writes: Any) -> None: ...
 
-    cluster.watch(Ear())
+    cluster.watch(EffectRecorder())
     cluster.join_all()
     assert cluster.run_until(cluster.sees_all, 10.0)
     cluster.answer(cluster.hosts[0], "rotate", {})
@@ -261,16 +261,16 @@ def test_random_frames_from_every_kind_of_sender_do_no_harm() -> None:
     cluster = pair()
     host, member = cluster.hosts
     rng = random.Random(1)
-    before = standing(host)
+    before = trust_snapshot(host)
     for _ in range(500):
         data = rng.randbytes(rng.randrange(120))
         for sender in (f"guest:{ID}", member.node, "0" * 32):
-            say(host, sender, data, cluster.clock.now)
-    assert standing(host) == before
+            deliver(host, sender, data, cluster.clock.now)
+    assert trust_snapshot(host) == before
     assert isinstance(host.agent, Agent)
 
 
-def test_nobody_entrusts_a_root_to_a_made_up_node_whose_key_is_none() -> None:
+def test_the_ca_key_is_not_sent_to_a_forged_node_with_an_invalid_public_key() -> None:
     cluster = cluster_of(2, 1)
     host, liar = cluster.hosts
     key = b"no key".ljust(32)
@@ -281,7 +281,7 @@ def test_nobody_entrusts_a_root_to_a_made_up_node_whose_key_is_none() -> None:
     body = encode_profile(replace(profile, key=key, room=replace(profile.room, node=node)))
     known = Claim(Member(node, "10.9.9.9:1", Incarnation(1, 0), Status.ALIVE))
     records = Records((known,), (Publication(node, Incarnation(1, 0), Advertisement((), body)),))
-    say(
+    deliver(
         host,
         liar.node,
         frame(frame_head(host.agent.swim.cluster, liar.node), [encode_message(records)]),

@@ -1,4 +1,4 @@
-"""``update_config`` and ``rollback_config`` with whole agents, while the checkers watch."""
+"""Simulation tests of ``update_config`` and ``rollback_config``, with the safety checkers enabled."""
 
 from __future__ import annotations
 
@@ -22,8 +22,8 @@ from tests.simulations.support import Safely, cluster_of, growth, is_whole, sett
 
 pytestmark = pytest.mark.long
 
-BESIDE = Update(order=Order.START_FIRST)
-BACK = Update(failure_action=FailureAction.ROLLBACK)
+START_FIRST_UPDATE = Update(order=Order.START_FIRST)
+WITH_ROLLBACK = Update(failure_action=FailureAction.ROLLBACK)
 BEHAVIOURS = {
     "new": Behaviour(healthy_after_s=4.0),
     "bad": Behaviour(healthy_after_s=-1.0, ends_after_s=3.0),
@@ -42,7 +42,7 @@ def shop_of(*services: Service) -> Spec:
 
 
 class Shop:
-    """Three hosts, and all containers that were started on them."""
+    """A cluster of three hosts that records every container start."""
 
     watches = (StartContainer,)
 
@@ -76,40 +76,45 @@ class Shop:
     def running(self, name: str, hosts: Sequence[Host] = ()) -> list[tuple[Host, StartRequest, Health]]:
         requests = {request.name: request for _, request in self.starts if request.service.name == name}
         return [
-            (host, requests[one.name], one.health)
+            (host, requests[container.name], container.health)
             for host in hosts or self.cluster.hosts
-            for one in host.engine.present(self.cluster.clock.now)
-            if one.state is ContainerState.RUNNING and one.name in requests
+            for container in host.engine.present(self.cluster.clock.now)
+            if container.state is ContainerState.RUNNING and container.name in requests
         ]
 
     def images(self, name: str = "web", hosts: Sequence[Host] = ()) -> list[str]:
         return sorted(request.service.image for _, request, _ in self.running(name, hosts))
 
     def tried(self, image: str) -> dict[str, float]:
-        """When each slot first started it."""
-        return {one.labels.slot: at_s for at_s, one in reversed(self.starts) if one.service.image == image}
+        """Return the time at which each slot first started ``image``."""
+        return {request.labels.slot: at_s for at_s, request in reversed(self.starts) if request.service.image == image}
 
     def answers(self, seconds: int) -> list[str]:
-        """Which versions the client reaches as ``web``, one after the other; empty: no healthy one."""
-        heard = []
+        """Run for ``seconds``, and return the sequence of versions that the client reaches as ``web``.
+
+        An empty string stands for a period without a reachable healthy replica.
+        """
+        versions = []
         for _ in range(seconds * 20):
             ((host, client, _),) = self.running("client")
             network, source = host.private_network, client.attachments[0].address
             assert network is not None
             reached = {network.reaches(source, target) for target in network.names(source, "web")}
-            well = (one for _, one, health in self.running("web") if health is Health.HEALTHY)
-            heard.append("+".join(one.service.image for one in well if one.attachments[0].address in reached))
+            healthy = (request for _, request, health in self.running("web") if health is Health.HEALTHY)
+            versions.append(
+                "+".join(request.service.image for request in healthy if request.attachments[0].address in reached)
+            )
             self.cluster.run(0.05)
-        return [image for image, _ in itertools.groupby(heard)]
+        return [image for image, _ in itertools.groupby(versions)]
 
     def status(self) -> Any:
         return self.cluster.answer(self.cluster.live()[0], "status", {"app": "shop"})
 
-    def told(self) -> list[str]:
-        return [one["state"] for one in self.status()["updates"]]
+    def update_states(self) -> list[str]:
+        return [update["state"] for update in self.status()["updates"]]
 
     def verdict(self) -> Progress:
-        """What ``gary deploy`` would make of it if it stayed like this."""
+        """Return the progress that ``gary deploy`` would report if the status stopped changing."""
         status = self.status()
         watch = DeployWatch(status["generation"], 300.0, 0.0)
         watch.judge(status, 0.0)
@@ -129,37 +134,39 @@ def shop() -> Iterator[Shop]:
 
 
 @orders
-def test_a_single_replica_answers_all_the_time_only_if_the_new_one_starts_first(shop: Shop, order: Order) -> None:
+def test_a_single_replica_has_no_downtime_only_with_start_first(shop: Shop, order: Order) -> None:
     shop.begin(web("old", Update()))
     shop.deploy(web("new", Update(order=order)))
-    heard = shop.answers(15)
-    assert heard == ["old", "new"] if order is Order.START_FIRST else heard[-2:] == ["", "new"]
+    versions = shop.answers(15)
+    assert versions == ["old", "new"] if order is Order.START_FIRST else versions[-2:] == ["", "new"]
     assert shop.is_at_rest()
 
 
-def test_it_does_so_for_another_application_in_a_shared_network(shop: Shop) -> None:
+def test_start_first_has_no_downtime_for_another_application_in_a_shared_network(shop: Shop) -> None:
     cluster = settled(shop.cluster, Spec("front", (), networks=(Network("default"),)))
     key = cluster.answer(cluster.hosts[0], "network", {"app": "front"})["key"]
     front = (Network("front", external_name="front", key=key),)
     settled(cluster, Spec("proxy", (Service("client", "client", networks=("front",)),), networks=front))
-    old, new = (Spec("shop", (web(image, BESIDE, networks=("front",)),), networks=front) for image in ("old", "new"))
+    old, new = (
+        Spec("shop", (web(image, START_FIRST_UPDATE, networks=("front",)),), networks=front) for image in ("old", "new")
+    )
     settled(cluster, old).deploy(cluster.hosts[0], new)
     assert shop.answers(15) == ["old", "new"]
     assert shop.images() == ["new"]
 
 
-def test_addresses_of_former_versions_are_used_again(shop: Shop) -> None:
-    shop.begin(web("0", BESIDE))
+def test_addresses_of_previous_versions_are_reused(shop: Shop) -> None:
+    shop.begin(web("0", START_FIRST_UPDATE))
     for version in range(1, 17):
-        shop.deploy(web(str(version), BESIDE))
+        shop.deploy(web(str(version), START_FIRST_UPDATE))
         assert shop.answers(8) in ([str(version - 1), str(version)], [str(version)])
     assert len({request.attachments[0].address for _, request in shop.starts}) < 17
 
 
 @pytest.mark.parametrize("after_s", [2.0, 6.0])
-def test_an_agent_that_restarts_while_both_run_goes_on_with_them(shop: Shop, after_s: float) -> None:
-    shop.begin(web("old", BESIDE))
-    shop.deploy(web("new", BESIDE), run_s=after_s)
+def test_an_agent_that_restarts_while_both_versions_run_continues_the_update(shop: Shop, after_s: float) -> None:
+    shop.begin(web("old", START_FIRST_UPDATE))
+    shop.deploy(web("new", START_FIRST_UPDATE), run_s=after_s)
     assert shop.images() == ["new", "old"]
     host, starts = shop.running("web")[0][0], len(shop.starts)
     shop.cluster.kill(host, with_host=False)
@@ -168,15 +175,15 @@ def test_an_agent_that_restarts_while_both_run_goes_on_with_them(shop: Shop, aft
     assert (shop.images(), len(shop.starts)) == (["new"], starts)
 
 
-def test_with_a_fixed_port_the_old_one_stops_first(shop: Shop) -> None:
+def test_with_a_fixed_port_the_old_container_stops_first(shop: Shop) -> None:
     ports = (Port(container=80, host=8080),)
-    shop.begin(web("old", BESIDE, ports=ports))
-    shop.deploy(web("new", BESIDE, ports=ports), run_s=3.0)
+    shop.begin(web("old", START_FIRST_UPDATE, ports=ports))
+    shop.deploy(web("new", START_FIRST_UPDATE, ports=ports), run_s=3.0)
     assert shop.images() == ["new"]
 
 
 @orders
-def test_groups_are_a_delay_apart_and_deploy_waits_for_them(shop: Shop, order: Order) -> None:
+def test_batches_are_separated_by_the_delay_and_deploy_waits_for_them(shop: Shop, order: Order) -> None:
     update = Update(order=order, delay_s=30.0)
     shop.begin(web("old", update, 4))
     shop.deploy(web("new", update, 4, update_parallelism=2), run_s=30.0)
@@ -187,20 +194,20 @@ def test_groups_are_a_delay_apart_and_deploy_waits_for_them(shop: Shop, order: O
 
 @orders
 @pytest.mark.parametrize(
-    ("update", "tried", "told"),
+    ("update", "tried", "state"),
     [
         (Update(monitor_s=1.0), 1, "paused"),
         (Update(failure_ratio_max=0.5), 3, "paused"),
         (Update(failure_action=FailureAction.CONTINUE), 4, "failed"),
     ],
 )
-def test_an_update_goes_as_far_as_it_puts_up_with_failures(
-    shop: Shop, order: Order, update: Update, tried: int, told: str
+def test_an_update_proceeds_as_far_as_its_failure_settings_allow(
+    shop: Shop, order: Order, update: Update, tried: int, state: str
 ) -> None:
     update = replace(update, order=order)
     shop.begin(web("old", update, 4))
     shop.deploy(web("bad", update, 4), run_s=90.0)
-    assert (len(shop.tried("bad")), shop.told(), shop.verdict()) == (tried, [told], Progress.STUCK)
+    assert (len(shop.tried("bad")), shop.update_states(), shop.verdict()) == (tried, [state], Progress.STUCK)
     assert shop.images().count("old") == (4 if order is Order.START_FIRST else 4 - tried)
     shop.deploy(web("old", update, 4), run_s=20.0)
     assert shop.is_at_rest()
@@ -208,25 +215,25 @@ def test_an_update_goes_as_far_as_it_puts_up_with_failures(
 
 @orders
 @pytest.mark.parametrize("image", ["bad", "refused", "missing"])
-def test_what_never_gets_healthy_goes_back_and_the_same_deploy_tries_again(
+def test_a_version_that_never_becomes_healthy_is_rolled_back_and_a_redeploy_retries_it(
     shop: Shop, order: Order, image: str
 ) -> None:
-    update = replace(BACK, order=order)
+    update = replace(WITH_ROLLBACK, order=order)
     shop.begin(web("old", Update()), Service("worker", "1"))
     shop.deploy(web(image, update), Service("worker", "2"))
     assert shop.answers(25) == ["old"] or order is Order.STOP_FIRST
     assert shop.is_at_rest()
-    assert (shop.images(), shop.images("worker"), shop.told()) == (["old"], ["2"], ["rolled back"])
+    assert (shop.images(), shop.images("worker"), shop.update_states()) == (["old"], ["2"], ["rolled back"])
     shop.behave(image, Behaviour())
     for host in shop.cluster.hosts:
         host.engine.gain_image(image)
     shop.deploy(web(image, update), Service("worker", "2"), run_s=15.0)
-    assert (shop.images(), shop.told()) == ([image], [])
+    assert (shop.images(), shop.update_states()) == ([image], [])
 
 
 @pytest.mark.parametrize(("monitor_s", "image"), [(10.0, "frail"), (30.0, "old")])
-def test_an_end_counts_only_while_the_new_container_is_monitored(shop: Shop, monitor_s: float, image: str) -> None:
-    update = replace(BACK, monitor_s=monitor_s)
+def test_an_exit_triggers_a_rollback_only_during_the_monitor_period(shop: Shop, monitor_s: float, image: str) -> None:
+    update = replace(WITH_ROLLBACK, monitor_s=monitor_s)
     shop.begin(web("old", update, 2))
     shop.deploy(web("frail", update, 2), run_s=8.0)
     assert (shop.images(), shop.verdict()) == (["frail"] * 2, Progress.GOING_ON)
@@ -234,51 +241,57 @@ def test_an_end_counts_only_while_the_new_container_is_monitored(shop: Shop, mon
     assert shop.images() == [image] * 2
 
 
-def test_the_way_back_follows_the_rollback_config(shop: Shop) -> None:
+def test_a_rollback_follows_the_rollback_config(shop: Shop) -> None:
     shop.begin(web("old", Update(), 3))
-    shop.deploy(web("new", replace(BACK, monitor_s=60.0), 3, rollback=Update(delay_s=20.0), rollback_parallelism=2))
+    shop.deploy(
+        web("new", replace(WITH_ROLLBACK, monitor_s=60.0), 3, rollback=Update(delay_s=20.0), rollback_parallelism=2)
+    )
     shop.cluster.run(20.0)
-    host, request, _ = min(shop.running("web"), key=lambda one: one[1].index)
+    host, request, _ = min(shop.running("web"), key=lambda replica: replica[1].index)
     now = shop.cluster.clock.now
-    host.engine.crash(next(one.id for one in host.engine.present(now) if one.name == request.name), now)
+    host.engine.crash(
+        next(container.id for container in host.engine.present(now) if container.name == request.name), now
+    )
     shop.cluster.run(15.0)
-    assert (shop.images(), shop.told()) == (["new", "old", "old"], ["rolling back"])
+    assert (shop.images(), shop.update_states()) == (["new", "old", "old"], ["rolling back"])
     shop.cluster.run(15.0)
-    assert (shop.images(), shop.told()) == (["old"] * 3, ["rolled back"])
+    assert (shop.images(), shop.update_states()) == (["old"] * 3, ["rolled back"])
 
 
-def test_it_goes_back_to_what_ran_well_and_not_to_what_failed_before(shop: Shop) -> None:
-    shop.begin(web("old", BACK))
-    shop.deploy(web("bad", BACK), run_s=2.0)
-    shop.deploy(web("refused", BACK), run_s=20.0)
+def test_a_rollback_returns_to_the_last_healthy_version_and_skips_failed_ones(shop: Shop) -> None:
+    shop.begin(web("old", WITH_ROLLBACK))
+    shop.deploy(web("bad", WITH_ROLLBACK), run_s=2.0)
+    shop.deploy(web("refused", WITH_ROLLBACK), run_s=20.0)
     assert shop.images() == ["old"]
 
 
-def test_what_fails_on_the_way_back_goes_nowhere_else(shop: Shop) -> None:
-    shop.begin(web("old", BACK))
+def test_a_failed_rollback_is_not_rolled_back(shop: Shop) -> None:
+    shop.begin(web("old", WITH_ROLLBACK))
     shop.behave("old", BEHAVIOURS["bad"])
-    shop.deploy(web("bad", BACK, rollback=BACK), run_s=90.0)
+    shop.deploy(web("bad", WITH_ROLLBACK, rollback=WITH_ROLLBACK), run_s=90.0)
     assert shop.status()["generation"] == 3
     assert "the previous version also fails" in shop.status()["updates"][0]["reason"]
 
 
-def test_a_version_that_has_passed_stays_whatever_happens_later(shop: Shop) -> None:
-    shop.begin(web("old", BACK))
+def test_a_version_that_passed_monitoring_is_not_rolled_back_after_later_failures(shop: Shop) -> None:
+    shop.begin(web("old", WITH_ROLLBACK))
     shop.cluster.kill(shop.running("web")[0][0])
     shop.cluster.run(20.0)
-    shop.deploy(web("new", BACK), run_s=20.0)
+    shop.deploy(web("new", WITH_ROLLBACK), run_s=20.0)
     shop.behave("new", BEHAVIOURS["bad"])
     shop.cluster.kill(shop.running("web")[0][0])
     shop.cluster.run(90.0)
-    assert (shop.status()["generation"], shop.told()) == (2, [])
+    assert (shop.status()["generation"], shop.update_states()) == (2, [])
 
 
 @orders
 @pytest.mark.parametrize("replicas", [1, 3])
-def test_both_sides_of_a_partition_go_back_and_stay_back(shop: Shop, order: Order, replicas: int) -> None:
-    update, cluster = replace(BACK, order=order), shop.cluster
+def test_both_sides_of_a_partition_roll_back_and_stay_rolled_back_after_it_heals(
+    shop: Shop, order: Order, replicas: int
+) -> None:
+    update, cluster = replace(WITH_ROLLBACK, order=order), shop.cluster
     shop.begin(web("old", update, replicas))
-    alone = min(shop.running("web"), key=lambda one: one[1].index)[0]
+    alone = min(shop.running("web"), key=lambda replica: replica[1].index)[0]
     sides = [alone], [host for host in cluster.hosts if host is not alone]
     shop.deploy(web("bad", update, replicas))
     cluster.partition(*sides)
@@ -288,4 +301,4 @@ def test_both_sides_of_a_partition_go_back_and_stay_back(shop: Shop, order: Orde
     cluster.heal()
     cluster.run(60.0)
     assert shop.is_at_rest()
-    assert (shop.images(), shop.told(), len(shop.starts)) == (["old"] * replicas, ["rolled back"], starts)
+    assert (shop.images(), shop.update_states(), len(shop.starts)) == (["old"] * replicas, ["rolled back"], starts)

@@ -1,4 +1,4 @@
-"""Whole agents in virtual time: updates, global services, leaving, and what operators ask on any node."""
+"""Simulation tests of rolling updates, global services, leaving the cluster, and operator commands on any node."""
 
 from dataclasses import replace
 from typing import Any
@@ -47,8 +47,8 @@ def test_an_update_takes_down_no_more_than_its_parallelism(seed: int) -> None:
 
 
 @pytest.mark.parametrize("pull_s", [60.0, None])
-def test_what_an_update_replaces_runs_on_until_its_image_is_there(pull_s: float | None) -> None:
-    """``pull_s`` None: there is no such image."""
+def test_the_old_container_keeps_running_until_the_new_image_is_available(pull_s: float | None) -> None:
+    """A ``pull_s`` of None means that the image does not exist."""
     cluster = settled(cluster_of(4, 1), app(1, image="one"))
     before = cluster.started()
     for host in cluster.hosts:
@@ -67,45 +67,45 @@ def test_what_an_update_replaces_runs_on_until_its_image_is_there(pull_s: float 
     assert ("cannot be pulled" in slot["reason"]) is (pull_s is None)
 
 
-def test_an_update_takes_nothing_down_that_an_engine_could_not_tell_of() -> None:
+def test_an_update_stops_nothing_if_the_engine_was_down_when_the_image_was_checked() -> None:
     cluster = settled(cluster_of(4, 1), app(1, image="one"))
     before = cluster.started()
     for host in cluster.hosts:
         host.engine.lose_image("two")
-    keeper, other = sorted(cluster.hosts, key=lambda host: not host.engine.present(cluster.clock.now))[:2]
-    keeper.engine.go_down()
+    slot_host, other = sorted(cluster.hosts, key=lambda host: not host.engine.present(cluster.clock.now))[:2]
+    slot_host.engine.go_down()
     cluster.run(1.5)
     cluster.answer(other, "deploy", {"spec": to_json(app(1, image="two"))})
     cluster.run(5.0)
-    keeper.engine.come_up()
+    slot_host.engine.come_up()
     cluster.run(60.0)
     assert cluster.started() == before
 
 
-@pytest.mark.parametrize("is_there", [True, False], ids=["image", "no image"])
-def test_an_update_of_what_runs_on_without_its_engine_goes_to_another_host_if_one_can_run_it(is_there: bool) -> None:
+@pytest.mark.parametrize("has_image", [True, False], ids=["image", "no image"])
+def test_an_update_during_an_engine_outage_moves_the_replica_if_another_host_can_run_it(has_image: bool) -> None:
     cluster = settled(cluster_of(4, 1), app(1, image="one"))
     before = cluster.started()
-    if not is_there:
+    if not has_image:
         for host in cluster.hosts:
             host.engine.lose_image("two")
-    keeper, other = sorted(cluster.hosts, key=lambda host: not host.engine.present(cluster.clock.now))[:2]
-    keeper.engine.go_down()
+    slot_host, other = sorted(cluster.hosts, key=lambda host: not host.engine.present(cluster.clock.now))[:2]
+    slot_host.engine.go_down()
     cluster.run(40.0)
     cluster.answer(other, "deploy", {"spec": to_json(app(1, image="two"))})
     cluster.run(120.0)
     assert before.items() <= cluster.started().items()
     (slot,) = cluster.answer(other, "status", {"app": "shop"})["slots"]
-    assert (slot["state"], slot["node"] == keeper.node) == ("healthy", not is_there)
-    keeper.engine.come_up()
+    assert (slot["state"], slot["node"] == slot_host.node) == ("healthy", not has_image)
+    slot_host.engine.come_up()
     cluster.run(60.0)
-    assert (cluster.started() == before) is not is_there
+    assert (cluster.started() == before) is not has_image
     assert len(cluster.running()) == 1
     (slot,) = cluster.answer(other, "status", {"app": "shop"})["slots"]
     assert "engine" not in slot["reason"]
 
 
-def test_what_ends_while_its_successor_is_pulled_is_started_again() -> None:
+def test_a_container_that_exits_while_the_new_image_is_pulled_is_restarted() -> None:
     cluster = settled(cluster_of(4, 1), app(1, image="one"))
     for host in cluster.hosts:
         host.timing.pull_s = (60.0, 60.0)
@@ -135,7 +135,7 @@ def is_updated(cluster: Cluster, replicas: int) -> bool:
 
 
 @seeds
-def test_an_update_ends_though_the_host_of_a_waiting_slot_dies(seed: int) -> None:
+def test_an_update_finishes_although_the_host_of_a_waiting_slot_dies(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(10, image="one", healthcheck=CHECK, update_parallelism=2))
     for host in cluster.hosts:
         host.engine.behave("two", Behaviour(healthy_after_s=1.5))
@@ -150,7 +150,7 @@ def test_an_update_ends_though_the_host_of_a_waiting_slot_dies(seed: int) -> Non
 
 
 @seeds
-def test_an_update_ends_though_a_host_is_cut_off(seed: int) -> None:
+def test_an_update_finishes_although_a_host_is_partitioned(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(10, image="one", healthcheck=CHECK, update_parallelism=2))
     for host in cluster.hosts:
         host.engine.behave("two", Behaviour(healthy_after_s=1.5))
@@ -158,9 +158,9 @@ def test_an_update_ends_though_a_host_is_cut_off(seed: int) -> None:
     cluster.answer(cluster.hosts[0], "deploy", {"spec": spec})
     cluster.run(2.5)
     (victim,) = cluster.running()["web/9"]
-    lonely = next(host for host in cluster.hosts if host.name == victim)
-    cluster.cut(lonely)
-    rest = [host for host in cluster.hosts if host is not lonely]
+    isolated = next(host for host in cluster.hosts if host.name == victim)
+    cluster.cut(isolated)
+    rest = [host for host in cluster.hosts if host is not isolated]
     assert cluster.run_until(lambda: has_all(cluster, 10, rest), 40.0)
     cluster.run(20.0)
     cluster.heal()
@@ -182,7 +182,7 @@ def test_a_bad_image_stops_the_rollout_at_its_limit(seed: int) -> None:
 
 
 @seeds
-def test_the_same_spec_again_changes_nothing_and_scaling_touches_nothing_that_stays(seed: int) -> None:
+def test_redeploying_the_same_spec_changes_nothing_and_scaling_restarts_no_replica(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(10))
     before = cluster.started()
     answer = cluster.answer(cluster.hosts[3], "deploy", {"spec": to_json(app(10))})
@@ -235,14 +235,14 @@ def test_a_global_service_runs_on_every_node_and_on_each_that_joins(seed: int) -
 
 
 @seeds
-def test_a_global_service_keeps_to_its_constraints(seed: int) -> None:
+def test_a_global_service_respects_its_constraints(seed: int) -> None:
     spec = app(1, mode=Mode.GLOBAL, constraints=(Constraint("node.labels.zone", True, "z0"),))
     cluster = settled(cluster_of(6, seed), spec)
     assert per_host(cluster) == {"n0": 1, "n3": 1}
 
 
 @seeds
-def test_new_constraints_move_no_replica_that_runs(seed: int) -> None:
+def test_new_constraints_do_not_move_running_replicas(seed: int) -> None:
     cluster = settled(cluster_of(3, seed), app(3))
     before = cluster.running()
     elsewhere = app(3, constraints=(Constraint("node.hostname", True, "n0"),))
@@ -287,7 +287,7 @@ def healthy_slots(cluster: Cluster) -> int:
 
 
 @seeds
-def test_nobody_waits_for_a_node_that_is_leaving_to_hold_what_is_deployed(seed: int) -> None:
+def test_a_deploy_does_not_wait_for_a_leaving_node_to_store_it(seed: int) -> None:
     cluster = cluster_of(3, seed)
     leaver = cluster.hosts[2]
     settled(cluster, app(1, name="stuck", constraints=(Constraint("node.id", True, leaver.node),)))
@@ -297,17 +297,17 @@ def test_nobody_waits_for_a_node_that_is_leaving_to_hold_what_is_deployed(seed: 
 
 
 @seeds
-def test_who_was_told_that_something_is_not_durable_yet_waits_no_longer(seed: int) -> None:
+def test_a_command_that_timed_out_waiting_for_durability_leaves_no_waiter(seed: int) -> None:
     cluster = settled(cluster_of(3, seed), app(3))
     cluster.hosts[2].storage.failing = "no space left on the disk"
     reply = cluster.command(cluster.hosts[0], "scale", {"app": "shop", "services": {"web": 4}})
     assert "not saved on 3 nodes yet" in str(reply.error)
     assert cluster.hosts[0].agent is not None
-    assert not any(held.replication.is_awaited for held in cluster.hosts[0].agent.deployments.values())
+    assert not any(deployment.replication.is_awaited for deployment in cluster.hosts[0].agent.deployments.values())
 
 
 @seeds
-def test_who_leaves_and_is_told_to_be_no_member_any_more_first_stops_what_it_ran(seed: int) -> None:
+def test_a_leaving_node_that_is_removed_from_the_members_stops_its_containers_first(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(4))
     leaver = next(host for host in cluster.hosts if len(host.engine.present(cluster.clock.now)) == 1)
     other = next(host for host in cluster.hosts if host is not leaver and host.agent and host.agent.deployments)
@@ -315,16 +315,16 @@ def test_who_leaves_and_is_told_to_be_no_member_any_more_first_stops_what_it_ran
     assert other.agent is not None
     (id,) = leaver.agent.deployments
     number = cluster.post(leaver, "leave", {"timeout_s": 60})
-    deployment, out = other.agent.deployments[id], leaver.node
+    deployment, leaver_id = other.agent.deployments[id], leaver.node
 
-    def strike_off(agent: Agent, now: float) -> list[Effect]:
+    def remove_member(agent: Agent, now: float) -> list[Effect]:
         draft = deployment.document.draft()
-        draft.forget(out)
+        draft.forget(leaver_id)
         deployment.write(draft, now)
         return agent.here.take_effects()
 
     leaver.agent.here.leave_deployment(id)
-    cluster.act(other, strike_off)
+    cluster.act(other, remove_member)
     cluster.run(0.5)
     assert leaver.engine.present(cluster.clock.now)
     assert not leaver.replies[number][-1].last
@@ -336,7 +336,7 @@ def test_who_leaves_and_is_told_to_be_no_member_any_more_first_stops_what_it_ran
 
 
 @seeds
-def test_leaving_where_nobody_can_take_over_stays_and_says_so(seed: int) -> None:
+def test_leave_fails_and_changes_nothing_if_no_node_can_take_over(seed: int) -> None:
     cluster = settled(cluster_of(3, seed), app(6, replicas_per_node_max=2))
     before = cluster.started()
     reply = cluster.command(cluster.hosts[1], "leave", {"timeout_s": 5})
@@ -347,7 +347,7 @@ def test_leaving_where_nobody_can_take_over_stays_and_says_so(seed: int) -> None
 
 
 @seeds
-def test_who_cannot_leave_says_with_what_the_others_declined(seed: int) -> None:
+def test_a_failed_leave_reports_why_the_other_nodes_declined(seed: int) -> None:
     cluster = cluster_of(3, seed)
     leaver = cluster.hosts[1]
     settled(cluster, app(2, constraints=(Constraint("node.hostname", True, leaver.name),)))
@@ -357,7 +357,7 @@ def test_who_cannot_leave_says_with_what_the_others_declined(seed: int) -> None:
 
 
 @seeds
-def test_a_node_that_is_no_member_answers_as_the_members_do(seed: int) -> None:
+def test_a_non_member_answers_commands_as_the_members_do(seed: int) -> None:
     cluster = settled(cluster_of(8, seed), app(2, resilience=2))
     cluster.run(60.0)
     holding = [host for host in cluster.hosts if host.storage.load().documents]
@@ -395,7 +395,7 @@ def test_a_removed_name_can_be_deployed_again(seed: int) -> None:
 
 
 @seeds
-def test_a_name_that_is_taken_is_refused_with_what_it_runs(seed: int) -> None:
+def test_a_deploy_to_a_taken_name_is_refused_and_lists_the_existing_services(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(5))
     other = app(2)
     other = replace(other, services=(replace(other.services[0], name="database"),))
@@ -407,7 +407,7 @@ def test_a_name_that_is_taken_is_refused_with_what_it_runs(seed: int) -> None:
 
 
 @seeds
-def test_what_does_not_fit_says_for_each_slot_how_many_nodes_declined_and_why(seed: int) -> None:
+def test_status_shows_how_many_nodes_declined_each_unassigned_slot_and_why(seed: int) -> None:
     cluster = cluster_of(4, seed)
     cluster.deploy(cluster.hosts[0], app(6, ports=(Port(80, host=8080),)))
     cluster.run(10.0)
@@ -428,7 +428,7 @@ def test_what_does_not_fit_says_for_each_slot_how_many_nodes_declined_and_why(se
 
 
 @seeds
-def test_a_node_with_room_that_joins_later_takes_what_was_missing(seed: int) -> None:
+def test_a_node_with_free_capacity_that_joins_later_takes_the_unassigned_slots(seed: int) -> None:
     cluster = Cluster(4, seed)
     late = cluster.hosts.pop()
     cluster.join_all()
@@ -445,7 +445,7 @@ def test_a_node_with_room_that_joins_later_takes_what_was_missing(seed: int) -> 
 
 
 @seeds
-def test_joins_that_cannot_be_say_why_and_change_nothing(seed: int) -> None:
+def test_failed_joins_give_the_reason_and_change_nothing(seed: int) -> None:
     cluster = Cluster(3, seed)
     for host in cluster.hosts:
         cluster.start(host)
@@ -453,9 +453,9 @@ def test_joins_that_cannot_be_say_why_and_change_nothing(seed: int) -> None:
     own = cluster.command(cluster.hosts[0], "join", {"peer": cluster.hosts[0].address})
     assert own.error is not None
     assert "this node's own address" in str(own.error)
-    nobody = cluster.command(cluster.hosts[0], "join", {"peer": "10.9.9.9:7946"})
-    assert nobody.error is not None
-    assert nobody.error["error"]["code"] == "unavailable"  # type: ignore[index]
+    unreachable = cluster.command(cluster.hosts[0], "join", {"peer": "10.9.9.9:7946"})
+    assert unreachable.error is not None
+    assert unreachable.error["error"]["code"] == "unavailable"  # type: ignore[index]
     stranger = cluster.command(cluster.hosts[0], "join", {"peer": cluster.hosts[1].address})
     assert stranger.error is not None
     assert "use an invitation" in str(stranger.error)
@@ -491,7 +491,9 @@ def test_endpoints_are_where_containers_listen_and_drop_dead_hosts_at_once(seed:
     ],
     ids=["port", "memory", "CPU"],
 )
-def test_an_update_stops_nothing_while_others_have_what_its_successor_needs(needs: dict[str, Any], why: str) -> None:
+def test_an_update_stops_nothing_while_another_application_uses_the_resources_it_needs(
+    needs: dict[str, Any], why: str
+) -> None:
     cluster = settled(cluster_of(3, 1), app(2, image="one"))
     settled(cluster, app(1, name="other", mode=Mode.GLOBAL, **needs))
     before = cluster.started()
@@ -514,11 +516,11 @@ def test_an_update_to_a_port_of_another_program_stops_nothing() -> None:
     cluster.run(120.0)
     assert cluster.started() == before
     slots = cluster.answer(cluster.hosts[2], "status", {"app": "shop"})["slots"]
-    said = ("healthy", "it runs on, not updated: host port 8080/tcp is already in use")
-    assert [(slot["state"], slot["reason"]) for slot in slots] == [said, ("healthy", "")]
+    blocked = ("healthy", "it runs on, not updated: host port 8080/tcp is already in use")
+    assert [(slot["state"], slot["reason"]) for slot in slots] == [blocked, ("healthy", "")]
 
 
-def test_an_update_for_which_a_port_is_free_on_another_host_only_goes_there_without_a_pause() -> None:
+def test_an_update_whose_port_is_free_only_on_another_host_moves_there_without_downtime() -> None:
     cluster = settled(cluster_of(3, 1), app(1, image="one"))
     ((here,),) = cluster.running().values()
     (before,) = cluster.started()
@@ -532,17 +534,17 @@ def test_an_update_for_which_a_port_is_free_on_another_host_only_goes_there_with
         return before not in running[-1]
 
     assert cluster.run_until(is_replaced, 20.0)
-    assert running[-2].keys() > running[-1].keys(), "its successor runs before it ends"
+    assert running[-2].keys() > running[-1].keys(), "the new container should run before the old one stops"
     assert cluster.run_until(lambda: is_whole(cluster, cluster.hosts[0]), 5.0)
 
 
-def test_an_update_keeps_the_port_that_its_predecessor_has() -> None:
+def test_an_update_reuses_the_host_port_of_the_old_container() -> None:
     cluster = settled(cluster_of(3, 1), app(2, image="one", ports=(Port(80, host=8080),)))
     cluster.answer(cluster.hosts[0], "deploy", {"spec": to_json(app(2, image="two", ports=(Port(80, host=8080),)))})
     assert cluster.run_until(lambda: is_whole(cluster, cluster.hosts[0]), 20.0)
 
 
-def test_an_update_for_which_there_is_no_runtime_stops_nothing_and_says_so() -> None:
+def test_an_update_to_an_unavailable_runtime_stops_nothing_and_reports_why() -> None:
     cluster = settled(cluster_of(3, 1), app(1, image="one"))
     before = cluster.started()
     spec = app(1, image="", runtime=RuntimeName.PROCESS, command=("true",))

@@ -1,4 +1,4 @@
-"""A cluster is upgraded node by node: new features wait for all nodes, and old ones work all the time."""
+"""Rolling upgrades of Gary: new features wait until all nodes are upgraded, and existing features keep working."""
 
 from __future__ import annotations
 
@@ -26,11 +26,11 @@ pytestmark = pytest.mark.long
 
 OLD = "0.1.0"
 from_each_release = pytest.mark.parametrize("old", releases())
-from_each_earlier_format = pytest.mark.parametrize("old", [one for one in releases() if format_of(one) < formats.READS])
+from_each_earlier_format = pytest.mark.parametrize("old", [old for old in releases() if format_of(old) < formats.READS])
 
 
 def cluster_of(count: int, upgraded: int = 0, seed: int = 1, *, old: str = OLD) -> Cluster:
-    """``count`` hosts of the release ``old`` that know each other; the first ``upgraded`` have been upgraded."""
+    """Return a cluster of ``count`` hosts formed on release ``old``, with the first ``upgraded`` hosts upgraded."""
     cluster = Cluster(count, seed)
     for host in cluster.hosts:
         host.release, host.version = old, __version__
@@ -41,7 +41,7 @@ def cluster_of(count: int, upgraded: int = 0, seed: int = 1, *, old: str = OLD) 
 
 
 def change(cluster: Cluster, host: Host, release: str) -> None:
-    """The agent on ``host`` ends, and the one of ``release`` starts on its disk."""
+    """Stop the agent on ``host`` and start ``release`` on the same disk. An empty ``release`` is the current code."""
     cluster.stop(host)
     host.release = release
     cluster.start(host)
@@ -55,7 +55,7 @@ def deploy(host: Host, cluster: Cluster, *, no_way_back: bool = False, **service
 
 
 def refusal(cluster: Cluster, host: Host, operation: str, arguments: dict[str, object]) -> str:
-    """What the user is told."""
+    """Run a command that must be refused, and return the error message and hint that the user sees."""
     reply = cluster.command(host, operation, arguments)
     assert reply.error is not None, reply.item
     error: Any = reply.error["error"]
@@ -64,7 +64,7 @@ def refusal(cluster: Cluster, host: Host, operation: str, arguments: dict[str, o
 
 
 def formats_of(hosts: Sequence[Host]) -> set[int]:
-    """In which formats these hosts hold documents."""
+    """Return the data formats of the documents that ``hosts`` store."""
     return {d.state.format for host in hosts if host.agent is not None for d in host.agent.deployments.values()}
 
 
@@ -87,7 +87,7 @@ def test_nothing_starts_or_stops_while_nodes_are_upgraded_and_go_back(old: str) 
 
 
 @pytest.mark.parametrize("count", [2, 5])
-def test_nobody_is_suspected_whose_agent_is_exchanged(count: int) -> None:
+def test_a_node_is_not_suspected_while_its_agent_is_replaced(count: int) -> None:
     cluster = Cluster(count, seed=1)
     cluster.form()
     host, *others = cluster.hosts
@@ -103,17 +103,17 @@ def test_nobody_is_suspected_whose_agent_is_exchanged(count: int) -> None:
     assert seen == {Status.ALIVE}
     cluster.stop(host)
     cluster.run(20.0)
-    assert cluster.sees_all(), "who does not come back is missed"
+    assert cluster.sees_all(), "the peers should detect an agent that does not return"
 
 
-def test_what_is_new_is_refused_before_it_takes_anybody_s_way_back() -> None:
+def test_a_new_feature_is_refused_while_it_would_prevent_a_downgrade() -> None:
     cluster = cluster_of(3, upgraded=3)
-    said = refusal(cluster, cluster.hosts[0], "deploy", {"spec": to_json(app(1, shm_size_bytes=1 << 26))})
-    assert said.startswith("cannot use services.web.shm_size: not supported by Gary 0.1")
-    assert "--no-way-back" in said
+    message = refusal(cluster, cluster.hosts[0], "deploy", {"spec": to_json(app(1, shm_size_bytes=1 << 26))})
+    assert message.startswith("cannot use services.web.shm_size: not supported by Gary 0.1")
+    assert "--no-way-back" in message
 
 
-def test_what_was_deployed_waits_for_the_last_holder_to_be_upgraded_and_survives_a_restart_of_its_own_node() -> None:
+def test_a_deploy_waits_for_the_last_member_to_upgrade_and_survives_a_restart_of_its_node() -> None:
     cluster = cluster_of(3, upgraded=1)
     new, old, last = cluster.hosts
     deploy(new, cluster)
@@ -135,7 +135,7 @@ def test_what_was_deployed_waits_for_the_last_holder_to_be_upgraded_and_survives
     assert new.storage.load().records[Table.DEPLOYMENT] == {}
 
 
-def test_an_order_that_only_a_later_gary_understands_is_given_to_a_holder_that_has_one() -> None:
+def test_a_command_that_needs_a_newer_version_is_sent_to_an_upgraded_member() -> None:
     cluster = cluster_of(5)
     deploy(cluster.hosts[0], cluster, replicas_per_node_max=2)
     assert cluster.run_until(lambda: runs(cluster, 4), 30.0)
@@ -149,7 +149,7 @@ def test_an_order_that_only_a_later_gary_understands_is_given_to_a_holder_that_h
     assert answer["waits_for"] == [host.name for host in holders[:-1]]
 
 
-def test_what_waits_gives_way_to_what_is_deployed_meanwhile() -> None:
+def test_a_newer_deploy_replaces_one_that_is_waiting_for_upgrades() -> None:
     cluster = cluster_of(3, upgraded=1)
     deploy(cluster.hosts[0], cluster)
     deploy(cluster.hosts[0], cluster, no_way_back=True, shm_size_bytes=1 << 26)
@@ -164,7 +164,7 @@ def test_what_waits_gives_way_to_what_is_deployed_meanwhile() -> None:
     assert any("a newer deploy replaced it" in event.message for event in agent.events)
 
 
-def test_an_application_that_uses_what_is_new_runs_on_upgraded_nodes_alone_until_the_others_are() -> None:
+def test_an_application_with_a_new_feature_runs_only_on_upgraded_nodes() -> None:
     cluster = cluster_of(4, upgraded=2)
     new, old = cluster.hosts[:2], cluster.hosts[2:]
     deploy(new[0], cluster, no_way_back=True, shm_size_bytes=1 << 26)
@@ -174,13 +174,15 @@ def test_an_application_that_uses_what_is_new_runs_on_upgraded_nodes_alone_until
     assert (status["state"], status["cannot_read"]) == ("whole", ["n2", "n3"])
     assert all(not host.storage.load().documents for host in old)
     cluster.kill(new[1])
-    assert cluster.run_until(lambda: runs(cluster, 4, new[:1]), 30.0), "who cannot read it is not asked"
+    assert cluster.run_until(lambda: runs(cluster, 4, new[:1]), 30.0), (
+        "only nodes that can read the document should take over"
+    )
     change(cluster, old[0], "")
     assert cluster.run_until(lambda: bool(old[0].storage.load().documents), 60.0)
 
 
 @from_each_earlier_format
-def test_an_upgrade_ends_when_all_nodes_are_there_and_not_before(old: str) -> None:
+def test_an_upgrade_can_be_finished_only_when_all_nodes_are_upgraded(old: str) -> None:
     cluster = cluster_of(3, upgraded=2, old=old)
     deploy(cluster.hosts[0], cluster)
     assert cluster.run_until(lambda: runs(cluster, 4), 30.0)
@@ -199,13 +201,13 @@ def test_an_upgrade_ends_when_all_nodes_are_there_and_not_before(old: str) -> No
         change(cluster, cluster.hosts[1], old)
 
 
-def test_nodes_with_an_older_version_of_the_same_format_are_listed_and_can_always_come_back() -> None:
+def test_nodes_on_an_older_version_of_the_same_format_are_listed_and_can_always_rejoin() -> None:
     cluster = cluster_of(3, upgraded=2, old="0.3.0")
-    desk, _, last = cluster.hosts
-    assert [node["is_upgraded"] for node in cluster.answer(desk, "upgrade")["nodes"]] == [True, True, False]
-    assert "n2 runs Gary 0.3.0" in refusal(cluster, desk, "finish", {})
+    first, _, last = cluster.hosts
+    assert [node["is_upgraded"] for node in cluster.answer(first, "upgrade")["nodes"]] == [True, True, False]
+    assert "n2 runs Gary 0.3.0" in refusal(cluster, first, "finish", {})
     change(cluster, last, "")
-    assert cluster.answer(desk, "finish")["has_ended"] is True
+    assert cluster.answer(first, "finish")["has_ended"] is True
     change(cluster, last, "0.3.0")
 
 
@@ -223,39 +225,39 @@ def test_versions_are_compared_by_their_numbers(versions: tuple[str, str], upgra
 
 
 @from_each_earlier_format
-def test_who_joins_a_cluster_that_is_being_upgraded_does_not_end_that(old: str) -> None:
+def test_a_node_that_joins_during_an_upgrade_does_not_finish_the_upgrade(old: str) -> None:
     cluster = cluster_of(2, upgraded=1, old=old)
-    guest = cluster.add()
-    cluster.start(guest)
+    joiner = cluster.add()
+    cluster.start(joiner)
     cluster.run(2.0)
-    assert guest.storage.load().needed == formats.READS, "it founded a cluster of its own, where nobody was older"
-    assert cluster.join(guest, cluster.hosts[0]).error is None
+    assert joiner.storage.load().needed == formats.READS, "a new node's own cluster should use the latest format"
+    assert cluster.join(joiner, cluster.hosts[0]).error is None
     cluster.run(5.0)
-    for host in (cluster.hosts[0], guest):
+    for host in (cluster.hosts[0], joiner):
         assert cluster.answer(host, "upgrade")["settled"] == format_of(old)
-    assert guest.storage.load().needed == format_of(old)
+    assert joiner.storage.load().needed == format_of(old)
 
 
 @pytest.mark.parametrize("node", [0, 1])
-def test_a_node_that_was_away_hears_that_the_upgrade_has_ended(node: int) -> None:
+def test_a_partitioned_node_learns_that_the_upgrade_has_finished(node: int) -> None:
     cluster = cluster_of(3, upgraded=3)
-    away = cluster.hosts[node]
-    cluster.cut(away)
+    isolated = cluster.hosts[node]
+    cluster.cut(isolated)
     cluster.run(10.0)
     cluster.answer(cluster.hosts[2], "finish")
     cluster.run(5.0)
-    assert away.storage.load().needed == formats.FIRST
+    assert isolated.storage.load().needed == formats.FIRST
     cluster.heal()
-    assert cluster.run_until(lambda: away.storage.load().needed == formats.READS, 60.0)
+    assert cluster.run_until(lambda: isolated.storage.load().needed == formats.READS, 60.0)
 
 
-def test_a_node_that_is_given_a_document_it_cannot_read_declines_and_says_what_it_takes() -> None:
+def test_a_node_declines_a_document_in_a_newer_format_and_asks_for_an_upgrade() -> None:
     cluster = Cluster(2, seed=1)
     cluster.form()
     later, earlier = cluster.hosts
 
     def invite(agent: Agent, now: float) -> list[Effect]:
-        """What a Gary does that writes in a format to come, and does not look who reads it."""
+        """Act as a future version of Gary that sends a newer format without checking that the peer can read it."""
         here = agent.here
         document = here.blank_document()
         draft = document.draft()
@@ -272,7 +274,7 @@ def test_a_node_that_is_given_a_document_it_cannot_read_declines_and_says_what_i
     cluster.run(2.0)
     assert earlier.agent is not None
     assert not earlier.agent.deployments
-    (said,) = [event.message for event in earlier.agent.events if event.kind == "upgrade"]
-    assert said.endswith(
+    (message,) = [event.message for event in earlier.agent.events if event.kind == "upgrade"]
+    assert message.endswith(
         f"format {formats.READS + 1}, but this version reads only up to {formats.READS}; upgrade Gary on this node"
     )

@@ -1,4 +1,4 @@
-"""Whole agents far from each other, with the profile that is meant for that."""
+"""Simulated agents on high-latency, lossy links, with the ``wan`` membership profile."""
 
 import pytest
 
@@ -20,7 +20,7 @@ def five_far_apart(seed: int) -> Cluster:
 
 
 @seeds
-def test_members_far_apart_are_not_held_dead_by_mistake_for_ten_minutes(seed: int) -> None:
+def test_distant_members_are_not_falsely_declared_dead_in_ten_minutes(seed: int) -> None:
     cluster = five_far_apart(seed)
     for _ in range(60):
         cluster.run(10.0)
@@ -31,7 +31,7 @@ def test_members_far_apart_are_not_held_dead_by_mistake_for_ten_minutes(seed: in
 
 
 @seeds
-def test_members_far_apart_deploy_lose_one_and_heal(seed: int) -> None:
+def test_distant_members_deploy_and_recover_from_a_host_failure(seed: int) -> None:
     cluster = settled(five_far_apart(seed), app(10))
     cluster.run(30.0)
     assert runs(cluster, 10)
