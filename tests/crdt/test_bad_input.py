@@ -35,7 +35,7 @@ def lively() -> tuple[Replica, bytes]:
     return two, one.put({("promises", "1/a"): b"4", ("members", "1/new"): b"5"})
 
 
-def goes_on(target: Replica) -> None:
+def keeps_working(target: Replica) -> None:
     """Assert that the replica can still write, apply changes, save and load."""
     other = replica(7)
     assert target.put({("specs", "own"): b"still writes"})
@@ -62,7 +62,7 @@ def test_any_bytes_applied_are_refused(raws: list[bytes]) -> None:
 
 
 @given(st.integers(0, 400), st.integers(0, 255))
-def test_a_forged_change_with_a_right_checksum_is_refused_or_means_what_it_says(at: int, byte: int) -> None:
+def test_a_forged_change_with_a_valid_checksum_is_refused_or_applied_as_encoded(at: int, byte: int) -> None:
     target, change = lively()
     before = state(target)
     raw = forged(change, at, byte)
@@ -71,7 +71,7 @@ def test_a_forged_change_with_a_right_checksum_is_refused_or_means_what_it_says(
         assert state(target) == before
     changed = {key for key, value in target.items("promises").items() if before[1]["promises"].get(key) != value}
     assert not any(key.startswith("2/") for key in changed)
-    goes_on(target)
+    keeps_working(target)
 
 
 def test_every_byte_of_a_change_may_be_forged_without_harm() -> None:
@@ -84,7 +84,7 @@ def test_every_byte_of_a_change_may_be_forged_without_harm() -> None:
             if target.apply([raw], lambda *_: "refused by the permit").changes:
                 pytest.fail(f"byte {at} set to {byte} was applied")
     assert state(target) == before
-    goes_on(target)
+    keeps_working(target)
 
 
 def test_a_compressed_change_that_inflates_too_far_is_refused_before_it_does() -> None:
@@ -98,10 +98,10 @@ def test_a_compressed_change_that_inflates_too_far_is_refused_before_it_does() -
     (refusal,) = target.apply([bomb], permit_all).refused
     assert "inflates to more than" in refusal.reason
     assert state(target) == before
-    goes_on(target)
+    keeps_working(target)
 
 
-def test_a_compressed_change_with_something_behind_its_stream_is_refused() -> None:
+def test_a_compressed_change_with_trailing_bytes_is_refused() -> None:
     target, change = lively()
     stream = zlib.compressobj(wbits=-15)
     body = stream.compress(contents(change)) + stream.flush() + b"more"
@@ -136,7 +136,7 @@ def test_changes_that_no_replica_would_make_are_refused(raw: bytes, reason: str)
     (refusal,) = target.apply([raw], permit_all).refused
     assert reason in refusal.reason
     assert state(target) == before
-    goes_on(target)
+    keeps_working(target)
 
 
 def foreign(operation: str) -> bytes:
@@ -173,7 +173,7 @@ def test_operations_other_than_setting_a_key_to_bytes_are_refused(operation: str
     applied = one.apply([foreign(operation)], permit_all)
     assert (applied.changes, applied.waiting, len(applied.refused)) == ((), 0, 1)
     assert state(one) == before
-    goes_on(one)
+    keeps_working(one)
 
 
 @given(st.binary(max_size=300))
@@ -186,7 +186,7 @@ def test_any_bytes_loaded_are_a_corrupt_replica(snapshot: bytes) -> None:
 
 
 @given(writes, st.integers(0, 2000), st.integers(0, 255), st.booleans())
-def test_a_damaged_snapshot_is_a_corrupt_replica_or_says_the_same(
+def test_a_damaged_snapshot_is_a_corrupt_replica_or_has_the_same_content(
     written: Mapping[tuple[str, str], bytes], at: int, byte: int, repaired: bool
 ) -> None:
     one, two = replica(1), replica(2)
@@ -200,7 +200,7 @@ def test_a_damaged_snapshot_is_a_corrupt_replica_or_says_the_same(
         loaded = Replica.load(author(3), MAPS, damaged)
     except CorruptReplica:
         return
-    goes_on(loaded)
+    keeps_working(loaded)
 
 
 def repair(snapshot: bytes) -> bytes:
@@ -219,7 +219,7 @@ def test_a_snapshot_that_announces_endless_rows_is_refused() -> None:
 @given(
     st.one_of(st.binary(max_size=100), st.recursive(st.none() | st.integers(0, 5) | st.binary(), st.lists).map(packed))
 )
-def test_any_message_is_taken_or_called_malformed(message: bytes) -> None:
+def test_any_message_is_accepted_or_reported_as_malformed(message: bytes) -> None:
     target, change = lively()
     before = state(target)
     exchange = Exchange(target, random.Random(1))

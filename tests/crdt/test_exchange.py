@@ -65,7 +65,7 @@ class Group:
         return all(other == states[0] for other in states)
 
 
-def test_a_new_change_reaches_all_fellows_at_once_and_is_confirmed_by_them() -> None:
+def test_a_new_change_reaches_all_peers_at_once_and_is_acknowledged() -> None:
     group = Group(5)
     change = group.write(0, "a", b"1")
     (written,) = group.exchanges["000"].replica.heads()
@@ -118,7 +118,7 @@ def test_replicas_that_wrote_at_the_same_time_become_equal_by_one_comparison() -
     assert group.equal()
 
 
-def test_a_request_tells_enough_for_the_other_to_send_only_what_is_missing() -> None:
+def test_a_request_lets_the_peer_send_only_the_missing_changes() -> None:
     group = Group(2)
     for value in range(100):
         group.write(0, "a", bytes([value]))
@@ -136,7 +136,7 @@ def test_a_request_tells_enough_for_the_other_to_send_only_what_is_missing() -> 
     assert pushed == 2
 
 
-def test_a_change_that_must_wait_makes_its_receiver_ask_for_the_rest() -> None:
+def test_a_change_with_missing_dependencies_makes_its_receiver_request_them() -> None:
     group = Group(2)
     group.write(0, "a", b"1")
     group.under_way.clear()
@@ -173,7 +173,7 @@ def test_a_lost_acknowledgement_is_asked_for_by_the_next_comparison() -> None:
     assert exchange.confirmed(exchange.replica.heads()[0]) == ("001",)
 
 
-def test_an_older_acknowledgement_that_comes_late_takes_nothing_away() -> None:
+def test_a_late_older_acknowledgement_changes_nothing() -> None:
     group = Group(2)
     group.write(0, "a", b"1")
     group.deliver(0)
@@ -185,7 +185,7 @@ def test_an_older_acknowledgement_that_comes_late_takes_nothing_away() -> None:
     assert exchange.confirmed(exchange.replica.heads()[0]) == ("001",)
 
 
-def test_what_a_former_fellow_acknowledged_is_forgotten() -> None:
+def test_the_acknowledgements_of_a_former_peer_are_forgotten() -> None:
     group = Group(3)
     group.write(0, "a", b"1")
     group.deliver_all()
@@ -197,7 +197,7 @@ def test_what_a_former_fellow_acknowledged_is_forgotten() -> None:
     assert exchange.confirmed(head) == ()
 
 
-def test_who_is_no_fellow_gets_no_answer() -> None:
+def test_a_non_member_gets_no_answer() -> None:
     group = Group(2)
     group.write(0, "a", b"1")
     exchange = group.exchanges["000"]
@@ -207,7 +207,7 @@ def test_who_is_no_fellow_gets_no_answer() -> None:
     assert received.malformed == "stranger is not a member of this document"
 
 
-def test_refused_changes_do_not_make_a_conversation_go_on_for_ever() -> None:
+def test_refused_changes_do_not_cause_an_endless_exchange() -> None:
     one, two = Exchange(replica(1), random.Random(1)), Exchange(replica(2), random.Random(2))
     one.replica.put({("promises", "2/a"): b"forged"})
     one.replica.put({("promises", "1/a"): b"fine, but after the forged one"})
@@ -270,5 +270,5 @@ hashes = st.lists(st.binary(min_size=HASH_SIZE_BYTES, max_size=HASH_SIZE_BYTES),
         st.builds(Heads, st.sampled_from(HeadsPurpose), hashes, hashes),
     )
 )
-def test_messages_come_out_as_they_went_in(message: Push | Heads) -> None:
+def test_messages_round_trip(message: Push | Heads) -> None:
     assert decode_message(message.encode(), MessageLimits()) == message

@@ -66,7 +66,7 @@ def test_waiting_changes_are_bounded_and_the_oldest_goes_first() -> None:
     assert state(two) == state(one)
 
 
-def test_known_changes_are_passed_over() -> None:
+def test_known_changes_are_skipped() -> None:
     one, two = replica(1), replica(2)
     change = one.put({("specs", "a"): b"1"})
     assert two.apply([change, change], permit_all).changes == (change,)
@@ -82,7 +82,7 @@ def test_concurrent_writes_show_the_same_value_everywhere() -> None:
     assert one.get("specs", "a") == two.get("specs", "a") == b"2"
 
 
-def test_a_register_of_somebody_else_is_refused() -> None:
+def test_a_write_to_another_authors_register_is_refused() -> None:
     one, two = replica(1), replica(2)
     two.apply([one.put({("promises", "1/a"): b"mine"})], permit_own)
     before = state(two)
@@ -95,14 +95,14 @@ def test_a_register_of_somebody_else_is_refused() -> None:
     assert state(two) == before
 
 
-def test_a_refused_change_does_not_take_others_of_its_batch_with_it() -> None:
+def test_a_refused_change_does_not_affect_the_rest_of_its_batch() -> None:
     good, bad, two = replica(1), replica(3), replica(2)
     batch = [bad.put({("promises", "1/a"): b"no"}), good.put({("promises", "1/a"): b"yes"})]
     applied = two.apply(batch, permit_own)
     assert (applied.changes, len(applied.refused)) == ((batch[1],), 1)
 
 
-def test_the_permit_is_asked_about_what_the_author_saw() -> None:
+def test_the_permit_is_called_with_the_state_that_the_author_saw() -> None:
     one, two, three = replica(1), replica(2), replica(3)
     first = one.put({("specs", "a"): b"1"})
     two.apply([first], permit_all)
@@ -178,7 +178,7 @@ def test_a_write_that_others_would_refuse_is_refused_at_once(place: tuple[str, s
     assert state(two) == state(one)
 
 
-def test_a_value_that_compresses_to_next_to_nothing_goes_everywhere() -> None:
+def test_a_highly_compressible_value_is_accepted_by_all_replicas() -> None:
     value = bytes(1024 * 1024)
     one, two, three = replica(1), replica(2), replica(3)
     one.put({("specs", "a"): value})
@@ -188,7 +188,7 @@ def test_a_value_that_compresses_to_next_to_nothing_goes_everywhere() -> None:
     assert three.get("specs", "a") == value
 
 
-def test_a_replica_comes_back_from_its_snapshot_and_appended_changes() -> None:
+def test_a_replica_is_restored_from_its_snapshot_and_appended_changes() -> None:
     one = replica(1)
     one.put({("specs", "a"): b"1"})
     snapshot = one.save()
@@ -297,7 +297,7 @@ def test_registers_are_stamped_alike_everywhere_and_an_author_s_stamps_only_rise
     assert one.stamped("promises") == {}
 
 
-def test_who_wrote_a_register_knew_what_it_had_then_and_not_what_came_at_the_same_time() -> None:
+def test_a_registers_author_knew_earlier_changes_but_not_concurrent_ones() -> None:
     one, two = replica(1), replica(2)
     one.put({("specs", "a"): b"1"})
     bring(one, two)

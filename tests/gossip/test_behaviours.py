@@ -61,7 +61,7 @@ def test_02_confirmations_shorten_a_suspicion_from_max_to_min_on_a_log_scale() -
 
 
 @pytest.mark.parametrize("count", [2, 3, 4])
-def test_02_with_few_members_nobody_waits_for_confirmations_that_cannot_come(count: int) -> None:
+def test_02_a_small_cluster_does_not_wait_for_confirmations_that_cannot_come(count: int) -> None:
     network, hosts = settled_cluster(3, count)
     network.isolate(*hosts[1:])
     network.wait(lambda: hold_dead(hosts[:1], hosts[1:]), 5.0)
@@ -117,7 +117,7 @@ def test_06_a_suspect_that_is_pinged_learns_of_it_and_refutes() -> None:
     assert (answer.member.status, answer.member.incarnation) == (Status.ALIVE, Incarnation(1, 1))
 
 
-def test_07_a_version_that_we_do_not_speak_is_ignored_without_a_crash() -> None:
+def test_07_an_unsupported_version_is_ignored_without_a_crash() -> None:
     solo = Solo(knows=[2])
     members = solo.swim.members()
     unread = frame(frame_head(CLUSTER, node_id(2), version=9), [b"\xc1 no msgpack at all"], highest=9)
@@ -141,7 +141,7 @@ def test_08_a_higher_incarnation_clears_suspicion_and_an_equal_one_does_not() ->
     assert solo.events == []
 
 
-def test_09_alive_about_self_with_other_metadata_raises_the_version_and_is_told() -> None:
+def test_09_alive_about_self_with_other_metadata_raises_the_version_and_is_gossiped() -> None:
     solo = Solo(knows=[2])
     mine = Advertisement(("app",), b"mine")
     solo.perform(solo.swim.advertise(mine, solo.now))
@@ -166,8 +166,8 @@ def test_11_a_lower_incarnation_is_ignored(claim: Callable[..., Claim]) -> None:
     solo = Solo(knows=[3])
     solo.hears(2, alive(2, epoch=2, counter=5))
     solo.forget()
-    told = claim(2, 3, epoch=2, counter=4) if claim is suspect else claim(2, epoch=2, counter=4)
-    solo.hears(3, told)
+    gossiped = claim(2, 3, epoch=2, counter=4) if claim is suspect else claim(2, epoch=2, counter=4)
+    solo.hears(3, gossiped)
     assert solo.status(2) is Status.ALIVE
     assert solo.events == []
     assert solo.armed(TimerKind.SUSPICION) == []
@@ -184,7 +184,7 @@ def test_12_suspect_or_dead_about_self_raises_the_incarnation_and_the_node_stays
     assert alive(1, counter=1) in solo.sent_to(3, Claim)
 
 
-def test_13_dead_said_by_the_member_itself_is_left_and_it_may_come_back_from_a_new_address() -> None:
+def test_13_dead_sent_by_the_member_itself_means_left_and_it_may_return_from_a_new_address() -> None:
     solo = Solo(knows=[2, 3])
     solo.hears(2, left(2))
     assert solo.changes(2) == [(Status.ALIVE, Status.LEFT)]
@@ -203,8 +203,8 @@ def test_14_a_replayed_alive_of_the_same_incarnation_does_not_revive_the_dead() 
     solo.hears(3, dead(2))
     solo.passes(2.0)
     assert solo.status(2) is Status.DEAD
-    for teller in (2, 3):
-        solo.hears(teller, alive(2))
+    for source in (2, 3):
+        solo.hears(source, alive(2))
     assert solo.status(2) is Status.DEAD
 
 

@@ -29,7 +29,7 @@ SEEDS = range(12)
 # Detection
 
 
-def test_a_silent_node_among_five_is_held_dead_by_all_others_within_about_three_seconds() -> None:
+def test_a_silent_node_among_five_is_declared_dead_by_all_within_about_three_seconds() -> None:
     times = []
     for seed in SEEDS:
         network, hosts = settled_cluster(seed)
@@ -40,14 +40,14 @@ def test_a_silent_node_among_five_is_held_dead_by_all_others_within_about_three_
     assert max(times) < 3.8
 
 
-def test_the_last_of_five_holds_all_others_dead_within_five_seconds() -> None:
+def test_the_last_of_five_declares_all_others_dead_within_five_seconds() -> None:
     for seed in SEEDS:
         network, hosts = settled_cluster(seed)
         network.isolate(*hosts[1:])
         network.wait(lambda h=hosts: hold_dead(h[:1], h[1:]), 5.0)  # type: ignore[misc]
 
 
-def test_a_killed_process_is_held_dead_sooner_than_a_silent_one() -> None:
+def test_a_killed_process_is_declared_dead_sooner_than_a_silent_one() -> None:
     times = []
     for seed in SEEDS:
         network, hosts = settled_cluster(seed)
@@ -56,7 +56,7 @@ def test_a_killed_process_is_held_dead_sooner_than_a_silent_one() -> None:
     assert statistics.median(times) < 2.3
 
 
-def test_a_member_that_others_reach_is_not_held_dead_by_the_one_that_does_not() -> None:
+def test_a_member_that_others_reach_is_not_declared_dead_by_one_that_cannot() -> None:
     network, hosts = settled_cluster(1)
     network.cut = lambda sender, receiver: {sender, receiver} == {1, 2}
     network.run(60)
@@ -64,7 +64,7 @@ def test_a_member_that_others_reach_is_not_held_dead_by_the_one_that_does_not() 
     assert all(network.died_at(host, other) is None for host in hosts for other in hosts)
 
 
-def test_five_per_cent_loss_kills_nobody() -> None:
+def test_five_per_cent_loss_causes_no_false_deaths() -> None:
     network, hosts = settled_cluster(3)
     network.loss = 0.05
     network.run(120)
@@ -74,7 +74,7 @@ def test_five_per_cent_loss_kills_nobody() -> None:
 # Healing partitions
 
 
-def test_what_was_published_on_both_sides_of_a_partition_is_known_to_all_afterwards() -> None:
+def test_advertisements_from_both_sides_of_a_partition_reach_all_after_it_heals() -> None:
     network, hosts = settled_cluster(5, 6)
     network.partition(hosts[:3])
     network.run(30)
@@ -100,7 +100,7 @@ def test_the_dead_are_dialled_at_a_rate_that_does_not_grow_with_the_cluster() ->
 # State sync (anti-entropy)
 
 
-def test_an_idle_cluster_sends_its_probes_and_nothing_else_and_bytes_do_not_grow_with_it() -> None:
+def test_an_idle_cluster_sends_only_probes_and_their_size_does_not_grow_with_it() -> None:
     rates = []
     for count in (5, 30):
         network, _ = settled_cluster(8, count)
@@ -120,7 +120,7 @@ def test_equal_views_are_not_compared() -> None:
     assert [host.swim.counters().get("syncs_started", 0) for host in hosts] == before
 
 
-def test_what_every_gossip_lost_is_found_by_comparing_views() -> None:
+def test_anti_entropy_recovers_updates_that_gossip_lost() -> None:
     network, hosts = settled_cluster(10)
     network.partition(hosts[:1])
     network.perform(hosts[0], hosts[0].swim.advertise(Advertisement(("lost",), b""), network.now))
@@ -135,7 +135,7 @@ def test_a_member_that_is_down_everywhere_is_learned_as_dead() -> None:
     assert solo.status(7) is Status.DEAD
 
 
-def test_a_comparison_sends_only_what_differs() -> None:
+def test_a_comparison_sends_only_the_differences() -> None:
     solo = Solo(knows=[2, 3, 4])
     theirs = list(buckets_of(solo.swim))
     theirs[bucket_of(node_id(3))] ^= 1
@@ -171,7 +171,7 @@ def test_comparisons_are_answered_at_a_bounded_rate() -> None:
     ],
     ids=["buckets", "versions", "wanted"],
 )
-def test_one_member_that_asks_again_and_again_leaves_answers_for_others(question: Message, answer: type) -> None:
+def test_one_member_that_repeats_requests_does_not_starve_others(question: Message, answer: type) -> None:
     solo = Solo(knows=[2, 3])
     for _ in range(50):
         solo.hears(2, question)
@@ -180,7 +180,7 @@ def test_one_member_that_asks_again_and_again_leaves_answers_for_others(question
     assert len(solo.sent_to(3, answer)) == 1
 
 
-def test_comparisons_that_find_nothing_are_put_off_ever_longer() -> None:
+def test_comparisons_that_find_nothing_back_off() -> None:
     solo = Solo(knows=[2])
     solo.answering = (2,)
     solo.passes(10.0)
@@ -210,7 +210,7 @@ def test_an_answer_is_cut_into_pieces() -> None:
     duplication=st.floats(0, 0.5),
     steps=st.lists(st.tuples(st.sampled_from(["cut", "kill", "restart", "leave", "advertise"]), st.integers(1, 6))),
 )
-def test_views_agree_once_the_network_does_no_more_harm(
+def test_views_converge_once_the_network_faults_stop(
     seed: int, loss: float, duplication: float, steps: list[tuple[str, int]]
 ) -> None:
     # With this much loss, one join in 2,000 would exceed the default timeout.

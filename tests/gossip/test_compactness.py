@@ -33,7 +33,7 @@ ENTRY_BYTES_MAX = 8
 REMEMBERED = 2048
 
 
-def everybody(count: int) -> list[Member]:
+def all_members(count: int) -> list[Member]:
     """Return members with unique ids and addresses, as if they had arrived over the network."""
     rng = random.Random(count)
     return [
@@ -70,9 +70,9 @@ def learn(solo: Solo, members: Sequence[Member]) -> None:
 @pytest.mark.parametrize("count", [2000, pytest.param(8000, marks=pytest.mark.long)])
 def test_a_member_costs_a_node_less_than_half_a_kilobyte_however_many_there_are(count: int) -> None:
     solo = Solo()
-    learn(solo, everybody(REMEMBERED + 1))
+    learn(solo, all_members(REMEMBERED + 1))
     solo = Solo()
-    members = everybody(count)
+    members = all_members(count)
     before = allocated_bytes()
     solo.perform(solo.swim.join(address_of(2), solo.now))
     attempt = next(message.attempt for _, message in solo.sent if isinstance(message, Join))
@@ -102,7 +102,7 @@ def test_a_member_that_changes_keeps_the_strings_that_stay_the_same() -> None:
 
 @pytest.mark.long
 @pytest.mark.usefixtures("traced")
-def test_of_thousands_of_members_that_come_and_go_no_bytes_are_left() -> None:
+def test_thousands_of_members_that_join_and_leave_leak_no_memory() -> None:
     solo = Solo(config=SwimConfig(forget_after_s=600.0), knows=[2])
     solo.answering = (2,)
 
@@ -122,8 +122,8 @@ def test_of_thousands_of_members_that_come_and_go_no_bytes_are_left() -> None:
 
 
 @pytest.mark.usefixtures("traced")
-def test_cores_of_one_process_share_what_they_know_of_a_formed_cluster() -> None:
-    members = everybody(5000)
+def test_cores_in_one_process_share_the_tables_of_a_formed_cluster() -> None:
+    members = all_members(5000)
     roll = Roll(members)
     swims = [make_swim(address=known.address, node=known.node) for known in members[:10]]
     before = allocated_bytes()
@@ -133,7 +133,7 @@ def test_cores_of_one_process_share_what_they_know_of_a_formed_cluster() -> None
     assert swims[0].member(members[7].node) is swims[1].member(members[7].node)
 
 
-def test_who_adopts_a_roll_knows_what_it_would_have_heard() -> None:
+def test_adopting_a_roll_gives_the_same_view_as_gossip() -> None:
     members = [member(number, Status.ALIVE) for number in range(1, 41)]
     published = Publication(node_id(5), Incarnation(1, 1), Advertisement(("app",), b"body"))
     told = Solo(knows=range(2, 41))
@@ -147,7 +147,7 @@ def test_who_adopts_a_roll_knows_what_it_would_have_heard() -> None:
     assert buckets_of(swim) == buckets_of(told.swim)
 
 
-def test_a_cluster_that_begins_formed_has_nothing_to_tell_and_finds_who_dies() -> None:
+def test_a_cluster_that_starts_formed_has_nothing_to_gossip_and_detects_deaths() -> None:
     network = Network(seed=1)
     hosts = network.formed(40)
     network.run(10)
@@ -155,7 +155,7 @@ def test_a_cluster_that_begins_formed_has_nothing_to_tell_and_finds_who_dies() -
     assert not any(host.events for host in hosts)
     network.kill(hosts[3])
     network.wait(lambda: all(network.died_at(host, hosts[3]) for host in hosts if host.is_up), 8)
-    assert hosts[3].node in hosts[3].swim.alive(), "what one of them learns changes no other"
+    assert hosts[3].node in hosts[3].swim.alive(), "an update to one core must not change the others"
 
 
 @pytest.mark.parametrize(
@@ -169,14 +169,14 @@ def test_a_cluster_that_begins_formed_has_nothing_to_tell_and_finds_who_dies() -
     ],
     ids=["without itself", "itself in another life", "somebody dead", "a node twice", "an address twice"],
 )
-def test_a_roll_that_no_cluster_could_have_is_refused(members: list[Member]) -> None:
+def test_an_inconsistent_roll_is_refused(members: list[Member]) -> None:
     swim = make_swim(1)
     with pytest.raises(ValueError, match=r"invalid member list"):
         swim.adopt(Roll(members), 1.0)
     assert swim.alive() == (node_id(1),)
 
 
-def test_an_advertisement_of_somebody_who_is_not_in_the_roll_is_refused() -> None:
+def test_an_advertisement_of_a_node_outside_the_roll_is_refused() -> None:
     with pytest.raises(ValueError, match="has no member"):
         Roll([member(1, Status.ALIVE)], [Publication(node_id(2), Incarnation(1, 0), Advertisement())])
 

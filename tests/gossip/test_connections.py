@@ -43,7 +43,7 @@ class ScriptedLink:
     incoming: deque[tuple[int, bytes]] = field(default_factory=deque)
     open: set[int] = field(default_factory=set)
     gone: set[int] = field(default_factory=set)
-    sent_to_nobody: int = 0
+    sent_to_closed_pipes: int = 0
     """Messages sent on connections that were known to be closed."""
     has_room: bool = True
     answers: dict[str, str | None] = field(default_factory=dict)
@@ -53,7 +53,7 @@ class ScriptedLink:
         return self.incoming.popleft() if self.incoming else None
 
     def transmit(self, pipe: int, data: bytes) -> bool:
-        self.sent_to_nobody += pipe not in self.open
+        self.sent_to_closed_pipes += pipe not in self.open
         return self.has_room
 
     def close_pipe(self, pipe: int) -> None:
@@ -80,18 +80,18 @@ class ScriptedLink:
 
 
 @dataclass(frozen=True)
-class Comes:
+class PipeOpens:
     pipe: int
     name: str
 
 
 @dataclass(frozen=True)
-class Goes:
+class PipeCloses:
     pipe: int
 
 
 @dataclass(frozen=True)
-class Says:
+class PipeReceives:
     pipe: int
     message: bytes
 
@@ -136,10 +136,10 @@ def damaged(draw: st.DrawFn) -> bytes:
 messages = proper | damaged() | st.binary(max_size=80) | st.binary(max_size=80).map(lambda noise: b"gary" + noise)
 pipes = st.sampled_from(PIPES)
 events = st.one_of(
-    st.builds(Comes, pipes, st.sampled_from(NAMES)),
-    st.builds(Goes, pipes),
-    st.builds(Says, pipes, messages),
-    st.builds(Says, pipes, proper),
+    st.builds(PipeOpens, pipes, st.sampled_from(NAMES)),
+    st.builds(PipeCloses, pipes),
+    st.builds(PipeReceives, pipes, messages),
+    st.builds(PipeReceives, pipes, proper),
     st.builds(
         Sends, st.builds(Peer, st.sampled_from(NAMES), st.sampled_from(["", "10.0.0.1:1"])), st.binary(max_size=9)
     ),
@@ -170,15 +170,15 @@ class Lab:
 
     def take(self, event: object) -> None:
         match event:
-            case Comes(pipe, name) if pipe not in self.link.open:
+            case PipeOpens(pipe, name) if pipe not in self.link.open:
                 if pipe not in self.link.gone:  # The open may be reported after the close.
                     self.link.open.add(pipe)
                 self.link.names.setdefault(pipe, name)
                 self.end.added(pipe, -1)
-            case Goes(pipe):
+            case PipeCloses(pipe):
                 self.end.removed(pipe, -1)
                 self.link.close_pipe(pipe)
-            case Says(pipe, message):
+            case PipeReceives(pipe, message):
                 self.hear(pipe, message)
             case Sends(peer, frame):
                 self.end.send(peer, frame)
@@ -221,7 +221,7 @@ class Lab:
 
     def check_bounds(self) -> None:
         most = CONFIG.connections_max + connections.PENDING_HANDSHAKES_MAX + connections.GUESTS_MAX
-        assert not self.link.sent_to_nobody
+        assert not self.link.sent_to_closed_pipes
         assert self.end.connections <= len(self.link.open) <= most
         assert not self.link.proves or not self.expelled & self.connected().keys()
 
@@ -234,15 +234,16 @@ class Lab:
         await asyncio.to_thread(self.dialler.close)
 
 
-GREETED = [Comes(1, NAMES[2]), Says(1, framing.encode_hello(Hello(NAMES[2], bytes(8), "10.0.0.1:1", Lane.PROBE)))]
+GREETED = [
+    PipeOpens(1, NAMES[2]),
+    PipeReceives(1, framing.encode_hello(Hello(NAMES[2], bytes(8), "10.0.0.1:1", Lane.PROBE))),
+]
 
 
 @given(st.booleans(), st.lists(events, max_size=60))
 @example(True, [*GREETED, Expels(NAMES[2])])
-@example(True, [*GREETED, Goes(1), Sends(Peer(NAMES[2], "10.0.0.1:1"), b"to nobody")])
-def test_whatever_comes_in_raises_nothing_is_accounted_for_and_takes_bounded_room(
-    proves: bool, happenings: list[object]
-) -> None:
+@example(True, [*GREETED, PipeCloses(1), Sends(Peer(NAMES[2], "10.0.0.1:1"), b"to nobody")])
+def test_any_input_is_accounted_for_in_bounded_memory_and_never_raises(proves: bool, happenings: list[object]) -> None:
     async def run() -> None:
         lab = Lab(proves)
         for event in happenings:
@@ -257,13 +258,13 @@ def test_whatever_comes_in_raises_nothing_is_accounted_for_and_takes_bounded_roo
 
 @settings(max_examples=15)
 @given(st.lists(st.tuples(st.sampled_from(NAMES[1:]), st.booleans()), min_size=40, max_size=200))
-def test_any_number_of_connections_leaves_room_for_few(arrivals: list[tuple[str, bool]]) -> None:
+def test_only_a_bounded_number_of_connections_is_kept(arrivals: list[tuple[str, bool]]) -> None:
     async def run() -> None:
         lab = Lab(proves=True)
         for pipe, (name, greets) in enumerate(arrivals, start=1):
-            lab.take(Comes(pipe, name))
+            lab.take(PipeOpens(pipe, name))
             if greets:
-                lab.take(Says(pipe, framing.encode_hello(Hello(name, bytes(8), "", Lane.PROBE))))
+                lab.take(PipeReceives(pipe, framing.encode_hello(Hello(name, bytes(8), "", Lane.PROBE))))
             lab.check_bounds()
             nodes = lab.connected()
             assert all(nodes[node] <= connections.ACCEPTED_OF_NODE_MAX for node in NAMES[1:-1])
@@ -273,7 +274,7 @@ def test_any_number_of_connections_leaves_room_for_few(arrivals: list[tuple[str,
     asyncio.run(run())
 
 
-async def test_a_name_server_that_is_silent_holds_up_nobody_who_is_known_by_a_number() -> None:
+async def test_a_silent_dns_server_does_not_delay_dials_to_ip_addresses() -> None:
     answers = threading.Event()
     lab = Lab(proves=True, look_up=lambda host: ("10.0.0.2",) if answers.wait() and host == "known.example" else ())
     unknown, known, number = (Peer(NAMES[1], f"{host}:1") for host in ("no.example", "known.example", "10.0.0.1"))
@@ -298,7 +299,7 @@ SIX, FOUR, OTHER_FOUR, IN_A_ZONE = "2001:db8::1", "10.0.0.1", "10.0.0.2", "fe80:
         ({SIX: "not a Gary node: handshake failed"}, [SIX], "not a Gary node: handshake failed"),
     ],
 )
-async def test_all_addresses_of_a_name_are_tried_until_somebody_answers(
+async def test_all_addresses_of_a_name_are_tried_until_one_answers(
     answers: dict[str, str | None], dialled: list[str], reason: str
 ) -> None:
     lab = Lab(proves=True, look_up=lambda _: (IN_A_ZONE, SIX, FOUR, OTHER_FOUR))
@@ -311,7 +312,7 @@ async def test_all_addresses_of_a_name_are_tried_until_somebody_answers(
     await lab.close()
 
 
-async def test_who_is_found_at_the_second_address_of_a_name_is_connected_and_nobody_unreachable() -> None:
+async def test_a_peer_at_the_second_address_of_a_name_is_connected_without_an_unreachable_report() -> None:
     lab = Lab(proves=True, look_up=lambda _: (SIX, FOUR, OTHER_FOUR))
     lab.link.answers = {FOUR: None}
     lab.end.send(Peer(NAMES[1], "both.example:1"), b"hello")
@@ -319,7 +320,7 @@ async def test_who_is_found_at_the_second_address_of_a_name_is_connected_and_nob
     lab.link.open.add(1)
     lab.link.names[1] = NAMES[1]
     lab.end.added(1, lab.link.create_dialer(FOUR, 1))
-    lab.take(Says(1, framing.encode_hello(Hello(NAMES[1], bytes(8), "10.0.0.1:1", Lane.PROBE))))
+    lab.take(PipeReceives(1, framing.encode_hello(Hello(NAMES[1], bytes(8), "10.0.0.1:1", Lane.PROBE))))
     assert lab.end.connections == 1
     assert lab.count["frames_sent"] == 1
     assert lab.heard.failures == []

@@ -45,7 +45,7 @@ def _find(corks: Corks, pipe: int, sock: socket.socket) -> None:
     corks.found(pipe, address_of(sock.getsockname()), address_of(sock.getpeername()))
 
 
-def test_a_connection_is_corked_for_a_moment_and_only_the_one_that_is_meant(connections: list[socket.socket]) -> None:
+def test_only_the_given_connection_is_corked_and_only_briefly(connections: list[socket.socket]) -> None:
     clock = Clock()
     corks = Corks(clock.call_later)
     _find(corks, 7, connections[1])
@@ -60,7 +60,7 @@ def test_a_connection_is_corked_for_a_moment_and_only_the_one_that_is_meant(conn
     corks.close()
 
 
-def test_a_connection_that_was_never_found_or_is_gone_is_let_be(connections: list[socket.socket]) -> None:
+def test_an_unknown_or_closed_connection_is_ignored(connections: list[socket.socket]) -> None:
     clock = Clock()
     corks = Corks(clock.call_later)
     corks.found(1, "127.0.0.1:1", "127.0.0.1:2")

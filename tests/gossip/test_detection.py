@@ -35,7 +35,7 @@ def test_relays_are_asked_when_the_direct_ping_times_out_and_their_ack_is_enough
     assert solo.status(2) is Status.ALIVE
 
 
-def test_an_ack_from_somebody_who_was_not_asked_does_not_count() -> None:
+def test_an_unsolicited_ack_does_not_count() -> None:
     solo = Solo(knows=[2, 3])
     ask = pinged(solo, 2)
     solo.hears(3, Ack(ask.sequence, 0))
@@ -58,7 +58,7 @@ def refuse(solo: Solo, number: int) -> None:
 
 
 @pytest.mark.parametrize("nacks_first", [True, False])
-def test_refused_here_twice_and_by_every_relay_ends_the_probe_early(nacks_first: bool) -> None:
+def test_a_probe_ends_early_when_refused_twice_directly_and_at_every_relay(nacks_first: bool) -> None:
     solo = Solo(knows=[2, 3, 4])
     ask = pinged(solo, 2)
     start = solo.now
@@ -77,7 +77,7 @@ def test_refused_here_twice_and_by_every_relay_ends_the_probe_early(nacks_first:
     assert solo.now - start < 0.07
 
 
-def test_a_member_that_refuses_everybody_for_a_moment_is_not_suspected() -> None:
+def test_a_member_that_briefly_refuses_all_connections_is_not_suspected() -> None:
     solo = Solo(knows=[2, 3, 4])
     ask = pinged(solo, 2)
     refuse(solo, 2)
@@ -120,7 +120,7 @@ def test_a_refused_frame_of_any_kind_is_a_reason_to_probe() -> None:
     assert solo.status(4) is Status.ALIVE
 
 
-def test_a_member_that_hangs_up_is_looked_after_at_once_and_not_suspected_for_that() -> None:
+def test_a_member_that_disconnects_is_probed_at_once_and_not_suspected() -> None:
     solo = Solo(knows=[2, 3, 4])
     solo.answering = (2, 3, 4)
     solo.passes(2.2)
@@ -131,7 +131,7 @@ def test_a_member_that_hangs_up_is_looked_after_at_once_and_not_suspected_for_th
     assert solo.changes(4) == []
 
 
-def test_in_a_large_cluster_some_look_after_a_member_that_hangs_up_on_all() -> None:
+def test_in_a_large_cluster_only_some_probe_a_member_that_disconnects_from_all() -> None:
     looking = 0
     for seed in range(40):
         solo = Solo(seed=seed, knows=range(2, 102))
@@ -140,7 +140,7 @@ def test_in_a_large_cluster_some_look_after_a_member_that_hangs_up_on_all() -> N
     assert 0 < looking < 15
 
 
-def test_a_refusal_from_an_address_the_member_has_left_says_nothing() -> None:
+def test_a_refusal_from_a_members_old_address_is_ignored() -> None:
     solo = Solo(knows=[2])
     solo.hears(2, alive(2, epoch=2, address="10.9.9.9:1"))
     ask = pinged(solo, 2)
@@ -149,7 +149,7 @@ def test_a_refusal_from_an_address_the_member_has_left_says_nothing() -> None:
     solo.hears(2, Ack(ask.sequence, 0))
 
 
-def test_a_relay_passes_on_the_ack_and_says_so_when_there_is_none() -> None:
+def test_a_relay_forwards_the_ack_or_sends_a_nack() -> None:
     solo = Solo(knows=[2, 3])
     solo.hears(2, PingRequest(55, node_id(3)))
     solo.hears(3, Ack(solo.sent_to(3, Ping)[-1].sequence, 0))
@@ -164,7 +164,7 @@ def test_a_relay_passes_on_the_ack_and_says_so_when_there_is_none() -> None:
     assert [ack.sequence for ack in solo.sent_to(2, Ack)] == [56]
 
 
-def test_a_relay_that_does_not_know_the_target_says_nack() -> None:
+def test_a_relay_that_does_not_know_the_target_sends_a_nack() -> None:
     solo = Solo(knows=[2])
     solo.hears(2, PingRequest(55, node_id(9)))
     assert solo.sent_to(2, Nack) == [Nack(55)]
@@ -179,7 +179,7 @@ def test_a_relay_takes_on_a_bounded_number_of_probes() -> None:
     assert solo.swim.counters()["drop_relayed_probe"] == 15
 
 
-def test_a_relay_that_one_member_asks_again_and_again_still_probes_for_others() -> None:
+def test_a_relay_flooded_by_one_member_still_probes_for_others() -> None:
     solo = Solo(config=SwimConfig(relayed_probes_per_member=3), knows=[2, 3, 4])
     solo.forget()
     for sequence in range(20):
@@ -248,7 +248,7 @@ def test_a_suspicion_lasts_between_min_and_max_and_confirmations_only_shorten_it
         assert timeout_s == max_s
 
 
-def test_with_nobody_to_confirm_only_the_minimum_is_waited() -> None:
+def test_without_possible_confirmers_a_suspicion_lasts_the_minimum() -> None:
     solo = Solo(knows=[2])
     pinged(solo, 2)
     solo.passes(0.5)
@@ -257,7 +257,7 @@ def test_with_nobody_to_confirm_only_the_minimum_is_waited() -> None:
     assert solo.status(2) is Status.DEAD
 
 
-def test_the_same_accuser_again_confirms_nothing() -> None:
+def test_a_repeated_accuser_is_not_a_confirmation() -> None:
     solo = Solo(config=SwimConfig(probe_interval_s=100, probe_window_s=100, probe_timeout_s=50), knows=range(2, 11))
     for _ in range(5):
         solo.hears(3, suspect(2, 3))
@@ -265,9 +265,7 @@ def test_the_same_accuser_again_confirms_nothing() -> None:
     assert solo.status(2) is Status.SUSPECT
 
 
-def test_suspects_cannot_confirm_so_when_most_vanish_at_once_the_wait_is_short_also_for_those_suspected_before() -> (
-    None
-):
+def test_suspects_cannot_confirm_so_a_mass_failure_shortens_all_suspicions() -> None:
     solo = Solo(config=SwimConfig(probe_interval_s=100, probe_window_s=100, probe_timeout_s=50), knows=[2, 3, 4, 5])
     solo.hears(3, suspect(2, 3))
     solo.passes(1.0)
@@ -288,7 +286,7 @@ def test_suspects_cannot_confirm_so_when_most_vanish_at_once_the_wait_is_short_a
         max_size=60,
     )
 )
-def test_each_suspicion_is_over_once_at_the_time_that_was_set_last_and_few_times_are_kept(
+def test_each_suspicion_expires_once_at_its_latest_deadline_and_few_deadlines_are_kept(
     happens: list[tuple[str, str, int]],
 ) -> None:
     suspicions = Suspicions(SwimConfig())
@@ -311,7 +309,7 @@ def test_each_suspicion_is_over_once_at_the_time_that_was_set_last_and_few_times
         assert suspicions.sizes["suspicion_ends"] <= 4 * len(ends) + 4 or what == "end"
 
 
-def test_one_timer_serves_all_suspects_and_each_is_given_up_in_its_time() -> None:
+def test_one_timer_serves_all_suspects_and_each_expires_on_time() -> None:
     solo = Solo(config=SwimConfig(suspicion_max_factor=1), knows=[2, 3, 4, 5])
     solo.answering = (3, 5)
     solo.hears(5, suspect(2, 5))
@@ -335,7 +333,7 @@ def test_suspicion_grows_with_the_logarithm_of_the_cluster() -> None:
     assert config.suspicion_bounds_s(1000) == pytest.approx((3.75, 22.5))
 
 
-def test_a_suspicion_heard_from_others_is_checked_out_of_turn_and_confirmed_within_half_a_second() -> None:
+def test_a_gossiped_suspicion_is_probed_early_and_confirmed_within_half_a_second() -> None:
     peers = range(2, 10)
     solo = Solo(config=SwimConfig(probe_interval_s=0.4, probe_window_s=0.4), knows=peers)
     solo.answering = tuple(peers[1:])
@@ -347,7 +345,7 @@ def test_a_suspicion_heard_from_others_is_checked_out_of_turn_and_confirmed_with
     assert solo.said_about(2)[-1].accusers == evidence.observers
 
 
-def test_a_suspect_that_answers_is_not_accused_by_whoever_got_the_answer() -> None:
+def test_a_node_that_gets_an_ack_from_a_suspect_does_not_accuse_it() -> None:
     solo = Solo(knows=[2, 3, 4])
     solo.hears(3, suspect(2, 3))
     solo.hears(2, Ack(pinged(solo, 2, within_s=0.2).sequence, 0))
@@ -374,13 +372,13 @@ def test_a_suspect_that_pings_learns_of_it() -> None:
     assert any(claim.member.status is Status.SUSPECT for claim in solo.sent_to(2, Claim))
 
 
-def test_however_often_one_frame_doubts_this_node_it_gets_one_answer() -> None:
+def test_a_frame_with_many_suspicions_of_this_node_gets_one_answer() -> None:
     solo = Solo(knows=[2])
     solo.hears(2, *(suspect(1, accuser) for accuser in range(2, 100)), dead(1), left(1))
     assert len(solo.sent_to(2, Claim)) == 1
 
 
-def test_a_claim_that_self_is_alive_in_a_future_incarnation_is_outbid() -> None:
+def test_a_claim_that_self_is_alive_in_a_future_incarnation_is_superseded() -> None:
     solo = Solo(knows=[2])
     solo.hears(2, alive(1, epoch=7, counter=3))
     assert solo.swim.incarnation == Incarnation(7, 4)
@@ -389,7 +387,7 @@ def test_a_claim_that_self_is_alive_in_a_future_incarnation_is_outbid() -> None:
 
 
 @pytest.mark.parametrize("number", [1, 3, 9])
-def test_nobody_is_driven_by_others_to_an_epoch_that_no_count_of_starts_reaches(number: int) -> None:
+def test_other_nodes_cannot_drive_a_node_to_an_implausible_epoch(number: int) -> None:
     solo = Solo(knows=[2, 3])
     members = solo.swim.members()
     for message in (dead(number, epoch=2**48, counter=2**48), alive(number, epoch=2**32 + 1)):
@@ -400,7 +398,7 @@ def test_nobody_is_driven_by_others_to_an_epoch_that_no_count_of_starts_reaches(
     assert solo.swim.advertisement(node_id(number)) is None
 
 
-def test_beyond_that_epoch_what_others_say_is_taken_in_small_steps_and_what_a_member_says_of_itself_at_once() -> None:
+def test_beyond_the_plausible_epoch_only_a_members_own_claims_may_jump() -> None:
     solo = Solo(knows=[2, 3])
     solo.hears(2, alive(3, epoch=2**32), alive(3, epoch=2**32 + 2**16), alive(3, epoch=2**32 + 2**17 + 1))
     assert solo.swim.members()[-1].incarnation == Incarnation(2**32 + 2**16, 0)
@@ -409,13 +407,13 @@ def test_beyond_that_epoch_what_others_say_is_taken_in_small_steps_and_what_a_me
     assert solo.swim.members()[-1].incarnation == Incarnation(2**40, 1)
 
 
-def test_a_node_outbids_what_is_said_of_it_up_to_the_last_counter() -> None:
+def test_a_node_refutes_claims_about_itself_up_to_the_last_counter() -> None:
     solo = Solo(knows=[2])
     solo.hears(2, alive(1, epoch=7, counter=2**48))
     assert solo.swim.incarnation == Incarnation(8, 0)
 
 
-def test_a_restart_is_told_to_the_application_and_a_mere_refutation_is_not() -> None:
+def test_a_restart_is_reported_to_the_application_and_a_refutation_is_not() -> None:
     solo = Solo(knows=[2])
     solo.hears(2, alive(2, counter=5))
     assert of_type(solo.events, MemberChanged) == []

@@ -38,7 +38,7 @@ def test_any_of_the_latest_changes_that_another_lacks_are_found(
 
 
 @given(st.integers(1, 2**64 - 1))
-def test_what_no_changes_sum_up_to_is_not_explained(difference: int) -> None:
+def test_a_digest_difference_that_matches_no_changes_is_not_explained(difference: int) -> None:
     digest = Digest([OWN])
     for number in range(30):
         digest.change(node_id(number), None, member(number, Status.ALIVE))
@@ -46,7 +46,7 @@ def test_what_no_changes_sum_up_to_is_not_explained(difference: int) -> None:
     assert digest.lacking(digest.total) == []
 
 
-def test_what_is_known_only_there_is_not_explained() -> None:
+def test_changes_that_only_the_peer_has_are_not_explained() -> None:
     here, there = Digest([OWN]), Digest([OWN])
     here.change(node_id(2), None, member(2, Status.ALIVE))
     there.change(node_id(3), None, member(3, Status.ALIVE))
@@ -74,7 +74,7 @@ def quiet(solo: Solo) -> None:
     solo.forget()
 
 
-def test_whoever_pings_and_lacks_the_latest_changes_is_told_just_these_with_the_ack() -> None:
+def test_a_peer_that_pings_and_lacks_recent_changes_gets_just_those_with_the_ack() -> None:
     solo = Solo(knows=range(2, 8))
     solo.answering = tuple(range(2, 8))
     quiet(solo)
@@ -86,7 +86,7 @@ def test_whoever_pings_and_lacks_the_latest_changes_is_told_just_these_with_the_
     assert len(solo.lanes) == 1
 
 
-def test_whoever_acks_and_lacks_the_latest_changes_is_told_just_these() -> None:
+def test_a_peer_that_acks_and_lacks_recent_changes_gets_just_those() -> None:
     solo = Solo(knows=range(2, 8))
     solo.answering = tuple(range(2, 8))
     quiet(solo)
@@ -97,7 +97,7 @@ def test_whoever_acks_and_lacks_the_latest_changes_is_told_just_these() -> None:
     assert [message for _, message in solo.sent] == [suspect(5, 3)]
 
 
-def test_of_what_has_changed_again_since_only_the_present_is_told() -> None:
+def test_only_the_latest_state_of_a_member_is_sent() -> None:
     solo = Solo(knows=range(2, 8))
     solo.answering = tuple(range(2, 8))
     quiet(solo)
@@ -109,7 +109,7 @@ def test_of_what_has_changed_again_since_only_the_present_is_told() -> None:
     assert solo.sent_to(2, Claim) == [alive(5, counter=1)]
 
 
-def test_whoever_knows_the_same_gets_no_news_about_members_but_the_application_s() -> None:
+def test_a_peer_with_the_same_digest_gets_application_news_but_no_membership_news() -> None:
     solo = Solo(knows=range(2, 8))
     solo.hears(3, alive(9))
     solo.perform(solo.swim.broadcast("key", b"news", solo.now))
@@ -119,7 +119,7 @@ def test_whoever_knows_the_same_gets_no_news_about_members_but_the_application_s
     assert solo.sent_to(2, News)
 
 
-def test_whoever_asks_again_and_again_is_told_at_a_bounded_rate() -> None:
+def test_repeated_pings_get_missing_changes_at_a_bounded_rate() -> None:
     solo = Solo(knows=range(2, 8))
     solo.answering = tuple(range(2, 8))
     quiet(solo)
@@ -131,7 +131,7 @@ def test_whoever_asks_again_and_again_is_told_at_a_bounded_rate() -> None:
     assert len(solo.sent_to(2, Claim)) == solo.config.sync_answers_per_member
 
 
-def test_what_is_told_has_a_bounded_size() -> None:
+def test_the_missing_changes_that_are_sent_have_a_bounded_size() -> None:
     solo = Solo(config=SwimConfig(gossip_advertisement_bytes=1000, gossip_membership_bytes=1000), knows=range(2, 30))
     solo.answering = tuple(range(2, 30))
     quiet(solo)
@@ -144,7 +144,7 @@ def test_what_is_told_has_a_bounded_size() -> None:
     assert len(solo.sent_to(25, Publication)) == 3
 
 
-def test_comparisons_that_bring_nothing_become_rare_and_one_that_brought_something_makes_them_frequent() -> None:
+def test_comparisons_back_off_until_one_finds_a_difference() -> None:
     solo = Solo(knows=range(2, 8))
     solo.answering = tuple(range(2, 8))
 
@@ -164,7 +164,7 @@ def test_comparisons_that_bring_nothing_become_rare_and_one_that_brought_somethi
     assert compared_within(20) >= 3
 
 
-def test_it_can_be_switched_off() -> None:
+def test_sending_missing_changes_can_be_switched_off() -> None:
     solo = Solo(config=SwimConfig(tell_lacking=False), knows=range(2, 8))
     solo.answering = tuple(range(2, 8))
     quiet(solo)
@@ -176,7 +176,7 @@ def test_it_can_be_switched_off() -> None:
     assert solo.config.view_retransmit_limit(5000) == solo.config.retransmit_limit(5000)
 
 
-def test_who_tells_as_news_what_a_member_has_refuted_is_told_so() -> None:
+def test_a_peer_that_gossips_a_refuted_claim_is_sent_the_refutation() -> None:
     solo = Solo(knows=range(2, 8))
     solo.answering = tuple(range(2, 8))
     solo.hears(4, alive(4, counter=1), alive(5, counter=1))
@@ -191,7 +191,7 @@ def test_who_tells_as_news_what_a_member_has_refuted_is_told_so() -> None:
     assert solo.swim.counters()["told_refuted"] == 2
 
 
-def test_refutations_are_told_at_a_bounded_rate_and_in_frames_of_bounded_size() -> None:
+def test_refutations_are_sent_at_a_bounded_rate_and_in_frames_of_bounded_size() -> None:
     solo = Solo(knows=range(2, 200))
     solo.answering = tuple(range(2, 200))
     solo.hears(2, *[alive(number, counter=1) for number in range(3, 200)])
@@ -201,7 +201,7 @@ def test_refutations_are_told_at_a_bounded_rate_and_in_frames_of_bounded_size() 
     assert 0 < len(solo.sent_to(2, Claim)) <= solo.config.sync_answers_per_member * 60
 
 
-def test_news_that_others_tell_as_well_is_told_less_often() -> None:
+def test_news_that_others_also_send_is_sent_less_often() -> None:
     solo = Solo(knows=range(2, 8))
     solo.hears(2, dead(7))
     solo.passes(3.0)
@@ -213,7 +213,7 @@ def test_news_that_others_tell_as_well_is_told_less_often() -> None:
     assert not solo.said_about(9)
 
 
-def test_what_a_member_says_of_itself_again_does_not_count_as_told_to_others() -> None:
+def test_a_members_repeated_claim_about_itself_does_not_count_as_a_transmission() -> None:
     solo = Solo(knows=range(2, 8))
     solo.answering = tuple(range(2, 10))
     for _ in range(10):
@@ -222,7 +222,7 @@ def test_what_a_member_says_of_itself_again_does_not_count_as_told_to_others() -
     assert len(solo.said_about(9)) == solo.config.view_retransmit_limit(8)
 
 
-def test_a_confirmation_by_others_is_passed_on_once_when_the_suspicion_has_been_told() -> None:
+def test_a_confirmation_is_forwarded_once_after_the_suspicion_was_gossiped() -> None:
     solo = Solo(config=SwimConfig(suspicion_min_s=60, probe_early_peers=1), knows=range(2, 8))
     solo.answering = tuple(range(2, 8))
     solo.hears(2, suspect(7, 2))
@@ -235,7 +235,7 @@ def test_a_confirmation_by_others_is_passed_on_once_when_the_suspicion_has_been_
     assert [claim.accusers for claim in told] == [(node_id(2), node_id(3))]
 
 
-def test_of_many_who_relay_to_one_that_refuses_few_probe_it_themselves() -> None:
+def test_few_of_the_relays_to_a_refusing_member_probe_it_themselves() -> None:
     network = Network(seed=2)
     hosts = network.formed(150)
     network.run(3)
@@ -244,7 +244,7 @@ def test_of_many_who_relay_to_one_that_refuses_few_probe_it_themselves() -> None
     assert sum(host.swim.counters().get("probes_failed", 0) for host in hosts) < 40
 
 
-def test_one_that_is_held_dead_hears_news_from_some_of_a_large_cluster_not_from_all() -> None:
+def test_a_member_declared_dead_gets_news_from_only_some_of_a_large_cluster() -> None:
     network = Network(seed=2)
     hosts = network.formed(150)
     network.run(3)

@@ -20,7 +20,7 @@ def test_a_piece_larger_than_the_budget_goes_alone() -> None:
     assert news.take(10, 1) == [b"y"]
 
 
-def test_what_is_new_about_a_node_is_put_into_words_when_it_is_first_sent_and_once() -> None:
+def test_news_about_a_node_is_encoded_once_when_it_is_first_sent() -> None:
     said: list[str] = []
 
     def encoded(key: str) -> bytes:
@@ -76,7 +76,7 @@ def test_the_gossip_timer_runs_only_while_there_is_news() -> None:
     assert solo.armed(TimerKind.GOSSIP)
 
 
-def test_news_about_one_member_is_told_no_more_often_than_the_limit() -> None:
+def test_news_about_one_member_is_sent_no_more_often_than_the_limit() -> None:
     solo = Solo(knows=range(2, 8))
     solo.answering = (*range(2, 8), 50)
     solo.passes(10.0)
@@ -97,17 +97,17 @@ def test_advertisements_do_not_starve_membership_nor_the_other_way_round() -> No
     assert len(solo.sent_to(2, Publication)) == 2
 
 
-def test_news_is_told_to_those_who_are_likely_to_listen_and_not_spent_on_suspects() -> None:
+def test_news_goes_to_live_members_and_is_not_spent_on_suspects() -> None:
     solo = Solo(knows=[2, 3, 4, 5])
     solo.answering = (5,)
     solo.hears(5, suspect(2, 5), suspect(3, 5), suspect(4, 5))
     solo.passes(1.2)
-    told = [claim.member.node for claim in solo.sent_to(5, Claim)]
+    gossiped = [claim.member.node for claim in solo.sent_to(5, Claim)]
     limit = solo.config.retransmit_limit(5)
-    assert all(told.count(node_id(number)) >= limit for number in (2, 3, 4))
+    assert all(gossiped.count(node_id(number)) >= limit for number in (2, 3, 4))
 
 
-def test_suspects_get_news_like_everybody_else_where_nobody_probes_them_out_of_turn() -> None:
+def test_suspects_get_news_like_other_members_without_early_probes() -> None:
     solo = Solo(
         config=SwimConfig(probe_interval_s=100, probe_window_s=100, probe_timeout_s=50, probe_early_peers=0),
         knows=[2, 3],
@@ -117,7 +117,7 @@ def test_suspects_get_news_like_everybody_else_where_nobody_probes_them_out_of_t
     assert solo.sent_to(2, Claim)
 
 
-def test_a_member_that_is_probed_because_it_is_doubted_gets_no_news_but_what_is_said_of_itself() -> None:
+def test_a_member_that_is_probed_early_gets_only_news_about_itself() -> None:
     solo = Solo(
         config=SwimConfig(probe_interval_s=100, probe_window_s=100, probe_timeout_s=50, gossip_interval_s=10),
         knows=[2, 3, 4, 5],
@@ -139,12 +139,12 @@ def test_in_a_large_cluster_news_goes_to_the_members_that_are_probed_anyway() ->
     solo.forget()
     solo.hears(2, alive(count))
     solo.passes(1.0)
-    told = [peer.node for peer, message in solo.sent if isinstance(message, Claim)]
-    assert len(told) == solo.config.view_retransmit_limit(count)
-    assert len(set(told) - probed) <= 2
+    gossiped = [peer.node for peer, message in solo.sent if isinstance(message, Claim)]
+    assert len(gossiped) == solo.config.view_retransmit_limit(count)
+    assert len(set(gossiped) - probed) <= 2
 
 
-def test_a_newcomer_that_pings_has_its_turn_soon_however_large_the_cluster() -> None:
+def test_a_new_member_that_pings_is_probed_soon_however_large_the_cluster() -> None:
     count = 200
     solo = Solo(knows=range(2, count))
     solo.answering = tuple(range(2, count + 1))
@@ -216,11 +216,11 @@ def test_after_a_restart_own_advertisements_supersede_those_of_the_past() -> Non
     solo.perform(solo.swim.advertise(Advertisement((), b"now"), solo.now))
     solo.hears(2, Publication(solo.swim.node, Incarnation(5, 9), Advertisement((), b"before the disk was restored")))
     solo.passes(0.2)
-    told = [p for p in solo.sent_to(2, Publication) if p.node == solo.swim.node]
-    assert told[-1] == Publication(solo.swim.node, Incarnation(5, 10), Advertisement((), b"now"))
+    gossiped = [p for p in solo.sent_to(2, Publication) if p.node == solo.swim.node]
+    assert gossiped[-1] == Publication(solo.swim.node, Incarnation(5, 10), Advertisement((), b"now"))
 
 
-def test_who_is_known_in_a_later_epoch_goes_on_in_that_one_and_tells_its_application_once() -> None:
+def test_a_node_known_under_a_later_epoch_adopts_it_and_reports_it_once() -> None:
     solo = Solo(knows=[2, 3])
     mine = solo.swim.member(solo.swim.node)
     assert mine is not None
@@ -232,7 +232,7 @@ def test_who_is_known_in_a_later_epoch_goes_on_in_that_one_and_tells_its_applica
     assert len([event for event in solo.events if isinstance(event, EpochRaised)]) == 1
 
 
-def test_who_is_suspected_in_its_own_epoch_stays_in_it() -> None:
+def test_a_node_suspected_in_its_own_epoch_keeps_that_epoch() -> None:
     solo = Solo(knows=[2])
     mine = solo.swim.member(solo.swim.node)
     assert mine is not None

@@ -44,7 +44,7 @@ def digest(solo: Solo) -> int:
 # One node
 
 
-def test_the_application_hears_of_an_expelled_member_that_it_left_and_is_forgotten() -> None:
+def test_an_expelled_member_is_reported_as_left_and_forgotten() -> None:
     solo = Solo(knows=[2, 3])
     expel(solo, 2)
     assert solo.events == [MemberChanged(member(2, Status.LEFT), Status.ALIVE), Forgotten(node_id(2))]
@@ -53,7 +53,7 @@ def test_the_application_hears_of_an_expelled_member_that_it_left_and_is_forgott
 
 
 @pytest.mark.parametrize(("passed_s", "before"), [(0.0, Status.SUSPECT), (2.0, Status.DEAD)])
-def test_expelling_a_suspect_or_a_dead_member_tells_what_it_was(passed_s: float, before: Status) -> None:
+def test_expelling_a_suspect_or_dead_member_reports_its_previous_status(passed_s: float, before: Status) -> None:
     solo = Solo(knows=[2, 3])
     solo.hears(3, dead(2))
     solo.passes(passed_s)
@@ -70,7 +70,7 @@ def test_a_member_that_had_left_is_only_forgotten() -> None:
     assert solo.events == [Forgotten(node_id(2))]
 
 
-def test_expelling_a_stranger_twice_or_oneself_changes_nothing_that_shows() -> None:
+def test_expelling_an_unknown_node_twice_or_oneself_has_no_visible_effect() -> None:
     solo = Solo(knows=[2])
     before = digest(solo)
     expel(solo, 7, 7, 1)
@@ -81,7 +81,7 @@ def test_expelling_a_stranger_twice_or_oneself_changes_nothing_that_shows() -> N
     assert solo.sent_to(2, Ack)
 
 
-def test_no_part_of_the_core_but_the_list_of_the_expelled_remembers_one() -> None:
+def test_only_the_expelled_list_remembers_an_expelled_node() -> None:
     solo = Solo(knows=[2, 3, 4])
     solo.passes(5.0)
     solo.hears(2, publication(2), suspect(3, 2), suspect(2, 3), PingRequest(9, node_id(4)))
@@ -93,7 +93,7 @@ def test_no_part_of_the_core_but_the_list_of_the_expelled_remembers_one() -> Non
         assert mentions(solo.swim, node_id(number)) == [{node_id(2), node_id(7)}]
 
 
-def test_nothing_that_is_said_about_the_expelled_or_by_them_is_heard_and_all_is_counted() -> None:
+def test_messages_from_or_about_expelled_nodes_are_dropped_and_counted() -> None:
     solo = Solo(knows=[2, 3])
     expel(solo, 2)
     before = digest(solo)
@@ -113,7 +113,7 @@ def test_nothing_that_is_said_about_the_expelled_or_by_them_is_heard_and_all_is_
     assert solo.swim.peers() == [Peer(node_id(3), address_of(3))]
 
 
-def test_the_expelled_are_neither_probed_nor_dialled_nor_told_anything() -> None:
+def test_expelled_nodes_are_not_probed_dialled_or_sent_anything() -> None:
     solo = Solo(knows=[2, 3])
     solo.answering = (3,)
     solo.hears(3, dead(2))
@@ -128,7 +128,7 @@ def test_the_expelled_are_neither_probed_nor_dialled_nor_told_anything() -> None
     assert solo.swim.counters()["drop_payload_to_unknown"] == 1
 
 
-def test_a_probe_under_way_to_the_expelled_ends_without_a_verdict() -> None:
+def test_a_running_probe_of_an_expelled_node_ends_without_a_result() -> None:
     solo = Solo(config=SwimConfig(probe_window_s=1.0), knows=[2])
     pinged(solo, 2)
     expel(solo, 2)
@@ -136,7 +136,7 @@ def test_a_probe_under_way_to_the_expelled_ends_without_a_verdict() -> None:
     assert solo.swim.counters().get("suspicions", 0) == 0
 
 
-def test_nobody_relays_for_the_expelled_nor_to_them() -> None:
+def test_no_probes_are_relayed_for_or_to_expelled_nodes() -> None:
     solo = Solo(knows=[2, 3, 4])
     solo.hears(2, PingRequest(1, node_id(3)))
     solo.hears(3, PingRequest(2, node_id(2)))
@@ -150,7 +150,7 @@ def test_nobody_relays_for_the_expelled_nor_to_them() -> None:
     assert sorted(nack.sequence for nack in solo.sent_to(3, Nack)) == [2, 3]
 
 
-def test_what_the_expelled_accused_others_of_counts_no_more() -> None:
+def test_accusations_by_an_expelled_node_no_longer_count() -> None:
     config = SwimConfig(probe_interval_s=100, probe_window_s=100, probe_timeout_s=50)
     solo = Solo(config=config, knows=range(2, 11))
     solo.hears(3, suspect(9, 3, 4, 5, 2))
@@ -161,7 +161,7 @@ def test_what_the_expelled_accused_others_of_counts_no_more() -> None:
     assert solo.said_about(9)[-1].accusers == (node_id(3),)
 
 
-def test_another_node_at_the_address_of_the_expelled_is_left_in_peace() -> None:
+def test_another_node_at_the_address_of_an_expelled_one_is_unaffected() -> None:
     solo = Solo(knows=[2])
     expel(solo, 2)
     solo.hears(3, alive(3, address=address_of(2)))
@@ -171,7 +171,7 @@ def test_another_node_at_the_address_of_the_expelled_is_left_in_peace() -> None:
     assert solo.events == []
 
 
-def test_known_from_the_start_the_expelled_are_neither_asked_for_a_way_in_nor_met() -> None:
+def test_nodes_expelled_before_the_start_are_neither_used_as_seeds_nor_admitted() -> None:
     swim = make_swim(1, expelled=[node_id(2)])
     assert swim.start(100.0, [Peer(node_id(2), address_of(2))])[1:] == []
     solo = Solo(expelled=[node_id(2)])
@@ -179,7 +179,7 @@ def test_known_from_the_start_the_expelled_are_neither_asked_for_a_way_in_nor_me
     assert solo.swim.member(node_id(2)) is None
 
 
-def test_expelled_while_asked_for_a_way_in_a_node_is_asked_no_more() -> None:
+def test_a_node_expelled_during_a_join_gets_no_more_join_requests() -> None:
     solo = Solo()
     solo.perform(solo.swim.start(solo.now, [Peer(node_id(2), address_of(2))]))
     assert solo.sent
@@ -189,17 +189,17 @@ def test_expelled_while_asked_for_a_way_in_a_node_is_asked_no_more() -> None:
     assert solo.sent == []
 
 
-def test_of_two_who_know_of_an_expulsion_the_digests_are_equal_whatever_they_knew_before() -> None:
-    ignorant, versed = Solo(knows=[3]), Solo(knows=[2, 3])
-    versed.hears(2, publication(2), suspect(3, 2))
-    versed.hears(3, alive(3, counter=1), dead(2, epoch=4))
-    ignorant.hears(3, alive(3, counter=1))
-    expel(ignorant, 2)
-    expel(versed, 2)
-    assert digest(ignorant) == digest(versed)
+def test_two_nodes_that_know_of_an_expulsion_have_equal_digests_whatever_they_knew_before() -> None:
+    uninformed, informed = Solo(knows=[3]), Solo(knows=[2, 3])
+    informed.hears(2, publication(2), suspect(3, 2))
+    informed.hears(3, alive(3, counter=1), dead(2, epoch=4))
+    uninformed.hears(3, alive(3, counter=1))
+    expel(uninformed, 2)
+    expel(informed, 2)
+    assert digest(uninformed) == digest(informed)
 
 
-def test_a_comparison_with_somebody_who_does_not_know_asks_for_nothing_and_ends() -> None:
+def test_a_comparison_with_a_peer_unaware_of_an_expulsion_requests_nothing_and_ends() -> None:
     solo = Solo(knows=[2, 3])
     expel(solo, 2)
     solo.forget()
@@ -236,7 +236,7 @@ def digests(hosts: list[Agent]) -> set[int]:
     return {host.swim.digest for host in hosts}
 
 
-def test_expelled_by_all_a_node_that_goes_on_is_seen_by_none_and_idle_traffic_does_not_grow() -> None:
+def test_an_expelled_node_that_keeps_running_is_invisible_and_adds_no_idle_traffic() -> None:
     network, hosts = settled_cluster(6)
     victim, others = hosts[5], hosts[:5]
     expel_at(network, others, victim)
@@ -250,9 +250,9 @@ def test_expelled_by_all_a_node_that_goes_on_is_seen_by_none_and_idle_traffic_do
     assert (network.bytes_sent - bytes_before) / 5 / 20 < 300
 
 
-def test_while_half_of_the_cluster_does_not_know_of_an_expulsion_nothing_melts_and_then_all_agree() -> None:
+def test_a_cluster_stays_stable_while_only_half_knows_of_an_expulsion_and_then_converges() -> None:
     network, hosts = settled_cluster(6)
-    victim, knowing, ignorant = hosts[5], hosts[:3], hosts[3:5]
+    victim, knowing, uninformed = hosts[5], hosts[:3], hosts[3:5]
     expel_at(network, knowing, victim)
     network.run(30)
     before = network.frames
@@ -262,13 +262,13 @@ def test_while_half_of_the_cluster_does_not_know_of_an_expulsion_nothing_melts_a
     for host in hosts[:5]:
         assert {other.node for other in hosts[:5]} <= set(host.swim.alive())
         assert all(network.died_at(host, other) is None for other in hosts[:5])
-    expel_at(network, ignorant, victim)
+    expel_at(network, uninformed, victim)
     network.run(5)
     assert network.see_each_other(hosts[:5])
     assert len(digests(hosts[:5])) == 1
 
 
-def test_what_changed_while_an_expulsion_was_known_to_some_only_is_known_to_all_afterwards() -> None:
+def test_changes_made_during_a_partly_known_expulsion_reach_all_afterwards() -> None:
     network, hosts = settled_cluster(5)
     expel_at(network, hosts[:2], hosts[4])
     network.perform(hosts[0], hosts[0].swim.advertise(Advertisement(("app",), b""), network.now))
@@ -296,7 +296,7 @@ def test_both_sides_of_a_partition_expel_one_of_the_other_and_afterwards_both_ar
 
 # Arbitrary messages in any order
 
-TELLER = 9
+SENDER = 9
 expellable, staying = st.integers(2, 4), st.integers(5, 7)
 # Addresses are reassigned only among nodes that stay, because an expulsion does not undo a node's earlier effects on
 # others.
@@ -325,18 +325,18 @@ said = st.one_of(
     messages=st.lists(said, max_size=20),
     turns=st.dictionaries(expellable, st.tuples(st.integers(0, 20), st.integers(0, 20)), min_size=1),
 )
-def test_the_expelled_are_never_seen_again_and_whoever_knows_the_same_has_the_same_digest(
+def test_expelled_nodes_never_return_and_equal_views_have_equal_digests(
     messages: list[Message], turns: dict[int, tuple[int, int]]
 ) -> None:
     """The nodes receive the same messages and learn of the same expulsions at different times, one from the start."""
-    versed = Solo(knows=[TELLER], expelled=[node_id(number) for number in turns])
-    solos = [Solo(knows=[TELLER]), Solo(knows=[TELLER])]
+    informed = Solo(knows=[SENDER], expelled=[node_id(number) for number in turns])
+    solos = [Solo(knows=[SENDER]), Solo(knows=[SENDER])]
     for turn in range(21):
         for which, solo in enumerate(solos):
             expel(solo, *(number for number, times in turns.items() if times[which] == turn))
-        for solo in (*solos, versed):
+        for solo in (*solos, informed):
             solo.forget()
-            solo.hears(TELLER, *messages[turn : turn + 1])
+            solo.hears(SENDER, *messages[turn : turn + 1])
         for which, solo in enumerate(solos):
             for gone in (node_id(number) for number, times in turns.items() if times[which] <= turn):
                 assert solo.swim.member(gone) is None
@@ -344,4 +344,4 @@ def test_the_expelled_are_never_seen_again_and_whoever_knows_the_same_has_the_sa
                 evidence = filter(None, map(solo.swim.evidence, solo.swim.alive()))
                 assert all(gone not in known.observers for known in evidence)
                 assert [peer for peer, _ in solo.sent if peer.node == gone] == []
-    assert len({digest(solo) for solo in (*solos, versed)}) == 1
+    assert len({digest(solo) for solo in (*solos, informed)}) == 1

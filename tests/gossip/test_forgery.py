@@ -24,9 +24,7 @@ HOSTILE, VICTIM, STRANGER = 2, 3, 9
     ids=lambda message: type(message).__name__,
 )
 @pytest.mark.parametrize("claimed", [VICTIM, STRANGER, 1])
-def test_a_frame_that_says_it_is_from_another_than_who_sent_it_is_dropped_and_counted(
-    message: Message, claimed: int
-) -> None:
+def test_a_frame_with_a_forged_sender_is_dropped_and_counted(message: Message, claimed: int) -> None:
     solo = Solo(knows=[HOSTILE, VICTIM])
     members, heard = solo.swim.members(), solo.swim.last_heard(node_id(VICTIM))
     solo.now += 1.0
@@ -38,14 +36,14 @@ def test_a_frame_that_says_it_is_from_another_than_who_sent_it_is_dropped_and_co
     assert solo.sent == []
 
 
-def test_a_frame_for_whose_sender_nobody_vouches_is_dropped() -> None:
+def test_a_frame_from_an_unauthenticated_sender_is_dropped() -> None:
     solo = Solo(knows=[HOSTILE])
     data = frame(frame_head(CLUSTER, node_id(HOSTILE)), [encode(Payload(b"payload"))])
     assert solo.swim.receive("", Lane.PROBE, data, solo.now) == []
     assert solo.swim.counters()["drop_sender"] == 1
 
 
-def test_nobody_is_let_in_under_the_id_of_another() -> None:
+def test_a_node_cannot_join_under_the_id_of_another() -> None:
     solo = Solo(knows=[HOSTILE, VICTIM])
     join = Join(5, "10.6.6.6:1", Incarnation(9, 0))
     solo.receives(frame(frame_head(b"", node_id(VICTIM)), [encode(join)]), number=HOSTILE)
@@ -101,11 +99,11 @@ def views(hosts: list[Agent]) -> list[object]:
     ]
 
 
-def told_since(hosts: list[Agent], start: float) -> list[Effect]:
+def events_since(hosts: list[Agent], start: float) -> list[Effect]:
     return [event for host in hosts for at, event in host.events if at > start]
 
 
-def test_recorded_frames_that_their_sender_sends_again_to_anybody_change_nothing() -> None:
+def test_frames_replayed_by_their_sender_change_nothing() -> None:
     network, hosts = eventful_history()
     before, start = views(hosts), network.now
     recorded = list(network.recorded)
@@ -116,10 +114,10 @@ def test_recorded_frames_that_their_sender_sends_again_to_anybody_change_nothing
                 network.perform(host, host.swim.receive(node_id(sender), lane, data, network.now))
     network.run(10)
     assert views(hosts) == before
-    assert [event for event in told_since(hosts, start) if not isinstance(event, Deliver)] == []
+    assert [event for event in events_since(hosts, start) if not isinstance(event, Deliver)] == []
 
 
-def test_recorded_frames_that_another_member_sends_are_dropped_whole() -> None:
+def test_frames_replayed_by_another_member_are_dropped_entirely() -> None:
     network, hosts = eventful_history()
     before, start = views(hosts), network.now
     replayer = hosts[1]
@@ -129,4 +127,4 @@ def test_recorded_frames_that_another_member_sends_are_dropped_whole() -> None:
                 effects = host.swim.receive(replayer.node, lane, data, network.now)
                 assert effects == []
     assert views(hosts) == before
-    assert told_since(hosts, start) == []
+    assert events_since(hosts, start) == []

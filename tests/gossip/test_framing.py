@@ -48,7 +48,7 @@ def test_any_other_bytes_are_a_bad_frame_and_nothing_worse(noise: bytes, hello: 
                 continue
 
 
-def test_a_hello_of_another_version_says_so() -> None:
+def test_a_hello_of_another_version_is_reported_as_such() -> None:
     with pytest.raises(BadFrame, match="version 9"):
         framing.decode_hello(b"gary\x09 whatever comes next")
 
@@ -69,7 +69,9 @@ def test_a_message_that_needs_no_answer_asks_for_none() -> None:
 
 
 @given(st.integers(0, 2**32 - 1), st.lists(st.sampled_from(["left sends", "right sends", "to right", "to left"])))
-def test_no_order_of_sending_overfills_a_connection_or_closes_its_window_for_ever(start: int, steps: list[str]) -> None:
+def test_no_order_of_sending_overfills_a_connection_or_closes_its_window_permanently(
+    start: int, steps: list[str]
+) -> None:
     """Two flows over lossless links. nng buffers three messages per connection and drops any more."""
     left = Flow(sent=start, credited=start, asked=start, taken=start)
     right = Flow(sent=start, credited=start, asked=start, taken=start)

@@ -23,7 +23,7 @@ from gossip.dialler import join_address
 from gossip.handshake_limiter import HandshakeLimiter, source, surplus
 from tests.gossip.sockets import ClockAhead, eventually, run_with_clock
 
-pytestmark = pytest.mark.skipif(not HandshakeLimiter.works_here(), reason="what is open can be seen on Linux only")
+pytestmark = pytest.mark.skipif(not HandshakeLimiter.works_here(), reason="open sockets can be listed only on Linux")
 
 remotes = st.builds(
     join_address, st.sampled_from(["10.0.0.1", "10.0.0.2", "::1", "2001:db8::7"]), st.integers(1, 65000)
@@ -34,30 +34,30 @@ remotes = st.builds(
 
 
 @given(st.lists(remotes, unique=True, max_size=60), st.integers(4, 60))
-def test_as_many_stay_as_may_and_who_loses_any_has_as_many_left_as_anybody(arrived: list[str], most: int) -> None:
+def test_shedding_keeps_the_maximum_and_takes_from_the_largest_sources(arrived: list[str], most: int) -> None:
     gone = surplus(arrived, most)
     stay = [remote for remote in arrived if remote not in gone]
     assert len(stay) <= most
     assert len(stay) > most - 4 or not gone  # The limit does not always divide evenly.
     came, stayed = Counter(map(source, arrived)), Counter(map(source, stay))
-    assert all(stayed[who] in (came[who], max(stayed.values())) for who in came)
+    assert all(stayed[origin] in (came[origin], max(stayed.values())) for origin in came)
 
 
 @given(st.lists(remotes, unique=True, max_size=60), st.integers(0, 60))
-def test_of_one_source_the_oldest_go(arrived: list[str], most: int) -> None:
+def test_the_oldest_connections_of_a_source_are_shed_first(arrived: list[str], most: int) -> None:
     gone = set(surplus(arrived, most))
-    for who in set(map(source, arrived)):
-        kept = [remote not in gone for remote in arrived if source(remote) == who]
+    for origin in set(map(source, arrived)):
+        kept = [remote not in gone for remote in arrived if source(remote) == origin]
         assert kept == sorted(kept)
 
 
-def test_when_even_one_of_each_source_is_too_many_the_oldest_go() -> None:
+def test_the_oldest_are_shed_when_one_per_source_is_still_too_many() -> None:
     arrived = [f"10.0.0.{number}:1" for number in range(9)]
     assert surplus(arrived, 3) == arrived[:6]
 
 
 @pytest.mark.parametrize(
-    ("remote", "who"),
+    ("remote", "origin"),
     [
         ("10.1.2.3:4", "10.1.2.3/32"),
         ("[::ffff:10.1.2.3]:4", "10.1.2.3/32"),
@@ -65,13 +65,13 @@ def test_when_even_one_of_each_source_is_too_many_the_oldest_go() -> None:
         ("[::1]:4", "::/64"),
     ],
 )
-def test_a_source_is_a_host_or_the_network_in_which_one_may_have_any_address(remote: str, who: str) -> None:
-    assert source(remote) == ip_network(who)
+def test_a_source_is_an_ipv4_address_or_an_ipv6_network(remote: str, origin: str) -> None:
+    assert source(remote) == ip_network(origin)
 
 
 # -- on a listening socket
 
-LEFT_BEHIND_MAX = 5
+LEAKED_MAX = 5
 
 
 def may_filter_packets() -> bool:
@@ -89,15 +89,15 @@ needs_filters = pytest.mark.skipif(not may_filter_packets(), reason="this user m
 
 
 @dataclass
-class Door:
+class Listener:
     """A listening socket whose connections are accepted and then left alone, as nng does in a handshake."""
 
     listening: socket.socket
-    keeper: HandshakeLimiter
+    limiter: HandshakeLimiter
     settled: set[str] = field(default_factory=set)
     inside: dict[str, socket.socket] = field(default_factory=dict)
     outside: list[socket.socket] = field(default_factory=list)
-    opened_anew: int = 0
+    reopened: int = 0
     counts: int = 0
     """How often the limiter has counted. Each count requests the established connections."""
 
@@ -105,26 +105,26 @@ class Door:
     def address(self) -> str:
         return join_address(*self.listening.getsockname()[:2])
 
-    async def knock(self, host: str = "127.0.0.1") -> str | None:
+    async def open_connection(self, host: str = "127.0.0.1") -> str | None:
         """Connect from ``host``. Return the connection's remote address, or None if the connection is blocked."""
         try:
-            visitor = socket.create_connection(self.listening.getsockname()[:2], 0.1, source_address=(host, 0))
+            client = socket.create_connection(self.listening.getsockname()[:2], 0.1, source_address=(host, 0))
         except TimeoutError:
             return None
-        visitor.setblocking(False)
-        remote = join_address(*visitor.getsockname()[:2])
-        self.outside.append(visitor)
+        client.setblocking(False)
+        remote = join_address(*client.getsockname()[:2])
+        self.outside.append(client)
         await asyncio.sleep(0)  # The event loop notices the connection,
         await asyncio.sleep(0)  # and then the limiter runs.
         self.inside[remote], _ = self.listening.accept()
         return remote
 
-    async def crowd(self, most: int, host: str = "127.0.0.1") -> list[str]:
+    async def open_connections(self, most: int, host: str = "127.0.0.1") -> list[str]:
         """Open ``most`` connections, or fewer if the source is blocked first."""
-        knocked: list[str] = []
-        while len(knocked) < most and (remote := await self.knock(host)) is not None:
-            knocked.append(remote)
-        return knocked
+        opened: list[str] = []
+        while len(opened) < most and (remote := await self.open_connection(host)) is not None:
+            opened.append(remote)
+        return opened
 
     async def counted_after(self, seconds: float, loop: ClockAhead) -> None:
         """Advance the clock and let the limiter run its timers."""
@@ -132,140 +132,140 @@ class Door:
         loop.ahead_s += seconds
         await eventually(lambda: self.counts > before)
 
-    def hung_up_on(self) -> list[str]:
+    def closed_by_limiter(self) -> list[str]:
         """Return the remote addresses of the connections that the limiter shut down, in order of arrival."""
         gone = []
-        for visitor in self.outside:
+        for client in self.outside:
             with contextlib.suppress(BlockingIOError):
-                assert visitor.recv(1) == b""
-                gone.append(join_address(*visitor.getsockname()[:2]))
+                assert client.recv(1) == b""
+                gone.append(join_address(*client.getsockname()[:2]))
         return gone
 
-    def see_out(self) -> None:
+    def close_shed(self) -> None:
         """Close the connections that the limiter shut down, as nng does."""
-        for remote in self.hung_up_on():
+        for remote in self.closed_by_limiter():
             if remote in self.inside:
                 self.inside.pop(remote).close()
 
 
 @contextlib.asynccontextmanager
-async def door(waiting_max: int, host: str = "127.0.0.1") -> AsyncIterator[Door]:
+async def listener(waiting_max: int, host: str = "127.0.0.1") -> AsyncIterator[Listener]:
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     with socket.create_server((host, 0), family=family, backlog=256) as listening:
         settled: set[str] = set()
 
         def inside() -> set[str]:
-            it.counts += 1
+            server.counts += 1
             return settled
 
         def listen_again() -> None:
-            it.opened_anew += 1
+            server.reopened += 1
 
-        keeper = HandshakeLimiter(inside, listen_again, waiting_max, LEFT_BEHIND_MAX)
-        it = Door(listening, keeper, settled)
-        keeper.watch([it.address])
+        limiter = HandshakeLimiter(inside, listen_again, waiting_max, LEAKED_MAX)
+        server = Listener(listening, limiter, settled)
+        limiter.watch([server.address])
         try:
-            yield it
+            yield server
         finally:
-            keeper.close()
-            for sock in (*it.inside.values(), *it.outside):
+            limiter.close()
+            for sock in (*server.inside.values(), *server.outside):
                 sock.close()
 
 
 @needs_filters
-async def test_when_too_many_wait_the_oldest_are_hung_up_on() -> None:
-    async with door(waiting_max=40) as it:
-        knocked = await it.crowd(40)
-        assert len(knocked) == 40
-        assert it.hung_up_on() == []
-        knocked += await it.crowd(40)
-        gone = it.hung_up_on()
-        assert gone == knocked[: len(gone)]
-        assert 20 <= len(gone) == it.keeper.shed
-        assert len(knocked) <= 40 + handshake_limiter.RECOUNT_AFTER_MIN + 1
+async def test_the_oldest_pending_connections_are_closed_when_there_are_too_many() -> None:
+    async with listener(waiting_max=40) as server:
+        opened = await server.open_connections(40)
+        assert len(opened) == 40
+        assert server.closed_by_limiter() == []
+        opened += await server.open_connections(40)
+        gone = server.closed_by_limiter()
+        assert gone == opened[: len(gone)]
+        assert 20 <= len(gone) == server.limiter.shed
+        assert len(opened) <= 40 + handshake_limiter.RECOUNT_AFTER_MIN + 1
 
 
 def test_a_source_that_floods_takes_no_other_s_place() -> None:
     async def test(loop: ClockAhead) -> None:
-        async with door(waiting_max=40) as it:
-            honest = await it.knock("127.0.0.2")
-            while it.keeper.shed < 100:
-                await it.crowd(100)
-                it.see_out()
-                await it.counted_after(handshake_limiter.BLOCK_S, loop)
-            assert honest not in it.hung_up_on()
-            assert len(it.inside) <= 40 + handshake_limiter.RECOUNT_AFTER_MIN
+        async with listener(waiting_max=40) as server:
+            honest = await server.open_connection("127.0.0.2")
+            while server.limiter.shed < 100:
+                await server.open_connections(100)
+                server.close_shed()
+                await server.counted_after(handshake_limiter.BLOCK_S, loop)
+            assert honest not in server.closed_by_limiter()
+            assert len(server.inside) <= 40 + handshake_limiter.RECOUNT_AFTER_MIN
 
     run_with_clock(test)
 
 
-async def test_those_inside_are_never_touched_and_take_no_place() -> None:
-    async with door(waiting_max=40) as it:
+async def test_established_connections_are_never_closed_and_do_not_count() -> None:
+    async with listener(waiting_max=40) as server:
         for _ in range(5):
-            it.settled.update(await it.crowd(20))
-        assert it.hung_up_on() == []
-        waiting = await it.crowd(100)
-        gone = it.hung_up_on()
+            server.settled.update(await server.open_connections(20))
+        assert server.closed_by_limiter() == []
+        waiting = await server.open_connections(100)
+        gone = server.closed_by_limiter()
         assert gone == waiting[: len(gone)] != []
 
 
-async def test_connections_of_others_in_this_process_are_left_alone() -> None:
-    async with door(waiting_max=20) as it, door(waiting_max=1000) as other:
-        assert len(await other.crowd(60)) == 60
-        await it.crowd(60)
-        assert it.keeper.shed > 0
-        assert other.hung_up_on() == []
+async def test_unrelated_connections_of_this_process_are_left_alone() -> None:
+    async with listener(waiting_max=20) as server, listener(waiting_max=1000) as other:
+        assert len(await other.open_connections(60)) == 60
+        await server.open_connections(60)
+        assert server.limiter.shed > 0
+        assert other.closed_by_limiter() == []
 
 
-def test_who_takes_too_long_is_hung_up_on() -> None:
+def test_a_handshake_that_times_out_is_closed() -> None:
     async def test(loop: ClockAhead) -> None:
-        async with door(waiting_max=20) as it:
-            slow, settled = await it.knock(), await it.knock()
+        async with listener(waiting_max=20) as server:
+            slow, settled = await server.open_connection(), await server.open_connection()
             assert settled is not None
-            it.settled.add(settled)
-            await it.counted_after(handshake_limiter.HANDSHAKE_TIMEOUT_S, loop)
-            late = await it.knock()
-            assert it.hung_up_on() == []
+            server.settled.add(settled)
+            await server.counted_after(handshake_limiter.HANDSHAKE_TIMEOUT_S, loop)
+            late = await server.open_connection()
+            assert server.closed_by_limiter() == []
             loop.ahead_s += handshake_limiter.HANDSHAKE_TIMEOUT_S
-            await eventually(lambda: it.hung_up_on() == [slow])
+            await eventually(lambda: server.closed_by_limiter() == [slow])
             loop.ahead_s += handshake_limiter.HANDSHAKE_TIMEOUT_S
-            await eventually(lambda: it.hung_up_on() == [slow, late])
+            await eventually(lambda: server.closed_by_limiter() == [slow, late])
 
     run_with_clock(test)
 
 
-def test_when_too_many_have_left_whose_files_stay_open_it_is_time_to_listen_anew_once() -> None:
+def test_too_many_leaked_descriptors_reopen_the_listener_once() -> None:
     async def test(loop: ClockAhead) -> None:
-        async with door(waiting_max=20) as it, contextlib.AsyncExitStack() as files:
+        async with listener(waiting_max=20) as server, contextlib.AsyncExitStack() as files:
 
             async def inspect() -> None:
-                await it.counted_after(handshake_limiter.HANDSHAKE_TIMEOUT_S, loop)
+                await server.counted_after(handshake_limiter.HANDSHAKE_TIMEOUT_S, loop)
 
             async def leave(many: int) -> None:
                 """Open and close ``many`` connections without the server noticing."""
-                for remote in await it.crowd(many):
-                    files.enter_context(it.inside.pop(remote))
-                for visitor in it.outside[-many:]:
-                    visitor.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-                    visitor.close()
+                for remote in await server.open_connections(many):
+                    files.enter_context(server.inside.pop(remote))
+                for client in server.outside[-many:]:
+                    client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+                    client.close()
 
-            await leave(LEFT_BEHIND_MAX)
+            await leave(LEAKED_MAX)
             for _ in range(3):
                 await inspect()
-            assert it.opened_anew == 0
+            assert server.reopened == 0
             await leave(1)
             await inspect()
-            assert it.opened_anew == 0  # The server has not had time to close them yet.
+            assert server.reopened == 0  # The server has not had time to close them yet.
             await inspect()
-            assert it.opened_anew == 1
-            await leave(LEFT_BEHIND_MAX)
+            assert server.reopened == 1
+            await leave(LEAKED_MAX)
             for _ in range(3):
                 await inspect()
-            assert it.opened_anew == 1
+            assert server.reopened == 1
             await leave(1)
             for _ in range(2):
                 await inspect()
-            assert it.opened_anew == 2
+            assert server.reopened == 2
 
     run_with_clock(test)
 
@@ -286,40 +286,40 @@ def no_file_left_to_open() -> Iterator[None]:
 
 def test_when_no_file_can_be_opened_any_more_those_who_wait_are_hung_up_on_all_the_same() -> None:
     async def test(loop: ClockAhead) -> None:
-        async with door(waiting_max=20) as it:
-            slow = [await it.knock(), await it.knock()]
+        async with listener(waiting_max=20) as server:
+            slow = [await server.open_connection(), await server.open_connection()]
             with no_file_left_to_open():
-                await it.counted_after(handshake_limiter.HANDSHAKE_TIMEOUT_S, loop)
+                await server.counted_after(handshake_limiter.HANDSHAKE_TIMEOUT_S, loop)
                 loop.ahead_s += handshake_limiter.HANDSHAKE_TIMEOUT_S
-                await eventually(lambda: it.hung_up_on() == slow)
-            assert it.keeper.shed == 2
+                await eventually(lambda: server.closed_by_limiter() == slow)
+            assert server.limiter.shed == 2
 
     run_with_clock(test)
 
 
-async def test_only_doors_that_are_watched_are_kept() -> None:
-    async with door(waiting_max=20) as it:
-        it.keeper.watch(())
-        assert len(await it.crowd(60)) == 60
-        assert it.hung_up_on() == []
-        it.keeper.watch([it.address])
-        assert len(it.hung_up_on()) == 50
+async def test_only_watched_listeners_are_limited() -> None:
+    async with listener(waiting_max=20) as server:
+        server.limiter.watch(())
+        assert len(await server.open_connections(60)) == 60
+        assert server.closed_by_limiter() == []
+        server.limiter.watch([server.address])
+        assert len(server.closed_by_limiter()) == 50
 
 
 @pytest.mark.parametrize(("at", "flooding", "honest"), [("127.0.0.1", "127.0.0.1", "127.0.0.2"), ("::1", "::1", "")])
 @needs_filters
-def test_who_was_too_many_is_shut_out_until_seen_out(at: str, flooding: str, honest: str) -> None:
+def test_a_shed_source_is_blocked_until_its_connections_are_gone(at: str, flooding: str, honest: str) -> None:
     async def test(loop: ClockAhead) -> None:
-        async with door(waiting_max=40, host=at) as it:
-            await it.crowd(100, flooding)
-            assert it.keeper.shed > 20
+        async with listener(waiting_max=40, host=at) as server:
+            await server.open_connections(100, flooding)
+            assert server.limiter.shed > 20
             loop.ahead_s += handshake_limiter.BLOCK_S
             await asyncio.sleep(0)
-            assert await it.knock(flooding) is None
-            assert not honest or await it.knock(honest)
-            it.see_out()
-            await it.counted_after(handshake_limiter.BLOCK_S, loop)
-            assert await it.knock(flooding)
+            assert await server.open_connection(flooding) is None
+            assert not honest or await server.open_connection(honest)
+            server.close_shed()
+            await server.counted_after(handshake_limiter.BLOCK_S, loop)
+            assert await server.open_connection(flooding)
 
     try:
         socket.create_server((at, 0), family=socket.AF_INET6 if ":" in at else socket.AF_INET).close()

@@ -32,19 +32,19 @@ def test_health_stays_within_its_bounds_and_never_makes_a_wait_shorter(events: S
         assert health.scaled(0.5) >= 0.5
 
 
-def test_a_node_that_gets_no_answer_at_all_probes_ever_more_slowly() -> None:
+def test_a_node_that_gets_no_answers_probes_more_and_more_slowly() -> None:
     solo = Solo(knows=range(2, 8))
     solo.passes(60.0)
     assert solo.swim.local_health == solo.config.awareness_max - 1
 
 
-def test_without_awareness_a_node_never_doubts_itself() -> None:
+def test_without_awareness_local_health_never_worsens() -> None:
     solo = Solo(config=SwimConfig(awareness_max=0), knows=range(2, 8))
     solo.passes(60.0)
     assert solo.swim.local_health == 0
 
 
-def test_a_relay_that_somebody_else_finds_silent_does_not_count_against_this_node() -> None:
+def test_a_relay_that_another_node_finds_silent_does_not_count_against_this_node() -> None:
     for explained in (False, True):
         solo = Solo(knows=[2, 3, 4])
         solo.answering = (3,)
@@ -68,7 +68,7 @@ def test_a_refused_probe_in_a_cluster_of_two_does_not_count_against_this_node() 
 # Stalls
 
 
-def test_a_node_that_stood_still_holds_nobody_dead_for_it() -> None:
+def test_a_stalled_node_declares_no_member_dead_because_of_the_stall() -> None:
     for stall_s in (1.0, 10.0, 600.0):
         network, hosts = settled_cluster(2, 5)
         sleeper, *others = hosts
@@ -76,11 +76,11 @@ def test_a_node_that_stood_still_holds_nobody_dead_for_it() -> None:
         network.run(stall_s + 20.0)
         assert sleeper.swim.counters()["stalls"] >= 1
         assert all(network.died_at(sleeper, other) is None for other in others)
-        assert all(network.died_at(other, fellow) is None for other in others for fellow in others)
+        assert all(network.died_at(other, peer) is None for other in others for peer in others)
         network.wait(lambda n=network, h=hosts: n.see_each_other(h), 10.0)  # type: ignore[misc]
 
 
-def test_without_notice_of_stalls_a_node_that_stood_still_holds_others_dead() -> None:
+def test_without_stall_detection_a_stalled_node_declares_others_dead() -> None:
     network = Network(seed=2, config=SwimConfig(stall_s=0, awareness_max=0))
     hosts = network.cluster_of(5)
     network.isolate(hosts[0])
@@ -92,7 +92,7 @@ def test_without_notice_of_stalls_a_node_that_stood_still_holds_others_dead() ->
     assert any(network.died_at(hosts[0], other) for other in hosts[1:])
 
 
-def test_the_time_in_which_a_node_stood_still_is_no_time_for_a_suspect_to_object() -> None:
+def test_a_stall_does_not_count_toward_the_suspicion_timeout() -> None:
     solo = Solo(knows=range(2, 6))
     solo.answering = (3, 4, 5)
     solo.hears(3, suspect(2, 3, 4, 5))
@@ -104,7 +104,7 @@ def test_the_time_in_which_a_node_stood_still_is_no_time_for_a_suspect_to_object
     assert solo.status(2) is Status.DEAD
 
 
-def test_a_suspicion_that_would_have_ended_while_this_node_stood_still_waits_until_all_is_read() -> None:
+def test_a_suspicion_that_expires_during_a_stall_waits_for_queued_messages() -> None:
     config = SwimConfig(probe_interval_s=1.4, probe_window_s=1.4, suspicion_min_s=1.5)
     solo = Solo(config=config, knows=range(2, 6))
     solo.answering = (3, 4, 5)
@@ -117,7 +117,7 @@ def test_a_suspicion_that_would_have_ended_while_this_node_stood_still_waits_unt
     assert solo.status(2) is Status.DEAD
 
 
-def test_an_answer_that_waited_while_this_node_stood_still_is_read_before_a_probe_fails() -> None:
+def test_an_ack_queued_during_a_stall_is_read_before_the_probe_fails() -> None:
     solo = Solo(knows=[2, 3])
     solo.answering = (3,)
     ask = pinged(solo, 2)
@@ -150,7 +150,7 @@ def test_a_loop_that_is_a_little_late_is_no_stall(late_s: float) -> None:
 # Evidence
 
 
-def test_evidence_names_who_got_no_answer_and_since_when() -> None:
+def test_evidence_names_the_observers_and_the_start_of_the_silence() -> None:
     solo = Solo(knows=range(2, 6))
     solo.answering = (2, 3, 4, 5)
     assert solo.swim.evidence(node_id(2)) is None
@@ -174,7 +174,7 @@ def test_evidence_outlives_the_death_and_ends_with_the_return() -> None:
     assert solo.swim.evidence(node_id(2)) is None
 
 
-def test_what_one_member_that_stood_still_tells_is_the_word_of_one_observer() -> None:
+def test_a_report_from_one_stalled_member_counts_as_one_observer() -> None:
     solo = Solo(knows=range(2, 6))
     solo.answering = (2, 3, 4, 5)
     for _ in range(10):

@@ -99,7 +99,7 @@ def test_no_lie_however_often_it_is_told_makes_anybody_hold_down_a_member_that_a
     [alive(3, counter=5, address=NOWHERE), suspect(3, 2, counter=5), left(3)],
     ids=["elsewhere", "suspect", "left"],
 )
-def test_whoever_asks_is_answered_where_it_is_and_told_what_it_is_held_to_be(held: Claim) -> None:
+def test_a_ping_is_answered_at_its_source_address_with_the_senders_known_status(held: Claim) -> None:
     solo = Solo(config=SwimConfig(probe_interval_s=100, probe_window_s=100, probe_timeout_s=50), knows=[2, 3])
     solo.hears(2 if held.member.status.live else 3, held)
     solo.passes(1.0)
@@ -111,7 +111,7 @@ def test_whoever_asks_is_answered_where_it_is_and_told_what_it_is_held_to_be(hel
     assert [claim.member for claim in solo.sent_to(3, Claim)] == [held.member]
 
 
-def test_a_member_that_objects_to_have_been_replaced_does_not_replace_its_successor() -> None:
+def test_a_replaced_member_that_refutes_does_not_replace_its_successor() -> None:
     solo = Solo(knows=[2, 8])
     solo.answering = (2, 8)
     solo.hears(8, alive(8, counter=1, address=address_of(2)))
@@ -122,7 +122,7 @@ def test_a_member_that_objects_to_have_been_replaced_does_not_replace_its_succes
     assert [solo.status(number) for number in (2, 8)] == [Status.ALIVE] * 2
 
 
-def test_a_node_said_to_be_elsewhere_objects() -> None:
+def test_a_node_refutes_a_claim_that_it_has_another_address() -> None:
     solo = Solo(knows=[2])
     solo.hears(2, alive(1, counter=5, address=NOWHERE))
     assert solo.swim.incarnation == Incarnation(1, 6)
@@ -130,7 +130,7 @@ def test_a_node_said_to_be_elsewhere_objects() -> None:
     assert solo.swim.incarnation == Incarnation(1, 7)
 
 
-def test_what_others_call_a_leave_is_held_to_be_one_when_the_member_confirms_it_or_is_silent() -> None:
+def test_a_leave_reported_by_others_counts_once_the_member_confirms_it_or_is_silent() -> None:
     for confirms in (True, False):
         solo = Solo(knows=[2, 3])
         solo.answering = (3,)
@@ -143,7 +143,7 @@ def test_what_others_call_a_leave_is_held_to_be_one_when_the_member_confirms_it_
         assert solo.status(2) is Status.LEFT
 
 
-def test_a_node_that_has_left_confirms_it_to_whoever_doubts_it() -> None:
+def test_a_node_that_has_left_confirms_it_when_probed() -> None:
     solo = Solo(knows=[2, 3])
     solo.perform(solo.swim.leave(solo.now))
     solo.forget()
@@ -151,7 +151,7 @@ def test_a_node_that_has_left_confirms_it_to_whoever_doubts_it() -> None:
     assert solo.sent_to(2, Claim) == [left(1)]
 
 
-def test_a_death_that_others_tell_leaves_the_shortest_time_of_a_suspicion_and_no_more() -> None:
+def test_a_death_reported_by_others_starts_only_the_minimum_suspicion_timeout() -> None:
     solo = Solo(config=SwimConfig(probe_interval_s=100, probe_window_s=100, probe_timeout_s=50), knows=range(2, 9))
     solo.hears(3, suspect(2, 3))
     solo.passes(1.0)
@@ -161,7 +161,7 @@ def test_a_death_that_others_tell_leaves_the_shortest_time_of_a_suspicion_and_no
     assert solo.status(2) is Status.DEAD
 
 
-def test_how_long_a_member_is_down_is_not_for_others_to_say() -> None:
+def test_other_nodes_cannot_set_how_long_a_member_has_been_down() -> None:
     solo = Solo(config=SwimConfig(forget_after_s=60.0), knows=[2, 3])
     solo.answering = (3,)
     solo.hears(2, Publication(node_id(2), Incarnation(1, 1), Advertisement(("app",), b"")), left(2))
@@ -183,7 +183,7 @@ def test_a_frame_with_a_thousand_joins_or_pings_is_answered_with_nothing() -> No
     assert solo.swim.counters()["drop_malformed"] == 2
 
 
-def test_a_node_that_asks_to_join_again_and_again_is_answered_as_often_as_an_honest_one() -> None:
+def test_repeated_join_requests_are_answered_at_the_normal_rate() -> None:
     solo = Solo(config=SwimConfig(joins_answered_max=3), knows=[2])
     for number in (2, 2, 2, 3, 4, 5):
         solo.hears(number, Join(number, address_of(number), Incarnation(1, 0)), cluster=b"")
@@ -194,7 +194,7 @@ def test_a_node_that_asks_to_join_again_and_again_is_answered_as_often_as_an_hon
     assert len(solo.sent_to(5, Welcome)) == 1
 
 
-def test_a_frame_full_of_lies_about_its_hearer_is_answered_once() -> None:
+def test_a_frame_full_of_false_claims_about_its_receiver_is_answered_once() -> None:
     solo = Solo(knows=[2])
     claims = [Claim(member(1, Status.DEAD, 1, counter)) for counter in range(500)]
     solo.hears(2, *claims, Records(tuple(claims), ()))
@@ -208,7 +208,7 @@ def flood(solo: Solo, first: int, count: int, status: Status = Status.ALIVE) -> 
     solo.hears(2, *(Claim(member(number, status)) for number in range(first, first + count)))
 
 
-def test_a_table_full_of_members_that_do_not_exist_has_room_for_those_that_do_once_they_are_dead() -> None:
+def test_a_table_full_of_fake_members_admits_real_ones_once_the_fakes_are_dead() -> None:
     solo = Solo(config=SwimConfig(members_max=50), knows=[2])
     solo.answering = (2,)
     flood(solo, 100, 200)
@@ -227,7 +227,7 @@ def test_a_table_full_of_members_that_do_not_exist_has_room_for_those_that_do_on
     assert len(solo.swim.members()) == 50
 
 
-def test_advertisements_that_nobody_may_publish_are_not_kept() -> None:
+def test_oversized_advertisements_are_not_kept() -> None:
     solo = Solo(config=SwimConfig(advertisement_bytes_max=100), knows=[2])
     for number, body in ((2, bytes(101)), (9, bytes(101)), (2, bytes(100))):
         solo.hears(2, Publication(node_id(number), Incarnation(1, len(body)), Advertisement((), body)))
@@ -255,7 +255,7 @@ def test_names_are_compared_with_few_others_however_many_an_advertisement_has() 
     assert Name.compared < 10_000
 
 
-def test_the_size_of_all_advertisements_is_bounded_and_the_dead_make_room() -> None:
+def test_the_total_size_of_advertisements_is_bounded_and_those_of_dead_members_are_evicted() -> None:
     def publication(number: int, counter: int, size_bytes: int) -> Publication:
         return Publication(node_id(number), Incarnation(1, counter), Advertisement((), bytes(size_bytes)))
 
@@ -289,7 +289,7 @@ def test_what_a_hostile_member_keeps_going_is_bounded() -> None:
     assert not [message for _, message in solo.sent if isinstance(message, Ping)][CONFIG.relayed_probes_per_member :]
 
 
-def test_a_member_that_is_said_to_have_moved_is_asked_where_it_was_and_hears_so() -> None:
+def test_a_member_reported_as_moved_is_probed_at_its_old_address_and_sent_the_claim() -> None:
     solo = Solo(knows=[2, 3])
     solo.hears(3, alive(2, counter=1, address=NOWHERE))
     there = [message for peer, message in solo.sent if peer == Peer(node_id(2), address_of(2))]

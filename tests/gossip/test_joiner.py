@@ -52,7 +52,7 @@ def test_joining_the_own_cluster_again_is_a_success() -> None:
     assert network.joins(hosts[1]) == [Joined(CLUSTER, b"secret")]
 
 
-def test_a_join_that_nobody_answers_times_out_and_is_asked_again_until_then() -> None:
+def test_an_unanswered_join_is_retried_until_it_times_out() -> None:
     solo = Solo()
     solo.perform(solo.swim.join("10.0.0.2:7946", solo.now))
     solo.passes(4.9)
@@ -73,7 +73,7 @@ def test_a_join_that_nobody_answers_times_out_and_is_asked_again_until_then() ->
         ("protocol error", JoinFailure.NOT_GARY),
     ],
 )
-def test_what_the_transport_knows_is_the_diagnosis(reason: str, failure: JoinFailure) -> None:
+def test_a_failed_join_reports_the_transports_reason(reason: str, failure: JoinFailure) -> None:
     solo = Solo()
     solo.perform(solo.swim.join("10.0.0.2:7946", solo.now))
     solo.perform(solo.swim.unreachable(Peer("", "10.0.0.2:7946"), reason, solo.now))
@@ -106,7 +106,7 @@ def test_a_node_that_speaks_another_version_is_named_as_the_reason() -> None:
     assert only_failure(solo).reason is JoinFailure.VERSION
 
 
-def test_a_cluster_with_other_live_members_is_not_deserted_by_a_join() -> None:
+def test_a_node_with_live_peers_cannot_join_another_cluster() -> None:
     solo = Solo(knows=[2])
     solo.perform(solo.swim.join("10.0.0.9:7946", solo.now))
     (join,) = [message for _, message in solo.sent if isinstance(message, Join)]
@@ -115,7 +115,7 @@ def test_a_cluster_with_other_live_members_is_not_deserted_by_a_join() -> None:
     assert solo.swim.cluster == CLUSTER
 
 
-def test_a_welcome_that_was_not_asked_for_changes_nothing() -> None:
+def test_an_unsolicited_welcome_changes_nothing() -> None:
     solo = Solo()
     solo.hears(9, Welcome(123, b"come"), cluster=OTHER_CLUSTER)
     solo.hears(9, Welcome(123, b"come"))
@@ -123,7 +123,7 @@ def test_a_welcome_that_was_not_asked_for_changes_nothing() -> None:
     assert solo.events == []
 
 
-def test_whoever_asks_becomes_a_member_only_when_it_speaks_as_one() -> None:
+def test_a_joining_node_becomes_a_member_only_when_it_sends_as_one() -> None:
     solo = Solo()
     solo.hears(2, Join(1, address_of(2), Incarnation(1, 0)), cluster=b"")
     assert len(solo.sent_to(2, Welcome)) == 1
@@ -173,7 +173,7 @@ def test_a_node_that_left_does_not_refute_and_does_not_probe() -> None:
     assert solo.swim.leave(solo.now) == []
 
 
-def test_all_nodes_that_crashed_together_find_each_other_whoever_is_first() -> None:
+def test_nodes_that_crashed_together_find_each_other_in_any_start_order() -> None:
     network = Network(seed=6)
     peers = {host.index: host.swim.peers() for host in network.cluster_of(4)}
     again = []
@@ -190,9 +190,7 @@ def test_all_nodes_that_crashed_together_find_each_other_whoever_is_first() -> N
 
 @pytest.mark.parametrize("starts_again", [False, True])
 @pytest.mark.parametrize("moved", [0, 3])
-def test_all_nodes_that_crashed_together_are_one_cluster_again_though_they_found_company_apart(
-    starts_again: bool, moved: int
-) -> None:
+def test_nodes_that_crashed_together_merge_again_after_forming_separate_groups(starts_again: bool, moved: int) -> None:
     """``moved`` is the number of places by which the addresses were rotated during the outage."""
     network = Network(seed=8)
     hosts = network.cluster_of(7)
@@ -231,7 +229,7 @@ def test_a_partition_that_lasts_until_the_others_are_forgotten_heals_by_itself(s
     assert all(host.swim.directory.names() == tuple(f"app-{host.index}" for host in hosts) for host in hosts)
 
 
-def test_who_was_dead_for_long_is_sought_until_most_are_alive() -> None:
+def test_long_dead_members_are_redialled_until_most_members_are_alive() -> None:
     solo = Solo(config=SwimConfig(forget_after_s=60.0), knows=[2, 3])
     solo.answering = (3,)
     solo.hears(2, alive(2))
@@ -256,7 +254,7 @@ def test_who_was_dead_for_long_is_sought_until_most_are_alive() -> None:
     assert solo.sent_at(3, Ping) == []
 
 
-def test_a_node_that_left_looks_for_nobody() -> None:
+def test_a_node_that_left_redials_no_peers() -> None:
     solo = Solo(config=SwimConfig(forget_after_s=60.0), knows=[2])
     solo.passes(30.0)
     assert solo.status(2) is Status.DEAD
@@ -267,7 +265,7 @@ def test_a_node_that_left_looks_for_nobody() -> None:
     assert solo.sent_at(2, Ping) == []
 
 
-def test_who_is_back_looks_for_those_that_nobody_knows_any_more_seldom_and_not_for_ever() -> None:
+def test_a_restarted_node_redials_forgotten_peers_rarely_and_for_a_limited_time() -> None:
     solo = Solo(config=SwimConfig(forget_after_s=3600.0))
     solo.perform(solo.swim.start(solo.now, [Peer(node_id(number), address_of(number)) for number in (2, 3, 4)]))
     solo.hears(2, alive(2), alive(3))
@@ -284,7 +282,7 @@ def test_who_is_back_looks_for_those_that_nobody_knows_any_more_seldom_and_not_f
     assert Peer(node_id(4), address_of(4)) not in solo.swim.peers()
 
 
-def test_a_node_that_got_the_address_of_a_dead_one_does_not_call_itself() -> None:
+def test_a_node_that_got_the_address_of_a_dead_one_does_not_dial_itself() -> None:
     solo = Solo()
     former = Member(node_id(2), solo.swim.address, Incarnation(1, 0), Status.DEAD)
     solo.hears(3, alive(3), Claim(former))
@@ -319,7 +317,7 @@ def test_a_known_address_with_a_new_id_replaces_the_old_member() -> None:
     assert solo.status(8) is Status.ALIVE
 
 
-def test_whoever_lived_at_our_own_address_before_is_dead_unless_it_objects() -> None:
+def test_the_previous_node_at_our_address_is_dead_unless_it_refutes() -> None:
     for objects in (False, True):
         solo = Solo(knows=[2])
         solo.answering = (2,)
@@ -331,7 +329,7 @@ def test_whoever_lived_at_our_own_address_before_is_dead_unless_it_objects() -> 
         assert (solo.status(7) is Status.DEAD) is not objects
 
 
-def test_one_node_id_living_twice_is_told_to_both() -> None:
+def test_a_duplicate_node_id_is_reported_to_both_nodes() -> None:
     network = Network(seed=8)
     hosts = network.cluster_of(3)
     network.run(5)
@@ -347,14 +345,14 @@ def test_one_node_id_living_twice_is_told_to_both() -> None:
     assert failed.reason is JoinFailure.REFUSED
 
 
-def test_a_twin_is_reported_at_a_bounded_rate() -> None:
+def test_a_duplicate_node_id_is_reported_at_a_bounded_rate() -> None:
     solo = Solo(knows=[2])
     for _ in range(50):
         solo.hears(2, alive(1, address="10.7.7.7:1"))
     assert len(solo.events) == 1
 
 
-def test_a_node_that_left_judges_nobody_and_goes_on_judging_when_it_is_back() -> None:
+def test_a_node_that_left_detects_no_failures_until_it_rejoins() -> None:
     solo = Solo(knows=[2, 3])
     solo.hears(3, suspect(2, 3))
     solo.perform(solo.swim.leave(solo.now))
@@ -369,7 +367,7 @@ def test_a_node_that_left_judges_nobody_and_goes_on_judging_when_it_is_back() ->
     assert solo.status(2) is Status.DEAD
 
 
-def test_a_restarted_node_goes_on_publishing_what_it_published_until_it_publishes_anew() -> None:
+def test_a_restarted_node_keeps_its_old_advertisement_until_it_publishes_a_new_one() -> None:
     solo = Solo(knows=[2])
     old = Advertisement(("app",), b"old")
     solo.hears(2, Publication(solo.swim.node, Incarnation(0, 3), old))

@@ -16,7 +16,7 @@ STEPS = st.lists(st.tuples(KEYS, st.none() | st.integers(0, 3)), max_size=60)
 
 
 @given(st.dictionaries(KEYS, st.integers(0, 3)), STEPS)
-def test_a_table_that_begins_as_another_one_is_the_dict_that_it_would_be(
+def test_a_table_layered_on_a_base_behaves_like_a_dict(
     base: dict[int, int], steps: Sequence[tuple[int, int | None]]
 ) -> None:
     before, expected, table = dict(base), dict(base), Layered(base)
@@ -41,7 +41,7 @@ def test_a_table_that_begins_as_another_one_is_the_dict_that_it_would_be(
 
 
 @given(STEPS)
-def test_a_table_of_its_own_is_a_dict(steps: Sequence[tuple[int, int | None]]) -> None:
+def test_a_table_without_a_base_is_a_dict(steps: Sequence[tuple[int, int | None]]) -> None:
     table: Layered[int, int] = Layered()
     expected: dict[int, int] = {}
     for key, value in steps:
@@ -52,7 +52,7 @@ def test_a_table_of_its_own_is_a_dict(steps: Sequence[tuple[int, int | None]]) -
     assert list(table.items()) == list(expected.items())
 
 
-def test_what_is_not_there_is_not_there() -> None:
+def test_a_missing_key_is_reported_as_missing() -> None:
     table = Layered({1: 1})
     assert table[1] == 1
     with pytest.raises(KeyError):

@@ -36,7 +36,7 @@ def test_the_mark_can_change() -> None:
     assert of_type(it.events, MarkDiffers) == [MarkDiffers(node_id(2))]
 
 
-def test_who_shows_another_mark_is_told_of_each_time_and_who_shows_the_same_is_not() -> None:
+def test_a_different_mark_is_reported_each_time_and_an_equal_one_is_not() -> None:
     it = solo()
     for message in marked(MARK):
         it.hears(2, message)
@@ -46,7 +46,7 @@ def test_who_shows_another_mark_is_told_of_each_time_and_who_shows_the_same_is_n
     assert of_type(it.events, MarkDiffers) == [MarkDiffers(node_id(2))] * 4
 
 
-def test_what_strangers_show_is_nothing() -> None:
+def test_marks_from_non_members_are_ignored() -> None:
     it = solo()
     it.hears(3, marked(MARK + 1)[1])
     assert of_type(it.events, MarkDiffers) == []

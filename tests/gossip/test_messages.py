@@ -82,7 +82,7 @@ def test_more_items_than_allowed_are_a_bad_frame() -> None:
 
 
 @given(messages)
-def test_a_frame_asks_and_answers_once_and_says_as_much_as_it_likes(message: Message) -> None:
+def test_a_frame_has_one_request_or_response_of_each_kind_and_any_number_of_updates(message: Message) -> None:
     data = frame(frame_head(CLUSTER, node_id(2)), [encode(message)] * 2)
     if is_repeatable(message):
         assert decode(data, SIZE_MAX).messages == (message, message)
@@ -113,7 +113,7 @@ def test_drops_are_counted_by_name() -> None:
     assert solo.swim.alive() == (solo.swim.node,)
 
 
-def test_what_is_out_of_shape_is_so_even_after_its_well_formed_twin() -> None:
+def test_a_malformed_item_is_rejected_even_after_a_well_formed_equal_one() -> None:
     for message, place in ((alive(2), 3), (Publication(node_id(2), Incarnation(1, 1), Advertisement(("a",), b"b")), 2)):
         fields = msgpack.unpackb(encode(message))
         assert fields[place] == 1

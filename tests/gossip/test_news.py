@@ -44,7 +44,7 @@ def settled_cluster(count: int, seed: int, loss: float = 0.0) -> tuple[Rumours, 
 
 @pytest.mark.long
 @pytest.mark.parametrize("loss", [0.0, 0.1])
-def test_of_fifty_nodes_all_but_very_few_hear_news_within_some_rounds_of_gossip_even_with_loss(loss: float) -> None:
+def test_news_reaches_nearly_all_of_fifty_nodes_within_a_few_rounds_despite_loss(loss: float) -> None:
     network, hosts = settled_cluster(50, 1, loss)
     missed = 0
     for turn in range(40):
@@ -56,7 +56,7 @@ def test_of_fifty_nodes_all_but_very_few_hear_news_within_some_rounds_of_gossip_
     assert missed <= 8
 
 
-def test_in_a_small_cluster_everybody_hears_news() -> None:
+def test_news_reaches_every_node_of_a_small_cluster() -> None:
     for seed in range(20):
         network, hosts = settled_cluster(5, seed)
         network.spread(hosts[seed % 5], b"news")
@@ -74,7 +74,7 @@ def test_news_ends_and_afterwards_only_probes_are_sent() -> None:
     assert network.told == told
 
 
-def test_replayed_news_is_told_to_the_application_and_to_nobody_else() -> None:
+def test_replayed_news_is_reported_to_the_application_and_not_forwarded() -> None:
     network, hosts = settled_cluster(5, 2)
     network.spread(hosts[0], b"news")
     network.run(10)
@@ -86,7 +86,7 @@ def test_replayed_news_is_told_to_the_application_and_to_nobody_else() -> None:
     assert network.frames - frames <= 5 * 2 * 20 / CONFIG.probe_period_s(5) + replays + 4
 
 
-def test_who_hears_news_is_told_of_it_each_time_and_passes_nothing_on_by_itself() -> None:
+def test_received_news_is_reported_each_time_and_not_forwarded_automatically() -> None:
     solo = Solo(knows=[2, 3])
     solo.passes(0.5)
     solo.forget()
@@ -106,7 +106,7 @@ def test_newer_news_under_the_same_key_takes_the_place_of_older() -> None:
     assert solo.sent_to(2, News) == [News(b"new"), News(b"other")]
 
 
-def test_a_node_without_live_members_tells_nobody_and_keeps_nothing_for_later() -> None:
+def test_a_node_without_live_members_neither_sends_nor_keeps_news() -> None:
     solo = Solo(knows=[2])
     solo.hears(2, left(2))
     solo.forget()
@@ -116,7 +116,7 @@ def test_a_node_without_live_members_tells_nobody_and_keeps_nothing_for_later() 
     assert solo.sent_to(3, News) == []
 
 
-def test_news_goes_also_to_those_held_dead_since_a_short_while() -> None:
+def test_news_also_goes_to_members_recently_declared_dead() -> None:
     solo = Solo(config=SwimConfig(redial_interval_s=1000), knows=[2, 3])
     solo.answering = (3,)
     solo.hears(3, dead(2))
@@ -136,7 +136,7 @@ def test_news_that_is_too_large_is_refused_and_from_others_dropped() -> None:
     assert not solo.armed(TimerKind.GOSSIP) or solo.sent_to(2, News) == []
 
 
-def test_news_larger_than_its_room_in_a_frame_is_sent_one_by_one() -> None:
+def test_news_larger_than_its_frame_budget_is_sent_one_by_one() -> None:
     solo = Solo(config=SwimConfig(gossip_news_bytes=100), knows=[2])
     for key in ("a", "b"):
         solo.perform(solo.swim.broadcast(key, key.encode() * 500, solo.now))
@@ -157,7 +157,7 @@ def test_news_does_not_starve_membership_nor_the_other_way_round() -> None:
     assert len(solo.sent_to(2, News)) == 2
 
 
-def test_waiting_news_is_bounded_and_what_was_sent_most_makes_room() -> None:
+def test_queued_news_is_bounded_and_the_most_sent_item_is_evicted() -> None:
     news = Broadcasts(entries_max=3)
     assert news.put("a", b"a")
     assert news.take(1, 9) == [b"a"]
@@ -172,7 +172,7 @@ def test_waiting_news_is_bounded_and_what_was_sent_most_makes_room() -> None:
     assert solo.swim.counters()["drop_news_full"] == 2
 
 
-def test_a_node_that_goes_to_another_cluster_takes_no_news_along() -> None:
+def test_a_node_that_joins_another_cluster_drops_its_queued_news() -> None:
     network = Network(seed=5)
     hosts = network.cluster_of(2)
     elsewhere = network.host(3, cluster=bytes(reversed(range(16))))

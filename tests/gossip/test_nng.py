@@ -63,7 +63,7 @@ def test_an_address_is_a_host_and_a_port(address: str) -> None:
 @pytest.mark.parametrize(
     "address", ["", "host", "host:", ":7946", "::1:7946", "host:x", "host:-1", "host:65535", "h:٣"]
 )
-def test_what_is_no_address_is_refused(address: str) -> None:
+def test_an_invalid_address_is_refused(address: str) -> None:
     with pytest.raises(ValueError, match=r"host:port|brackets|65534"):
         split_address(address)
 
@@ -90,7 +90,7 @@ async def test_an_address_that_cannot_be_listened_at_is_an_error(bind: str) -> N
         await NngTransport(TransportConfig(node_id(3), bind)).start(Recorder(1))
 
 
-async def test_the_advertised_address_is_the_one_that_others_hear_of_and_gets_its_port_from_the_bound_one() -> None:
+async def test_peers_see_the_advertised_address_with_the_port_of_the_bound_one() -> None:
     config = TransportConfig(node_id(1), BIND, advertise="localhost:0")
     async with nodes(config, TransportConfig(node_id(2), BIND)) as (alice, bob):
         assert alice.transport.address.startswith("localhost:")
@@ -100,7 +100,7 @@ async def test_the_advertised_address_is_the_one_that_others_hear_of_and_gets_it
 
 
 @pytest.mark.skipif(not socket.has_ipv6, reason="no IPv6 here")
-async def test_ipv6_addresses_stand_in_brackets() -> None:
+async def test_ipv6_addresses_are_written_in_brackets() -> None:
     try:
         socket.create_server(("::1", 0), family=socket.AF_INET6).close()
     except OSError:
@@ -119,7 +119,7 @@ async def reason(node: Node, address: str) -> str:
     return (await node.heard.failure(Peer("", address))).reason
 
 
-async def test_a_refused_connection_is_told_at_once() -> None:
+async def test_a_refused_connection_is_reported_at_once() -> None:
     vacant = await Nng().vacant_address()
     async with nodes() as (alice, _):
         started = asyncio.get_running_loop().time()
@@ -127,12 +127,12 @@ async def test_a_refused_connection_is_told_at_once() -> None:
         assert asyncio.get_running_loop().time() - started < dialling.DIAL_TIMEOUT_S / 4
 
 
-async def test_a_host_without_an_address_is_told_apart() -> None:
+async def test_an_unresolvable_host_has_its_own_reason() -> None:
     async with nodes() as (alice, _):
         assert await reason(alice, "no-such-host.invalid:7946") == "no such host"
 
 
-async def test_reaching_oneself_is_told_apart() -> None:
+async def test_reaching_oneself_has_its_own_reason() -> None:
     async with nodes() as (alice, _):
         assert await reason(alice, alice.transport.address) == "the address belongs to this node"
         await eventually(lambda: alice.transport.counters()["connections"] == 0)
@@ -144,14 +144,14 @@ async def test_a_copy_of_this_node_elsewhere_is_not_taken_for_this_node() -> Non
         assert (await copy.heard.frame(b"who are you?")).sender == original.id
 
 
-async def test_the_bulk_port_in_place_of_the_probe_port_is_told_apart() -> None:
+async def test_dialling_the_bulk_port_instead_of_the_probe_port_has_its_own_reason() -> None:
     async with nodes() as (alice, bob):
         said = await reason(alice, f"127.0.0.1:{bulk_port(bob)}")
         assert said == f"wrong port: this is the bulk port of the node at {bob.transport.address}"
 
 
 @pytest.mark.parametrize("banner", [b"SSH-2.0-OpenSSH_9.2p1\r\n", b""])
-async def test_another_program_that_speaks_or_hangs_up_is_no_gary_node(banner: bytes) -> None:
+async def test_another_program_that_answers_or_hangs_up_is_not_a_gary_node(banner: bytes) -> None:
     async def serve(_: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(banner)
         await writer.drain()
@@ -163,14 +163,14 @@ async def test_another_program_that_speaks_or_hangs_up_is_no_gary_node(banner: b
         assert said.startswith("not a Gary node: ")
 
 
-async def test_a_gary_node_of_another_version_is_told_apart() -> None:
+async def test_a_gary_node_of_another_version_has_its_own_reason() -> None:
     with pynng.Pair1(polyamorous=True, listen="tcp://127.0.0.1:0") as raw:
         raw.add_post_pipe_connect_cb(lambda pipe: pipe.send(b"gary\x09 and news from the future"))
         async with nodes() as (alice, _):
             assert "version 9" in await reason(alice, str(raw.listeners[0].local_address))
 
 
-async def test_those_who_do_not_shake_hands_are_told_apart_and_hold_up_nobody() -> None:
+async def test_peers_that_never_finish_the_handshake_are_reported_and_block_no_others() -> None:
     """The only test that waits for the real timeout. All three cases wait concurrently."""
     with (
         socket.create_server(("127.0.0.1", 0)) as silent,
@@ -206,7 +206,7 @@ async def test_frames_before_the_hello_are_dropped_and_counted() -> None:
         assert alice.heard.frames == []
 
 
-async def test_a_peer_that_talks_nonsense_is_cut_off_and_counted() -> None:
+async def test_a_peer_that_sends_garbage_is_disconnected_and_counted() -> None:
     async with nodes() as (alice, bob), raw_peer(alice) as raw:
         raw.send(framing.encode_hello(Hello(node_id(5), bytes(8), "127.0.0.1:5", Lane.PROBE)))
         raw.send(framing.encode_batch(Batch((b"one",), 1, asks=False)))
@@ -218,7 +218,7 @@ async def test_a_peer_that_talks_nonsense_is_cut_off_and_counted() -> None:
         await alice.heard.frame(b"unharmed")
 
 
-def test_a_connection_without_a_hello_is_told_nothing_and_closed() -> None:
+def test_a_connection_without_a_hello_is_sent_nothing_and_closed() -> None:
     async def test(loop: ClockAhead) -> None:
         async with nodes() as (alice, _), raw_peer(alice) as raw:
             await eventually(lambda: alice.transport.counters()["connections_accepted"] == 1)
@@ -233,7 +233,7 @@ def test_a_connection_without_a_hello_is_told_nothing_and_closed() -> None:
 # -- load
 
 
-async def test_a_long_burst_arrives_whole_and_in_order_through_the_window() -> None:
+async def test_a_long_burst_arrives_complete_and_in_order_through_the_window() -> None:
     configs = (TransportConfig(node_id(1), BIND, queue_frames_max=3000), TransportConfig(node_id(2), BIND))
     async with nodes(*configs) as (alice, bob):
         sent = [b"%d" % number * 100 for number in range(3000)]
@@ -243,7 +243,7 @@ async def test_a_long_burst_arrives_whole_and_in_order_through_the_window() -> N
         assert [received.frame for received in bob.heard.frames] == sent
 
 
-async def test_the_least_recently_used_connection_makes_room_and_is_made_again() -> None:
+async def test_the_least_recently_used_connection_is_evicted_and_reopened() -> None:
     configs = [TransportConfig(node_id(1), BIND, connections_max=2)]
     configs += [TransportConfig(node_id(number), BIND) for number in (2, 3, 4)]
     async with nodes(*configs) as (alice, *others):
@@ -277,7 +277,7 @@ def test_connections_that_both_sides_made_at_once_become_one() -> None:
     run_with_clock(test)
 
 
-async def test_dials_keep_to_their_limit_and_all_take_place() -> None:
+async def test_concurrent_dials_are_limited_and_all_complete() -> None:
     loop = asyncio.get_running_loop()
     dialler = dialling.Dialler(loop, dials_max=2)
     running: list[int] = []
@@ -371,7 +371,7 @@ async def test_a_peer_that_was_killed_is_refused_at_the_next_send() -> None:
         assert (await alice.heard.failure(peer)).reason == "connection refused"
 
 
-def test_a_stopped_peer_stalls_nobody_else_and_loses_its_connection_only_when_it_stays_so() -> None:
+def test_a_stopped_peer_blocks_no_others_and_is_disconnected_only_if_it_stays_stopped() -> None:
     async def test(loop: ClockAhead) -> None:
         configs = (TransportConfig(node_id(1), BIND, queue_frames_max=20), TransportConfig(node_id(3), BIND))
         async with nodes(*configs) as (alice, carol), echo_process(2, alice) as (process, peer):

@@ -115,7 +115,7 @@ async def attempt(node: Node, context: ssl.SSLContext) -> None:
 
 
 @pytest.mark.parametrize("shown", ["nothing", "a certificate of its own making"])
-async def test_whoever_shows_no_certificate_of_the_root_is_refused_in_the_handshake(
+async def test_a_peer_without_a_certificate_from_the_root_is_refused_in_the_handshake(
     authority: Authority, shown: str, tmp_path: Path
 ) -> None:
     context = client_context(authority.root)
@@ -129,7 +129,7 @@ async def test_whoever_shows_no_certificate_of_the_root_is_refused_in_the_handsh
         assert {received.sender for received in alice.heard.frames} == {BOB}
 
 
-async def test_whoever_hangs_up_or_speaks_another_protocol_of_nng_is_counted_apart(authority: Authority) -> None:
+async def test_hangups_and_other_nng_protocols_are_counted_separately(authority: Authority) -> None:
     async with alice_and_bob(authority) as (alice, _):
         host, port = split_address(alice.transport.address)
         _, writer = await asyncio.open_connection(host, port)
@@ -218,7 +218,7 @@ async def test_one_node_holds_few_connections_and_its_newest(authority: Authorit
         assert b"the oldest" not in {received.frame for received in alice.heard.frames}
 
 
-async def test_connections_that_say_no_hello_are_few_for_each_node(authority: Authority, eve: Intruder) -> None:
+async def test_connections_without_a_hello_are_limited_per_node(authority: Authority, eve: Intruder) -> None:
     async with alice_and_bob(authority) as (alice, _):
         socks = [await eve.connect(alice) for _ in range(2 * connections.ACCEPTED_OF_NODE_MAX)]
         await eventually(lambda: sum(bool(sock.pipes) for sock in socks) <= connections.ACCEPTED_OF_NODE_MAX)
@@ -226,7 +226,7 @@ async def test_connections_that_say_no_hello_are_few_for_each_node(authority: Au
         assert surplus == len(socks) - connections.ACCEPTED_OF_NODE_MAX
 
 
-async def test_without_certificates_too_connections_that_say_no_hello_are_few() -> None:
+async def test_connections_without_a_hello_are_limited_without_tls_too() -> None:
     async with started(ALICE, None) as alice, started(BOB, None) as bob:
         bob.tell(alice, b"before")
         await alice.heard.frame(b"before")
@@ -261,7 +261,7 @@ async def leave_in_the_handshake(node: Node, context: ssl.SSLContext) -> None:
     writer.close()
 
 
-class StrictDoorkeeper(handshake_limiter.HandshakeLimiter):
+class StrictLimiter(handshake_limiter.HandshakeLimiter):
     """A handshake limiter with low limits."""
 
     def __init__(self, settled: Callable[[], Collection[str]], listen_again: Callable[[], None]) -> None:
@@ -279,12 +279,12 @@ def left_behind(node: Node) -> int:
 
 
 @pytest.mark.skipif(
-    not handshake_limiter.HandshakeLimiter.works_here(), reason="what is left behind is seen on Linux only"
+    not handshake_limiter.HandshakeLimiter.works_here(), reason="leaked descriptors can be listed only on Linux"
 )
 def test_what_those_leave_behind_who_hang_up_as_the_handshake_ends_is_cleared_away(
     authority: Authority, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(nng, "HandshakeLimiter", StrictDoorkeeper)
+    monkeypatch.setattr(nng, "HandshakeLimiter", StrictLimiter)
     shown = authority.credentials(EVE)
     (tmp_path / "shown.pem").write_text(shown.certificate + shown.key)
     context = client_context(authority.root)
@@ -333,7 +333,9 @@ sys.stdin.readline()
 """
 
 
-@pytest.mark.skipif(not handshake_limiter.HandshakeLimiter.works_here(), reason="who waits is seen on Linux only")
+@pytest.mark.skipif(
+    not handshake_limiter.HandshakeLimiter.works_here(), reason="pending connections can be listed only on Linux"
+)
 @pytest.mark.parametrize("said", [b"", b"\x16\x03\x01\x02\x00\x01"], ids=["nothing", "half a hello"])
 async def test_a_flood_of_connections_that_shake_no_hands_holds_up_nobody_else(
     authority: Authority, said: bytes
@@ -364,7 +366,7 @@ async def test_a_flood_of_connections_that_shake_no_hands_holds_up_nobody_else(
         await flood.wait()
 
 
-async def test_a_node_that_claims_to_be_in_many_places_holds_up_no_dial_to_another(authority: Authority) -> None:
+async def test_a_node_that_claims_many_addresses_delays_no_dial_to_another(authority: Authority) -> None:
     """No server completes the handshake at those addresses, so each dial lasts until its timeout."""
     with contextlib.ExitStack() as stack:
         places = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(160)]

@@ -32,19 +32,19 @@ async def giving_up_dials_to_a_dead_host(node, _credentials):
             node.transport.forget(peer)
 
 
-async def listening_anew(node, credentials):
+async def reopening_listeners(node, credentials):
     for _ in range(200):
         await node.transport.renew(credentials)
 
 
-async def live_through(ordeal):
+async def run_stress(ordeal):
     contract = test_transport_contract.TestNngWithCertificates()
     async with contract.nodes(contract.node(1)) as (node,):
         await ordeal(node, contract.authority.credentials(node.id))
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("ordeal", [giving_up_dials_to_a_dead_host, listening_anew])
+@pytest.mark.parametrize("ordeal", [giving_up_dials_to_a_dead_host, reopening_listeners])
 def test_a_node_on_a_busy_host_neither_crashes_nor_hangs_from(ordeal, tmp_path):
     require_c_compiler()
     library = tmp_path / "preempt.so"
@@ -66,4 +66,4 @@ def test_a_node_on_a_busy_host_neither_crashes_nor_hangs_from(ordeal, tmp_path):
 
 
 if __name__ == "__main__":
-    asyncio.run(live_through(globals()[sys.argv[1]]))
+    asyncio.run(run_stress(globals()[sys.argv[1]]))

@@ -35,7 +35,7 @@ def authority() -> Authority:
     return Authority()
 
 
-async def test_frames_between_two_of_one_root_are_vouched_for_by_their_certificates(authority: Authority) -> None:
+async def test_frames_between_nodes_of_one_root_are_authenticated_by_their_certificates(authority: Authority) -> None:
     async with started(ONE, authority.credentials(ONE)) as one, started(OTHER, authority.credentials(OTHER)) as other:
         for lane in Lane:
             one.tell(other, b"hello", lane)
@@ -85,7 +85,7 @@ async def test_new_credentials_that_are_none_change_nothing(authority: Authority
 
 
 @pytest.mark.parametrize("failures", [0, 2, 3])
-async def test_a_port_is_tried_again_for_a_while_and_then_given_up_with_the_reason(failures: int) -> None:
+async def test_binding_a_port_is_retried_for_a_while_and_then_fails_with_the_reason(failures: int) -> None:
     attempts = 0
 
     def attempt() -> None:
@@ -99,7 +99,7 @@ async def test_a_port_is_tried_again_for_a_while_and_then_given_up_with_the_reas
     assert attempts == min(failures + 1, 3)
 
 
-async def test_who_cannot_have_its_port_again_after_a_renewal_still_speaks_on_both_lanes(
+async def test_a_node_that_cannot_rebind_its_port_after_a_renewal_still_sends_on_both_lanes(
     authority: Authority, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def too_late(attempt: Callable[[], None], attempts: int, delay_s: float) -> None:
@@ -116,7 +116,7 @@ async def test_who_cannot_have_its_port_again_after_a_renewal_still_speaks_on_bo
             await other.heard.all_of([Received(ONE, lane, b"still here")])
 
 
-async def test_who_was_turned_away_before_a_renewal_stays_counted(authority: Authority) -> None:
+async def test_rejection_counters_survive_a_certificate_renewal(authority: Authority) -> None:
     async with started(ONE, authority.credentials(ONE)) as one, started(OTHER, Authority().credentials(OTHER)) as other:
         other.tell(one, b"let me in")
         await eventually(lambda: counted(one) > 0)
@@ -125,7 +125,7 @@ async def test_who_was_turned_away_before_a_renewal_stays_counted(authority: Aut
         assert counted(one) >= before
 
 
-async def test_tls_1_3_which_is_not_safe_on_several_threads_is_not_spoken(authority: Authority, tmp_path: Path) -> None:
+async def test_tls_1_3_is_disabled_because_it_is_not_thread_safe(authority: Authority, tmp_path: Path) -> None:
     shown = authority.credentials(OTHER)
     (tmp_path / "shown.pem").write_text(shown.certificate + shown.key)
     context = client_context(authority.root)
@@ -140,7 +140,7 @@ async def test_tls_1_3_which_is_not_safe_on_several_threads_is_not_spoken(author
 # -- expelled nodes and guests
 
 
-async def test_whoever_shows_the_certificate_of_an_expelled_node_is_told_nothing(authority: Authority) -> None:
+async def test_a_peer_with_the_certificate_of_an_expelled_node_is_sent_nothing(authority: Authority) -> None:
     async with started(ONE, authority.credentials(ONE)) as one, started(OTHER, authority.credentials(OTHER)) as other:
         one.transport.expel(OTHER)
         other.tell(one, b"let me in")
@@ -162,7 +162,7 @@ GUEST_NAME = GUEST + OTHER
 
 
 @pytest.mark.parametrize(("shown", "claimed"), [(GUEST_NAME, OTHER), (OTHER, GUEST_NAME), (GUEST + THIRD, GUEST_NAME)])
-async def test_a_guest_is_nobody_else_and_nobody_else_a_guest(authority: Authority, shown: str, claimed: str) -> None:
+async def test_guests_and_members_cannot_impersonate_each_other(authority: Authority, shown: str, claimed: str) -> None:
     async with (
         started(ONE, authority.credentials(ONE)) as one,
         started(claimed, authority.credentials(shown)) as impostor,
@@ -173,7 +173,7 @@ async def test_a_guest_is_nobody_else_and_nobody_else_a_guest(authority: Authori
         assert one.heard.frames == []
 
 
-async def test_a_guest_that_listens_is_not_taken_for_the_node_that_is_called(authority: Authority) -> None:
+async def test_a_guest_that_listens_is_not_taken_for_the_dialled_node(authority: Authority) -> None:
     async with (
         started(ONE, authority.credentials(ONE)) as one,
         started(GUEST_NAME, authority.credentials(GUEST_NAME)) as guest,
@@ -187,7 +187,7 @@ async def test_a_guest_that_listens_is_not_taken_for_the_node_that_is_called(aut
 
 
 @pytest.mark.long
-async def test_guests_are_few_and_take_no_members_place(authority: Authority, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_guests_are_limited_and_evict_no_members(authority: Authority, monkeypatch: pytest.MonkeyPatch) -> None:
     # On a busy machine, the first guest would time out too soon.
     monkeypatch.setattr(connections, "GUEST_STAY_S", 600.0)
     config = TransportConfig(ONE, "127.0.0.1:0", connections_max=1, credentials=authority.credentials(ONE))
@@ -233,7 +233,7 @@ async def test_guests_of_one_name_leave_room_for_others(authority: Authority) ->
         await one.heard.frame(b"another name")
 
 
-def test_a_guest_that_stays_for_long_is_shown_the_door() -> None:
+def test_a_guest_that_stays_too_long_is_disconnected() -> None:
     async def test(loop: ClockAhead) -> None:
         authority = Authority()
         config = TransportConfig(GUEST_NAME, "", credentials=authority.credentials(GUEST_NAME))
@@ -249,7 +249,7 @@ def test_a_guest_that_stays_for_long_is_shown_the_door() -> None:
 # -- other clients
 
 
-async def test_garbage_half_handshakes_and_idle_connections_hold_up_nobody(authority: Authority) -> None:
+async def test_garbage_partial_handshakes_and_idle_connections_block_no_peers(authority: Authority) -> None:
     async with started(ONE, authority.credentials(ONE)) as one, started(OTHER, authority.credentials(OTHER)) as other:
         host, port = split_address(one.transport.address)
         idle = [await asyncio.open_connection(host, port) for _ in range(200)]
@@ -264,7 +264,7 @@ async def test_garbage_half_handshakes_and_idle_connections_hold_up_nobody(autho
 
 
 @pytest.mark.parametrize("part", ["certificate", "key", "roots"])
-async def test_credentials_that_are_none_are_refused_by_name_when_the_transport_starts(
+async def test_invalid_credentials_are_refused_by_name_when_the_transport_starts(
     authority: Authority, part: str
 ) -> None:
     bad: Any = ("no root",) if part == "roots" else "no pem"
@@ -274,13 +274,13 @@ async def test_credentials_that_are_none_are_refused_by_name_when_the_transport_
             pass
 
 
-def test_a_key_is_not_shown_where_credentials_are(authority: Authority) -> None:
+def test_the_repr_of_credentials_hides_the_key(authority: Authority) -> None:
     credentials = authority.credentials(ONE)
     assert "PRIVATE KEY" not in repr(TransportConfig(ONE, "127.0.0.1:0", credentials=credentials))
     assert "PRIVATE KEY" in credentials.key
 
 
-async def test_a_node_that_dials_itself_is_told_so(authority: Authority) -> None:
+async def test_a_node_that_dials_itself_gets_that_reason(authority: Authority) -> None:
     async with started(ONE, authority.credentials(ONE)) as one:
         one.transport.send(Peer("", one.transport.address), Lane.PROBE, b"who is there?")
         failure = await one.heard.failure(Peer("", one.transport.address))

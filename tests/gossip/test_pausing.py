@@ -25,7 +25,7 @@ def passes(solo: Solo, seconds: float, *, refuses: bool = True) -> None:
                 solo.hears(relay, Nack(request.sequence))
 
 
-def test_who_says_that_it_will_be_back_is_not_suspected_while_its_host_refuses_connections() -> None:
+def test_a_node_that_announced_a_pause_is_not_suspected_while_its_host_refuses_connections() -> None:
     solo = Solo(knows=[2, 3, 4])
     solo.answering = (3, 4)
     solo.hears(2, Pause(60))
@@ -34,11 +34,11 @@ def test_who_says_that_it_will_be_back_is_not_suspected_while_its_host_refuses_c
     assert solo.swim.counters()["probes_excused"] > 0
     solo.hears(2, alive(2, epoch=2))
     passes(solo, 1.5)
-    assert solo.status(2) is Status.SUSPECT, "what it said was about its former life"
+    assert solo.status(2) is Status.SUSPECT, "the pause was announced by an earlier incarnation"
 
 
 @pytest.mark.parametrize(("refuses", "seconds"), [(False, 2.5), (True, PAUSE_S + 1.5)])
-def test_who_loses_power_or_does_not_come_back_is_suspected(refuses: bool, seconds: float) -> None:
+def test_a_paused_node_that_loses_power_or_does_not_return_is_suspected(refuses: bool, seconds: float) -> None:
     solo = Solo(knows=[2, 3, 4])
     solo.answering = (3, 4)
     solo.hears(2, Pause(60))
@@ -46,7 +46,7 @@ def test_who_loses_power_or_does_not_come_back_is_suspected(refuses: bool, secon
     assert solo.status(2) is Status.SUSPECT
 
 
-def test_those_are_told_that_have_been_heard_of_late() -> None:
+def test_a_pause_is_announced_to_recently_heard_peers() -> None:
     solo = Solo(knows=[2, 3])
     solo.hears(2, alive(4))
     solo.hears(2, ping(2))
@@ -56,7 +56,7 @@ def test_those_are_told_that_have_been_heard_of_late() -> None:
     assert solo.sent_to(4, Pause) == [], "that one has not spoken yet"
 
 
-def test_who_has_left_does_not_say_that_it_will_be_back() -> None:
+def test_a_node_that_has_left_announces_no_pause() -> None:
     solo = Solo(knows=[2])
     solo.perform(solo.swim.leave(solo.now))
     solo.forget()

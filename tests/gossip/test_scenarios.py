@@ -236,7 +236,7 @@ def replay(text: str) -> str:
 
 
 @pytest.mark.parametrize("path", SCENARIOS, ids=lambda path: path.stem)
-def test_the_conversation_is_the_one_written_down(path: Path) -> None:
+def test_the_transcript_matches_the_scenario_file(path: Path) -> None:
     written = path.read_text()
     now = replay(written)
     if os.environ.get("UPDATE_SCENARIOS"):

@@ -125,7 +125,7 @@ def config(number: int, connections_max: int = 64, credentials: Credentials | No
     return TransportConfig(node_id(number), "10.0.0.1:0", connections_max=connections_max, credentials=credentials)
 
 
-async def test_the_stream_that_was_longest_unused_makes_room_and_guests_take_no_nodes_place() -> None:
+async def test_the_least_recently_used_stream_is_evicted_and_guests_evict_no_nodes() -> None:
     pipes = Pipes()
     async with contextlib.AsyncExitStack() as stack:
         one = await stack.enter_async_context(started(pipes, config(1, connections_max=2)))
@@ -142,7 +142,7 @@ async def test_the_stream_that_was_longest_unused_makes_room_and_guests_take_no_
         await eventually(lambda: [node.transport.counters()["connections"] for node in others] == [0, 1, 1])
 
 
-async def test_what_waits_for_a_dial_leaves_on_the_stream_that_the_peer_opens_meanwhile() -> None:
+async def test_frames_queued_for_a_dial_use_a_stream_that_the_peer_opens_meanwhile() -> None:
     pipes = Pipes()
     async with started(pipes, config(1)) as one, started(pipes, config(2)) as other:
         pipes.silent.add(other.transport.address)
@@ -152,7 +152,7 @@ async def test_what_waits_for_a_dial_leaves_on_the_stream_that_the_peer_opens_me
         await other.heard.frame(b"waiting")
 
 
-async def test_a_node_that_claims_to_be_in_many_places_holds_up_no_dial_to_another() -> None:
+async def test_a_node_that_claims_many_addresses_delays_no_dial_to_another() -> None:
     pipes = Pipes()
     pipes.silent.update(f"10.6.6.{number}:1" for number in range(20))
     async with started(pipes, config(1)) as one, started(pipes, config(2)) as two:
@@ -162,7 +162,7 @@ async def test_a_node_that_claims_to_be_in_many_places_holds_up_no_dial_to_anoth
         await two.heard.frame(b"hello")
 
 
-async def test_a_dial_with_old_credentials_that_fails_is_made_again_and_not_reported() -> None:
+async def test_a_failed_dial_with_old_credentials_is_retried_and_not_reported() -> None:
     pipes, old, new = Pipes(), Credentials("old", "", ()), Credentials("new", "", ())
     async with started(pipes, config(1, credentials=old)) as one, started(pipes, config(2)) as other:
         pipes.silent.add(other.transport.address)
@@ -186,7 +186,7 @@ async def test_a_guest_that_answers_at_an_address_is_not_dialled() -> None:
 
 
 @pytest.mark.parametrize("lane", list(Lane))
-def test_a_stream_that_takes_nothing_is_replaced_and_nothing_is_lost(lane: Lane) -> None:
+def test_a_stalled_stream_is_replaced_and_nothing_is_lost(lane: Lane) -> None:
     async def test(loop: ClockAhead) -> None:
         pipes = Pipes()
         async with started(pipes, config(1)) as one, started(pipes, config(2)) as other:
@@ -204,7 +204,7 @@ def test_a_stream_that_takes_nothing_is_replaced_and_nothing_is_lost(lane: Lane)
     run_with_clock(test)
 
 
-async def test_an_address_that_is_none_is_not_dialled() -> None:
+async def test_an_invalid_address_is_not_dialled() -> None:
     async with started(Pipes(), config(1)) as one:
         one.transport.send(Peer("", "nonsense"), Lane.PROBE, b"?")
         assert "host:port" in (await one.heard.failure(Peer("", "nonsense"))).reason

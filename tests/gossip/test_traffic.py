@@ -10,7 +10,7 @@ def traffic(farewell: bytes) -> Traffic:
     return Traffic(config)
 
 
-def test_an_expelled_node_that_keeps_coming_hears_a_farewell_now_and_then() -> None:
+def test_an_expelled_node_that_keeps_sending_gets_farewells_at_a_bounded_rate() -> None:
     told = traffic(b"farewell")
     times = (0.0, 1.0, FAREWELL_AGAIN_S - 0.1, FAREWELL_AGAIN_S, FAREWELL_AGAIN_S + 1.0)
     heard = [bool(told.farewell(node_id(2), now)) for now in times]
@@ -18,12 +18,12 @@ def test_an_expelled_node_that_keeps_coming_hears_a_farewell_now_and_then() -> N
     assert told.count["farewells"] == 2
 
 
-def test_a_crowd_of_expelled_nodes_gets_few_farewells() -> None:
+def test_many_expelled_nodes_get_few_farewells() -> None:
     told = traffic(b"farewell")
     assert sum(bool(told.farewell(node_id(number), 0.0)) for number in range(100)) == FAREWELLS_MAX
 
 
-def test_a_farewell_that_is_no_frame_for_this_transport_is_not_said() -> None:
+def test_a_farewell_that_is_not_a_valid_frame_is_not_sent() -> None:
     for farewell in (b"", b"x" * 11):
         told = traffic(farewell)
         assert told.farewell(node_id(2), 0.0) == b""

@@ -38,7 +38,7 @@ def test_two_nodes_talk_in_the_highest_version_that_both_speak() -> None:
     assert seen[1, 2] == seen[2, 1] == seen[3, 2] == seen[2, 3] == {1}
 
 
-def test_a_cluster_is_changed_to_another_version_node_by_node_and_nobody_is_held_dead() -> None:
+def test_a_rolling_version_change_causes_no_false_deaths() -> None:
     network = cluster_of(OLD, OLD, OLD, OLD)
     network.run(5.0)
     hosts = list(network.hosts.values())
@@ -54,7 +54,7 @@ def test_a_cluster_is_changed_to_another_version_node_by_node_and_nobody_is_held
     assert {version for versions in written_in(network).values() for version in versions} == {2}
 
 
-def test_a_frame_that_cannot_be_read_is_answered_with_what_can_be_and_not_each_time() -> None:
+def test_an_unreadable_frame_is_answered_in_a_supported_version_at_a_bounded_rate() -> None:
     solo = Solo(knows=[2], versions=BOTH)
     unread = frame(frame_head(CLUSTER, node_id(2), version=3), [encode(ping(2))], highest=4)
     frames: list[bytes] = []
@@ -66,7 +66,7 @@ def test_a_frame_that_cannot_be_read_is_answered_with_what_can_be_and_not_each_t
     assert (read.version, read.highest, read.messages) == (2, 2, ())
 
 
-def test_who_cannot_be_read_is_written_to_in_the_highest_version_from_then_on() -> None:
+def test_a_peer_with_unreadable_frames_is_then_sent_the_highest_version() -> None:
     solo = Solo(knows=[2], versions=BOTH)
     frames: list[bytes] = []
     solo.overheard = frames.append
@@ -94,7 +94,7 @@ def test_nodes_without_a_version_in_common_do_not_harm_each_other() -> None:
 
 
 @pytest.mark.parametrize("highest", [VERSIONS.highest, 100])
-def test_a_node_that_speaks_more_than_we_do_is_a_member_like_others(highest: int) -> None:
+def test_a_node_that_supports_more_versions_is_a_normal_member(highest: int) -> None:
     solo = Solo(knows=[2])
     data = frame(frame_head(CLUSTER, node_id(3)), [encode(alive(3)), encode(ping(3))], highest)
     solo.receives(data, 3)
