@@ -1,4 +1,4 @@
-"""Trees with many entries are compared, packed and made durable without a cost for each that adds up."""
+"""Tests that hashing, packing and flushing stay cheap for directory trees with many entries."""
 
 from __future__ import annotations
 
@@ -35,8 +35,8 @@ def test_a_tree_that_is_not_read_in_time_is_unknown(tmp_path: Path) -> None:
     assert content_hash_of(filled(tmp_path / "data", 1), deadline=time.monotonic() - 1) == UNKNOWN
 
 
-def test_imprints_are_those_that_released_versions_have_stored(tmp_path: Path) -> None:
-    """They hash one line for each file and link, sorted as bytes."""
+def test_content_hashes_match_those_of_released_versions(tmp_path: Path) -> None:
+    """Released versions hash one line for each file and link, sorted as bytes."""
     lines = [b"link\0-> a/b\0"]
     (tmp_path / "link").symlink_to("a/b")
     for name in ("a/b", "a-b", "a.d/c", "a0", "ab", "ab-c", "caf\udce9"):
@@ -60,7 +60,7 @@ def test_a_tree_is_durable_after_a_bounded_number_of_flushes(
         fsync(descriptor)
 
     def flush_all(descriptor: int) -> None:
-        flushes.append({copy.name, *(one.name for one in copy.iterdir())})
+        flushes.append({copy.name, *(entry.name for entry in copy.iterdir())})
         syncfs(descriptor)
 
     monkeypatch.setattr(os, "fsync", flush_one)

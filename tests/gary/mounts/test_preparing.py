@@ -1,4 +1,4 @@
-"""What is laid down on a real disk, what is refused, and what is removed."""
+"""Tests preparing and removing mounts, secrets and configs on a real disk."""
 
 from __future__ import annotations
 
@@ -56,16 +56,16 @@ TREE = packed(
 class Node:
     def __init__(self, directory: Path) -> None:
         self.data = directory / "project" / "data"
-        self.places = MountDirs.of(directory / "state")
-        self.places.state_dir.mkdir()
-        self.store = Store(self.places.state_dir / "content", 0)
-        self.files = HostFiles(self.places, self.store, 0)
+        self.directories = MountDirs.of(directory / "state")
+        self.directories.state_dir.mkdir()
+        self.store = Store(self.directories.state_dir / "content", 0)
+        self.files = HostFiles(self.directories, self.store, 0)
 
     def mount(self, payload: Payload | None, **more: Any) -> Mount:
         return Mount(MountType.BIND, str(self.data), "/data", beside="data", payload=payload, **more)
 
-    def lay(self, what: Mount | File, fingerprint: str = "f1", *, may_seed: bool = True) -> Path:
-        service = Service("web", files=(what,)) if isinstance(what, File) else Service("web", mounts=(what,))
+    def prepare(self, item: Mount | File, fingerprint: str = "f1", *, may_seed: bool = True) -> Path:
+        service = Service("web", files=(item,)) if isinstance(item, File) else Service("web", mounts=(item,))
         return Path(self.files.prepare("shop", fingerprint, service, [str(self.data)] * may_seed)[0].source)
 
     def stored(self, payload: Payload) -> Payload:
@@ -76,15 +76,15 @@ class Node:
 
 @pytest.fixture
 def node(tmp_path: Path) -> Iterator[Node]:
-    yield (made := Node(tmp_path))
-    for root in made.places.in_use():
+    yield (node := Node(tmp_path))
+    for root in node.directories.in_use():
         remove(root)
 
 
-def test_a_tree_is_shared_and_stays_until_the_last_that_mounts_it_has_gone(node: Node) -> None:
-    (path,) = {node.lay(node.mount(TREE, read_only=True), one) for one in ("f1", "f2")}
-    secret, data = node.lay(SECRET), node.lay(node.mount(TREE))
-    assert not secret.is_relative_to(node.places.state_dir)
+def test_a_tree_is_shared_and_kept_until_its_last_user_is_gone(node: Node) -> None:
+    (path,) = {node.prepare(node.mount(TREE, read_only=True), fingerprint) for fingerprint in ("f1", "f2")}
+    secret, data = node.prepare(SECRET), node.prepare(node.mount(TREE))
+    assert not secret.is_relative_to(node.directories.state_dir)
     node.files.keep("shop", {"f2"})
     assert not secret.exists()
     assert (path / "link").readlink() == Path("bin/run")
@@ -109,7 +109,7 @@ def test_a_tree_is_shared_and_stays_until_the_last_that_mounts_it_has_gone(node:
 )
 def test_a_bad_archive_leaves_nothing_anywhere(node: Node, entries: tuple[Entry, ...]) -> None:
     with pytest.raises(MountError, match="cannot prepare the mount of data"):
-        node.lay(node.mount(packed(*entries)))
+        node.prepare(node.mount(packed(*entries)))
     assert not list(node.data.parent.iterdir())
 
 
@@ -117,76 +117,78 @@ def test_a_large_file_takes_little_memory(node: Node) -> None:
     blob = node.stored(packed(entry(".", bytes(20_000_000))))
     tracemalloc.start()
     try:
-        assert node.lay(node.mount(blob, read_only=True)).stat().st_size == 20_000_000
+        assert node.prepare(node.mount(blob, read_only=True)).stat().st_size == 20_000_000
         assert tracemalloc.get_traced_memory()[1] < 10_000_000
     finally:
         tracemalloc.stop()
 
 
-def test_a_damaged_blob_is_thrown_away(node: Node) -> None:
+def test_a_corrupt_blob_is_deleted(node: Node) -> None:
     blob = node.stored(replace(TREE, data=packed(ROOT).data))
     with pytest.raises(MountError, match="corrupt"):
-        node.lay(node.mount(blob))
+        node.prepare(node.mount(blob))
     assert not node.store.has("shop", blob.digest)
 
 
-def test_no_seed_hides_data_or_their_loss(node: Node) -> None:
+def test_initial_contents_never_hide_existing_data_or_data_loss(node: Node) -> None:
     with pytest.raises(MountError, match="mount's data is missing"):
-        node.lay(node.mount(TREE), may_seed=False)
+        node.prepare(node.mount(TREE), may_seed=False)
     with pytest.raises(MountError, match="was not uploaded"):
-        node.lay(node.mount(None, imprint=UNKNOWN))
-    (node.lay(node.mount(None)) / "rows").touch()
-    assert list(node.lay(node.mount(TREE, imprint="tree:1")).iterdir()) == [node.data / "rows"]
+        node.prepare(node.mount(None, imprint=UNKNOWN))
+    (node.prepare(node.mount(None)) / "rows").touch()
+    assert list(node.prepare(node.mount(TREE, imprint="tree:1")).iterdir()) == [node.data / "rows"]
 
 
-def test_no_seed_goes_into_the_state_directory(node: Node) -> None:
-    node.data.parent.symlink_to(node.places.state_dir)
+def test_initial_contents_are_never_written_into_the_state_directory(node: Node) -> None:
+    node.data.parent.symlink_to(node.directories.state_dir)
     with pytest.raises(MountError, match="the agent's own directories"):
-        node.lay(node.mount(TREE))
+        node.prepare(node.mount(TREE))
 
 
 def test_a_single_file_is_replaced_only_while_the_service_has_not_changed_it(node: Node) -> None:
-    path = node.lay(node.mount(packed(entry(".", b"one"))))
+    path = node.prepare(node.mount(packed(entry(".", b"one"))))
     second = node.mount(packed(entry(".", b"two")), imprint=f"{FILE}2", replaces=(content_hash_of(path),))
-    assert node.lay(second, may_seed=False).read_text() == "two"
+    assert node.prepare(second, may_seed=False).read_text() == "two"
     path.write_text("its own")
-    assert node.lay(second, may_seed=False).read_text() == "its own"
+    assert node.prepare(second, may_seed=False).read_text() == "its own"
 
 
-def test_an_agent_that_may_set_no_owner_refuses_where_that_matters(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_agent_that_cannot_chown_fails_only_if_the_owner_matters(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def refuse(*_: object) -> None:
         raise PermissionError(errno.EPERM, "Operation not permitted")
 
     monkeypatch.setattr(os, "lchown", refuse)
-    assert node.lay(replace(SECRET, uid=54321)).read_text() == "sesame"
+    assert node.prepare(replace(SECRET, uid=54321)).read_text() == "sesame"
     with pytest.raises(MountError, match="secret key: cannot change a file's owner to 54321:0"):
-        node.lay(replace(SECRET, uid=54321, mode=0o400), "f2")
+        node.prepare(replace(SECRET, uid=54321, mode=0o400), "f2")
 
 
-def test_a_policy_counts_seeds_and_links_but_not_what_lies_in_garys_directories(node: Node) -> None:
+def test_a_policy_applies_to_writable_mounts_and_links_but_not_to_garys_directories(node: Node) -> None:
     def check(path: Path) -> None:
         service = Service("web", mounts=(Mount(MountType.BIND, str(path), "/data"),))
-        check_links(Policy(("bind-mounts",)), service, node.places)
+        check_links(Policy(("bind-mounts",)), service, node.directories)
 
-    tree = node.lay(node.mount(TREE, read_only=True))
+    tree = node.prepare(node.mount(TREE, read_only=True))
     check(tree)
-    check(node.lay(SECRET))
+    check(node.prepare(SECRET))
     for path in (tree / "link", node.data):
         with pytest.raises(StartRefused):
             check(path)
 
 
 @pytest.mark.parametrize("beside", ["data", "var/data", ".", "../data"])
-def test_other_users_of_a_host_cannot_reach_what_is_seeded_in_new_directories(node: Node, beside: str) -> None:
+def test_other_users_cannot_reach_initial_contents_in_new_directories(node: Node, beside: str) -> None:
     top = node.data.parent
     node.data = Path(os.path.normpath(top / "shop" / beside))
-    path = node.lay(replace(node.mount(TREE), beside=beside))
+    path = node.prepare(replace(node.mount(TREE), beside=beside))
     assert 0o700 in [parent.stat().st_mode & 0o777 for parent in path.parents if parent.is_relative_to(top)]
 
 
 def test_restoring_modes_follows_no_link_and_leaves_what_services_write(node: Node) -> None:
     service = Service("web", mounts=(node.mount(TREE, read_only=True), replace(node.mount(TREE), target="/rw")))
-    tree, data = (Path(one.source) for one in node.files.prepare("shop", "f1", service, [str(node.data)]))
+    tree, data = (Path(mount.source) for mount in node.files.prepare("shop", "f1", service, [str(node.data)]))
     remove(tree / "bin")
     (tree / "bin").symlink_to(data / "bin")
     (data / "bin/run").chmod(0o600)
@@ -194,7 +196,7 @@ def test_restoring_modes_follows_no_link_and_leaves_what_services_write(node: No
     assert (data / "bin/run").stat().st_mode & 0o777 == 0o600
 
 
-def test_an_absolute_path_is_created_only_below_what_has_to_exist(node: Node) -> None:
+def test_an_absolute_path_is_created_only_below_an_existing_base(node: Node) -> None:
     service = Service("web", user=f"{os.getuid()}:{os.getgid()}", mounts=(node.mount(None).of_the_host(),))
 
     def create(path: Path, base: Path) -> None:
@@ -203,7 +205,7 @@ def test_an_absolute_path_is_created_only_below_what_has_to_exist(node: Node) ->
     with pytest.raises(MountError, match="may have held data"):
         create(node.data, node.data.parent)
     with pytest.raises(MountError, match="the agent's own directories"):
-        create(node.places.state_dir / "new", Path("/"))
+        create(node.directories.state_dir / "new", Path("/"))
     assert not node.data.parent.exists()
     create(node.data, Path("/"))
     assert [path.stat().st_mode & 0o777 for path in (node.data, node.data.parent)] == [0o755, 0o755]

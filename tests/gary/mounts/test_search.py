@@ -1,4 +1,4 @@
-"""A host finds a path of which it has hashes only, and says what lies there."""
+"""Tests how a host finds a path from its salted hashes and reports the path's contents."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from gary.spec.host_data import EMPTY, FILE, TREE, UNKNOWN
 
 
 def found(path: Path, policy: Policy | None = None, size_bytes_max: int = 100) -> str:
-    question = Search("salt", (HashedPath(trail("salt", str(path)), size_bytes_max),), policy or Policy())
-    assert path.name not in repr(question.sought)
-    return search(question)[0]
+    request = Search("salt", (HashedPath(trail("salt", str(path)), size_bytes_max),), policy or Policy())
+    assert path.name not in repr(request.sought)
+    return search(request)[0]
 
 
-def test_it_tells_apart_what_may_lie_there(tmp_path: Path) -> None:
+def test_the_search_distinguishes_missing_empty_hidden_and_unknown_paths(tmp_path: Path) -> None:
     data = tmp_path / "data"
     assert found(data) == ""
     data.mkdir()
@@ -34,7 +34,7 @@ def test_it_tells_apart_what_may_lie_there(tmp_path: Path) -> None:
     assert found(data, size_bytes_max=2) == found(data / "pipe") == UNKNOWN
 
 
-def test_a_copy_has_the_same_imprint_until_it_is_written(tmp_path: Path) -> None:
+def test_a_copy_has_the_same_content_hash_until_it_is_modified(tmp_path: Path) -> None:
     (tmp_path / "one" / "deep").mkdir(parents=True)
     (tmp_path / "one" / "deep" / "rows").write_text("a")
     copy = shutil.copytree(tmp_path / "one", tmp_path / "copy")
@@ -44,7 +44,7 @@ def test_a_copy_has_the_same_imprint_until_it_is_written(tmp_path: Path) -> None
     assert found(copy) != content_hash_of(tmp_path / "one")
 
 
-def test_it_says_nothing_of_what_nobody_may_mount(tmp_path: Path) -> None:
+def test_the_search_reveals_nothing_about_paths_that_the_policy_forbids(tmp_path: Path) -> None:
     allowed, other = tmp_path / "allowed", tmp_path / "other"
     (allowed / "data").mkdir(parents=True)
     other.mkdir()

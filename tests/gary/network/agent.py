@@ -1,7 +1,7 @@
-"""An agent that has nothing but its host's network: it applies what it reads, a line each, and says what failed.
+"""A minimal agent that only manages its host's network. It reads one request per line and prints each result.
 
-Asked for nothing, it says what is in the way of having any; asked for ``Taken``, what is taken. A pair is the name
-of another method, and its argument.
+A ``Wanted`` is applied. None returns the obstacles to having a network, and ``Taken`` the IP ranges in use. A pair is
+the name of another method, and its argument.
 """
 
 from __future__ import annotations
@@ -24,19 +24,19 @@ async def main(settings: NetworkSettings) -> None:
     reader = asyncio.StreamReader(limit=1 << 24)
     await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(reader), sys.stdin)
     while line := await reader.readline():
-        wanted, said = pickle.loads(bytes.fromhex(line.decode())), ""
+        wanted, result = pickle.loads(bytes.fromhex(line.decode())), ""
         try:
             if wanted is Taken:
-                said = await network.taken()
+                result = await network.taken()
             elif isinstance(wanted, tuple):
-                said = await getattr(network, wanted[0])(wanted[1])
+                result = await getattr(network, wanted[0])(wanted[1])
             elif wanted is None:
-                said = "; ".join(await network.obstacles())
+                result = "; ".join(await network.obstacles())
             else:
                 await network.apply(wanted)
         except NetworkFailed as failure:
-            said = str(failure)
-        print(encoded((said, dict(network.questions))), flush=True)
+            result = str(failure)
+        print(encoded((result, dict(network.questions))), flush=True)
     await network.close()
 
 

@@ -21,9 +21,9 @@ from tests.engines.releases import REPOSITORY, once
 SUITE = "trixie"
 UNPACKED = REPOSITORY / "build" / "kernel"
 PACKAGES = ("qemu-system-x86", "kmod", "busybox-static")
-"""What this machine needs."""
+"""The Debian packages that this machine needs."""
 SHARED = Path("/run/shared")
-"""Where the guest has the directory that it can write to."""
+"""The path of the writable directory inside the guest."""
 MEMORY_MB = 1536
 _BOOT_MODULES = ("virtio_pci", "9pnet_virtio", "9p", "overlay")
 
@@ -60,7 +60,7 @@ busybox poweroff -f
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """``console``: what the kernel and the command printed. ``modules``: those that were loaded at the end."""
+    """The result of a run: the output of the kernel and the command, and the kernel modules loaded at the end."""
 
     exit_code: int
     console: str
@@ -106,7 +106,7 @@ def _qemu(shared: Path) -> list[str]:
 
 
 def _release() -> str:
-    """What ``uname -r`` prints in the guest."""
+    """Return the guest's kernel release, as ``uname -r`` prints it."""
     (modules,) = (UNPACKED / "usr/lib/modules").iterdir()
     return modules.name
 

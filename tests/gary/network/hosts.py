@@ -1,6 +1,6 @@
-"""Hosts made of namespaces, with agents for their networks, and containers that are a network namespace each.
+"""Test hosts built from namespaces, each with a network agent. A container is just a network namespace.
 
-The tests' own sockets are in the containers: a thread makes them there and hands them over.
+To open a socket inside a container, a thread enters its namespace, creates the socket and returns it.
 """
 
 from __future__ import annotations
@@ -39,13 +39,11 @@ SETUP: Final = f"""{MACHINE_SETUP}
 echo 1 > /proc/sys/net/ipv4/ip_forward
 iptables --policy FORWARD DROP
 """
-"""All machines share the real one's files; these are each host's own. As engines have it, packets pass from one network
-to another only where a rule says so.
-"""
+"""Shell commands that set up a host. As under Docker, packets are forwarded only if a rule allows it."""
 
 
 class Place:
-    """A network namespace at ``path``, and an address that it has."""
+    """A network namespace at ``path``, and one of its addresses."""
 
     def __init__(self, path: Path, address: str) -> None:
         self.address = address
@@ -63,7 +61,7 @@ class Place:
         run(["nsenter", f"--net={self._path}", "ip", *line.split()])
 
     def connect(self, address: str, port: int = 80, timeout_s: float = PATIENCE_S) -> socket.socket:
-        """Raises ``OSError``, as a program there would get it."""
+        """Open a TCP connection from this namespace. Raises ``OSError``."""
         return self.inside(lambda: socket.create_connection((address, port), timeout_s))
 
     def listen(self, port: int = 80) -> socket.socket:
@@ -72,27 +70,27 @@ class Place:
         return listening
 
     def datagrams(self, port: int = 0) -> socket.socket:
-        made = self.inside(lambda: socket.socket(socket.AF_INET, socket.SOCK_DGRAM))
-        made.settimeout(PATIENCE_S)
-        made.bind((self.address, port))
-        return made
+        sock = self.inside(lambda: socket.socket(socket.AF_INET, socket.SOCK_DGRAM))
+        sock.settimeout(PATIENCE_S)
+        sock.bind((self.address, port))
+        return sock
 
 
 class Container(Place):
-    """``address``: as the engine would have given it; ``router``: whom it asks for names."""
+    """A container with the ``address`` that the engine would assign. ``router`` is its DNS server."""
 
     def __init__(self, path: Path, address: str, router: str) -> None:
         super().__init__(path, address)
         self._router = router
 
     def ask(self, name: str, kind: str = "A", timeout_s: float = PATIENCE_S) -> DNSRecord:
-        """What the name service says. Raises ``TimeoutError``."""
-        with self.datagrams() as asking:
-            asking.connect((self._router, 53))
-            for _ in range(math.ceil(timeout_s)):  # as resolvers do: the router may not be plugged in yet
-                asking.send(DNSRecord.question(name, kind).pack())
-                if select.select([asking], [], [], 1)[0]:
-                    return DNSRecord.parse(asking.recv(4096))
+        """Send a DNS query and return the response. Raises ``TimeoutError``."""
+        with self.datagrams() as sock:
+            sock.connect((self._router, 53))
+            for _ in range(math.ceil(timeout_s)):  # Retry as resolvers do, because the router may not be connected yet.
+                sock.send(DNSRecord.question(name, kind).pack())
+                if select.select([sock], [], [], 1)[0]:
+                    return DNSRecord.parse(sock.recv(4096))
         raise TimeoutError(name)
 
     def addresses(self, name: str) -> tuple[str, ...]:
@@ -100,7 +98,7 @@ class Container(Place):
 
 
 class Agent:
-    """A process on a machine that does what an agent does with its host's network."""
+    """A process that manages a test host's network, as the real agent does."""
 
     def __init__(self, machine: Machine, settings: NetworkSettings) -> None:
         self.settings = settings
@@ -109,8 +107,10 @@ class Agent:
         self._process: subprocess.Popen[str] | None = None
 
     def start(self, manager: Path | None = None, kept: Sequence[int] = (), installed: Path = REPOSITORY) -> None:
-        """``manager``: a socket where somebody listens as systemd does. ``kept``: files that it has kept.
-        ``installed``: the directory from which the package ``gary`` is imported.
+        """Start the agent, importing ``gary`` from the directory ``installed``.
+
+        ``manager`` is a socket that imitates systemd's notify socket, and ``kept`` are descriptors from systemd's
+        store.
         """
         agent = [sys.executable, "-m", "tests.gary.network.agent", encoded(self.settings)]
         environment = {
@@ -120,7 +120,7 @@ class Agent:
             "NOTIFY_SOCKET": str(manager or ""),
             "LISTEN_FDNAMES": ":".join([self.settings.namespace] * len(kept)),
         }
-        # The files have to be those from number 3 on, and the agent is told its own process id.
+        # As under systemd, the descriptors start at 3 and LISTEN_PID is the agent's own process id.
         files = " ".join(f"{3 + place}<&{number}" for place, number in enumerate(kept))
         command = ["bash", "-c", f'LISTEN_PID=$$ exec "$@" {files}', "bash", *agent]
         self._process = subprocess.Popen(
@@ -132,12 +132,12 @@ class Agent:
         )
 
     def stop(self) -> None:
-        """Return when it has ended in order, or was killed."""
+        """Close the agent's input and wait until it has exited."""
         if self._process is not None:
             self._process.communicate(timeout=PATIENCE_S)
 
     def kill(self) -> None:
-        """As a crash does. What it started lives on."""
+        """Kill the agent, as in a crash. Its child processes keep running."""
         self.send_signal(signal.SIGKILL)
         self.stop()
 
@@ -149,34 +149,34 @@ class Agent:
             self._process.send_signal(signal.SIGCONT)  # nsenter stops when its child does
 
     def apply(self, wanted: Wanted | None) -> str:
-        """What it says has failed, or nothing. None: what is in its way."""
-        failed = self._ask(wanted)
+        """Apply ``wanted`` and return the error message, or an empty string. With None, return the obstacles."""
+        failed = self._request(wanted)
         assert isinstance(failed, str)
         return failed
 
     def taken(self) -> Sequence[Taken]:
-        said = self._ask(Taken)
-        assert isinstance(said, list)
-        return said
+        response = self._request(Taken)
+        assert isinstance(response, list)
+        return response
 
     def answer_names(self, networks: Sequence[PrivateNetwork]) -> None:
-        failed = self._ask(("answer_names", networks))
+        failed = self._request(("answer_names", networks))
         assert not failed, failed
 
     def carried(self, wanted: Wanted) -> Mapping[bytes, int]:
-        said = self._ask(("carried", wanted))
-        assert isinstance(said, dict), said
-        return said
+        response = self._request(("carried", wanted))
+        assert isinstance(response, dict), response
+        return response
 
-    def _ask(self, question: Wanted | tuple[str, object] | type[Taken] | None) -> object:
+    def _request(self, request: Wanted | tuple[str, object] | type[Taken] | None) -> object:
         assert self._process is not None
         assert self._process.stdin is not None
         assert self._process.stdout is not None
-        self._process.stdin.write(encoded(question) + "\n")
+        self._process.stdin.write(encoded(request) + "\n")
         self._process.stdin.flush()
-        said: object
-        said, self.questions = pickle.loads(bytes.fromhex(self._process.stdout.readline()))
-        return said
+        response: object
+        response, self.questions = pickle.loads(bytes.fromhex(self._process.stdout.readline()))
+        return response
 
 
 class Host:
@@ -189,18 +189,18 @@ class Host:
         self._containers = 0
 
     def peer(self, *subnets: str) -> Peer:
-        """This host as the others see it."""
+        """Return this host as a WireGuard peer of the other hosts."""
         settings = self.agent.settings
         key = run(["wg", "pubkey"], stdin=b64encode(settings.key).decode())
         return Peer(b64decode(key), f"{address(self.number)}:{settings.port}", subnets)
 
     @property
     def place(self) -> Place:
-        """Its own network, as its other programs have it."""
+        """The host's own network namespace."""
         return Place(Path(f"/proc/{self.machine.first_pid}/ns/net"), address(self.number))
 
     def make_bridge(self, network: PrivateNetwork) -> None:
-        """As the engine does with the first container of a network."""
+        """Create the network's bridge, as the engine does for the first container."""
         name = bridge(network.id)
         gateway, size = IPv4Network(network.subnets[0])[0], IPv4Network(network.addresses).prefixlen
         self.ip(f"link add name {name} type bridge", f"address add {gateway}/{size} dev {name}", f"link set {name} up")
@@ -208,7 +208,7 @@ class Host:
         self.machine.run(["iptables", "--append", "FORWARD", *within, "--jump", "ACCEPT"])
 
     def run_container(self, network: PrivateNetwork, own: str) -> Container:
-        """Its bridge is there."""
+        """Create a container with the address ``own``. The network's bridge must exist."""
         self._containers += 1
         name, port = f"c{self._containers}", f"port{self._containers}"
         self.ip(
@@ -223,11 +223,11 @@ class Host:
         return Container(self.machine.outside(Path("/run/netns", name)), own, router_of(network.subnets[0]))
 
     def ip(self, *lines: str) -> None:
-        for line in lines:  # a batch cannot make namespaces
+        for line in lines:  # ip -batch cannot create namespaces
             self.machine.run(["ip", *line.split()])
 
     def resolver(self) -> socket.socket:
-        """Where the host's own questions for names arrive."""
+        """Return a socket that receives the host's upstream DNS queries."""
         return Place(Path(f"/proc/{self.machine.first_pid}/ns/net"), "127.0.0.1").datagrams(53)
 
     def in_router(self, *command: str) -> str:
@@ -236,19 +236,19 @@ class Host:
 
 @contextlib.contextmanager
 def hosts(count: int) -> Iterator[list[Host]]:
-    """Hosts 1 to ``count``, on and linked, with agents that have nothing to do yet."""
+    """Yield hosts 1 to ``count``, powered on and connected, each with an idle agent."""
     require_engines()
     require_programs("wg", "nft")
-    switch, made = Switch(), [Host(number) for number in range(1, count + 1)]
+    switch, all_hosts = Switch(), [Host(number) for number in range(1, count + 1)]
     try:
         switch.start()
-        for host in made:
+        for host in all_hosts:
             host.machine.power_on()
             switch.plug_in(host.machine, host.number)
             host.agent.start()
-        yield made
+        yield all_hosts
     finally:
-        for host in made:
+        for host in all_hosts:
             host.machine.power_off()
             host.agent.stop()
         switch.stop()

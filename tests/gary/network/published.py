@@ -33,7 +33,7 @@ class Site:
         assert not failed, failed
 
     def shell(self, lines: str) -> str:
-        """Run them on the first host."""
+        """Run shell commands on the first host."""
         return self.entry.machine.run(["sh", "-ec", lines])
 
     def answers(self, port: int, timeout_s: float = PATIENCE_S, address: str = "") -> bool:
@@ -53,13 +53,13 @@ class Site:
 
 
 def run_container(host: Host, address: str) -> Container:
-    """With the MTU that Gary gives to the engine's networks."""
-    made = host.run_container(network(SHOP, host.number), address)
-    made.ip("link set eth0 mtu 1420")
+    """Create a container with the MTU that Gary sets on the engine's networks."""
+    created = host.run_container(network(SHOP, host.number), address)
+    created.ip("link set eth0 mtu 1420")
     for line in host.machine.run(["ip", "-brief", "link", "show", "master", bridge("00005409")]).splitlines():
         if line.startswith("port"):
             host.ip(f"link set {line.partition('@')[0]} mtu 1420")
-    return made
+    return created
 
 
 @contextlib.contextmanager
@@ -75,13 +75,13 @@ def site() -> Iterator[Site]:
 def seconds_until(condition: Callable[[], bool]) -> float:
     start = time.monotonic()
     while not condition():
-        assert time.monotonic() < start + PATIENCE_S, "it never happened"
+        assert time.monotonic() < start + PATIENCE_S, "timed out waiting for the condition"
         time.sleep(0.05)
     return time.monotonic() - start
 
 
 def echoes(client: socket.socket, server: socket.socket, target: tuple[str, int], size: int = 4) -> bool:
-    """Whether the first datagram of that size gets there and back."""
+    """Whether a datagram of ``size`` bytes makes the round trip at the first attempt."""
     data = (bytes(range(251)) * 262)[:size]
     client.sendto(data, target)
     try:

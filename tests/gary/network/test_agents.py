@@ -1,4 +1,4 @@
-"""Whole agents on real engines: what they tell of a host's network, and what they leave of it."""
+"""Tests full agents on real engines: what ``gary doctor`` reports about the network, and cleanup after a removal."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def hosts() -> Iterator[Cluster]:
 
 
 def shop(hosts: Cluster) -> tuple[Host, Host]:
-    """The hosts of ``web`` and ``db``, once one reaches the other. ``web`` takes a while to stop."""
+    """Deploy ``web`` and ``db``, and return their hosts once ``web`` reaches ``db``. ``web`` is slow to stop."""
     first, second = hosts.start_agents(2)
     web = service(first, *SLEEP) | {"stop_signal": "SIGCONT", "stop_grace_period": "3s"}
     hosts.deploy(first, {"name": "shop", "services": {"web": web, "db": service(second, *answering("echo db"))}})
@@ -31,23 +31,23 @@ def shop(hosts: Cluster) -> tuple[Host, Host]:
     return first, second
 
 
-def test_doctor_finds_a_narrow_path_a_shut_port_and_a_route_in_the_way(hosts: Cluster) -> None:
+def test_doctor_finds_a_low_mtu_a_blocked_port_and_a_conflicting_route(hosts: Cluster) -> None:
     first, second = shop(hosts)
 
-    def says(words: str) -> None:
-        hosts.eventually(lambda: words in first.agent.run("doctor", "--json").output, DEPLOY_TIMEOUT_S, words)
+    def wait_for_finding(text: str) -> None:
+        hosts.eventually(lambda: text in first.agent.run("doctor", "--json").output, DEPLOY_TIMEOUT_S, text)
 
-    says(f"packets of 1420 bytes reach {second.name}")
+    wait_for_finding(f"packets of 1420 bytes reach {second.name}")
     second.machine.run(["nft", "add table ip path; add chain ip path in { type filter hook input priority 0; }"])
     second.machine.run(["nft", "add rule ip path in udp dport 51820 ip length > 1430 drop"])
-    says("set network_mtu = 1360")
+    wait_for_finding("set network_mtu = 1360")
     second.machine.run(["nft", "add rule ip path in udp dport 51820 drop"])
-    says(f"no reply through the WireGuard tunnel from {second.name} (UDP port 51820)")
+    wait_for_finding(f"no reply through the WireGuard tunnel from {second.name} (UDP port 51820)")
     first.machine.run(["ip", "route", "add", "10.200.0.0/24", "dev", "eth0"])
-    says("this host's routes to 10.200.0.0/24")
+    wait_for_finding("this host's routes to 10.200.0.0/24")
 
 
-def test_a_removed_application_leaves_no_network_even_where_the_agent_was_away(hosts: Cluster) -> None:
+def test_a_removed_application_leaves_no_network_even_where_the_agent_was_down(hosts: Cluster) -> None:
     first, second = shop(hosts)
     second.agent.kill()
     first.agent.gary("remove", "shop")
@@ -59,4 +59,4 @@ def test_a_removed_application_leaves_no_network_even_where_the_agent_was_away(h
         return [word for word in words if word.startswith("gary")]
 
     hosts.eventually(lambda: not left(first), DEPLOY_TIMEOUT_S, "nothing is left where a container stopped slowly")
-    hosts.eventually(lambda: not left(second), DEPLOY_TIMEOUT_S, "nothing is left where the agent was away")
+    hosts.eventually(lambda: not left(second), DEPLOY_TIMEOUT_S, "nothing is left where the agent was down")

@@ -1,4 +1,4 @@
-"""The networks that come with Gary keep the contract: the one in memory, and the real one on hosts in namespaces."""
+"""Runs the network contract against the in-memory driver, and against the Linux driver on hosts in namespaces."""
 
 from __future__ import annotations
 
@@ -60,8 +60,8 @@ class MemoryBench:
 
 
 class HostBench:
-    def __init__(self, made: list[Host]) -> None:
-        self._hosts = {host.number: host for host in made}
+    def __init__(self, all_hosts: list[Host]) -> None:
+        self._hosts = {host.number: host for host in all_hosts}
         self._bridges: set[tuple[int, str]] = set()
         self._containers: dict[str, Container] = {}
         self._listening: list[socket.socket] = []
@@ -105,7 +105,7 @@ class HostBench:
         return self._answers(outside.place, self._hosts[host].place.address, port)
 
     def _answers(self, source: Place, target: str, port: int) -> str:
-        """The address of the container that does."""
+        """Connect to ``target``. Return the address of the container that accepts, or an empty string."""
         try:
             source.connect(target, port, timeout_s=PATIENCE_S / 2).close()
         except OSError:

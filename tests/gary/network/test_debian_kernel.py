@@ -1,4 +1,4 @@
-"""The real network keeps the contract on Debian 13's kernel, with the kernel's WireGuard.
+"""Runs the Linux network driver's contract tests on Debian 13's kernel, with the kernel's WireGuard.
 
 The other tests use the kernel of their machine, and ``wireguard-go`` where that has no WireGuard.
 """

@@ -1,4 +1,4 @@
-"""The DNS server's process: it outlives the agent, is restarted and replaced by it, and ends when it is not needed."""
+"""Tests the DNS server process: it outlives the agent, is restarted and upgraded by it, and exits when unused."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class Site:
     client: Container
 
     def servers(self) -> list[int]:
-        """The ids of the host's DNS servers, as the host's own processes see them."""
+        """Return the pids of the host's DNS servers, in the host's pid namespace."""
         listed = self.host.machine.run(["ps", "-e", "-o", "pid=,state=,comm="]).splitlines()
         rows = (line.split(maxsplit=2) for line in listed)
         return [int(pid) for pid, state, name in rows if name == PROCESS_NAME and state != "Z"]
@@ -48,12 +48,12 @@ class Site:
     def forwards(self, resolver: socket.socket, meanwhile: Callable[[], None] = lambda: None) -> bool:
         """Whether the host's resolver gets a query, and the container the response."""
         question = DNSRecord.question("example.com")
-        with self.client.datagrams() as asking:
-            asking.sendto(question.pack(), SERVER)
+        with self.client.datagrams() as client_socket:
+            client_socket.sendto(question.pack(), SERVER)
             _, forwarder = resolver.recvfrom(512)
             meanwhile()
             resolver.sendto(question.reply().pack(), forwarder)
-            return DNSRecord.parse(asking.recv(512)).header.id == question.header.id
+            return DNSRecord.parse(client_socket.recv(512)).header.id == question.header.id
 
 
 @pytest.fixture
@@ -106,13 +106,13 @@ def test_names_resolve_while_the_agent_is_stopped_or_dead_and_the_next_agent_ado
 
 @pytest.mark.engine
 def test_a_server_that_dies_is_restarted_and_answers_the_queries_that_came_meanwhile(site: Site) -> None:
-    with site.client.datagrams() as asking:
+    with site.client.datagrams() as client_socket:
         for _ in range(2):
             (server,) = site.servers()
             site.host.machine.run(["kill", "-STOP", str(server)])
-            asking.sendto(DNSRecord.question("db").pack(), SERVER)
+            client_socket.sendto(DNSRecord.question("db").pack(), SERVER)
             site.host.machine.run(["kill", "-KILL", str(server)])
-            assert str(DNSRecord.parse(asking.recv(512)).rr[0].rdata) == DB
+            assert str(DNSRecord.parse(client_socket.recv(512)).rr[0].rdata) == DB
     assert site.host.agent.apply(WANTED) == ""
     assert site.host.agent.questions == {"answered": 3}
 
@@ -128,11 +128,11 @@ def test_a_server_that_hangs_is_replaced_at_the_next_repair(site: Site) -> None:
 @pytest.mark.engine
 def test_an_upgrade_replaces_the_server_and_loses_no_query(site: Site, other_install: Path) -> None:
     (old,) = site.servers()
-    with site.client.datagrams() as asking, ThreadPoolExecutor(1) as thread:
+    with site.client.datagrams() as client_socket, ThreadPoolExecutor(1) as thread:
         upgrade = thread.submit(site.restart_agent, other_install)
         while not upgrade.done():
-            asking.sendto(DNSRecord.question("db").pack(), SERVER)
-            assert str(DNSRecord.parse(asking.recv(512)).rr[0].rdata) == DB
+            client_socket.sendto(DNSRecord.question("db").pack(), SERVER)
+            assert str(DNSRecord.parse(client_socket.recv(512)).rr[0].rdata) == DB
             time.sleep(0.002)
         upgrade.result()
     until(lambda: old not in site.servers())
@@ -157,19 +157,19 @@ def test_an_upgrade_from_0_3_takes_the_sockets_from_systemd_with_the_queries_in_
         router.listen(53) as tcp,
         router.datagrams(53) as udp,
         socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager,
-        site.client.datagrams() as asking,
+        site.client.datagrams() as client_socket,
     ):
         manager.bind(str(tmp_path / "manager"))
         manager.settimeout(PATIENCE_S)
-        asking.sendto(DNSRecord.question("db").pack(), SERVER)
+        client_socket.sendto(DNSRecord.question("db").pack(), SERVER)
         agent.start(tmp_path / "manager", [tcp.fileno(), udp.fileno()])
         agent.answer_names(WANTED.networks)
-        assert str(DNSRecord.parse(asking.recv(512)).rr[0].rdata) == DB
+        assert str(DNSRecord.parse(client_socket.recv(512)).rr[0].rdata) == DB
         assert manager.recv(100) == b"FDSTOREREMOVE=1\nFDNAME=gary"
 
 
 @pytest.mark.engine
-def test_a_server_ends_when_an_agent_that_never_met_it_removes_the_last_network(site: Site) -> None:
+def test_a_server_exits_when_a_new_agent_removes_the_last_network(site: Site) -> None:
     site.host.agent.kill()
     site.host.agent.start()
     assert site.host.agent.apply(Wanted()) == ""
@@ -177,7 +177,7 @@ def test_a_server_ends_when_an_agent_that_never_met_it_removes_the_last_network(
 
 
 @pytest.mark.engine
-def test_a_server_ends_when_gary_is_uninstalled(site: Site, other_install: Path) -> None:
+def test_a_server_exits_when_gary_is_uninstalled(site: Site, other_install: Path) -> None:
     site.restart_agent(other_install)
     site.host.agent.stop()
     shutil.rmtree(other_install / "gary")

@@ -51,7 +51,10 @@ async def read_framed(reader: asyncio.StreamReader) -> bytes:
 
 
 class Upstream(asyncio.DatagramProtocol):
-    """Behaves as its address says. It answers with its address, and for ``large.example`` with 3,000 more bytes."""
+    """A fake upstream DNS server whose address selects its behaviour.
+
+    It answers with its address, and for ``large.example`` with 3,000 more bytes.
+    """
 
     def __init__(self, address: str) -> None:
         self.held: list[Callable[[], None]] = []
@@ -97,12 +100,12 @@ class Bench:
     def running(self) -> Iterator[None]:
         ours, theirs = socket.socketpair()
 
-        def stop_when_told() -> Task:
+        def stop_on_close() -> Task:
             with theirs:
                 yield {theirs.fileno(): READ}, NEVER
             self._server.stop_listening()
 
-        self._loop.start(stop_when_told())
+        self._loop.start(stop_on_close())
         thread = threading.Thread(target=self._loop.run, daemon=True)
         thread.start()
         with ours:
@@ -111,17 +114,17 @@ class Bench:
         assert not thread.is_alive()
 
     def datagrams(self, client: str) -> socket.socket:
-        made = socket.socket(type=socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
-        made.bind((client, 0))
-        made.connect(self.address)
-        return made
+        sock = socket.socket(type=socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
+        sock.bind((client, 0))
+        sock.connect(self.address)
+        return sock
 
     async def exchange(self, query: bytes, client: str, *, is_tcp: bool) -> bytes:
         async with asyncio.timeout(PATIENCE_S):
             if not is_tcp:
-                with self.datagrams(client) as asking:
-                    asking.send(query)
-                    return await asyncio.get_running_loop().sock_recv(asking, 65535)
+                with self.datagrams(client) as client_socket:
+                    client_socket.send(query)
+                    return await asyncio.get_running_loop().sock_recv(client_socket, 65535)
             reader, writer = await asyncio.open_connection(*self.address, local_addr=(client, 0))
             with contextlib.closing(writer):
                 writer.write(framed(query))
@@ -175,7 +178,7 @@ async def test_the_next_server_is_asked_after_a_failure_and_only_then(bench: Ben
 
 
 @pytest.mark.long
-async def test_a_slow_server_is_waited_for_and_a_silent_one_is_passed_over(bench: Bench) -> None:
+async def test_a_slow_server_is_waited_for_and_a_silent_one_is_skipped(bench: Bench) -> None:
     expected = {
         (SLOW, GOOD): (RCODE.NOERROR, [SLOW]),
         (SILENT, GOOD): (RCODE.NOERROR, [GOOD]),
@@ -196,16 +199,16 @@ async def test_own_names_and_large_answers_arrive_over_both_protocols(bench: Ben
 async def test_a_client_has_as_many_queries_in_flight_as_under_docker_and_blocks_no_other(bench: Bench) -> None:
     held, loop = bench.upstreams[HOLDING].held, asyncio.get_running_loop()
     query = DNSRecord.question("example.com").pack()
-    with bench.datagrams(client_of(HOLDING)) as asking:
+    with bench.datagrams(client_of(HOLDING)) as client_socket:
         for sent in range(64, CLIENT_LOAD_MAX + 1, 64):  # The sockets of this test have small buffers.
             for _ in range(64):
-                asking.send(query)
+                client_socket.send(query)
             await until(lambda sent=sent: len(held) == sent)
-        asking.send(query)
+        client_socket.send(query)
         assert await bench.ask("example.com", client_of(GOOD, FAILING)) == (RCODE.NOERROR, [GOOD])
         for respond in held:
             respond()
-            assert DNSRecord.parse(await asyncio.wait_for(loop.sock_recv(asking, 512), PATIENCE_S)).rr
+            assert DNSRecord.parse(await asyncio.wait_for(loop.sock_recv(client_socket, 512), PATIENCE_S)).rr
     assert bench.counts == {"forwarded": 1024 + 2, "dropped": 1}
 
 
@@ -228,7 +231,7 @@ async def test_a_connection_carries_several_queries_however_they_are_split(bench
 
 
 @pytest.mark.parametrize("is_tcp", [False, True])
-async def test_a_query_that_is_huge_is_refused(bench: Bench, is_tcp: bool) -> None:
+async def test_an_oversized_query_is_refused(bench: Bench, is_tcp: bool) -> None:
     response = await bench.exchange(DNSRecord.question("db").pack() + bytes(60_000), "127.0.0.2", is_tcp=is_tcp)
     assert DNSRecord.parse(response).header.rcode == RCODE.FORMERR
     assert bench.counts == {"refused": 1}

@@ -32,17 +32,17 @@ UFW_DOCKER = """
 -A DOCKER-USER -i eth0 -d 10.0.0.0/8 -j DROP
 COMMIT
 """
-"""In short what ufw-docker does: private destinations are closed unless ``ufw route allow`` opens them."""
+"""A short version of ufw-docker's rules: private destinations are closed unless ``ufw route allow`` opens them."""
 
 
 def private(path: str) -> str:
-    """Shell that gives the host a copy of its own."""
+    """Return shell commands that give the test host a private copy of ``path``."""
     return f"cp -a {path} /run/{Path(path).name}.copy; mount --bind /run/{Path(path).name}.copy {path}\n"
 
 
 @contextlib.contextmanager
 def site_under(firewall: str) -> Iterator[Site]:
-    """``firewall``: shell that starts it on the first host, before the engine, which makes the bridge there."""
+    """Yield a site whose first host runs the shell script ``firewall`` and then an engine, which creates the bridge."""
     with hosts(2) as (entry, other), workspace() as directory:
         entry.machine.run(["sh", "-ec", firewall], timeout_s=120)
         engine = Engine(entry.machine, directory / "engine", directory.name)
@@ -50,21 +50,21 @@ def site_under(firewall: str) -> Iterator[Site]:
         create_network(engine, network(SHOP, 1))
         assert other.agent.apply(Wanted((network(SHOP, 2),), (entry.peer(part(SHOP, 1)),))) == ""
         other.make_bridge(network(SHOP, 2))
-        made = Site(entry, other, run_container(entry, NEAR), run_container(other, FAR))
-        made.publish(*WEB)
-        assert made.answers(8080)
-        assert made.answers(8081)
-        yield made
+        site = Site(entry, other, run_container(entry, NEAR), run_container(other, FAR))
+        site.publish(*WEB)
+        assert site.answers(8080)
+        assert site.answers(8081)
+        yield site
         engine.stop()
 
 
-def recovers_from(made: Site, command: str) -> None:
-    made.shell(command)
-    outage_s = seconds_until(lambda: made.answers(8080, timeout_s=0.2) and made.answers(8081, timeout_s=0.2))
+def recovers_from(site: Site, command: str) -> None:
+    site.shell(command)
+    outage_s = seconds_until(lambda: site.answers(8080, timeout_s=0.2) and site.answers(8081, timeout_s=0.2))
     print(f"{command}: {outage_s:.1f} s")
     assert outage_s < OUTAGE_MAX_S
-    with made.near.listen():
-        made.far.connect(NEAR).close()
+    with site.near.listen():
+        site.far.connect(NEAR).close()
 
 
 @pytest.mark.parametrize("backend", ["nftables", "iptables"])
@@ -80,15 +80,15 @@ def test_ports_and_tunnel_come_back_after_firewalld_reloads(backend: str) -> Non
             'rule family=ipv4 source address=10.77.0.0/24 port port=51820 protocol=udp accept'
         firewall-cmd --reload
     """
-    with site_under(start) as made:
+    with site_under(start) as site:
         for command in ("firewall-cmd --reload", "firewall-cmd --complete-reload"):
-            recovers_from(made, command)
+            recovers_from(site, command)
         direct, rule = "firewall-cmd --permanent --direct", "-i eth0 -p tcp -m conntrack --ctorigdstport 8081 -j DROP"
-        made.shell(f"{direct} --add-chain ipv4 filter DOCKER-USER")
-        made.shell(f"{direct} --add-rule ipv4 filter DOCKER-USER 0 {rule}")
-        made.shell("firewall-cmd --reload")
-        seconds_until(lambda: made.answers(8080, timeout_s=0.2))
-        assert made.is_blocked(8081)
+        site.shell(f"{direct} --add-chain ipv4 filter DOCKER-USER")
+        site.shell(f"{direct} --add-rule ipv4 filter DOCKER-USER 0 {rule}")
+        site.shell("firewall-cmd --reload")
+        seconds_until(lambda: site.answers(8080, timeout_s=0.2))
+        assert site.is_blocked(8081)
 
 
 def test_ufw_reloads_and_decides_by_the_container_port_through_docker_user() -> None:
@@ -98,10 +98,10 @@ def test_ufw_reloads_and_decides_by_the_container_port_through_docker_user() -> 
         ufw allow proto udp from 10.77.0.0/24 to any port 51820
         ufw --force enable
     """
-    with site_under(start) as made:
-        recovers_from(made, "ufw reload")
-        made.shell(f"echo '{UFW_DOCKER}' >> /etc/ufw/after.rules; ufw reload")
-        assert made.is_blocked(8080)
-        made.shell("ufw route allow proto tcp to any port 80")
-        assert made.answers(8080)
-        recovers_from(made, "sed -i s/^MANAGE_BUILTINS=.*/MANAGE_BUILTINS=yes/ /etc/default/ufw; ufw reload")
+    with site_under(start) as site:
+        recovers_from(site, "ufw reload")
+        site.shell(f"echo '{UFW_DOCKER}' >> /etc/ufw/after.rules; ufw reload")
+        assert site.is_blocked(8080)
+        site.shell("ufw route allow proto tcp to any port 80")
+        assert site.answers(8080)
+        recovers_from(site, "sed -i s/^MANAGE_BUILTINS=.*/MANAGE_BUILTINS=yes/ /etc/default/ufw; ufw reload")

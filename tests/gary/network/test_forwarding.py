@@ -41,7 +41,7 @@ def test_without_ports_only_this_agents_rules_are_removed() -> None:
     assert changes([*listed(JUMP), *CHAIN], nothing)[-2:] == [f"-D FORWARD {JUMP}", "-X GARY-INGRESS"]
 
 
-async def test_iptables_is_missed_only_by_a_host_with_ingress_ports(
+async def test_iptables_is_required_only_on_a_host_with_ingress_ports(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))

@@ -1,4 +1,4 @@
-"""Ingress ports meet the host's firewall and IPv6 clients as Docker's published ports do."""
+"""Tests that ingress ports work with the host's firewall and with IPv6 clients, as Docker's published ports do."""
 
 from __future__ import annotations
 
@@ -61,8 +61,8 @@ def test_docker_user_applies_when_a_real_engine_starts_after_the_agent_or_before
 
 
 @pytest.mark.parametrize("flush", ["iptables -F", "iptables-legacy -F", "nft flush ruleset"])
-def test_the_agent_restores_the_ports_after_a_flush_without_being_asked(made: Site, flush: str) -> None:
-    if "legacy" in flush:  # Docker uses that one, and the agent's iptables is the other
+def test_the_agent_restores_the_ports_by_itself_after_a_flush(made: Site, flush: str) -> None:
+    if "legacy" in flush:  # Docker uses iptables-legacy, and the agent uses iptables-nft.
         made.shell(f"{DOCKER_STARTS}; iptables -P FORWARD DROP".replace("iptables", "iptables-legacy"))
     made.publish(*WEB)
     assert made.answers(8080)

@@ -16,26 +16,30 @@ pytestmark = pytest.mark.engine
 
 IP_MTU_DISCOVER = 10
 NEVER, WHERE_IT_FITS, ALWAYS = 0, 1, 2
-"""When a socket sets "don't fragment"."""
+"""The values of ``IP_MTU_DISCOVER``, which say when a socket sets "don't fragment"."""
 SIZES = (1392, 1393, 1472, 1473, 4000, 65507)
-"""Around what fits into the tunnel and into an Ethernet frame, and the largest."""
+"""Sizes around the limits of the tunnel and of an Ethernet frame, and the UDP maximum."""
 
 
-def test_datagrams_of_every_size_get_there_and_back() -> None:
-    with site() as made:
-        made.publish(Ingress(5001, "udp", 514, (NEAR,)), Ingress(5002, "udp", 514, (FAR,)))
-        made.shell(  # as Docker publishes a port
+def test_datagrams_of_every_size_make_the_round_trip() -> None:
+    with site() as two_hosts:
+        two_hosts.publish(Ingress(5001, "udp", 514, (NEAR,)), Ingress(5002, "udp", 514, (FAR,)))
+        two_hosts.shell(  # as Docker publishes a port
             f"iptables -t nat -A PREROUTING -p udp --dport 5003 -j DNAT --to-destination {NEAR}:514\n"
             "iptables -A FORWARD -m conntrack --ctstate DNAT -j ACCEPT"
         )
-        inside, outside, host = run_container(made.entry, container(SHOP, 1, 1)), made.other.place, made.entry.place
-        router = Place(made.entry.machine.outside(Path("/run/netns/gary")), router_of(part(SHOP, 1)))
+        inside, outside, host = (
+            run_container(two_hosts.entry, container(SHOP, 1, 1)),
+            two_hosts.other.place,
+            two_hosts.entry.place,
+        )
+        router = Place(two_hosts.entry.machine.outside(Path("/run/netns/gary")), router_of(part(SHOP, 1)))
         paths = [
-            *((inside, made.near, (address, 514)) for address in (NEAR, TO_NEAR)),
-            *((inside, made.far, (address, 514)) for address in (FAR, TO_FAR)),
-            *((client, made.near, (host.address, 5001)) for client in (outside, host)),
-            *((client, made.far, (host.address, 5002)) for client in (outside, host)),
-            (outside, made.near, (host.address, 5003)),
+            *((inside, two_hosts.near, (address, 514)) for address in (NEAR, TO_NEAR)),
+            *((inside, two_hosts.far, (address, 514)) for address in (FAR, TO_FAR)),
+            *((client, two_hosts.near, (host.address, 5001)) for client in (outside, host)),
+            *((client, two_hosts.far, (host.address, 5002)) for client in (outside, host)),
+            (outside, two_hosts.near, (host.address, 5003)),
         ]
         for source, replica, target in paths:
             fitting = 1472 if source is outside else 1392
@@ -44,13 +48,13 @@ def test_datagrams_of_every_size_get_there_and_back() -> None:
                     client.setsockopt(socket.IPPROTO_IP, IP_MTU_DISCOVER, mode)
                     for size in (size for size in SIZES if mode != ALWAYS or size <= fitting):
                         assert echoes(client, server, target, size), (source.address, target, mode, size)
-        with router.datagrams() as name_server, made.near.datagrams(514) as asking:
+        with router.datagrams() as name_server, two_hosts.near.datagrams(514) as client_socket:
             for size in SIZES:
                 name_server.sendto(bytes(size), (NEAR, 514))
-                assert len(asking.recv(65535)) == size
-        made.near.ip("link set eth0 mtu 1500")  # as a container from before network_mtu was lowered
-        made.entry.ip("link set port1 mtu 1500")
-        with made.near.datagrams() as client, made.far.datagrams(514) as server:
+                assert len(client_socket.recv(65535)) == size
+        two_hosts.near.ip("link set eth0 mtu 1500")  # as a container from before network_mtu was lowered
+        two_hosts.entry.ip("link set port1 mtu 1500")
+        with two_hosts.near.datagrams() as client, two_hosts.far.datagrams(514) as server:
             client.connect((FAR, 514))
             client.send(bytes(1472))
             with pytest.raises(OSError, match="Message too long"):

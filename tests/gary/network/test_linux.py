@@ -1,4 +1,4 @@
-"""What only a real network can show: what becomes of open connections, and of what somebody else has removed."""
+"""Tests the Linux network driver on real namespaces: open connections, host failures, host ports and repairs."""
 
 from __future__ import annotations
 
@@ -42,18 +42,18 @@ class Pair:
     containers: list[Container]
 
     def wanted(self, *, is_lost: bool = False, replicas: tuple[str, ...] = (), is_internal: bool = False) -> Wanted:
-        """What the first host is to have."""
+        """Return the desired network state of the first host."""
         virtual = (VirtualAddress(VIRTUAL, replicas),)
         ours = replace(network(SHOP, 1), names=(("db", (VIRTUAL,)),), virtual=virtual, is_internal=is_internal)
         return Wanted((ours,), (replace(self.hosts[1].peer(part(SHOP, 2)), is_lost=is_lost),))
 
     def published(self, *ports: Ingress) -> Wanted:
-        """The same, with these ports of the first host."""
+        """Return the desired network state of the first host, with these ingress ports."""
         wanted = self.wanted()
         return replace(wanted, networks=(replace(wanted.networks[0], ingress=ports),))
 
     def connect(self) -> tuple[socket.socket, socket.socket]:
-        """A connection from the first container to the second one: both ends."""
+        """Connect the first container to the second one, and return both sockets."""
         with self.containers[1].listen() as listening:
             client = self.containers[0].connect(self.containers[1].address)
             served, _ = listening.accept()
@@ -75,7 +75,7 @@ def pair() -> Iterator[Pair]:
 
 @pytest.fixture
 def engine(pair: Pair) -> Iterator[Engine]:
-    """On the first host."""
+    """Run a real engine on the first host."""
     with workspace() as directory:
         engine = Engine(pair.hosts[0].machine, directory / "engine", directory.name)
         engine.start()
@@ -90,7 +90,7 @@ def echoes(client: socket.socket, served: socket.socket) -> bool:
     return client.recv(4) == b"ping"
 
 
-def test_who_waits_for_a_lost_host_and_who_writes_to_it_are_told(pair: Pair) -> None:
+def test_readers_and_writers_get_an_error_when_the_peers_host_is_lost(pair: Pair) -> None:
     connections = [pair.connect() for _ in range(2)]
     waiting, writing = (client for client, _ in connections)
     pair.hosts[1].machine.power_off()
@@ -103,7 +103,7 @@ def test_who_waits_for_a_lost_host_and_who_writes_to_it_are_told(pair: Pair) -> 
         end.close()
 
 
-def test_who_waits_for_a_replica_on_a_lost_host_knows_too(pair: Pair) -> None:
+def test_a_client_of_a_virtual_address_is_reset_when_the_replicas_host_is_lost(pair: Pair) -> None:
     replicas = (pair.containers[1].address,)
     assert pair.hosts[0].agent.apply(pair.wanted(replicas=replicas)) == ""
     with pair.containers[1].listen() as listening, pair.containers[0].connect(VIRTUAL) as waiting:
@@ -114,7 +114,7 @@ def test_who_waits_for_a_replica_on_a_lost_host_knows_too(pair: Pair) -> None:
             waiting.recv(1)
 
 
-def test_a_server_that_waits_for_a_client_on_a_lost_host_knows_too(pair: Pair) -> None:
+def test_a_server_is_reset_when_its_clients_host_is_lost(pair: Pair) -> None:
     with pair.containers[0].listen() as listening:
         client = pair.containers[1].connect(pair.containers[0].address)
         served, _ = listening.accept()
@@ -126,7 +126,7 @@ def test_a_server_that_waits_for_a_client_on_a_lost_host_knows_too(pair: Pair) -
     client.close()
 
 
-def test_connections_outlive_the_agent_and_the_next_one(pair: Pair) -> None:
+def test_connections_survive_an_agent_restart(pair: Pair) -> None:
     client, served = pair.connect()
     with client, served:
         for host in pair.hosts:
@@ -142,21 +142,27 @@ def test_a_container_that_asks_in_floods_holds_up_nobody(pair: Pair) -> None:
     patient = pair.hosts[0].run_container(network(SHOP, 1), container(SHOP, 1, 1))
     assert patient.addresses("db") == pair.containers[0].addresses("db") == (VIRTUAL,)
     question, service = DNSRecord.question("db").pack(), (router_of(network(SHOP, 1).subnets[0]), 53)
-    with pair.containers[0].datagrams() as flooding, patient.datagrams() as asking:
+    with pair.containers[0].datagrams() as flooding, patient.datagrams() as requester:
         for _ in range(10):
             for _ in range(2000):
                 flooding.sendto(question, service)
-            asking.sendto(question, service)
+            requester.sendto(question, service)
         for _ in range(10):
-            assert asking.recv(512)
+            assert requester.recv(512)
 
 
-def test_a_udp_client_that_goes_on_asking_finds_another_replica(pair: Pair) -> None:
+def test_a_udp_client_that_keeps_sending_reaches_another_replica(pair: Pair) -> None:
     near = pair.hosts[0].run_container(network(SHOP, 1), container(SHOP, 1, 1))
     replicas = near, pair.containers[1]
-    with pair.containers[0].datagrams() as client, near.datagrams(53) as one, replicas[1].datagrams(53) as other:
-        for turn, (replica, answering) in enumerate(zip((*replicas, near), (one, other, one), strict=True)):
-            if turn == 2:  # an agent that knows of no replicas before it
+    with (
+        pair.containers[0].datagrams() as client,
+        near.datagrams(53) as near_socket,
+        replicas[1].datagrams(53) as far_socket,
+    ):
+        for turn, (replica, answering) in enumerate(
+            zip((*replicas, near), (near_socket, far_socket, near_socket), strict=True)
+        ):
+            if turn == 2:  # a new agent, which does not know the previous replicas
                 pair.hosts[0].agent.kill()
                 pair.hosts[0].agent.start()
             assert pair.hosts[0].agent.apply(pair.wanted(replicas=(replica.address,))) == ""
@@ -166,12 +172,12 @@ def test_a_udp_client_that_goes_on_asking_finds_another_replica(pair: Pair) -> N
             assert client.recvfrom(4) == (b"ping", (VIRTUAL, 53))
 
 
-def test_a_port_that_a_firewall_shuts_is_found_out(pair: Pair) -> None:
+def test_a_tunnel_port_blocked_by_a_firewall_is_detected(pair: Pair) -> None:
     pair.hosts[1].machine.run(["iptables", "--append", "INPUT", "-p", "udp", "--dport", "51820", "--jump", "DROP"])
     assert list(pair.hosts[0].agent.carried(pair.wanted()).values()) == [0]
 
 
-def test_a_path_that_silently_carries_less_is_found_out_and_the_size_that_was_found_mends_it(pair: Pair) -> None:
+def test_a_low_path_mtu_is_detected_and_the_reported_mtu_fixes_it(pair: Pair) -> None:
     for end in pair.connect():
         end.close()
     rules = "add table ip path; add chain ip path in { type filter hook input priority 0; }; add rule ip path in"
@@ -188,7 +194,7 @@ def test_a_path_that_silently_carries_less_is_found_out_and_the_size_that_was_fo
         assert received.read(10_000) == bytes(10_000)
 
 
-def test_questions_stay_counted_when_the_last_network_has_gone(pair: Pair) -> None:
+def test_dns_counters_survive_the_removal_of_the_last_network(pair: Pair) -> None:
     assert pair.containers[0].addresses("db") == (VIRTUAL,)
     assert pair.hosts[0].agent.apply(Wanted()) == ""
     assert pair.hosts[0].agent.questions["answered"] >= 1
@@ -217,11 +223,11 @@ def test_a_host_reaches_its_own_ports(pair: Pair, way: str) -> None:
             assert echoes(client, served)
 
 
-def test_a_udp_client_of_a_host_port_finds_another_replica_and_hears_when_there_is_none(pair: Pair) -> None:
+def test_a_udp_client_of_a_host_port_fails_over_and_is_refused_without_replicas(pair: Pair) -> None:
     near, far = pair.containers
-    with pair.hosts[1].place.datagrams() as client, near.datagrams(53) as one, far.datagrams(53) as other:
+    with pair.hosts[1].place.datagrams() as client, near.datagrams(53) as near_socket, far.datagrams(53) as far_socket:
         client.connect((address(1), 8053))
-        for replica, answering in ((near, one), (far, other), (near, one)):
+        for replica, answering in ((near, near_socket), (far, far_socket), (near, near_socket)):
             assert pair.hosts[0].agent.apply(pair.published(Ingress(8053, "udp", 53, (replica.address,)))) == ""
             client.send(b"ping")
             asked, asker = answering.recvfrom(4)
@@ -233,7 +239,7 @@ def test_a_udp_client_of_a_host_port_finds_another_replica_and_hears_when_there_
             client.recv(4)
 
 
-def test_a_host_port_that_somebody_else_has_is_named_and_stays_theirs(pair: Pair) -> None:
+def test_a_host_port_in_use_is_reported_and_not_taken_over(pair: Pair) -> None:
     here, near = pair.hosts[0], pair.containers[0]
     ports = Ingress(8080, "tcp", 80, (near.address,)), Ingress(8081, "tcp", 80, (near.address,))
     with here.place.listen(8080) as theirs, near.listen() as ours:
@@ -246,7 +252,7 @@ def test_a_host_port_that_somebody_else_has_is_named_and_stays_theirs(pair: Pair
         here.place.listen(8080)
 
 
-def test_connections_to_a_host_port_outlive_the_agent_and_end_with_a_lost_host(pair: Pair) -> None:
+def test_connections_to_a_host_port_outlive_the_agent_and_close_when_a_host_is_lost(pair: Pair) -> None:
     here, far = pair.hosts[0], pair.containers[1]
     port = Ingress(8080, "tcp", 80, (far.address,))
     assert here.agent.apply(pair.published(port)) == ""
@@ -264,7 +270,7 @@ def test_connections_to_a_host_port_outlive_the_agent_and_end_with_a_lost_host(p
             client.sendall(b"x" * (1 << 24))
 
 
-def test_nothing_is_left_of_the_ports_of_an_agent_that_has_died(pair: Pair) -> None:
+def test_a_new_agent_removes_the_ports_of_a_crashed_one(pair: Pair) -> None:
     here = pair.hosts[0]
     rules = here.machine.run(["nft", "list", "ruleset"])
     assert here.agent.apply(pair.published(Ingress(8080, "tcp", 80, ()))) == ""
@@ -298,7 +304,7 @@ def test_host_ports_work_whatever_the_engine_does_to_the_firewall(pair: Pair, en
         assert answers()
 
 
-def test_a_bridge_that_the_engine_makes_anew_is_connected_at_once(pair: Pair) -> None:
+def test_a_recreated_bridge_is_connected_at_once(pair: Pair) -> None:
     ours = network(SHOP, 1)
     pair.hosts[0].ip(f"link delete {bridge(ours.id)}")
     pair.hosts[0].make_bridge(ours)
@@ -308,7 +314,7 @@ def test_a_bridge_that_the_engine_makes_anew_is_connected_at_once(pair: Pair) ->
 
 
 @pytest.mark.parametrize("loss", ["link delete gary0", "link delete n-00005409", "route flush dev n-00005409"])
-def test_what_somebody_removes_in_the_router_is_there_again(pair: Pair, loss: str) -> None:
+def test_deleted_router_devices_and_routes_are_restored(pair: Pair, loss: str) -> None:
     pair.hosts[0].in_router("ip", *loss.split())
     assert pair.hosts[0].agent.apply(pair.wanted()) == ""
     client, served = pair.connect()
@@ -316,7 +322,7 @@ def test_what_somebody_removes_in_the_router_is_there_again(pair: Pair, loss: st
         assert echoes(client, served)
 
 
-def test_a_leg_and_a_peer_that_somebody_changes_are_repaired_each_time(pair: Pair) -> None:
+def test_a_changed_veth_and_peer_are_repaired_each_time(pair: Pair) -> None:
     here, key = pair.hosts[0], b64encode(pair.wanted().peers[0].key).decode()
     for _ in range(2):
         assert here.agent.apply(pair.wanted()) == ""
@@ -327,7 +333,7 @@ def test_a_leg_and_a_peer_that_somebody_changes_are_repaired_each_time(pair: Pai
             end.close()
 
 
-def test_a_router_that_somebody_removes_is_there_again(pair: Pair) -> None:
+def test_a_deleted_router_namespace_is_restored(pair: Pair) -> None:
     pair.hosts[0].ip("netns delete gary")
     assert pair.hosts[0].agent.apply(pair.wanted()) == ""
     client, served = pair.connect()
@@ -350,7 +356,7 @@ def test_agents_on_one_host_do_not_disturb_each_other_and_leave_nothing(pair: Pa
         assert echoes(client, served)
     assert first.agent.apply(Wanted()) == ""
     links = first.machine.run(["ip", "-brief", "link"])
-    assert blog.id in links, "its bridge is the engine's"
+    assert blog.id in links, "the bridge belongs to the engine"
     assert port(blog.id, 51821) not in links
     assert port(network(SHOP, 1).id, 51820) not in links
     assert "gary" not in first.machine.run(["ip", "netns"])
@@ -358,7 +364,7 @@ def test_agents_on_one_host_do_not_disturb_each_other_and_leave_nothing(pair: Pa
 
 
 def test_agents_of_one_network_on_one_host_share_its_bridge(pair: Pair) -> None:
-    """Everybody reaches everybody, and a virtual address, too, whoever's container stands behind it."""
+    """Every container reaches every replica, directly and by virtual address, whichever agent runs it."""
     first, second = pair.hosts
     other = Agent(first.machine, NetworkSettings(bytes([9]) * 32, port=51821, namespace="gary-b"))
     other.start()
@@ -373,23 +379,23 @@ def test_agents_of_one_network_on_one_host_share_its_bridge(pair: Pair) -> None:
         for number, agent in enumerate((first.agent, second.agent, other)):
             ours = replace(network(SHOP, number + 1), virtual=virtual, names=(("db", (VIRTUAL,)),))
             assert agent.apply(Wanted((ours,), tuple(peer for peer in peers if peer is not peers[number]))) == ""
-        for asking in containers:
-            assert asking.addresses("db") == (VIRTUAL,)
+        for requester in containers:
+            assert requester.addresses("db") == (VIRTUAL,)
             for target in (VIRTUAL, replica.address):
-                with replica.listen() as listening, asking.connect(target) as client:
+                with replica.listen() as listening, requester.connect(target) as client:
                     served, _ = listening.accept()
                     with served:
                         assert echoes(client, served)
     other.stop()
 
 
-def test_nothing_is_in_the_way_on_a_host_with_all_programs(pair: Pair) -> None:
+def test_a_host_with_all_programs_has_no_obstacles(pair: Pair) -> None:
     pair.hosts[0].agent.apply(Wanted())
     assert pair.hosts[0].agent.apply(None) == ""
     assert "gary0" not in pair.hosts[0].machine.run(["ip", "-brief", "link"])
 
 
-def test_a_port_that_is_taken_is_named(pair: Pair) -> None:
+def test_a_tunnel_port_in_use_is_reported(pair: Pair) -> None:
     other = Agent(pair.hosts[0].machine, NetworkSettings(bytes([9]) * 32, namespace="gary-b"))
     other.start()
     blog = PrivateNetwork("0000b109", "10.130.32.0/20", ("10.130.32.16/28",))
@@ -414,23 +420,23 @@ def test_a_container_that_finds_the_router_gets_into_no_other_network(pair: Pair
             served.recv(6)
 
 
-def test_other_names_are_asked_of_the_hosts_resolvers_but_not_for_an_internal_network(pair: Pair) -> None:
+def test_external_names_go_to_the_hosts_resolvers_except_from_an_internal_network(pair: Pair) -> None:
     question = DNSRecord.question("example.com")
-    with pair.hosts[0].resolver() as resolver, pair.containers[0].datagrams() as asking:
-        asking.sendto(question.pack(), (router_of(network(SHOP, 1).subnets[0]), 53))
+    with pair.hosts[0].resolver() as resolver, pair.containers[0].datagrams() as requester:
+        requester.sendto(question.pack(), (router_of(network(SHOP, 1).subnets[0]), 53))
         asked, agent = resolver.recvfrom(1024)
         assert asked == question.pack()
         resolver.sendto(question.reply().pack(), agent)
-        assert asking.recv(1024) == question.reply().pack()
+        assert requester.recv(1024) == question.reply().pack()
         pair.hosts[0].agent.apply(pair.wanted(is_internal=True))
         assert pair.containers[0].ask("example.com").header.rcode == RCODE.NXDOMAIN
         assert pair.containers[0].addresses("db") == (VIRTUAL,)
 
 
-def test_the_containers_of_a_real_engine_reach_other_hosts_by_name_and_know_when_they_are_lost(
+def test_real_containers_reach_other_hosts_by_name_and_are_reset_when_those_are_lost(
     pair: Pair, engine: Engine
 ) -> None:
-    """Its firewall lets pass what has to, and its own name service hands their questions on."""
+    """Docker's firewall rules let the traffic pass, and its embedded DNS server forwards the queries."""
     names = (("db", (container(BLOG, 2),)),)
     ours, theirs = replace(network(BLOG, 1), names=names), network(BLOG, 2)
     assert pair.hosts[0].agent.apply(Wanted((ours,), (pair.hosts[1].peer(part(BLOG, 2)),))) == ""
@@ -444,7 +450,7 @@ def test_the_containers_of_a_real_engine_reach_other_hosts_by_name_and_know_when
         pair.hosts[1].machine.power_off()
         lost = replace(pair.hosts[1].peer(part(BLOG, 2)), is_lost=True)
         assert pair.hosts[0].agent.apply(Wanted((ours,), (lost,))) == ""
-        engine.ask("POST", f"/containers/{talking}/wait")  # it has only listened
+        engine.ask("POST", f"/containers/{talking}/wait")  # the container only reads, so only a reset makes it exit
         served.close()
 
 
@@ -456,8 +462,8 @@ def test_the_containers_of_a_real_engine_reach_their_neighbours_by_a_virtual_add
     assert pair.hosts[0].agent.apply(Wanted((ours,))) == ""
     create_network(engine, ours)
     start_container(engine, ours, "echo hello | nc -l -p 80", replica)
-    asking = start_container(engine, ours, 'until [ "$(nc db 80 </dev/null)" = hello ]; do sleep 0.1; done')
-    assert engine.ask("POST", f"/containers/{asking}/wait")["StatusCode"] == 0
+    requester = start_container(engine, ours, 'until [ "$(nc db 80 </dev/null)" = hello ]; do sleep 0.1; done')
+    assert engine.ask("POST", f"/containers/{requester}/wait")["StatusCode"] == 0
 
 
 @pytest.mark.parametrize("is_internal", [False, True])
@@ -473,20 +479,20 @@ def test_an_internal_network_of_a_real_engine_reaches_other_hosts_containers_and
     with pair.hosts[1].run_container(theirs, container(BLOG, 2)).listen() as inner, outside.listen() as outer:
         create_network(engine, ours)
         line = f"nc db 80 </dev/null && nc -w {2 if is_internal else PATIENCE_S:.0f} {outside.address} 80 </dev/null"
-        asking = start_container(engine, ours, line)
+        requester = start_container(engine, ours, line)
         inner.accept()[0].close()
         if not is_internal:
             outer.accept()[0].close()
-        assert (engine.ask("POST", f"/containers/{asking}/wait")["StatusCode"] == 0) is not is_internal
+        assert (engine.ask("POST", f"/containers/{requester}/wait")["StatusCode"] == 0) is not is_internal
 
 
 def start_container(engine: Engine, wanted: PrivateNetwork, line: str, address: str = "") -> str:
-    """Its id. It runs a line of shell."""
+    """Start a container that runs the shell command ``line``, and return its id."""
     name = bridge(wanted.id)
     request = {
         "Image": IMAGE,
         "Cmd": ["sh", "-c", line],
-        "OpenStdin": True,  # and nobody writes there
+        "OpenStdin": True,  # and nothing is written to it
         "HostConfig": {"NetworkMode": name, "Dns": [router_of(wanted.subnets[0])], "DnsSearch": [SEARCH_DOMAIN]},
         "NetworkingConfig": {"EndpointsConfig": {name: {"IPAMConfig": {"IPv4Address": address}}}},
     }

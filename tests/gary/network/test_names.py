@@ -1,4 +1,4 @@
-"""What containers hear of names, whatever they ask."""
+"""Tests how the DNS resolver answers, forwards or refuses containers' queries."""
 
 from __future__ import annotations
 
@@ -19,14 +19,19 @@ from gary.network.testing import BLOG, SHOP, container, network
 
 MANY = tuple(str(IPv4Address("10.130.17.0") + number) for number in range(40))
 NAMES = (("db", (container(SHOP, 1, 1), container(SHOP, 2))), ("db.1", (container(SHOP, 2),)), ("many", MANY))
-ASKER = container(SHOP, 1)
+CLIENT = container(SHOP, 1)
 CLOSED = container(BLOG, 1)
-"""In an internal network alone."""
+"""A container that is only in an internal network."""
 BOTH = container(BLOG, 1, 1)
 SEALED = container(BLOG, 1, 2)
-"""In an internal network alone, with one DNS server in that network and one outside."""
+"""A container that is only in an internal network, with one DNS server in that network and one outside."""
 BOTH_IN_SHOP = container(SHOP, 1, 2)
-OWN_NAMES = (("mail.example.com", (CLOSED,)), ("self", (BOTH_IN_SHOP, ASKER)), ("db.1", ()), ("link", (ASKER, CLOSED)))
+OWN_NAMES = (
+    ("mail.example.com", (CLOSED,)),
+    ("self", (BOTH_IN_SHOP, CLIENT)),
+    ("db.1", ()),
+    ("link", (CLIENT, CLOSED)),
+)
 KNOWN = Names(
     table(
         [
@@ -49,67 +54,69 @@ KNOWN = Names(
 )
 
 
-def decide(question: DNSRecord, asker: str, *, is_tcp: bool = False) -> DNSRecord | list[str]:
-    """The response, or the servers that the question is forwarded to."""
-    answer = KNOWN.answer(Query(bytes(question.pack()), is_tcp=is_tcp), asker)
+def decide(question: DNSRecord, client: str, *, is_tcp: bool = False) -> DNSRecord | list[str]:
+    """Return the response, or the servers that the query is forwarded to."""
+    answer = KNOWN.answer(Query(bytes(question.pack()), is_tcp=is_tcp), client)
     return answer if isinstance(answer, list) else DNSRecord.parse(answer)
 
 
-def ask(name: str, kind: str = "A", asker: str = ASKER) -> DNSRecord | None:
-    answer = decide(DNSRecord.question(name, kind), asker)
+def ask(name: str, kind: str = "A", client: str = CLIENT) -> DNSRecord | None:
+    answer = decide(DNSRecord.question(name, kind), client)
     return None if isinstance(answer, list) else answer
 
 
-def first_addresses(name: str, asker: str) -> set[str]:
+def first_addresses(name: str, client: str) -> set[str]:
     questions = (DNSRecord(DNSHeader(id=number), q=DNSRecord.question(name).q) for number in range(1, 7))
-    return {str(decide(question, asker).rr[0].rdata) for question in questions}
+    return {str(decide(question, client).rr[0].rdata) for question in questions}
 
 
 @pytest.mark.parametrize("name", ["db", "DB", "db.", f"db.{SEARCH_DOMAIN}"])
-def test_a_known_name_has_its_addresses_for_a_second(name: str) -> None:
+def test_a_known_name_resolves_with_a_ttl_of_one_second(name: str) -> None:
     answer = ask(name)
     assert answer is not None
     assert {str(record.rdata) for record in answer.rr} == set(dict(NAMES)["db"])
     assert {record.ttl for record in answer.rr} == {1}
 
 
-def test_each_address_comes_first_now_and_then() -> None:
-    assert first_addresses("db", ASKER) == set(dict(NAMES)["db"])
-    assert first_addresses("link", BOTH) == {ASKER, CLOSED}
+def test_the_order_of_addresses_rotates() -> None:
+    assert first_addresses("db", CLIENT) == set(dict(NAMES)["db"])
+    assert first_addresses("link", BOTH) == {CLIENT, CLOSED}
 
 
-def test_the_askers_own_address_always_comes_first_whichever_of_its_networks_it_asks_from() -> None:
+def test_the_clients_own_address_comes_first_from_any_of_its_networks() -> None:
     assert first_addresses("db", container(SHOP, 1, 1)) == {container(SHOP, 1, 1)}
     assert first_addresses("self", BOTH_IN_SHOP) == first_addresses("self", BOTH) == {BOTH_IN_SHOP}
 
 
-def test_a_containers_address_has_a_name_for_those_in_its_network() -> None:
-    def reverse(address: str, asker: str) -> tuple[int, list[str]]:
-        answer = ask(IPv4Address(address).reverse_pointer, "PTR", asker)
+def test_reverse_lookups_work_only_within_the_containers_network() -> None:
+    def reverse(address: str, client: str) -> tuple[int, list[str]]:
+        answer = ask(IPv4Address(address).reverse_pointer, "PTR", client)
         assert answer is not None
         return answer.header.rcode, [str(record.rdata) for record in answer.rr]
 
     named = RCODE.NOERROR, ["shop-db-1.shop_default."]
-    assert reverse(container(SHOP, 2), ASKER) == reverse(container(SHOP, 2), BOTH) == named
+    assert reverse(container(SHOP, 2), CLIENT) == reverse(container(SHOP, 2), BOTH) == named
     assert reverse(container(SHOP, 2), CLOSED) == (RCODE.NXDOMAIN, [])
-    assert reverse(container(SHOP, 3), ASKER) == (RCODE.NXDOMAIN, []), "its name is too long for DNS"
+    assert reverse(container(SHOP, 3), CLIENT) == (RCODE.NXDOMAIN, []), "its name is too long for DNS"
 
 
 @pytest.mark.parametrize(
-    ("name", "kind", "asker", "code"),
+    ("name", "kind", "client", "code"),
     [
-        ("db", "AAAA", ASKER, RCODE.NOERROR),
-        ("db", "MX", ASKER, RCODE.NOERROR),
+        ("db", "AAAA", CLIENT, RCODE.NOERROR),
+        ("db", "MX", CLIENT, RCODE.NOERROR),
         ("db.1", "A", BOTH, RCODE.NOERROR),
-        (SEARCH_DOMAIN, "A", ASKER, RCODE.NXDOMAIN),
-        (f"nothing.{SEARCH_DOMAIN}", "AAAA", ASKER, RCODE.NXDOMAIN),
-        ("18.16.130.10.in-addr.arpa", "PTR", ASKER, RCODE.NXDOMAIN),
+        (SEARCH_DOMAIN, "A", CLIENT, RCODE.NXDOMAIN),
+        (f"nothing.{SEARCH_DOMAIN}", "AAAA", CLIENT, RCODE.NXDOMAIN),
+        ("18.16.130.10.in-addr.arpa", "PTR", CLIENT, RCODE.NXDOMAIN),
         ("db", "A", CLOSED, RCODE.NXDOMAIN),
         ("example.com", "A", CLOSED, RCODE.NXDOMAIN),
     ],
 )
-def test_what_is_not_there_is_answered_at_once(name: str, kind: str, asker: str, code: int) -> None:
-    answer = ask(name, kind, asker)
+def test_missing_names_and_records_are_answered_without_forwarding(
+    name: str, kind: str, client: str, code: int
+) -> None:
+    answer = ask(name, kind, client)
     assert answer is not None
     assert (answer.header.rcode, answer.rr) == (code, [])
 
@@ -117,13 +124,13 @@ def test_what_is_not_there_is_answered_at_once(name: str, kind: str, asker: str,
 @pytest.mark.parametrize(
     "name", ["example.com", "1.1.1.1.in-addr.arpa", "db.example.com", "nas", ".", "x.in-addr.arpa"]
 )
-def test_other_names_are_for_others(name: str) -> None:
+def test_external_names_are_forwarded(name: str) -> None:
     assert ask(name) is None
 
 
-def test_who_is_in_an_open_network_too_may_ask_outside_and_is_answered_by_its_own_resolvers() -> None:
+def test_a_client_that_is_also_in_a_non_internal_network_uses_its_own_resolvers() -> None:
     assert decide(DNSRecord.question("example.com"), BOTH) == ["192.0.2.53"]
-    assert decide(DNSRecord.question("example.com"), ASKER) == []
+    assert decide(DNSRecord.question("example.com"), CLIENT) == []
 
 
 def test_an_internal_network_forwards_only_to_servers_within_it() -> None:
@@ -131,14 +138,14 @@ def test_an_internal_network_forwards_only_to_servers_within_it() -> None:
 
 
 @pytest.mark.parametrize("name", ["18.16.130.10.in-addr.arpa", "18.32.130.10.in-addr.arpa"])
-def test_nobody_outside_hears_of_any_network_that_the_asker_is_in(name: str) -> None:
-    answer = ask(name, "PTR", asker=BOTH)
+def test_reverse_lookups_for_the_clients_networks_are_not_forwarded(name: str) -> None:
+    answer = ask(name, "PTR", client=BOTH)
     assert answer is not None
     assert answer.header.rcode == RCODE.NXDOMAIN
 
 
-def test_a_containers_own_name_may_be_one_that_others_know_otherwise() -> None:
-    answer = ask("mail.example.com", asker=BOTH)
+def test_a_name_defined_for_one_container_overrides_dns_only_for_it() -> None:
+    answer = ask("mail.example.com", client=BOTH)
     assert answer is not None
     assert [str(record.rdata) for record in answer.rr] == [CLOSED]
     assert ask("mail.example.com") is None
@@ -148,26 +155,26 @@ def test_a_containers_own_name_may_be_one_that_others_know_otherwise() -> None:
     ("edns_size", "is_tcp", "count"),
     [(0, False, 30), (100, False, 29), (600, False, 35), (1232, False, 40), (0, True, 40)],
 )
-def test_an_answer_has_the_records_that_fit_and_says_if_there_are_more(
+def test_an_answer_has_the_records_that_fit_and_sets_the_truncation_flag(
     edns_size: int, is_tcp: bool, count: int
 ) -> None:
     question = DNSRecord.question("many")
     if edns_size:
         question.add_ar(EDNS0(udp_len=edns_size))
-    answer = decide(question, ASKER, is_tcp=is_tcp)
+    answer = decide(question, CLIENT, is_tcp=is_tcp)
     assert (len(answer.rr), answer.header.tc, str(answer.q.qname)) == (count, count < len(MANY), "many.")
     assert [record.rtype for record in answer.ar] == ([QTYPE.OPT] if edns_size else [])
 
 
-def test_who_is_in_no_network_is_refused() -> None:
+def test_a_client_outside_all_networks_is_refused() -> None:
     with pytest.raises(BadQuery, match=r"192\.0\.2\.1 is not in any private network") as refused:
-        ask("db", asker="192.0.2.1")
+        ask("db", client="192.0.2.1")
     assert DNSRecord.parse(refused.value.response).header.rcode == RCODE.REFUSED
 
 
 def answered(question: bytes) -> bytes | None:
     try:
-        answer = KNOWN.answer(Query(question, is_tcp=False), ASKER)
+        answer = KNOWN.answer(Query(question, is_tcp=False), CLIENT)
     except BadQuery as bad:
         return bad.response
     return answer if isinstance(answer, bytes) else None
@@ -191,7 +198,7 @@ def test_a_question_with_any_byte_changed_is_answered_or_refused(data: st.DataOb
         DNSRecord.parse(answer)
 
 
-def test_answers_are_not_answered() -> None:
+def test_responses_are_not_answered() -> None:
     with pytest.raises(BadQuery) as refused:
         Query(bytes(DNSRecord(DNSHeader(qr=1)).pack()), is_tcp=False)
     assert refused.value.response == b""

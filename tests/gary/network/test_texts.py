@@ -1,4 +1,4 @@
-"""What the programs that change a host's network are told, and how what they say is read."""
+"""Tests the input generated for ``nft``, ``ip`` and ``wg``, the parsing of their output, and validation."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ PEER = Peer(bytes(range(32)), "192.0.2.1:51820", (part(SHOP, 2), part(BLOG, 2)))
 
 
 def rules(wanted: Wanted, chain: str) -> list[str]:
-    """What a chain has, without what is the same for all."""
+    """Return the rules of a chain, without its hook line."""
     text = ruleset(wanted).partition(f"chain {chain} {{")[2].partition("\n    }")[0]
     return [line.strip() for line in text.splitlines() if line.strip() and "hook" not in line]
 
@@ -56,7 +56,7 @@ def test_only_addresses_of_one_network_reach_each_other() -> None:
     assert rules(Wanted(), "passing") == []
 
 
-def test_lost_hosts_and_names_without_replicas_refuse() -> None:
+def test_traffic_to_lost_hosts_and_to_services_without_replicas_is_rejected() -> None:
     idle = replace(network(SHOP, 1), virtual=(VirtualAddress("10.130.31.250", ()),))
     refusal = "ip daddr { 10.130.16.32/28, 10.130.31.250/32, 10.130.32.32/28 } reject"
     passing = rules(Wanted((idle,), (replace(PEER, is_lost=True),)), "passing")
@@ -110,7 +110,7 @@ TO_HOST = IPv4Interface("198.18.0.1/31")
 WANTED = wanted_devices([network(SHOP, 1)], "gary0", 1420, TO_HOST)
 
 
-def test_a_router_that_is_as_it_ought_to_be_is_left_alone() -> None:
+def test_a_correctly_configured_router_is_left_alone() -> None:
     assert changes(WANTED, WANTED) == []
 
 
@@ -152,7 +152,7 @@ def test_devices_are_read() -> None:
     assert present_devices("[]", "[]") == Devices()
 
 
-def test_what_other_agents_on_the_host_have_of_a_network_is_not_behind_the_tunnel() -> None:
+def test_subnets_of_other_agents_on_the_host_bypass_the_tunnel() -> None:
     neighbour = Peer(bytes(32), "192.0.2.9:51821", (part(BLOG, 3), part(SHOP, 3)))
     wanted = Wanted((network(SHOP, 1),), (PEER, neighbour))
     merged = with_local_peers(wanted, [neighbour])
@@ -163,7 +163,7 @@ def test_what_other_agents_on_the_host_have_of_a_network_is_not_behind_the_tunne
     assert "drop" not in neighbour_rules(wanted, [])
 
 
-def test_routes_that_give_way_to_all_others_take_nothing() -> None:
+def test_default_and_very_broad_routes_do_not_count_as_taken() -> None:
     routes = [("default", "eth0"), ("10.0.0.0/8", "wg0"), ("10.130.0.0/16", "wg0"), ("fd00::/64", "eth0")]
     routes += [("10.130.16.0/20", "gary-00005409"), ("10.131.0.1", "gary-51820h")]
     assert taken(json.dumps([{"dst": target, "dev": device} for target, device in routes])) == [
@@ -173,7 +173,7 @@ def test_routes_that_give_way_to_all_others_take_nothing() -> None:
     ]
 
 
-def test_a_peer_that_is_heard_of_stays_where_the_tunnel_knows_it() -> None:
+def test_a_connected_peer_keeps_the_endpoint_that_wireguard_knows() -> None:
     settings, key = NetworkSettings(bytes(32)), key_text(PEER.key)
     rows = [
         [name, "(none)", PEER.endpoint, "(none)", at_s, "0", "0", "25"] for name, at_s in ((key, "1000"), ("b=", "0"))
@@ -216,21 +216,21 @@ def test_a_peer_that_is_heard_of_stays_where_the_tunnel_knows_it() -> None:
         replace(network(SHOP, 1), clients=(Client(container(SHOP, 1), resolvers=("dns.example.com",)),)),
     ],
 )
-def test_what_makes_no_sense_is_left_out(bad: Peer | PrivateNetwork) -> None:
+def test_invalid_peers_and_networks_are_ignored(bad: Peer | PrivateNetwork) -> None:
     good = Wanted((network(BLOG, 1),), (PEER, replace(PEER, endpoint="[2001:db8::1]:51820")))
     assert checked(good) == (good, [])
     if isinstance(bad, Peer):
-        sound, faults = checked(replace(good, peers=(*good.peers, bad)))
+        valid, faults = checked(replace(good, peers=(*good.peers, bad)))
     else:
-        sound, faults = checked(replace(good, networks=(*good.networks, bad)))
-    assert (sound, len(faults)) == (good, 1)
+        valid, faults = checked(replace(good, networks=(*good.networks, bad)))
+    assert (valid, len(faults)) == (good, 1)
 
 
-def test_a_port_of_the_host_leads_to_the_first_that_wants_it() -> None:
+def test_a_host_port_goes_to_the_first_service_that_publishes_it() -> None:
     first, second = Ingress(80, "tcp", 8080, ()), Ingress(80, "tcp", 8081, ())
     wanted = Wanted((replace(network(SHOP, 1), ingress=(first,)), replace(network(BLOG, 1), ingress=(second,))))
-    sound, faults = checked(wanted)
-    assert [network.ingress for network in sound.networks] == [(first,), ()]
+    valid, faults = checked(wanted)
+    assert [network.ingress for network in valid.networks] == [(first,), ()]
     assert faults == ["TCP port 80 is already published by another service"]
 
 
@@ -238,15 +238,15 @@ TEXT = st.one_of(st.text(max_size=20), st.from_regex(r"10\.130\.16\.[0-9]{1,3}(/
 
 
 @given(TEXT, TEXT, TEXT, TEXT)
-def test_nothing_that_others_say_becomes_a_command(id: str, addresses: str, subnet: str, virtual: str) -> None:
-    said = PrivateNetwork(id, addresses, (subnet,), virtual=(VirtualAddress(virtual, (virtual,)),))
-    sound, _ = checked(
-        Wanted((said, replace(network(SHOP, 1), virtual=said.virtual)), (replace(PEER, subnets=(subnet,)),))
+def test_input_from_other_nodes_cannot_inject_commands(id: str, addresses: str, subnet: str, virtual: str) -> None:
+    untrusted = PrivateNetwork(id, addresses, (subnet,), virtual=(VirtualAddress(virtual, (virtual,)),))
+    valid, _ = checked(
+        Wanted((untrusted, replace(network(SHOP, 1), virtual=untrusted.virtual)), (replace(PEER, subnets=(subnet,)),))
     )
-    for network_ in sound.networks:
+    for network_ in valid.networks:
         words = {network_.id, network_.addresses, *network_.subnets, *(address.address for address in network_.virtual)}
         assert not set("".join(words)) - set(string.hexdigits + "./")
-    assert not set("".join(subnet for peer in sound.peers for subnet in peer.subnets)) - set(string.digits + "./")
+    assert not set("".join(subnet for peer in valid.peers for subnet in peer.subnets)) - set(string.digits + "./")
 
 
 async def test_a_port_that_another_program_has_is_an_obstacle() -> None:

@@ -1,4 +1,4 @@
-"""One real engine for all tests of this directory that want one."""
+"""Provides one real Docker engine that the tests in this directory share."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The runtimes that come with Gary keep the contract: memory, process, and docker on a real engine."""
+"""Runs the runtime contract against the built-in runtimes: memory, process, and docker on a real engine."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ from tests.engines.engines import IMAGE, Engine
 
 
 class Clock:
-    """Each look is a moment later, so that no two runs start at the same time."""
+    """A clock that advances on every call, so that no two runs have the same start time."""
 
     def __init__(self) -> None:
         self.now = 1000.0
@@ -73,8 +73,8 @@ class TestProcess(RuntimeContract, ExecutionContract):
     @pytest.fixture
     async def bench(self, tmp_path: Path) -> AsyncIterator[Bench]:
         async def crash(container: Container) -> None:
-            # The program, as soon as there is one, and not the shell that leads its session.
-            while len(processes := linux_processes.marked(container.id)) < 2:  # noqa: ASYNC110 - /proc tells nobody anything
+            # Wait for the program itself. The first process is the shell that leads its session.
+            while len(processes := linux_processes.marked(container.id)) < 2:  # noqa: ASYNC110 - /proc must be polled
                 await asyncio.sleep(0.005)
             linux_processes.send(processes[-1], signal.SIGKILL)
 
@@ -82,7 +82,7 @@ class TestProcess(RuntimeContract, ExecutionContract):
             command = (sys.executable, "-c", LISTEN, str(port))
             return Service(name="web", runtime=RuntimeName.PROCESS, command=command)
 
-        [port] = free_ports(1)  # None of those that the kernel gives to connections of other tests meanwhile.
+        [port] = free_ports(1)  # Not an ephemeral port, which a connection of another test could take.
         bench = Bench(
             lambda: ProcessRuntime(tmp_path),
             Service(name="web", runtime=RuntimeName.PROCESS, command=("sleep", "600")),

@@ -1,4 +1,4 @@
-"""What only a real engine can show: that every field of a service arrives, and what happens when the engine goes."""
+"""Tests the Docker runtime on real and fake engines: networks, service fields, volumes, pulls and engine failures."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def inspected(engine: Engine, container: Container) -> dict[str, Any]:
 
 @pytest.mark.engine
 class TestNetworks:
-    async def test_containers_of_one_private_network_reach_each_other_and_ask_its_router_for_names(
+    async def test_containers_on_a_private_network_reach_each_other_and_use_its_router_for_dns(
         self, engine: Engine, bench: Bench
     ) -> None:
         runtime = bench.open()
@@ -61,10 +61,10 @@ class TestNetworks:
         asking = bench.shell(f"cat /etc/resolv.conf; ping -c 1 -w 5 {place.address}", network_mode="bridge")
         second = replace(bench.request(asking, index=1), attachments=(replace(place, address="10.131.16.35"),))
         started = await runtime.start(first)
-        said = (await written(runtime, await runtime.start(second)))["stdout"].decode()
-        assert "1 packets received" in said
-        assert "nameserver 127.0.0.11" in said
-        assert "search gary.internal" in said
+        output = (await written(runtime, await runtime.start(second)))["stdout"].decode()
+        assert "1 packets received" in output
+        assert "nameserver 127.0.0.11" in output
+        assert "search gary.internal" in output
         assert inspected(engine, started)["HostConfig"]["Dns"] == ["10.131.16.33"]
         assert inspected(engine, started)["Config"]["Hostname"] == default_host_name(first.name)
 
@@ -84,14 +84,14 @@ class TestNetworks:
         opened = Attachment("00000002", "10.134.32.0/20", "10.134.32.32/28", "10.134.32.34", "b.internal", 1400)
         request = bench.request(bench.shell("ip route; ip address", network_mode="bridge"))
         request = replace(request, attachments=(closed, opened))
-        said = (await written(runtime, await runtime.start(request)))["stdout"].decode()
-        assert "inet 10.134.16.34/20" in said
-        assert "inet 10.134.32.34/20" in said
-        assert "default via 10.134.32.32" in said, "an internal network is no way out"
+        output = (await written(runtime, await runtime.start(request)))["stdout"].decode()
+        assert "inet 10.134.16.34/20" in output
+        assert "inet 10.134.32.34/20" in output
+        assert "default via 10.134.32.32" in output, "an internal network has no default route"
         (container,) = await runtime.containers(bench.node)
         assert inspected(engine, container)["HostConfig"]["Dns"] == ["10.134.16.33"]
         again = await runtime.start(request)
-        assert again.id == container.id, "what has ended joins no network twice"
+        assert again.id == container.id, "an exited container is not connected to its networks again"
 
     async def test_the_engine_does_not_answer_a_reserved_name_with_another_containers_hostname(
         self, bench: Bench
@@ -110,7 +110,7 @@ class TestNetworks:
             await runtime.stop(started.id, 0)
         assert answered == [True, False, False]
 
-    async def test_a_network_whose_first_container_has_not_started_is_not_removed_on_older_news(
+    async def test_a_network_is_not_removed_while_its_first_container_has_not_started(
         self, engine: Engine, bench: Bench
     ) -> None:
         runtime = bench.open()
@@ -121,22 +121,22 @@ class TestNetworks:
         await runtime.keep_networks([])
         assert (await runtime.start(request)).state is ContainerState.RUNNING
 
-    async def test_a_network_for_which_another_agents_container_was_made_is_not_removed(
+    async def test_a_network_used_by_another_agents_created_container_is_not_removed(
         self, engine: Engine, bench: Bench
     ) -> None:
-        one, other = bench.open(), bench.open()
+        first, other = bench.open(), bench.open()
         assert isinstance(other, NetworkRuntime)
         place = Attachment("9b0cad1e", "10.135.16.0/20", "10.135.16.32/28", "10.135.16.34", "gary.internal", 1400)
         request = replace(bench.request(network_mode="bridge"), attachments=(place,))
-        created = await one.create(request)
+        created = await first.create(request)
         await other.keep_networks([])
         assert "gary-9b0cad1e" in networks(engine)
-        assert (await one.start(request)).id == created.id
+        assert (await first.start(request)).id == created.id
         theirs = replace(place, subnet="10.135.16.48/28", address="10.135.16.50")
         started = await other.start(replace(bench.request(network_mode="bridge", index=1), attachments=(theirs,)))
         assert place.network in "".join(inspected(engine, started)["NetworkSettings"]["Networks"])
 
-    async def test_a_network_that_has_moved_to_other_addresses_is_made_anew(self, engine: Engine, bench: Bench) -> None:
+    async def test_a_network_is_recreated_when_its_addresses_change(self, engine: Engine, bench: Bench) -> None:
         runtime = bench.open()
         for block in ("10.132.16", "10.132.32"):
             place = Attachment("4e5f6071", f"{block}.0/20", f"{block}.16/28", f"{block}.18", "gary.internal", 1400)
@@ -152,7 +152,7 @@ def networks(engine: Engine) -> list[str]:
 
 @pytest.mark.engine
 class TestFields:
-    async def test_everything_about_the_process_arrives(self, engine: Engine, bench: Bench) -> None:
+    async def test_all_process_settings_reach_the_engine(self, engine: Engine, bench: Bench) -> None:
         check = Healthcheck(("CMD", "true"), interval_s=1.5, timeout_s=2, retries=4, start_period_s=3)
         started = await bench.open().start(
             bench.request(
@@ -193,7 +193,7 @@ class TestFields:
         assert host["ShmSize"] == 96 << 20
         assert host["RestartPolicy"]["Name"] == "no"
 
-    async def test_mounts_arrive_and_volumes_outlive_their_container(
+    async def test_mounts_are_applied_and_volumes_outlive_their_container(
         self, engine: Engine, bench: Bench, tmp_path: Path
     ) -> None:
         runtime = bench.open()
@@ -247,7 +247,7 @@ class TestFields:
             {"user": "nobody-by-that-name"},
         ],
     )
-    async def test_what_the_engine_would_ignore_or_cannot_do_is_refused_and_leaves_nothing(
+    async def test_unsupported_settings_are_refused_and_leave_no_container(
         self, bench: Bench, changes: dict[str, Any]
     ) -> None:
         runtime = bench.open()
@@ -257,8 +257,8 @@ class TestFields:
 
 
 @pytest.mark.engine
-class TestStrangers:
-    async def test_a_container_that_somebody_made_by_hand_is_left_alone(self, engine: Engine, bench: Bench) -> None:
+class TestForeignContainers:
+    async def test_a_manually_created_container_is_left_alone(self, engine: Engine, bench: Bench) -> None:
         name = bench.request().name
         created = engine.ask("POST", f"/containers/create?name={name}", {"Image": IMAGE, "Cmd": ["sleep", "600"]})
         try:
@@ -268,7 +268,7 @@ class TestStrangers:
         finally:
             engine.ask("DELETE", f"/containers/{created['Id']}?force=1")
 
-    async def test_what_somebody_runs_from_an_image_that_was_made_of_a_container_is_theirs(
+    async def test_a_container_run_from_a_commit_of_a_gary_container_is_not_listed(
         self, engine: Engine, bench: Bench
     ) -> None:
         runtime = bench.open()
@@ -282,7 +282,7 @@ class TestStrangers:
             engine.ask("DELETE", f"/containers/{created['Id']}?force=1")
             engine.remove_tag(image)
 
-    async def test_a_container_that_somebody_renames_is_theirs_from_then_on(self, engine: Engine, bench: Bench) -> None:
+    async def test_a_renamed_container_is_no_longer_managed(self, engine: Engine, bench: Bench) -> None:
         runtime = bench.open()
         theirs = await runtime.start(bench.request())
         try:
@@ -293,7 +293,7 @@ class TestStrangers:
             assert list(await runtime.containers(bench.node)) == []
             ours = await runtime.start(bench.request())
             assert list(await runtime.containers(bench.node)) == [ours]
-            await runtime.stop(theirs.id, 0)  # as whoever has an older list would
+            await runtime.stop(theirs.id, 0)  # as a caller with an outdated container list would
             assert inspected_state(engine, theirs.id) == "running"
         finally:
             engine.ask("DELETE", f"/containers/{theirs.id}?force=1")
@@ -310,7 +310,7 @@ class TestStrangers:
         again = await runtime.start(bench.request())
         assert (again.id, again.state) == (created["Id"], ContainerState.RUNNING)
 
-    async def test_one_that_was_restarted_by_hand_is_seen_as_a_new_run(self, engine: Engine, bench: Bench) -> None:
+    async def test_a_manually_restarted_container_is_seen_as_a_new_run(self, engine: Engine, bench: Bench) -> None:
         runtime = bench.open()
         first = await runtime.start(bench.request())
         waiting = asyncio.create_task(
@@ -326,7 +326,7 @@ DATA = Mount(MountType.VOLUME, "", "/data")
 
 @pytest.mark.engine
 class TestVolumes:
-    async def test_a_volume_that_the_image_declares_goes_along_to_the_successor(
+    async def test_a_volume_that_the_image_declares_is_reused_by_the_replacement(
         self, engine: Engine, bench: Bench
     ) -> None:
         runtime = bench.open()
@@ -344,10 +344,10 @@ class TestVolumes:
             engine.remove_tag(image)
 
     @pytest.mark.parametrize("is_restarted", [False, True])
-    async def test_a_container_that_gary_0_1_made_hands_on_its_volumes(
+    async def test_the_replacement_of_a_gary_0_1_container_reuses_its_volumes(
         self, engine: Engine, bench: Bench, is_restarted: bool
     ) -> None:
-        older = made_by_0_1(engine, bench.request(mounts=(DATA,)))
+        older = create_as_0_1(engine, bench.request(mounts=(DATA,)))
         engine.ask("POST", f"/containers/{older.id}/start")
         runtime = bench.open()
         successor = bench.request(mounts=(DATA,), generation="2", fingerprint="b")
@@ -357,24 +357,22 @@ class TestVolumes:
         newer = await (bench.open() if is_restarted else runtime).start(successor)
         assert volume_at(engine, newer, "/data") == older.volumes["/data"]
 
-    async def test_a_container_that_gary_0_1_made_and_that_is_removed_leaves_its_volumes_to_the_next(
-        self, engine: Engine, bench: Bench
-    ) -> None:
-        older = made_by_0_1(engine, bench.request(mounts=(DATA,)))
+    async def test_the_volumes_of_a_removed_gary_0_1_container_are_reused(self, engine: Engine, bench: Bench) -> None:
+        older = create_as_0_1(engine, bench.request(mounts=(DATA,)))
         engine.ask("POST", f"/containers/{older.id}/start")
         runtime = bench.open()
         await runtime.stop(older.id, 0)
         newer = await runtime.start(bench.request(mounts=(DATA,)))
         assert volume_at(engine, newer, "/data") == older.volumes["/data"]
 
-    async def test_what_gary_0_1_created_to_replace_a_container_gets_the_volumes_of_that(
+    async def test_a_replacement_created_by_gary_0_1_gets_the_old_containers_volumes(
         self, engine: Engine, bench: Bench
     ) -> None:
-        older = made_by_0_1(engine, bench.request(mounts=(DATA,)))
+        older = create_as_0_1(engine, bench.request(mounts=(DATA,)))
         engine.ask("POST", f"/containers/{older.id}/start")
         successor = bench.request(mounts=(DATA,), generation="2", fingerprint="b")
         successor = replace(successor, name=f"{successor.name}-b")
-        made_by_0_1(engine, successor)
+        create_as_0_1(engine, successor)
         runtime = bench.open()
         await runtime.stop(older.id, 0)
         newer = await runtime.start(successor)
@@ -390,9 +388,7 @@ class TestVolumes:
         newer = await runtime.start(bench.request(mounts=(DATA,)))
         assert volume_at(engine, newer, "/data") == volume
 
-    async def test_who_renames_a_container_keeps_its_anonymous_volumes_to_themselves(
-        self, engine: Engine, bench: Bench
-    ) -> None:
+    async def test_a_renamed_container_keeps_its_anonymous_volumes(self, engine: Engine, bench: Bench) -> None:
         runtime = bench.open()
         theirs = await runtime.start(bench.request(mounts=(DATA,)))
         engine.ask("POST", f"/containers/{theirs.id}/rename?name=kept-{bench.deployment}")
@@ -427,22 +423,22 @@ class TestVolumes:
 
 
 @dataclass(frozen=True, slots=True)
-class Former:
-    """A container that Gary 0.1 has made, and its volumes by where they are mounted."""
+class OldContainer:
+    """A container created by Gary 0.1, with its volume names by mount target."""
 
     id: str
     volumes: Mapping[str, str]
 
 
-def made_by_0_1(engine: Engine, request: StartRequest) -> Former:
-    """Create a container as Gary 0.1 does, which left it to the engine to make volumes."""
+def create_as_0_1(engine: Engine, request: StartRequest) -> OldContainer:
+    """Create a container as Gary 0.1 does, which lets the engine create the volumes."""
     created = engine.ask("POST", f"/containers/create?name={request.name}", api.configuration(request, (1, 41)))
     mounts = engine.ask("GET", f"/containers/{created['Id']}/json")["Mounts"]
-    return Former(created["Id"], {mount["Destination"]: mount["Name"] for mount in mounts})
+    return OldContainer(created["Id"], {mount["Destination"]: mount["Name"] for mount in mounts})
 
 
 def volume_at(engine: Engine, container: Container, target: str) -> str:
-    """The name of the volume that is mounted there."""
+    """Return the name of the volume that is mounted at ``target``."""
     (name,) = [mount["Name"] for mount in inspected(engine, container)["Mounts"] if mount["Destination"] == target]
     return str(name)
 
@@ -454,7 +450,7 @@ def inspected_state(engine: Engine, container_id: str) -> str:
 
 @pytest.mark.engine
 class TestReasons:
-    async def test_one_that_needed_too_much_memory_says_so(self, bench: Bench) -> None:
+    async def test_an_out_of_memory_kill_is_given_as_the_reason(self, bench: Bench) -> None:
         runtime = bench.open()
         hungry = bench.shell("tail /dev/zero", resources=Resources(limit_memory_bytes=16 << 20))
         await runtime.start(bench.request(hungry))
@@ -464,8 +460,8 @@ class TestReasons:
 
 
 @pytest.mark.engine
-class TestAbsence:
-    async def test_an_engine_that_goes_and_comes_back_is_used_again(self) -> None:
+class TestEngineRestart:
+    async def test_a_restarted_engine_is_used_again(self) -> None:
         require_engines()
         with single_engine() as engine:
             bench = bench_on(engine)
@@ -489,7 +485,7 @@ class TestAbsence:
 
 
 class TestNoEngine:
-    """What happens where an engine should be and is not; needs none."""
+    """Tests for an engine URL that does not lead to an engine. They need no real engine."""
 
     async def failure(self, url: str) -> str:
         runtime = DockerRuntime(url)
@@ -507,13 +503,13 @@ class TestNoEngine:
             await runtime.close()
         return str(failure.value)
 
-    async def test_a_socket_that_is_not_there(self, tmp_path: Path) -> None:
+    async def test_a_missing_socket_is_reported(self, tmp_path: Path) -> None:
         assert "No such file" in await self.failure(f"unix://{tmp_path}/none.sock")
 
-    async def test_an_address_that_is_none(self) -> None:
+    async def test_an_invalid_url_is_reported(self) -> None:
         assert "invalid engine URL" in await self.failure("no such thing")
 
-    async def test_a_port_where_nobody_listens(self) -> None:
+    async def test_a_closed_port_is_reported(self) -> None:
         with socket.create_server(("127.0.0.1", 0)) as server:
             port = server.getsockname()[1]
         assert "Cannot connect" in await self.failure(f"tcp://127.0.0.1:{port}")
@@ -529,7 +525,7 @@ class TestNoEngine:
             b"HTTP/1.1 404 Not Found\r\nContent-Type: text/html\r\nContent-Length: 3\r\n\r\nno!",
         ],
     )
-    async def test_something_else_answers(self, tmp_path: Path, answer: bytes) -> None:
+    async def test_a_server_that_is_not_an_engine_is_reported(self, tmp_path: Path, answer: bytes) -> None:
         async def talk(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             with suppress(ConnectionError, asyncio.IncompleteReadError):
                 await reader.readuntil(b"\r\n\r\n")
@@ -541,7 +537,7 @@ class TestNoEngine:
             await self.failure(f"unix://{tmp_path}/other.sock")
 
     @pytest.mark.parametrize("answer", [b"[" * 100_000, b'{"Id": "x", "Name": "x", "Config": {}, "State": {}}'])
-    async def test_it_says_its_version_and_then_nonsense(self, tmp_path: Path, answer: bytes) -> None:
+    async def test_invalid_responses_after_a_valid_version_are_reported(self, tmp_path: Path, answer: bytes) -> None:
         async def talk(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             with suppress(ConnectionError, asyncio.IncompleteReadError):
                 while True:
@@ -564,10 +560,7 @@ class TestNoEngine:
 
 
 class FakeEngine:
-    """An engine that has no image and whose registry does not answer; it counts the pulls, and the logs that it sends.
-
-    These have no end either.
-    """
+    """A fake engine without images whose pulls and log streams hang. It counts the requests for both."""
 
     def __init__(self) -> None:
         self.pulls = self.logs = 0
@@ -603,21 +596,21 @@ class FakeEngine:
         writer.close()
 
     def other(self, head: bytes, body: bytes) -> tuple[bytes, bytes]:
-        """The status and the body that answer any other question."""
+        """Return the status and body of the response to any other request."""
         return b"200 OK", b'{"ApiVersion": "1.41"}'
 
     async def pull(self, writer: asyncio.StreamWriter) -> None:
-        """Say how the pull goes on."""
+        """Send the progress of a pull."""
 
     def events(self, filters: dict[str, list[str]]) -> list[dict[str, Any]]:
-        """Say what happens before the engine ends the stream."""
+        """Return the events to send before the event stream closes."""
         return []
 
     def containers(self) -> list[dict[str, Any]]:
         return []
 
     def inspection(self) -> dict[str, Any]:
-        """Of the container whose id is 1."""
+        """Return the inspect response for the container with id 1."""
         return {}
 
     @staticmethod
@@ -630,7 +623,7 @@ class FakeEngine:
         writer.write(head % (status, len(body)) + body)
 
 
-async def test_a_registry_that_says_nothing_is_asked_once_and_not_for_ever(tmp_path: Path) -> None:
+async def test_concurrent_starts_share_one_pull_that_times_out_on_a_silent_registry(tmp_path: Path) -> None:
     engine = FakeEngine()
     async with await asyncio.start_unix_server(engine.talk, tmp_path / "engine.sock"):
         runtime = DockerRuntime(f"unix://{tmp_path}/engine.sock", pull_silence_s_max=0.2)
@@ -644,7 +637,7 @@ async def test_a_registry_that_says_nothing_is_asked_once_and_not_for_ever(tmp_p
 
 
 class SlowEngine(FakeEngine):
-    """Its registry sends something every five seconds for two hours, and then fails."""
+    """A fake engine whose pull reports progress every five seconds for two hours, and then fails."""
 
     def __init__(self, clock: ClockAhead) -> None:
         super().__init__()
@@ -659,7 +652,7 @@ class SlowEngine(FakeEngine):
         self.send(writer, b'{"error": "the disk is full"}\n')
 
 
-def test_a_pull_may_take_hours_as_long_as_it_goes_on(tmp_path: Path) -> None:
+def test_a_pull_may_take_hours_while_it_makes_progress(tmp_path: Path) -> None:
     async def test(clock: ClockAhead) -> None:
         async with await asyncio.start_unix_server(SlowEngine(clock).talk, tmp_path / "engine.sock"):
             runtime = DockerRuntime(f"unix://{tmp_path}/engine.sock")
@@ -671,9 +664,9 @@ def test_a_pull_may_take_hours_as_long_as_it_goes_on(tmp_path: Path) -> None:
 
 
 class FakePodman(FakeEngine):
-    """It runs one container, and one thing happens to some container; it tells of both as Podman 4.3.1 does.
+    """A fake Podman 4.3.1 that runs one container and sends one event.
 
-    It filters events by its own names, though it says Docker's, and finds no label without its value.
+    It filters events by Podman's event names but reports Docker's, and a label filter matches only with its value.
     """
 
     labels = api.engine_labels("web", Labels("d", "web/0", "1", "a", "n"))
@@ -711,22 +704,22 @@ class FakePodman(FakeEngine):
         (FakePodman("died", "2", {}), False),
     ],
 )
-async def test_podman_is_heard_when_something_happens_to_a_container_of_ours(
+async def test_podman_events_for_gary_containers_are_reported_as_changes(
     tmp_path: Path, engine: FakePodman, is_heard: bool
 ) -> None:
     async with await asyncio.start_unix_server(engine.talk, tmp_path / "engine.sock"):
         runtime = DockerRuntime(f"unix://{tmp_path}/engine.sock")
         await runtime.containers("n")
-        heard = -1  # the first says that it listens
+        change_count = -1  # the first item only signals that the stream is open
         with suppress(EngineUnavailable):
             async for _ in runtime.changes():
-                heard += 1
+                change_count += 1
         await runtime.close()
-    assert heard == is_heard
+    assert change_count == is_heard
 
 
 class PodmanWithPaths(FakeEngine):
-    """It makes volumes of paths as Podman 4.3.1 does, and has no image to make a container of."""
+    """A fake Podman 4.3.1 without images that creates volumes from host paths."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -739,8 +732,8 @@ class PodmanWithPaths(FakeEngine):
         if b"/volumes/create" in head:
             path = json.loads(body)["DriverOpts"]["device"]
             if not Path(path).exists():
-                words = f"invalid volume option device for driver 'local': stat {path}: no such file or directory"
-                return b"500 Internal Server Error", json.dumps({"message": words}).encode()
+                message = f"invalid volume option device for driver 'local': stat {path}: no such file or directory"
+                return b"500 Internal Server Error", json.dumps({"message": message}).encode()
             self.volumes.append("0" * 64)
             return b"200 OK", json.dumps({"Name": self.volumes[-1]}).encode()
         if head.startswith(b"DELETE"):
@@ -748,8 +741,8 @@ class PodmanWithPaths(FakeEngine):
         return b"200 OK", b'{"ApiVersion": "1.41", "Components": [{"Name": "Podman Engine"}]}'
 
 
-async def test_podman_is_not_left_to_make_a_path_that_is_missing(tmp_path: Path) -> None:
-    """Docker refuses by itself; see ``TestFields``."""
+async def test_podman_is_not_allowed_to_create_a_missing_bind_source(tmp_path: Path) -> None:
+    """Docker refuses a missing bind source by itself; see ``TestFields``."""
     engine = PodmanWithPaths()
     async with await asyncio.start_unix_server(engine.talk, tmp_path / "engine.sock"):
         runtime = DockerRuntime(f"unix://{tmp_path}/engine.sock")
@@ -764,7 +757,7 @@ async def test_podman_is_not_left_to_make_a_path_that_is_missing(tmp_path: Path)
     assert engine.volumes == []
 
 
-async def test_health_is_seen_to_change_where_the_list_says_nothing_of_it(tmp_path: Path) -> None:
+async def test_health_changes_are_seen_when_the_container_list_omits_health(tmp_path: Path) -> None:
     engine = FakePodman()
     async with await asyncio.start_unix_server(engine.talk, tmp_path / "engine.sock"):
         runtime = DockerRuntime(f"unix://{tmp_path}/engine.sock")
@@ -775,21 +768,21 @@ async def test_health_is_seen_to_change_where_the_list_says_nothing_of_it(tmp_pa
     assert seen == ["starting", "healthy", "unhealthy", "healthy"]
 
 
-async def test_closing_ends_a_pull_and_whoever_waits_for_it(tmp_path: Path) -> None:
+async def test_closing_cancels_a_pull_and_fails_its_waiters(tmp_path: Path) -> None:
     engine = FakeEngine()
     async with await asyncio.start_unix_server(engine.talk, tmp_path / "engine.sock"):
         runtime = DockerRuntime(f"unix://{tmp_path}/engine.sock")
         bench = Bench(lambda: runtime, SLEEPER, _nothing)
         start = asyncio.create_task(runtime.start(bench.request(image="nowhere:1")))
         async with asyncio.timeout(PATIENCE_S):
-            while not engine.pulls:  # noqa: ASYNC110 - the fake engine tells nobody anything
+            while not engine.pulls:  # noqa: ASYNC110 - the fake engine must be polled
                 await asyncio.sleep(0.005)
             await runtime.close()
             with pytest.raises(EngineUnavailable, match="closed"):
                 await start
 
 
-async def test_however_many_logs_are_followed_the_engine_can_be_asked(tmp_path: Path) -> None:
+async def test_following_many_logs_does_not_block_other_requests(tmp_path: Path) -> None:
     engine = FakeEngine()
     async with await asyncio.start_unix_server(engine.talk, tmp_path / "engine.sock", backlog=200):
         runtime = DockerRuntime(f"unix://{tmp_path}/engine.sock")

@@ -1,4 +1,4 @@
-"""Bytes and values of the engine API: whatever an engine sends is read, refused or passed over, and never more."""
+"""Tests building Docker API requests and parsing responses, including malformed ones."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ def inspection(**changes: Any) -> dict[str, Any]:
     return {**plain, **changes}
 
 
-def test_labels_come_back_as_they_were() -> None:
+def test_labels_round_trip() -> None:
     assert api.labels_of(api.engine_labels("web", LABELS), ["/web"]) == LABELS
 
 
@@ -71,7 +71,7 @@ def test_a_container_that_lacks_a_label_is_not_ours(missing: str) -> None:
 
 
 @given(st.lists(st.sampled_from(["/web", "/angry_bohr", "/angry_bohr/web", "/web/db"]), unique=True))
-def test_a_container_is_ours_under_the_name_that_we_gave_it_whoever_links_to_it(names: list[str]) -> None:
+def test_a_container_is_recognized_by_its_own_name_despite_link_aliases(names: list[str]) -> None:
     summary = api.summary_of(entry(Names=names))
     assert (summary and summary.name) == ("web" if "/web" in names else None)
 
@@ -96,7 +96,7 @@ def test_an_inspected_container_with_another_name_than_we_gave_it_is_not_ours() 
         ("something new", "", (ContainerState.EXITED, Health.NONE, None)),
     ],
 )
-def test_the_status_line_tells_state_health_and_exit_code(
+def test_the_status_line_gives_state_health_and_exit_code(
     state: str, status: str, seen: tuple[ContainerState, Health, int | None]
 ) -> None:
     summary = api.summary_of(entry(State=state, Status=status))
@@ -126,14 +126,14 @@ def test_a_port_without_an_address_is_published_on_every_one(address: dict[str, 
 
 @pytest.mark.parametrize("health", [{}, {"Health": None}, {"Health": {"Status": "", "FailingStreak": 0, "Log": None}}])
 def test_a_container_without_a_health_check_has_no_health(health: dict[str, Any]) -> None:
-    """Podman says so with an empty status."""
+    """Podman reports this with an empty status."""
     read = api.inspected(inspection(State={"Status": "running", **health}))
     assert read is not None
     assert read[0].health is Health.NONE
 
 
-def test_a_container_whose_checks_begin_anew_after_a_pause_is_starting() -> None:
-    """Podman 5 has a word of its own for it."""
+def test_a_container_whose_health_is_reset_after_a_pause_is_starting() -> None:
+    """Podman 5 reports this with the status ``reset``."""
     read = api.inspected(inspection(State={"Status": "running", "Health": {"Status": "reset"}}))
     assert read is not None
     assert read[0].health is Health.STARTING
@@ -149,7 +149,7 @@ def test_a_container_whose_checks_begin_anew_after_a_pause_is_starting() -> None
         ("Up 3 seconds (Paused)", {"Status": "paused"}),
     ],
 )
-def test_what_the_list_tells_needs_no_other_inspection(status: str, state: dict[str, Any]) -> None:
+def test_an_unchanged_list_entry_needs_no_new_inspection(status: str, state: dict[str, Any]) -> None:
     summary = api.summary_of(entry(State=state["Status"], Status=status))
     read = api.inspected(inspection(State=state))
     assert summary is not None
@@ -157,7 +157,7 @@ def test_what_the_list_tells_needs_no_other_inspection(status: str, state: dict[
     assert summary.sign == read[1].sign
 
 
-def test_a_container_has_no_ports_of_the_one_that_its_image_was_made_of() -> None:
+def test_a_container_does_not_inherit_ports_from_the_labels_of_a_committed_image() -> None:
     earlier = Service("web", image="i", network_mode="host", ports=(Port(80),))
     labels: dict[str, str] = {}
     for service in (earlier, Service("web", image="made-of-it", network_mode="host")):
@@ -177,7 +177,7 @@ def test_any_entry_is_read_or_malformed(changes: dict[str, Any]) -> None:
 
 
 @given(st.binary(max_size=64) | JSON.map(lambda value: json.dumps(value).encode()))
-def test_any_line_of_events_or_progress_says_something_or_nothing(line: bytes) -> None:
+def test_parsing_any_event_or_progress_line_never_raises(line: bytes) -> None:
     assert isinstance(api.event_of(line), api.EngineEvent)
     assert isinstance(api.progress_error(line), str)
 
@@ -186,7 +186,7 @@ def test_any_line_of_events_or_progress_says_something_or_nothing(line: bytes) -
     st.lists(st.tuples(st.sampled_from([1, 2]), st.binary(min_size=1, max_size=20)), max_size=6),
     st.lists(st.integers(0, 200), max_size=8),
 )
-def test_log_frames_survive_any_cutting(written: list[tuple[int, bytes]], cuts: list[int]) -> None:
+def test_log_frames_are_parsed_however_the_stream_is_split(written: list[tuple[int, bytes]], cuts: list[int]) -> None:
     stream = b"".join(bytes([kind, 0, 0, 0]) + len(data).to_bytes(4, "big") + data for kind, data in written)
     edges = [0, *sorted(min(cut, len(stream)) for cut in cuts), len(stream)]
     frames = api.LogFrames()
@@ -196,7 +196,7 @@ def test_log_frames_survive_any_cutting(written: list[tuple[int, bytes]], cuts: 
 
 
 @given(st.binary(max_size=200))
-def test_any_bytes_are_log_frames_of_some_kind(data: bytes) -> None:
+def test_any_bytes_parse_as_log_chunks(data: bytes) -> None:
     chunks = api.LogFrames().feed(data)
     assert all(isinstance(chunk, LogChunk) and chunk.data for chunk in chunks)
 
@@ -226,13 +226,13 @@ def test_volumes_are_named_after_the_application_unless_they_have_a_name_of_thei
     assert volume_name("shop", Mount(MountType.VOLUME, "", "/d")) == ""
 
 
-def test_a_service_that_can_be_read_in_part_only_is_refused() -> None:
+def test_a_service_with_unknown_fields_is_refused() -> None:
     service = Service("web", image="i", unread=(("gpus", b"\x02"), ("zone", b"\xa1a")))
     with pytest.raises(StartRefused, match="the service uses gpus, zone, which needs a newer version"):
         api.configuration(StartRequest("x", "app", LABELS, service, "0"), (1, 41))
 
 
-def test_what_the_spec_leaves_out_is_left_to_the_image_and_the_engine() -> None:
+def test_unset_fields_are_left_to_the_image_and_the_engine() -> None:
     body = api.configuration(StartRequest("x", "app", LABELS, Service("web", image="i"), "0"), (1, 41))
     assert not {"Cmd", "Entrypoint", "User", "WorkingDir", "StopSignal", "Healthcheck"} & set(body)
     assert not {"Hostname", "Domainname"} & set(body)
@@ -244,7 +244,7 @@ def test_what_the_spec_leaves_out_is_left_to_the_image_and_the_engine() -> None:
 
 
 @pytest.mark.parametrize("network_mode", ["bridge", "host", "none"])
-def test_a_container_gets_the_names_that_the_service_gives_it(network_mode: str) -> None:
+def test_a_container_gets_the_hostname_and_dns_settings_of_its_service(network_mode: str) -> None:
     service = Service(
         "web",
         image="i",
@@ -266,7 +266,7 @@ def test_a_container_gets_the_names_that_the_service_gives_it(network_mode: str)
     }
 
 
-def test_a_container_gets_what_the_service_asks_of_the_engine() -> None:
+def test_a_container_gets_the_engine_options_of_its_service() -> None:
     service = Service(
         "web",
         image="i",
@@ -302,7 +302,7 @@ def test_a_container_gets_what_the_service_asks_of_the_engine() -> None:
 
 
 @given(st.lists(st.binary(min_size=1, max_size=20), min_size=1, max_size=4))
-def test_what_is_written_to_a_terminal_comes_as_it_is(parts: list[bytes]) -> None:
+def test_terminal_output_is_passed_through_unchanged(parts: list[bytes]) -> None:
     parts[0] = b"$ " + parts[0]
     frames = api.LogFrames()
     chunks = [chunk for part in parts for chunk in frames.feed(part)]
@@ -310,10 +310,10 @@ def test_what_is_written_to_a_terminal_comes_as_it_is(parts: list[bytes]) -> Non
     assert b"".join(chunk.data for chunk in chunks) == b"".join(parts)
 
 
-def test_the_log_of_a_run_begins_between_the_end_of_the_one_before_and_the_start_that_the_engine_notes() -> None:
+def test_the_log_of_a_run_begins_between_the_previous_exit_and_the_recorded_start() -> None:
     def detail(status: str, started: str, finished: str) -> api.Detail:
-        told = {"Status": status, "ExitCode": 0, "StartedAt": started, "FinishedAt": finished}
-        read = api.inspected(inspection(State=told))
+        state = {"Status": status, "ExitCode": 0, "StartedAt": started, "FinishedAt": finished}
+        read = api.inspected(inspection(State=state))
         assert read is not None
         return read[1]
 

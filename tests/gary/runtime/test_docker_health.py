@@ -12,7 +12,10 @@ from gary.runtime.base import Health
 
 
 def unhealthy(streak: int, checks: Sequence[tuple[int, int]], output: str = "") -> dict[str, Any]:
-    """Started at second 10, with a start period of 20 s and two retries. ``checks``: the second and the exit code."""
+    """Return the inspect response of a container started at second 10, with a 20 s start period and two retries.
+
+    Each of ``checks`` is the second at which a check ran, and its exit code.
+    """
     log = [{"Start": f"2026-01-31T12:00:{at:02}.123456789Z", "ExitCode": code, "Output": output} for at, code in checks]
     health = {"Status": "unhealthy", "FailingStreak": streak, "Log": log}
     return {
@@ -41,7 +44,7 @@ def test_the_health_after_a_pause_follows_from_the_checks(
     assert docker_health.inferred(unhealthy(streak, checks), before) is expected
 
 
-def test_of_a_long_output_the_end_is_the_reason() -> None:
+def test_the_reason_is_the_end_of_a_long_check_output() -> None:
     reason = docker_health.failure(unhealthy(2, [(11, 1)], "progress\n" * 400 + "connection refused\n"))
     assert reason.endswith("connection refused")
     assert len(reason) < 600

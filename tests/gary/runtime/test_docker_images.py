@@ -1,4 +1,4 @@
-"""An image is the same in Docker and Podman, and Gary touches no name but its own: on real ones."""
+"""Tests on real Docker and Podman that an image keeps its identity, and that Gary changes only its own tags."""
 
 from __future__ import annotations
 
@@ -99,7 +99,7 @@ def request_for(image: Image) -> StartRequest:
     return StartRequest("pinned", "shop", Labels("d", "web/1", "1", "f", "images"), service, "1")
 
 
-async def test_what_is_loaded_comes_out_the_same_and_goes_when_nobody_needs_it(
+async def test_a_loaded_image_exports_unchanged_and_is_removed_when_unused(
     either: Engine, runtime: DockerRuntime
 ) -> None:
     before, layers = either.image_names(), layers_saying("twice", "once", "twice")
@@ -114,7 +114,7 @@ async def test_what_is_loaded_comes_out_the_same_and_goes_when_nobody_needs_it(
     assert either.image_names() == before
 
 
-async def test_layers_that_docker_has_are_left_out_if_they_lie_on_the_same_ones(
+async def test_layers_that_docker_has_are_skipped_if_their_parent_layers_match(
     either: Engine, runtime: DockerRuntime
 ) -> None:
     load(either, "web", layers_saying("base", "old", "top"))
@@ -136,7 +136,7 @@ def test_nothing_is_loaded_of_an_image_with_a_missing_or_damaged_layer(either: E
     assert not client.has(image)
 
 
-async def test_a_container_has_the_pinned_image_whatever_the_tag_means_here(
+async def test_a_container_uses_the_pinned_image_whatever_the_local_tag_points_to(
     either: Engine, runtime: DockerRuntime
 ) -> None:
     users, deployed = layers_saying("users"), layers_saying("deployed")
@@ -166,7 +166,7 @@ async def test_a_held_image_outlives_its_tag_until_its_holder_releases_it(
     image, absent = local("held:1", layers_saying("held")), local("held:1", layers_saying("absent"))
     either.import_image(layers_saying("held")[0], "held:1")
     id = either.ask("GET", "/images/held:1/json")["Id"]
-    assert [await runtime.hold_image(one, holder) for one in (image, absent)] == [id, ""]
+    assert [await runtime.hold_image(each, holder) for each in (image, absent)] == [id, ""]
     either.remove_tag("held:1")
     await runtime.keep_images([])
     await runtime.release_images([], other)
@@ -177,7 +177,7 @@ async def test_a_held_image_outlives_its_tag_until_its_holder_releases_it(
     assert either.image_names() == before
 
 
-def test_a_name_means_neither_another_tag_nor_the_beginning_of_an_id(
+def test_a_name_matches_neither_another_tag_nor_a_short_id_prefix(
     engine: Engine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for key, value in {**engine.docker.environment, "DOCKER_HOST": engine.url}.items():
@@ -199,7 +199,7 @@ def test_a_name_means_neither_another_tag_nor_the_beginning_of_an_id(
 
 
 @pytest.mark.parametrize("by_hand", [False, True], ids=["by gary", "by hand"])
-async def test_an_image_pulled_onto_layers_that_were_loaded_can_be_passed_on(
+async def test_an_image_pulled_onto_loaded_layers_can_be_exported(
     engine: Engine, private: Registry, by_hand: bool
 ) -> None:
     """The containerd store does not download those layers, and then cannot export the image (moby#49473)."""
@@ -220,7 +220,7 @@ async def test_an_image_pulled_onto_layers_that_were_loaded_can_be_passed_on(
             assert (pin.origin, pin.variants[0].id) == (Origin.PRIVATE, digest_of(configuration_of(layers)))
             image = Image(name, pin, PLATFORM)
             assert await runtime.hold_image(image, "0" * 8)
-            await runtime.keep_images([image])  # The image that it has the layers from goes.
+            await runtime.keep_images([image])  # This removes the image that provided the shared layers.
             await runtime.release_images([image], "0" * 8)
             with Client(engine.url).export(image) as stream:
                 assert has_all(stream, layers)
@@ -259,7 +259,7 @@ async def test_layers_that_no_image_has_are_downloaded_by_following_the_advice(t
         engine.stop()
 
 
-async def test_each_platform_of_a_public_list_is_pulled_by_digest_and_can_be_passed_on(
+async def test_each_platform_of_a_public_list_is_pulled_by_digest_and_can_be_exported(
     either: Engine, runtime: DockerRuntime, listed: str
 ) -> None:
     before = either.image_names()
@@ -271,7 +271,7 @@ async def test_each_platform_of_a_public_list_is_pulled_by_digest_and_can_be_pas
         assert pulled.variants[index].id == digest_of(configuration_of(layers, architecture))
         with Client(either.url).export(image) as stream:
             assert has_all(stream, layers, architecture)
-    assert await runtime.look_at_image(listed) is None, "the tag is the user's to give"
+    assert await runtime.look_at_image(listed) is None, "a pull by digest must not create the user's tag"
     with pytest.raises(RegistryFailure, match=RegistryTrouble.NO_PLATFORM):
         await runtime.pull(Image(listed, pin, "linux/riscv64"), None)
     container = await runtime.create(request_for(Image(listed, pin, PLATFORM)))
@@ -283,7 +283,7 @@ async def test_each_platform_of_a_public_list_is_pulled_by_digest_and_can_be_pas
     assert either.image_names() == before
 
 
-async def test_a_private_registry_wants_a_login_and_its_troubles_are_told_apart(
+async def test_a_private_registry_needs_credentials_and_its_errors_are_classified(
     engine: Engine, either: Engine, runtime: DockerRuntime, private: Registry
 ) -> None:
     engine.import_image(layers_saying("private")[0], "pushed:1")

@@ -1,4 +1,4 @@
-"""Keys of a Compose file, from its text to a real engine."""
+"""Tests that Compose keys take effect on a real engine."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ PASSED: list[tuple[str, object, str, object]] = [
         [{"Driver": "", "Count": -1, "DeviceIDs": [], "Capabilities": [["gpu"]], "Options": {}}],
     ),
 ]
-OF_THE_KERNEL: list[tuple[str, object, str, object]] = [
+NEEDS_KERNEL_SUPPORT: list[tuple[str, object, str, object]] = [
     ("cpu_percent", 50, "CpuPercent", 50),
     ("cpu_shares", 512, "CpuShares", 512),
     ("cpu_period", "50ms", "CpuPeriod", 50_000),
@@ -68,12 +68,12 @@ OF_THE_KERNEL: list[tuple[str, object, str, object]] = [
     ("mem_swappiness", 10, "MemorySwappiness", 10),
     ("oom_kill_disable", True, "OomKillDisable", True),
 ]
-"""An engine discards those that its kernel cannot keep, and warns."""
+"""An engine discards these settings with a warning if its kernel does not support them."""
 
 
-async def test_the_engine_has_what_is_passed_on_or_says_that_it_has_discarded_it(engine: Engine, bench: Bench) -> None:
+async def test_the_engine_applies_each_setting_or_warns_that_it_discarded_it(engine: Engine, bench: Bench) -> None:
     runtime = bench.open()
-    keys: dict[str, Any] = {key: value for key, value, _, _ in PASSED + OF_THE_KERNEL}
+    keys: dict[str, Any] = {key: value for key, value, _, _ in PASSED + NEEDS_KERNEL_SUPPORT}
     rates = {
         f"device_{way}_{unit}": [{"path": "/dev/null", "rate": "1k"}]
         for way in ("read", "write")
@@ -83,7 +83,7 @@ async def test_the_engine_has_what_is_passed_on_or_says_that_it_has_discarded_it
     container = await runtime.create(request(bench, **keys, blkio_config=blkio))
     host = inspected(engine, container)["HostConfig"]
     assert {field: host.get(field) for _, _, field, _ in PASSED} == {field: value for _, _, field, value in PASSED}
-    wanted = {field: value for _, _, field, value in OF_THE_KERNEL}
+    wanted = {field: value for _, _, field, value in NEEDS_KERNEL_SUPPORT}
     wanted |= {"BlkioWeight": 300, "BlkioWeightDevice": [{"Path": "/dev/null", "Weight": 200}]}
     wanted |= {
         f"BlkioDevice{rate}": [{"Path": "/dev/null", "Rate": 1024}]
@@ -111,17 +111,17 @@ async def test_the_engine_has_what_is_passed_on_or_says_that_it_has_discarded_it
         ),
     ],
 )
-async def test_what_not_every_engine_can_do_is_there_or_refused_by_name(
+async def test_optional_engine_features_are_applied_or_refused_by_name(
     engine: Engine, bench: Bench, keys: dict[str, Any], field: str, seen: str, refusal: str
 ) -> None:
     try:
-        said, wanted = (
+        actual, wanted = (
             str(inspected(engine, await bench.open().create(request(bench, **keys)))["HostConfig"][field]),
             seen,
         )
     except StartRefused as error:
-        said, wanted = str(error), refusal
-    assert any(words in said for words in wanted.split("|"))
+        actual, wanted = str(error), refusal
+    assert any(part in actual for part in wanted.split("|"))
 
 
 async def test_mounts_and_volumes_have_their_options(engine: Engine, bench: Bench, tmp_path: Path) -> None:
@@ -208,11 +208,13 @@ async def test_hooks_run_after_the_start_and_before_the_stop_by_any_agent(bench:
     assert not await runtime.containers(bench.node)
 
 
-async def test_always_pulls_for_a_new_container_though_the_image_is_there(engine: Engine, bench: Bench) -> None:
+async def test_pull_policy_always_pulls_for_a_new_container_even_if_the_image_is_present(
+    engine: Engine, bench: Bench
+) -> None:
     runtime = bench.open()
     engine.ask("POST", f"/images/{IMAGE}/tag?repo={NO_REGISTRY}")
-    made = await runtime.create(request(bench, image=NO_REGISTRY, pull_policy="missing"))
-    assert (await runtime.create(request(bench, image=NO_REGISTRY, pull_policy="always"))).id == made.id
+    created = await runtime.create(request(bench, image=NO_REGISTRY, pull_policy="missing"))
+    assert (await runtime.create(request(bench, image=NO_REGISTRY, pull_policy="always"))).id == created.id
     with pytest.raises(ImageMissing):
         await runtime.create(request(bench, 1, image=NO_REGISTRY, pull_policy="always"))
     engine.remove_tag(NO_REGISTRY)
@@ -229,7 +231,7 @@ async def test_a_health_check_without_a_test_leaves_the_other_values_of_the_imag
     assert inspected(engine, third)["Config"]["Healthcheck"] == {**check, "Retries": 3}
 
 
-async def test_a_log_that_its_driver_does_not_keep_is_said_to_be_so(bench: Bench) -> None:
+async def test_a_log_driver_that_cannot_be_read_is_reported(bench: Bench) -> None:
     runtime = bench.open()
     container = await runtime.start(request(bench, logging={"driver": "none"}))
     with pytest.raises(LogUnreadable, match="log driver does not support reading"):

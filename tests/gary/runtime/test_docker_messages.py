@@ -1,4 +1,4 @@
-"""What is made of an engine's errors and of its lines of progress."""
+"""Tests how engine errors are shortened and how pull progress is interpreted."""
 
 from __future__ import annotations
 
@@ -18,20 +18,20 @@ LAYERS = (
 )
 
 
-def test_a_cause_that_is_not_known_keeps_the_engines_words() -> None:
+def test_an_unknown_cause_keeps_the_engines_message() -> None:
     assert shorten_error(f"{LAYERS}open /proc/sys/x:\n no such file: unknown") == "open /proc/sys/x: no such file"
 
 
 @given(st.text("aä:. \n\t"), st.integers(0, 300))
-def test_any_error_becomes_one_short_line_that_has_its_end(words: str, times: int) -> None:
-    short = shorten_error(f"{words * times} the cause")
+def test_any_error_becomes_one_short_line_that_keeps_its_end(text: str, times: int) -> None:
+    short = shorten_error(f"{text * times} the cause")
     assert len(short) <= CHARACTERS_MAX
     assert "\n" not in short
     assert short.endswith("the cause")
 
 
 @pytest.mark.parametrize(
-    ("said", "words"),
+    ("statuses", "expected"),
     [
         ([], "the registry sent nothing for 300 s"),
         ([("1", "Pulling from shop")], "the registry"),
@@ -45,9 +45,11 @@ def test_any_error_becomes_one_short_line_that_has_its_end(words: str, times: in
         ),
     ],
 )
-def test_silence_is_blamed_on_what_the_pull_waits_for(said: list[tuple[str, str]], words: str) -> None:
+def test_the_timeout_message_names_what_the_pull_was_waiting_for(
+    statuses: list[tuple[str, str]], expected: str
+) -> None:
     progress = PullProgress(PULL_SILENCE_S_MAX)
-    for layer, status in said:
+    for layer, status in statuses:
         progress.feed(json.dumps({"id": layer, "status": status}).encode())
     progress.feed(b"\xff no JSON")
-    assert words in progress.timeout_message()
+    assert expected in progress.timeout_message()

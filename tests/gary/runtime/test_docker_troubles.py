@@ -1,4 +1,4 @@
-"""An engine that is slow, warns or refuses: what the runtime does, and in which words it says so."""
+"""Tests the Docker runtime's behaviour and messages when the engine is slow, warns or refuses."""
 
 from __future__ import annotations
 
@@ -45,9 +45,9 @@ async def runtime_for(
 
 
 class BusyEngine:
-    """It has room for one container, whose run is over before anybody looks. Each step takes one of its seconds.
+    """A fake engine for one container, which exits as soon as it starts. Each step advances its clock by one second.
 
-    Its kernel limits no memory. ``removing``: for so many more inspections the container is being removed.
+    Its kernel does not support memory limits. ``removing`` is the number of inspections until a removal finishes.
     """
 
     def __init__(self) -> None:
@@ -111,7 +111,7 @@ class BusyEngine:
         return f"2026-01-01T00:00:{self._second:02}Z"
 
 
-async def test_a_limit_that_was_discarded_is_told_by_the_next_agent_too(tmp_path: Path) -> None:
+async def test_a_discarded_limit_is_reported_by_the_next_agent_too(tmp_path: Path) -> None:
     engine = BusyEngine()
     request = replace(REQUEST, service=replace(SLEEPER, resources=Resources(limit_memory_bytes=1 << 26, limit_pids=9)))
     async with engine.runtime(tmp_path) as runtime:
@@ -123,7 +123,7 @@ async def test_a_limit_that_was_discarded_is_told_by_the_next_agent_too(tmp_path
         assert (await runtime.start(REQUEST)).warning == ""
 
 
-async def test_a_run_that_is_over_before_anybody_looks_has_its_own_lines_and_no_others(tmp_path: Path) -> None:
+async def test_a_run_that_exits_at_once_has_its_own_log_lines_and_no_others(tmp_path: Path) -> None:
     async with BusyEngine().runtime(tmp_path) as runtime:
         for _ in range(3):
             run = await runtime.start(REQUEST)
@@ -139,7 +139,7 @@ async def test_a_slow_removal_is_waited_for(tmp_path: Path) -> None:
         assert (await runtime.create(successor)).state is ContainerState.CREATED
 
 
-async def test_a_network_that_nobody_wants_stays_only_while_its_container_is_being_made(tmp_path: Path) -> None:
+async def test_an_unwanted_network_stays_only_while_its_container_is_being_created(tmp_path: Path) -> None:
     engine = BusyEngine()
     engine.refusal = "no"
     engine.may_create.clear()
@@ -155,7 +155,7 @@ async def test_a_network_that_nobody_wants_stays_only_while_its_container_is_bei
         assert not engine.networks
 
 
-async def test_a_registry_that_limits_pulls_is_named_as_that(tmp_path: Path) -> None:
+async def test_a_registry_rate_limit_is_reported(tmp_path: Path) -> None:
     class Limited(FakeEngine):
         async def pull(self, writer: asyncio.StreamWriter) -> None:
             self.send(writer, json.dumps({"error": "toomanyrequests: retry-after: 1s"}).encode() + b"\n")
@@ -222,7 +222,7 @@ class TestRealEngine:
         yield bench
         await bench.clean()
 
-    async def test_a_log_driver_that_keeps_nothing_is_no_dead_engine(self, bench: Bench) -> None:
+    async def test_an_unreadable_log_driver_is_not_reported_as_an_engine_failure(self, bench: Bench) -> None:
         runtime = bench.open()
         with pytest.raises(RuntimeFailure, match=r"^cannot read the container's log: its log driver"):
             await written(runtime, await runtime.start(bench.request(log_driver="none")))
@@ -242,7 +242,9 @@ class TestRealEngine:
             await bench.open().start(bench.request(**fields))
         assert refusal.value.detail.startswith(words)
 
-    async def test_a_network_that_was_never_wanted_goes_after_its_container(self, engine: Engine, bench: Bench) -> None:
+    async def test_a_network_that_was_never_wanted_is_removed_after_its_container(
+        self, engine: Engine, bench: Bench
+    ) -> None:
         runtime = bench.open()
         assert isinstance(runtime, DockerRuntime)
         created = await runtime.create(replace(bench.request(network_mode="bridge"), attachments=(PLACE,)))

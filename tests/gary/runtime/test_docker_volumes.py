@@ -1,4 +1,4 @@
-"""Which volumes a container gets, and whose those are that exist: decided from what the engine says, without one."""
+"""Tests choosing a container's volumes and finding the owners of existing volumes, without an engine."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.gary.runtime.test_docker_api import JSON
 LABELS = Labels("d", "web/1", "1", "a", "n")
 ANONYMOUS = Mount(MountType.VOLUME, "", "/data")
 NAMES = {letter: letter * 64 for letter in "abcdef"}
-"""Names as an engine gives them to volumes that have none."""
+"""Names like those that an engine generates for anonymous volumes."""
 
 
 def request(*mounts: Mount) -> StartRequest:
@@ -26,23 +26,23 @@ def request(*mounts: Mount) -> StartRequest:
 
 
 def volume(letter: str, *, created_at: str = "", labels: Labels | None = None) -> dict[str, Any]:
-    """As the engine lists one that is mounted at /data; without labels as Gary 0.1 had it made."""
-    told = {} if labels is None else {**api.engine_labels("", labels), docker_volumes.LABEL_TARGET: "/data"}
-    return {"Name": NAMES[letter], "CreatedAt": created_at, "Labels": told or None}
+    """Return the list entry of a volume mounted at /data. Without ``labels`` it is like one from Gary 0.1."""
+    engine_labels = {} if labels is None else {**api.engine_labels("", labels), docker_volumes.LABEL_TARGET: "/data"}
+    return {"Name": NAMES[letter], "CreatedAt": created_at, "Labels": engine_labels or None}
 
 
 def container(state: str, letter: str, *, name: str = "web") -> dict[str, Any]:
-    """As the engine lists one of the slot that has this volume at /data."""
+    """Return the list entry of a container of the slot that mounts this volume at /data."""
     mount = {"Type": "volume", "Name": NAMES[letter], "Destination": "/data", "RW": True}
     labels = api.engine_labels("web", LABELS)
     return {"Id": letter, "Names": [f"/{name}"], "Labels": labels, "State": state, "Mounts": [mount]}
 
 
 def chosen(volumes: list[dict[str, Any]], containers: list[dict[str, Any]], left: dict[str, str]) -> str:
-    """The letter of the volume that the slot's next container gets."""
-    provision = docker_volumes.plan_volumes(request(ANONYMOUS), [ANONYMOUS], volumes, containers, left, lambda: "new")
-    (mount,) = provision.mounts
-    assert [made["Name"] for made in provision.missing] == (["new"] if mount.external_name == "new" else [])
+    """Return the letter of the volume that the slot's next container gets, or ``new``."""
+    plan = docker_volumes.plan_volumes(request(ANONYMOUS), [ANONYMOUS], volumes, containers, left, lambda: "new")
+    (mount,) = plan.mounts
+    assert [body["Name"] for body in plan.missing] == (["new"] if mount.external_name == "new" else [])
     return mount.external_name[:1] if mount.external_name != "new" else "new"
 
 
@@ -66,11 +66,11 @@ def test_the_volume_of_the_last_container_that_ran_comes_before_any_other() -> N
     assert chosen(volumes[:1], [], {}) == "new"
 
 
-def test_a_volume_that_was_removed_is_not_made_again() -> None:
+def test_a_removed_volume_is_not_recreated() -> None:
     assert chosen([], [], {"/data": NAMES["a"]}) == "new"
 
 
-def test_what_a_renamed_container_has_is_nobody_elses() -> None:
+def test_the_volume_of_a_renamed_container_is_not_reused() -> None:
     volumes = [volume("a", labels=LABELS)]
     assert chosen(volumes, [container("running", "a", name="kept")], {"/data": NAMES["a"]}) == "new"
 
@@ -80,19 +80,19 @@ def test_another_slots_volume_is_left_alone(other: Labels) -> None:
     assert chosen([volume("a", labels=other)], [], {}) == "new"
 
 
-def test_what_the_image_declares_is_mounted_unless_the_service_mounts_something_there() -> None:
+def test_image_volumes_are_mounted_unless_the_service_mounts_the_same_target() -> None:
     image: dict[str, Any] = {"Config": {"Volumes": {"/data/": {}, "/logs": {}, "relative": {}}}}
     assert docker_volumes.with_image_volumes([ANONYMOUS], image) == (ANONYMOUS, Mount(MountType.VOLUME, "", "/logs"))
     assert docker_volumes.with_image_volumes([ANONYMOUS], {"Config": None}) == (ANONYMOUS,)
 
 
-def test_a_named_volume_keeps_its_name_and_is_made_once() -> None:
+def test_a_named_volume_keeps_its_name_and_is_created_once() -> None:
     twice = [Mount(MountType.VOLUME, "data", "/a"), Mount(MountType.VOLUME, "data", "/b")]
-    provision = docker_volumes.plan_volumes(request(), twice, [], [], {}, lambda: "new")
-    assert [mount.external_name for mount in provision.mounts] == ["shop_data", "shop_data"]
-    (made,) = provision.missing
-    assert made["Name"] == "shop_data"
-    assert made["Labels"] == {
+    plan = docker_volumes.plan_volumes(request(), twice, [], [], {}, lambda: "new")
+    assert [mount.external_name for mount in plan.mounts] == ["shop_data", "shop_data"]
+    (missing,) = plan.missing
+    assert missing["Name"] == "shop_data"
+    assert missing["Labels"] == {
         "gary.deployment": "d",
         "gary.slot": "web/1",
         "gary.node": "n",
@@ -103,7 +103,7 @@ def test_a_named_volume_keeps_its_name_and_is_made_once() -> None:
     assert docker_volumes.plan_volumes(request(), twice, present, [], {}, lambda: "new").missing == ()
 
 
-def test_an_external_volume_that_is_missing_is_told_with_its_cure() -> None:
+def test_a_missing_external_volume_is_reported_with_a_fix() -> None:
     external = Mount(MountType.VOLUME, "", "/data", external_name="ledger")
     with pytest.raises(VolumeMissing, match=r"external volume 'ledger' is not on this host; create it with its data"):
         docker_volumes.plan_volumes(request(), [ANONYMOUS, external], [], [], {}, lambda: "new")
@@ -122,7 +122,7 @@ def test_a_volume_without_garys_labels_is_known_by_its_name(listed: dict[str, An
     assert docker_volumes.parse_volumes([listed], [], {}) == (seen,)
 
 
-def test_a_volume_without_labels_is_its_containers() -> None:
+def test_a_volume_without_labels_belongs_to_its_container() -> None:
     (seen,) = docker_volumes.parse_volumes([volume("a")], [container("exited", "a")], {NAMES["a"]: 5})
     owner = VolumeLabels("d", "web/1", "n")
     assert seen == Volume(NAMES["a"], owner, "", "/data", is_anonymous=True, in_use=True, size_bytes=5)
@@ -136,13 +136,13 @@ def test_a_size_that_the_engine_does_not_know_is_none() -> None:
 
 
 @given(st.dictionaries(st.sampled_from(["Name", "Labels", "Mounts", "Names", "State", "Config", "Volumes"]), JSON))
-def test_whatever_the_engine_says_is_read_or_malformed(said: dict[str, Any]) -> None:
-    listed, present = {**volume("a"), **said}, {**container("running", "a"), **said}
+def test_any_engine_response_is_parsed_or_malformed(response: dict[str, Any]) -> None:
+    listed, present = {**volume("a"), **response}, {**container("running", "a"), **response}
     for read in (
         lambda: docker_volumes.parse_volumes([listed], [present], {}),
         lambda: docker_volumes.plan_volumes(request(), [ANONYMOUS], [listed], [present], {}, lambda: "new"),
-        lambda: docker_volumes.with_image_volumes([ANONYMOUS], said),
-        lambda: docker_volumes.sizes_of(said),
+        lambda: docker_volumes.with_image_volumes([ANONYMOUS], response),
+        lambda: docker_volumes.sizes_of(response),
     ):
         try:
             read()

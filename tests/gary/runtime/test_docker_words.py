@@ -1,4 +1,4 @@
-"""What a service asks of the engine alone is so inside of its containers."""
+"""Tests that service settings which Gary only passes to the engine take effect inside the container."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ async def bench(engine: Engine) -> AsyncIterator[Bench]:
 
 
 @pytest.mark.parametrize("network_mode", ["bridge", "host", "none"])
-async def test_a_container_has_the_names_that_its_service_gives_it(bench: Bench, network_mode: str) -> None:
+async def test_a_container_has_the_hostname_and_dns_settings_of_its_service(bench: Bench, network_mode: str) -> None:
     runtime = bench.open()
     line = "hostname; cat /proc/sys/kernel/domainname /etc/hosts /etc/resolv.conf"
     request = bench.request(
@@ -35,9 +35,9 @@ async def test_a_container_has_the_names_that_its_service_gives_it(bench: Bench,
         dns_search=("a.org", "b.org"),
         dns_options=("ndots:2",),
     )
-    said = (await written(runtime, await runtime.start(request)))["stdout"].decode()
-    assert said.startswith("web-one\nexample.org\n")
-    assert {"10.0.0.9\told", "::1\tsix", "nameserver 9.9.9.9", "search a.org b.org"} <= set(said.splitlines())
+    output = (await written(runtime, await runtime.start(request)))["stdout"].decode()
+    assert output.startswith("web-one\nexample.org\n")
+    assert {"10.0.0.9\told", "::1\tsix", "nameserver 9.9.9.9", "search a.org b.org"} <= set(output.splitlines())
 
 
 async def test_a_container_has_the_limits_and_settings_that_its_service_asks_for(bench: Bench) -> None:

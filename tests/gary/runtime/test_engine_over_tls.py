@@ -22,7 +22,7 @@ from gossip.certificates import Authority
 
 @pytest.fixture
 async def url(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[str]:
-    """Of a server that tells its version to clients with a certificate. Theirs are in ``tmp_path``."""
+    """Yield the URL of a fake engine that requires a client certificate. The client's files are in ``tmp_path``."""
     authority = Authority()
     server, client = authority.credentials("localhost"), authority.credentials("client")
     files = {"ca": authority.root, "cert": client.certificate, "key": client.key}
@@ -45,9 +45,9 @@ async def url(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[
     await runner.cleanup()
 
 
-async def ask_as_runtime(url: str) -> str:
+async def query_as_runtime(url: str) -> str:
     versions: list[str] = []
-    connection = Connection(url, lambda told: versions.append(told["Version"]))
+    connection = Connection(url, lambda response: versions.append(response["Version"]))
     try:
         await connection.connect()
     finally:
@@ -55,18 +55,18 @@ async def ask_as_runtime(url: str) -> str:
     return versions[0]
 
 
-def ask_as_courier(url: str) -> bytes:
+def query_as_transfer_worker(url: str) -> bytes:
     with dial(url) as connection, connection.makefile("rb") as answer:
         connection.sendall(b"GET /version HTTP/1.0\r\n\r\n")
         return answer.read()
 
 
 async def test_the_runtime_accepts_a_ca_without_key_usage(url: str) -> None:
-    assert await ask_as_runtime(url) == "20.10.24"
+    assert await query_as_runtime(url) == "20.10.24"
 
 
-async def test_the_courier_accepts_a_ca_without_key_usage(url: str) -> None:
-    assert b"20.10.24" in await asyncio.to_thread(ask_as_courier, url)
+async def test_the_transfer_worker_accepts_a_ca_without_key_usage(url: str) -> None:
+    assert b"20.10.24" in await asyncio.to_thread(query_as_transfer_worker, url)
 
 
 @pytest.mark.parametrize("wrong", ["ca", "name"])
@@ -76,6 +76,6 @@ async def test_an_engine_with_another_ca_or_name_is_refused(url: str, tmp_path: 
     else:
         url = url.replace("localhost", "127.0.0.1")
     with pytest.raises(EngineUnavailable, match="certificate verify failed"):
-        await ask_as_runtime(url)
+        await query_as_runtime(url)
     with pytest.raises(ssl.SSLCertVerificationError):
-        await asyncio.to_thread(ask_as_courier, url)
+        await asyncio.to_thread(query_as_transfer_worker, url)

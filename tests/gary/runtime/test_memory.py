@@ -1,4 +1,4 @@
-"""The engine for simulations: all in the caller's time."""
+"""Tests the in-memory engine for simulations, whose time is passed in by the caller."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ def request(service: Service = CHECKED, index: int = 0) -> StartRequest:
     return StartRequest(f"web-{index}", "app", Labels("d", f"web/{index}", "1", "a", "n"), service, str(index))
 
 
-def test_health_comes_with_time_and_the_engine_says_when() -> None:
+def test_a_container_becomes_healthy_at_the_predicted_time() -> None:
     engine = MemoryEngine()
     engine.behave("web:1", Behaviour(healthy_after_s=2))
     assert engine.start(request(), now=10).health is Health.STARTING
@@ -26,7 +26,7 @@ def test_health_comes_with_time_and_the_engine_says_when() -> None:
     assert engine.next_change_s(12) is None
 
 
-def test_a_container_that_ends_by_itself_ends_at_its_time() -> None:
+def test_a_container_exits_at_its_configured_time() -> None:
     engine = MemoryEngine()
     engine.behave("web:1", Behaviour(ends_after_s=1, exit_code=3))
     engine.start(request(), now=10)
@@ -47,7 +47,7 @@ def test_health_that_is_set_stays_until_the_container_is_started_again() -> None
     assert engine.containers("n", 53)[0].health is started.health
 
 
-def test_an_engine_that_is_down_answers_nothing_and_its_containers_run_on() -> None:
+def test_an_engine_that_is_down_fails_all_calls_and_its_containers_keep_running() -> None:
     engine = MemoryEngine()
     started = engine.start(request(), now=10)
     engine.go_down()
@@ -63,7 +63,7 @@ def test_an_engine_that_is_down_answers_nothing_and_its_containers_run_on() -> N
     assert [container.id for container in engine.containers("n", 12)] == [started.id]
 
 
-def test_a_host_that_loses_power_ends_its_containers() -> None:
+def test_a_power_loss_stops_all_containers() -> None:
     engine = MemoryEngine()
     engine.start(request(), now=10)
     engine.lose_power(11)
@@ -97,6 +97,6 @@ def test_the_same_calls_give_the_same_containers() -> None:
     assert run() == run()
 
 
-def test_a_runtime_that_is_not_installed_is_named_with_those_that_are() -> None:
+def test_an_unknown_runtime_is_named_in_the_error() -> None:
     with pytest.raises(UnknownRuntime, match="no-such-runtime"):
         load_runtime("no-such-runtime")

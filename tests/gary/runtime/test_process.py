@@ -1,4 +1,4 @@
-"""What is the process runtime's own: records on disk, processes that outlive their agent, and what it refuses."""
+"""Tests the process runtime: its records on disk, processes that outlive the agent, and unsupported settings."""
 
 from __future__ import annotations
 
@@ -60,15 +60,15 @@ asyncio.run(main())
 
 async def test_a_container_survives_the_death_of_its_agent(bench: Bench, tmp_path: Path) -> None:
     request = bench.request()
-    words = (str(tmp_path), bench.deployment, bench.node, request.name)
+    arguments = (str(tmp_path), bench.deployment, bench.node, request.name)
     environment = {**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}
-    agent = await asyncio.create_subprocess_exec(sys.executable, "-c", AGENT, *words, env=environment)
+    agent = await asyncio.create_subprocess_exec(sys.executable, "-c", AGENT, *arguments, env=environment)
     assert await agent.wait() == -signal.SIGKILL
     runtime = bench.open()
     (found,) = await runtime.containers(bench.node)
     assert found.state is ContainerState.RUNNING
     assert await runtime.start(request) == found
-    program = linux_processes.identify(int(await _first_words(runtime, found)))
+    program = linux_processes.identify(int(await _first_output(runtime, found)))
     assert program is not None
     waiting = asyncio.create_task(until(runtime, bench.node, exited))
     linux_processes.send(program, signal.SIGKILL)
@@ -76,12 +76,12 @@ async def test_a_container_survives_the_death_of_its_agent(bench: Bench, tmp_pat
     assert ended.exit_code == 128 + signal.SIGKILL
 
 
-async def _first_words(runtime: ContainerRuntime, container: Container) -> bytes:
+async def _first_output(runtime: ContainerRuntime, container: Container) -> bytes:
     async with asyncio.timeout(PATIENCE_S), aclosing(runtime.logs(container.id, follow=True, tail=None)) as log:
         return (await anext(log)).data
 
 
-async def test_however_many_start_at_once_everything_else_gets_its_turn_between_two(bench: Bench) -> None:
+async def test_concurrent_starts_yield_to_the_event_loop(bench: Bench) -> None:
     runtime, turns = bench.open(), 0
     starts = asyncio.gather(*(runtime.start(bench.request(index=index)) for index in range(10)))
     while not starts.done():
@@ -90,7 +90,7 @@ async def test_however_many_start_at_once_everything_else_gets_its_turn_between_
     assert turns >= 10
 
 
-async def test_whatever_the_program_leaves_behind_ends_with_it(bench: Bench) -> None:
+async def test_leftover_processes_are_killed_when_the_program_exits(bench: Bench) -> None:
     runtime = bench.open()
     await runtime.start(bench.request(bench.shell("setsid sleep 600 & setsid sleep 601 & exit 0")))
     (ended,) = await until(
@@ -120,15 +120,15 @@ signal.pause()
 """
 
 
-async def test_workers_that_write_over_their_environment_end_with_their_killed_master(bench: Bench) -> None:
+async def test_workers_that_overwrite_their_environment_exit_with_their_killed_master(bench: Bench) -> None:
     runtime = bench.open()
     service = replace(SLEEPER, command=(sys.executable, "-c", MASTER))
     started = await runtime.start(bench.request(service))
-    words = b""
+    output = b""
     async with asyncio.timeout(PATIENCE_S), aclosing(runtime.logs(started.id, follow=True, tail=None)) as log:
-        while words.count(b"\n") < 2:
-            words += (await anext(log)).data
-    workers = [worker for word in words.split() if (worker := linux_processes.identify(int(word))) is not None]
+        while output.count(b"\n") < 2:
+            output += (await anext(log)).data
+    workers = [worker for word in output.split() if (worker := linux_processes.identify(int(word))) is not None]
     assert len(workers) == 2
     try:
         assert not {*workers} & {*linux_processes.marked(started.id)}
@@ -145,29 +145,31 @@ async def test_workers_that_write_over_their_environment_end_with_their_killed_m
             linux_processes.send(worker, signal.SIGKILL)
 
 
-async def test_a_session_of_somebody_else_is_not_that_of_a_container_that_is_over(bench: Bench, tmp_path: Path) -> None:
-    """Its number may be used again, and whoever began it may be gone as well."""
+async def test_an_unrelated_session_is_not_mistaken_for_that_of_an_exited_container(
+    bench: Bench, tmp_path: Path
+) -> None:
+    """The session id may be reused, and the leader of the new session may have exited too."""
     first = bench.open()
     started = await first.start(bench.request(bench.shell("exit 0")))
     await until(first, bench.node, exited)
     path = tmp_path / started.id / "process.json"
     async with asyncio.timeout(PATIENCE_S):
-        while not json.loads(path.read_bytes())["is_over"]:  # noqa: ASYNC110 - a file tells nobody anything
+        while not json.loads(path.read_bytes())["is_over"]:  # noqa: ASYNC110 - the file must be polled
             await asyncio.sleep(0.01)
     await first.close()
     leader = linux_processes.spawn(["/bin/sh", "-c", "sleep 600 &"], {}, tmp_path / "out", tmp_path / "out")
     await linux_processes.wait_for_exit(leader)
     linux_processes.reap(leader)
-    (stranger,) = linux_processes.in_session(leader)
+    (unrelated,) = linux_processes.in_session(leader)
     try:
         path.write_text(json.dumps({**json.loads(path.read_bytes()), **asdict(leader)}))
         await bench.open().stop(started.id, 0)
-        assert linux_processes.is_alive(stranger)
+        assert linux_processes.is_alive(unrelated)
     finally:
-        linux_processes.send(stranger, signal.SIGKILL)
+        linux_processes.send(unrelated, signal.SIGKILL)
 
 
-async def test_a_supervisor_that_was_killed_takes_its_program_along_and_leaves_no_code(bench: Bench) -> None:
+async def test_killing_the_supervisor_kills_the_program_and_leaves_no_exit_code(bench: Bench) -> None:
     runtime = bench.open()
     started = await runtime.start(bench.request())
     waiting = asyncio.create_task(
@@ -188,7 +190,7 @@ async def test_a_run_that_was_never_recorded_is_found_by_its_mark(bench: Bench, 
     assert (found.id, found.state) == (started.id, ContainerState.RUNNING)
 
 
-async def test_a_full_disk_is_an_engine_that_does_not_answer(bench: Bench, tmp_path: Path) -> None:
+async def test_a_full_disk_is_reported_as_an_unavailable_engine(bench: Bench, tmp_path: Path) -> None:
     first = bench.open()
     started = await first.start(bench.request())
     await first.close()
@@ -205,17 +207,17 @@ async def test_a_full_disk_is_an_engine_that_does_not_answer(bench: Bench, tmp_p
 
 @pytest.mark.parametrize("content", [b"", b"{", b"[]", b"{}", b"\xff\xfe", b'{"format": 99}', b"[" * 10_000])
 @pytest.mark.parametrize("file", ["record.json", "process.json"])
-async def test_a_record_that_cannot_be_read_is_set_aside_and_the_others_live_on(
+async def test_an_unreadable_record_is_set_aside_and_other_containers_are_kept(
     bench: Bench, tmp_path: Path, caplog: pytest.LogCaptureFixture, file: str, content: bytes
 ) -> None:
     first = bench.open()
     broken = await first.start(bench.request(index=0))
-    whole = await first.start(bench.request(index=1))
+    intact = await first.start(bench.request(index=1))
     await first.close()
     tmp_path.joinpath(broken.id, file).write_bytes(content)
     runtime = bench.open()
     with caplog.at_level(logging.ERROR):
-        assert [container.id for container in await runtime.containers(bench.node)] == [whole.id]
+        assert [container.id for container in await runtime.containers(bench.node)] == [intact.id]
     assert "moved it to" in caplog.text
     assert [name for name in os.listdir(tmp_path) if name.startswith(f"set-aside-{broken.id}")]  # noqa: PTH208
     while left := linux_processes.marked(broken.id):
@@ -225,7 +227,7 @@ async def test_a_record_that_cannot_be_read_is_set_aside_and_the_others_live_on(
             linux_processes.reap(process)
 
 
-async def test_a_container_of_a_later_gary_runs_on_and_can_be_stopped(bench: Bench, tmp_path: Path) -> None:
+async def test_a_container_of_a_newer_gary_keeps_running_and_can_be_stopped(bench: Bench, tmp_path: Path) -> None:
     first = bench.open()
     started = await first.start(bench.request())
     await first.close()
@@ -240,7 +242,7 @@ async def test_a_container_of_a_later_gary_runs_on_and_can_be_stopped(bench: Ben
 
 
 async def test_a_record_holds_just_what_0_1_0_reads(bench: Bench, tmp_path: Path) -> None:
-    """It takes no other keys in a service, and must find its containers when an upgrade is taken back."""
+    """Gary 0.1.0 rejects other keys in a service, and must find its containers after a downgrade."""
     started = await bench.open().start(bench.request())
     body = json.loads((tmp_path / started.id / "record.json").read_text())
     assert body == {
@@ -255,7 +257,7 @@ async def test_a_record_holds_just_what_0_1_0_reads(bench: Bench, tmp_path: Path
     }
 
 
-async def test_asking_from_outside_which_containers_there_are_changes_nothing(bench: Bench, tmp_path: Path) -> None:
+async def test_listing_container_ids_changes_nothing_on_disk(bench: Bench, tmp_path: Path) -> None:
     started = await bench.open().start(bench.request())
     for name in ("removed-0a", "unfinished-0b", "set-aside-0c", "0d"):
         tmp_path.joinpath(name).mkdir()
@@ -265,7 +267,7 @@ async def test_asking_from_outside_which_containers_there_are_changes_nothing(be
     assert process_records.ids(tmp_path / "nothing") == []
 
 
-async def test_a_clock_that_was_set_back_holds_up_no_stop(bench: Bench, tmp_path: Path) -> None:
+async def test_a_clock_that_was_set_back_does_not_delay_a_stop(bench: Bench, tmp_path: Path) -> None:
     first = bench.open()
     started = await first.start(bench.request(bench.shell("exec env -i sleep 600")))
     await first.close()
@@ -287,30 +289,30 @@ async def test_a_pid_that_was_used_again_is_not_the_container(bench: Bench, tmp_
     assert found.state is ContainerState.EXITED
 
 
-async def test_it_does_not_see_the_agents_variables(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_process_does_not_see_the_agents_environment(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SECRET_OF_THE_AGENT", "1")
     runtime = bench.open()
     started = await runtime.start(bench.request(bench.shell("env")))
     assert b"SECRET_OF_THE_AGENT" not in (await written(runtime, started))["stdout"]
 
 
-async def test_it_runs_with_signals_as_they_are_by_default(bench: Bench) -> None:
+async def test_a_process_starts_with_default_signal_handling(bench: Bench) -> None:
     runtime = bench.open()
     started = await runtime.start(bench.request(bench.shell("grep SigIgn /proc/self/status")))
     ignored = int((await written(runtime, started))["stdout"].split()[1], 16)
-    # 32 and 33 are the C library's own; it has posix_spawn ignore them, and no program can use them.
+    # The C library reserves signals 32 and 33. Its posix_spawn ignores them, and programs cannot use them.
     assert ignored & ~(1 << 31 | 1 << 32) == 0
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root may run programs as somebody else")
-async def test_it_runs_as_the_user_that_was_asked_for(bench: Bench) -> None:
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can run a program as another user")
+async def test_a_process_runs_as_the_requested_user(bench: Bench) -> None:
     runtime = bench.open()
     started = await runtime.start(bench.request(bench.shell("id -u; id -g"), user="nobody"))
     assert (await written(runtime, started))["stdout"].split() == [b"65534", b"65534"]
 
 
 @pytest.mark.parametrize(
-    ("words", "changes"),
+    ("expected", "changes"),
     [
         ("volumes", {"mounts": (Mount(MountType.TMPFS, "", "/x"),)}),
         ("network_mode", {"network_mode": "none"}),
@@ -333,14 +335,14 @@ async def test_it_runs_as_the_user_that_was_asked_for(bench: Bench) -> None:
         ("stop_signal", {"stop_signal": "SIGNONE"}),
     ],
 )
-def test_what_only_a_container_can_have_is_refused_by_name(words: str, changes: dict[str, Any]) -> None:
-    if words == "sctp":
-        words = "tcp and udp"
-    with pytest.raises(StartRefused, match=words):
+def test_container_only_settings_are_refused_by_name(expected: str, changes: dict[str, Any]) -> None:
+    if expected == "sctp":
+        expected = "tcp and udp"
+    with pytest.raises(StartRefused, match=expected):
         program_of(replace(SLEEPER, **changes))
 
 
-def test_what_a_process_can_have_is_not_refused() -> None:
+def test_supported_settings_are_accepted() -> None:
     assert unsupported_settings(replace(SLEEPER, ports=(Port(80, host=80),), environment=(("A_1", ""),))) == []
 
 
@@ -358,7 +360,7 @@ def test_any_text_is_a_signal_or_refused(text: str) -> None:
 
 
 @given(st.text(max_size=80))
-def test_any_status_line_is_read_or_nothing(text: str) -> None:
+def test_parsing_any_proc_status_line_never_raises(text: str) -> None:
     linux_processes.parse_status(text)
     assert linux_processes.parse_status(f"1 (a) b) S 7 1 9 {'0 ' * 15}42 0") == linux_processes.ProcessStatus(
         "S", 7, 9, 42
@@ -366,13 +368,13 @@ def test_any_status_line_is_read_or_nothing(text: str) -> None:
 
 
 @given(st.text(max_size=200))
-def test_any_table_of_sockets_is_ports(table: str) -> None:
+def test_any_socket_table_parses_to_ports(table: str) -> None:
     assert all(port >= 0 for port in ports_in(table))
     line = "0: 0100007F:1F90 00000000:0000 0A"
     assert ports_in(f"header\n{line}\n{line.replace('0A', '01').replace('1F90', '0016')}") == {8080}
 
 
-def test_a_process_with_the_pid_of_a_containers_program_may_be_a_strangers(tmp_path: Path) -> None:
+def test_a_pid_belongs_to_a_container_only_if_its_cgroup_matches(tmp_path: Path) -> None:
     for pid, cgroup in ((7, b"0::/system.slice/docker-c0ffee.scope\n"), (8, b"0::/user.slice\n")):
         (tmp_path / str(pid)).mkdir()
         (tmp_path / str(pid) / "cgroup").write_bytes(cgroup)
@@ -381,10 +383,10 @@ def test_a_process_with_the_pid_of_a_containers_program_may_be_a_strangers(tmp_p
 
 @given(st.lists(st.text("ab", max_size=5), max_size=12), st.integers(0, 14), st.booleans())
 def test_the_last_lines_of_a_file_are_its_last_lines(
-    tmp_path_factory: pytest.TempPathFactory, lines: list[str], count: int, is_whole: bool
+    tmp_path_factory: pytest.TempPathFactory, lines: list[str], count: int, ends_with_newline: bool
 ) -> None:
     path = tmp_path_factory.getbasetemp() / "lines"
-    text = "\n".join(lines) + ("\n" if is_whole and lines else "")
+    text = "\n".join(lines) + ("\n" if ends_with_newline and lines else "")
     path.write_text(text)
     kept = text.splitlines(keepends=True)
     assert path.read_text()[logfiles.last_lines(path, count) :] == "".join(kept[-count:] if count else [])
@@ -405,8 +407,8 @@ def test_a_log_that_grows_too_large_loses_its_beginning_and_keeps_its_end(tmp_pa
 CHECK = Healthcheck(("CMD", "x"), interval_s=5, retries=3, start_period_s=10, start_interval_s=1)
 
 
-async def test_a_container_that_never_ran_has_written_nothing(bench: Bench, tmp_path: Path) -> None:
-    """Its agent died in the midst of making it."""
+async def test_a_container_that_never_ran_has_an_empty_log(bench: Bench, tmp_path: Path) -> None:
+    """The agent died while it was creating the container."""
     process_records.Records(tmp_path).create(bench.request())
     runtime = bench.open()
     (found,) = await runtime.containers(bench.node)
@@ -414,10 +416,10 @@ async def test_a_container_that_never_ran_has_written_nothing(bench: Bench, tmp_
         assert await written(runtime, found, follow=False, tail=tail) == {"stdout": b"", "stderr": b""}
 
 
-async def test_a_log_ends_where_it_ended_however_fast_more_is_written(bench: Bench, tmp_path: Path) -> None:
+async def test_a_log_that_is_not_followed_stops_at_its_initial_end(bench: Bench, tmp_path: Path) -> None:
     runtime = bench.open()
     started = await runtime.start(bench.request(bench.shell("echo one; exec sleep 600")))
-    await _first_words(runtime, started)
+    await _first_output(runtime, started)
     async with aclosing(runtime.logs(started.id, follow=False, tail=None)) as log:
         async for chunk in log:
             assert chunk.data == b"one\n"
@@ -425,7 +427,7 @@ async def test_a_log_ends_where_it_ended_however_fast_more_is_written(bench: Ben
                 file.write(b"more\n")
 
 
-async def test_who_reads_a_log_slower_than_it_grows_goes_on_where_it_now_begins(bench: Bench, tmp_path: Path) -> None:
+async def test_a_slow_log_reader_skips_the_truncated_part(bench: Bench, tmp_path: Path) -> None:
     runtime, line = bench.open(), b"x" * 99 + b"\n"
     started = await runtime.start(bench.request(bench.shell("exec sleep 600")))
     path = tmp_path / started.id / "stdout"
@@ -442,28 +444,28 @@ async def test_who_reads_a_log_slower_than_it_grows_goes_on_where_it_now_begins(
 
 
 def test_failures_count_in_a_row_and_one_success_is_enough() -> None:
-    findings = health.HealthState()
+    current = health.HealthState()
     for passed in (False, False, True, False, False):
-        findings = health.record_check(findings, CHECK, passed, age_s=60)
-    assert findings.health is Health.HEALTHY
-    assert health.record_check(findings, CHECK, False, age_s=60).health is Health.UNHEALTHY
+        current = health.record_check(current, CHECK, passed, age_s=60)
+    assert current.health is Health.HEALTHY
+    assert health.record_check(current, CHECK, False, age_s=60).health is Health.UNHEALTHY
 
 
 @given(st.lists(st.tuples(st.booleans(), st.floats(0, 100)), max_size=30))
 def test_health_never_goes_back_to_starting_and_fails_only_after_enough_failures(
     checks: list[tuple[bool, float]],
 ) -> None:
-    findings, row = health.HealthState(), 0
+    current, row = health.HealthState(), 0
     for passed, age_s in checks:
-        before, findings = findings, health.record_check(findings, CHECK, passed, age_s)
+        before, current = current, health.record_check(current, CHECK, passed, age_s)
         row = 0 if passed else row + 1
-        assert findings.health is not Health.STARTING or before.health is Health.STARTING
-        assert passed <= (findings.health is Health.HEALTHY)
-        assert findings.health is not Health.UNHEALTHY or row >= CHECK.retries
-        assert health.next_check_delay_s(findings, CHECK, age_s) in (1, 5)
+        assert current.health is not Health.STARTING or before.health is Health.STARTING
+        assert passed <= (current.health is Health.HEALTHY)
+        assert current.health is not Health.UNHEALTHY or row >= CHECK.retries
+        assert health.next_check_delay_s(current, CHECK, age_s) in (1, 5)
 
 
-async def test_closing_ends_nothing_and_leaves_no_task(bench: Bench) -> None:
+async def test_closing_stops_no_container_and_leaves_no_task(bench: Bench) -> None:
     runtime = bench.open()
     check = Healthcheck(("CMD", "sleep", "60"), interval_s=0.01)
     await runtime.start(bench.request(healthcheck=check))

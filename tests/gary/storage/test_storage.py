@@ -1,4 +1,4 @@
-"""The contract of ``Storage``, for both implementations, and what only a disk can do wrong."""
+"""Tests the ``Storage`` contract for both implementations, and disk failures for SQLite."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ from gary.storage.sqlite import FILE_NAME, SqliteStorage
 
 
 def _reopen(storage: Storage, directory: Path) -> Storage:
-    """What the next process would see; ``directory``: where the storage is, if it is on a disk."""
+    """Return the storage as the next process would see it. ``directory`` is the location of an SQLite storage."""
     storage.close()
     if isinstance(storage, MemoryStorage):
         storage.crash()
@@ -52,16 +52,16 @@ def _reopen(storage: Storage, directory: Path) -> Storage:
 
 @contextlib.contextmanager
 def _database(directory: Path) -> Iterator[sqlite3.Connection]:
-    """The file of a storage that is closed, as any program can read and change it."""
+    """Open the database file of a closed storage directly."""
     with contextlib.closing(sqlite3.connect(directory / FILE_NAME)) as connection, connection:
         yield connection
 
 
 @pytest.fixture(params=["sqlite", "memory"])
 def storage(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Storage]:
-    made: Storage = SqliteStorage(tmp_path / "state") if request.param == "sqlite" else MemoryStorage()
-    yield made
-    made.close()
+    storage: Storage = SqliteStorage(tmp_path / "state") if request.param == "sqlite" else MemoryStorage()
+    yield storage
+    storage.close()
 
 
 def test_a_new_storage_is_empty_and_has_every_table(storage: Storage) -> None:
@@ -104,9 +104,7 @@ def test_a_snapshot_replaces_the_changes_before_it_and_a_dropped_document_is_gon
     assert storage.load().documents == {}
 
 
-def test_which_gary_is_needed_is_said_to_the_next_process_and_can_be_taken_back(
-    storage: Storage, tmp_path: Path
-) -> None:
+def test_the_required_format_is_stored_and_can_be_lowered(storage: Storage, tmp_path: Path) -> None:
     storage.write([PutRecord(Table.NODE, "k", b"1"), Need(READS)])
     storage = _reopen(storage, tmp_path / "state")
     assert storage.load().needed == READS
@@ -116,7 +114,7 @@ def test_which_gary_is_needed_is_said_to_the_next_process_and_can_be_taken_back(
     storage.close()
 
 
-def test_who_reads_less_than_is_needed_is_refused_and_told_what_to_do(storage: Storage, tmp_path: Path) -> None:
+def test_a_version_that_cannot_read_the_format_is_refused_with_a_fix(storage: Storage, tmp_path: Path) -> None:
     storage.write([Need(READS + 1)])
     with pytest.raises(StorageFailed, match=f"in format {READS + 1}, .* up to {READS}; .*install the later version"):
         _reopen(storage, tmp_path / "state").load()
@@ -193,7 +191,7 @@ def test_a_directory_that_others_use_is_refused_and_stays_as_it_was(tmp_path: Pa
         SqliteStorage(directory)
     assert directory.stat().st_mode & 0o7777 == 0o1777
     assert [entry.name for entry in directory.iterdir()] == ["somebody else's"]
-    directory.chmod(0o700)  # Nobody else uses it any more, and nothing is taken from anybody.
+    directory.chmod(0o700)  # The directory is already private, so using it locks out no other user.
     SqliteStorage(directory).close()
 
 
@@ -257,24 +255,24 @@ def test_damaged_bytes_on_disk_never_stop_the_storage_from_opening(
 
 
 @pytest.mark.parametrize("bit", range(8))
-def test_a_part_of_a_document_is_set_aside_if_a_bit_of_its_deployment_has_changed(tmp_path: Path, bit: int) -> None:
-    storage, one, other = SqliteStorage(tmp_path), "0123456789abcdef" * 2, "f" * 32
-    storage.write([PutSnapshot(one, b"s"), AppendChanges(one, (b"c", b"d")), PutSnapshot(other, b"t")])
-    whole = storage.load()
+def test_a_document_part_is_set_aside_if_a_bit_of_its_deployment_id_flips(tmp_path: Path, bit: int) -> None:
+    storage, first, other = SqliteStorage(tmp_path), "0123456789abcdef" * 2, "f" * 32
+    storage.write([PutSnapshot(first, b"s"), AppendChanges(first, (b"c", b"d")), PutSnapshot(other, b"t")])
+    intact = storage.load()
     storage.close()
     content, found = (tmp_path / FILE_NAME).read_bytes(), {}
-    for match in re.finditer(one.encode(), content):
+    for match in re.finditer(first.encode(), content):
         broken = bytearray(content)
         broken[match.start()] ^= 1 << bit
         (tmp_path / FILE_NAME).write_bytes(broken)
         storage = SqliteStorage(tmp_path)
         stored = storage.load()
-        assert stored.documents == {one: stored.documents[one], other: whole.documents[other]}
-        found[stored.documents[one]] = [what.rpartition(" of deployment ")[0] for what in stored.set_aside]
-        storage.write([DropDocument(one)])
+        assert stored.documents == {first: stored.documents[first], other: intact.documents[other]}
+        found[stored.documents[first]] = [what.rpartition(" of deployment ")[0] for what in stored.set_aside]
+        storage.write([DropDocument(first)])
         storage.close()
         storage = SqliteStorage(tmp_path)
-        assert storage.load() == Stored(documents={other: whole.documents[other]})
+        assert storage.load() == Stored(documents={other: intact.documents[other]})
         storage.close()
     assert found == {
         StoredDocument(b"s", (b"c", b"d")): [],  # It was in the index.
@@ -285,15 +283,13 @@ def test_a_part_of_a_document_is_set_aside_if_a_bit_of_its_deployment_has_change
 
 
 @pytest.mark.parametrize(
-    ("change", "said"),
+    ("change", "reported"),
     [
         ("value = x'76616c7564'", "the record k in table trust"),
         ("key = CAST(x'ff' AS TEXT)", "the record \ufffd in table trust"),
     ],
 )
-def test_a_record_of_which_a_bit_has_changed_counts_as_absent_and_is_reported_once(
-    tmp_path: Path, change: str, said: str
-) -> None:
+def test_a_corrupt_record_counts_as_absent_and_is_reported_once(tmp_path: Path, change: str, reported: str) -> None:
     storage = SqliteStorage(tmp_path)
     storage.write([PutRecord(Table.NODE, "k", b"value"), PutRecord(Table.TRUST, "k", b"value")])
     storage.close()
@@ -302,7 +298,7 @@ def test_a_record_of_which_a_bit_has_changed_counts_as_absent_and_is_reported_on
         (damaged,) = database.execute("SELECT value FROM record WHERE kind = 'trust'").fetchall()
     storage = SqliteStorage(tmp_path)
     stored = storage.load()
-    assert stored.set_aside == (said,)
+    assert stored.set_aside == (reported,)
     assert (stored.records[Table.NODE], stored.records[Table.TRUST]) == ({"k": b"value"}, {})
     storage.write([PutRecord(Table.TRUST, "k", b"new")])
     storage.close()
@@ -313,7 +309,7 @@ def test_a_record_of_which_a_bit_has_changed_counts_as_absent_and_is_reported_on
         assert database.execute("SELECT value FROM damaged").fetchall() == [damaged]
 
 
-def test_a_record_is_there_as_long_as_one_of_its_copies_is(tmp_path: Path) -> None:
+def test_a_record_survives_while_one_of_its_copies_is_intact(tmp_path: Path) -> None:
     storage = SqliteStorage(tmp_path)
     storage.write([PutRecord(Table.TOMBSTONE, "k", b"value")])
     for damaged in ("value", "copy", "value"):
@@ -326,18 +322,18 @@ def test_a_record_is_there_as_long_as_one_of_its_copies_is(tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize("name", ["node seed", "node epoch", "node cluster", "trust root", "trust tls"])
-def test_a_node_starts_whatever_record_of_its_is_damaged(tmp_path: Path, name: str) -> None:
+def test_a_node_starts_whichever_record_is_corrupt(tmp_path: Path, name: str) -> None:
     def started(storage: SqliteStorage) -> Boot:
         stored = storage.load()
-        made, writes = boot(stored, os.urandom)
-        if not made.is_founded:
+        booted, writes = boot(stored, os.urandom)
+        if not booted.is_founded:
             seed = os.urandom(SEED_SIZE_BYTES)
-            founded = answer(found(seed, made.node))
+            founded = answer(found(seed, booted.node))
             assert isinstance(founded, CaCreated)
             writes += founding_writes(seed, founded, 0.0)
         storage.write(writes)
-        TrustState(made.key, made.cluster, storage.load().records[Table.TRUST])
-        return made
+        TrustState(booted.key, booted.cluster, storage.load().records[Table.TRUST])
+        return booted
 
     storage = SqliteStorage(tmp_path)
     before = started(storage)
@@ -370,7 +366,7 @@ def test_a_file_that_a_newer_version_has_touched_is_still_used(tmp_path: Path) -
     older.close()
 
 
-def test_a_file_of_a_later_format_is_left_as_it_is_however_strange_it_looks(tmp_path: Path) -> None:
+def test_a_file_of_a_later_format_is_left_unchanged_whatever_it_contains(tmp_path: Path) -> None:
     storage = SqliteStorage(tmp_path)
     storage.write([PutRecord(Table.NODE, "k", b"v"), Need(READS + 1)])
     storage.close()
@@ -383,7 +379,7 @@ def test_a_file_of_a_later_format_is_left_as_it_is_however_strange_it_looks(tmp_
     assert {file.name: file.read_bytes() for file in tmp_path.iterdir()} == before
 
 
-def test_a_directory_that_cannot_be_made_is_a_failure_with_its_path(tmp_path: Path) -> None:
+def test_a_directory_that_cannot_be_created_is_reported_with_its_path(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
     with pytest.raises(StorageFailed, match="file"):
         SqliteStorage(tmp_path / "file" / "state")
@@ -444,15 +440,15 @@ print(storage.load().records[Table.NODE])
 @pytest.mark.parametrize(
     "before",
     ["", "UPDATE record SET value = x'00'", "ALTER TABLE record DROP COLUMN checked; PRAGMA user_version = 1"],
-    ids=["sound", "to be repaired", "to be migrated"],
+    ids=["intact", "to be repaired", "to be migrated"],
 )
-def test_a_file_is_read_on_a_full_disk_and_written_once_there_is_room(tmp_path: Path, before: str) -> None:
+def test_a_file_is_readable_on_a_full_disk_and_writable_once_there_is_space(tmp_path: Path, before: str) -> None:
     with contextlib.closing(SqliteStorage(tmp_path)) as storage:
         storage.write([PutRecord(Table.NODE, "k", b"kept")])
     with contextlib.closing(sqlite3.connect(tmp_path / FILE_NAME)) as connection:
         connection.executescript(before)
-    said = subprocess.check_output([sys.executable, "-B", "-c", _OPENED_WHEN_FULL, tmp_path], text=True, timeout=60)
-    assert said.splitlines() == ["{'k': b'kept'}", "refused", "{'k': b'kept', 'late': b'fine'}"]
+    output = subprocess.check_output([sys.executable, "-B", "-c", _OPENED_WHEN_FULL, tmp_path], text=True, timeout=60)
+    assert output.splitlines() == ["{'k': b'kept'}", "refused", "{'k': b'kept', 'late': b'fine'}"]
 
 
 _ENDLESS_WRITER = """
@@ -470,7 +466,7 @@ while True:
 
 
 @pytest.mark.parametrize("lines", [1, 20, 150])
-def test_a_writer_killed_at_any_instant_leaves_a_prefix_with_all_that_was_told(tmp_path: Path, lines: int) -> None:
+def test_a_writer_killed_at_any_instant_keeps_every_confirmed_write(tmp_path: Path, lines: int) -> None:
     with subprocess.Popen(
         [sys.executable, "-c", _ENDLESS_WRITER, str(tmp_path)], stdout=subprocess.PIPE, text=True
     ) as writer:
@@ -479,13 +475,13 @@ def test_a_writer_killed_at_any_instant_leaves_a_prefix_with_all_that_was_told(t
             writer.stdout.readline()
         writer.send_signal(signal.SIGKILL)
         rest = writer.stdout.read().splitlines()
-    told = int(rest[-1]) if rest and rest[-1] else lines
+    confirmed = int(rest[-1]) if rest and rest[-1] else lines
     storage = SqliteStorage(tmp_path)
     stored = storage.load()
     storage.close()
     assert stored.set_aside == ()
     n = int(stored.records[Table.NODE]["n"])
-    assert n in (told, told + 1)
+    assert n in (confirmed, confirmed + 1)
     snapshot_at = n - n % 7
     expected = StoredDocument(
         b"%d" % snapshot_at if snapshot_at else b"", tuple(b"%d" % m for m in range(snapshot_at + 1, n + 1))

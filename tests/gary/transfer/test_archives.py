@@ -1,4 +1,4 @@
-"""Archives of images, whole and damaged, and the names under which they are loaded."""
+"""Tests reading and writing image archives, intact and damaged, and the tags under which images are loaded."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ LAYER = tar_of({"large": random.Random(0).randbytes(3 * CHUNK_BYTES)})
 
 
 def blobs(*contents: bytes) -> io.BytesIO:
-    return io.BytesIO(tar_of({f"blobs/{digest_of(one).replace(':', '/')}": one for one in contents}))
+    return io.BytesIO(tar_of({f"blobs/{digest_of(content).replace(':', '/')}": content for content in contents}))
 
 
 def read(stream: io.BytesIO) -> list[bytes]:
@@ -35,11 +35,11 @@ def read(stream: io.BytesIO) -> list[bytes]:
 
 
 def test_an_uncompressed_blob_is_known_before_it_is_read() -> None:
-    told = [
+    announced = [
         (archive_file.digest, archive_file.size_bytes)
         for archive_file in read_files(blobs(LAYER, gzip.compress(LAYER)))
     ]
-    assert told == [(digest_of(LAYER), len(LAYER)), ("", None)]
+    assert announced == [(digest_of(LAYER), len(LAYER)), ("", None)]
 
 
 @pytest.mark.parametrize("program", ["gzip", "zstd"])
@@ -62,7 +62,7 @@ def test_a_missing_zstd_is_named(monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 
 
 @pytest.mark.parametrize("length", [0, 100, 512, 514, 1024])
-def test_an_archive_that_breaks_off_is_not_taken_for_whole(length: int) -> None:
+def test_a_truncated_archive_is_rejected(length: int) -> None:
     with pytest.raises(ArchiveError, match="is truncated"):
         read(io.BytesIO(blobs(b"first", b"second").read(length)))
 
@@ -74,12 +74,12 @@ def test_the_size_of_a_huge_layer_is_in_a_header_of_its_own() -> None:
 
 
 @pytest.mark.parametrize("data", [b"", b"[]", b'{"rootfs": 1}', b'{"rootfs": {"diff_ids": ["../x"]}}'])
-def test_what_is_no_configuration_has_no_layers(data: bytes) -> None:
+def test_an_invalid_configuration_is_rejected(data: bytes) -> None:
     with pytest.raises(ArchiveError):
         layers_of(data)
 
 
-def test_attestations_and_platforms_without_their_layers_are_no_images() -> None:
+def test_attestations_and_platforms_without_layers_are_skipped() -> None:
     here, there = layers_saying("here", "there")
     files = oci_layout("web", {"amd64": [here], "arm64": [there]})
     kept = {name: data for name, data in files.items() if data != gzip.compress(there, mtime=0)}
@@ -89,7 +89,7 @@ def test_attestations_and_platforms_without_their_layers_are_no_images() -> None
 
 
 @pytest.mark.parametrize("size", [4, 6])
-def test_a_layer_of_another_size_than_announced_ends_the_archive(size: int) -> None:
+def test_a_layer_with_an_unexpected_size_aborts_the_archive(size: int) -> None:
     with pytest.raises(ArchiveError, match="expected size"):
         list(archive("web:1", configuration_of([b"layer"]), lambda _: (size, [b"layer"])))
 
@@ -118,11 +118,11 @@ def test_only_the_image_that_was_asked_for_counts_in_an_archive_of_several() -> 
         ("[::1]:5000/web", "::1/web"),
     ],
 )
-def test_a_repository_is_written_as_containerd_notes_it(name: str, source: str) -> None:
+def test_a_repository_is_normalized_as_in_containerd(name: str, source: str) -> None:
     assert source_of(name) == source
 
 
 @given(st.text("aZ0._-/:@ é", max_size=300))
-def test_garys_name_is_one_that_engines_take(name: str) -> None:
+def test_garys_tag_is_always_a_valid_image_reference(name: str) -> None:
     image = Image(name, Pin(Origin.PUBLIC, (Variant("linux/arm/v7"),), digest_of(b"")), "linux/arm/v7")
     assert re.fullmatch(r"gary\.local/[a-z0-9]+(-[a-z0-9]+)*:\w[\w.-]{0,127}", own_name(image), re.ASCII)

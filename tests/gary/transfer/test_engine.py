@@ -1,4 +1,7 @@
-"""Docker with containerd's store, imitated after its ``daemon/containerd``, and reached over TCP and ssh."""
+"""Tests the engine client over TCP and ssh against a fake Docker with the containerd image store.
+
+The fake follows Docker's ``daemon/containerd``.
+"""
 
 from __future__ import annotations
 
@@ -42,19 +45,22 @@ API = f"/v{NEWEST_TESTED}"
 
 
 @dataclass
-class Imitation:
-    """``answers``: by path. One with a message is an error. ``api``: the only version that it answers."""
+class FakeDocker:
+    """A fake Docker. ``answers`` has the responses by path; one with a ``message`` key is an error.
+
+    ``api`` is the only API version that it accepts.
+    """
 
     answers: dict[str, object]
-    asked: list[str] = field(default_factory=list)
+    requests: list[str] = field(default_factory=list)
     url: str = ""
     api: str = API
     reads_bodies: bool = True
 
 
 @pytest.fixture
-def docker() -> Iterator[Imitation]:
-    docker = Imitation(
+def docker() -> Iterator[FakeDocker]:
+    docker = FakeDocker(
         {
             "/version": {"ApiVersion": "1.52", "MinAPIVersion": "1.44"},
             "/info": {"DriverStatus": [["driver-type", "io.containerd.snapshotter.v1"]]},
@@ -67,7 +73,7 @@ def docker() -> Iterator[Imitation]:
 
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
-            docker.asked.append(f"{self.command} {self.path}")
+            docker.requests.append(f"{self.command} {self.path}")
             is_reading = docker.reads_bodies and "Transfer-Encoding" in self.headers
             while is_reading:
                 is_reading = len(self.rfile.read(int(self.rfile.readline(), 16) + 2)) > 2
@@ -79,7 +85,7 @@ def docker() -> Iterator[Imitation]:
             head = b"HTTP/1.0 %d -\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n"
             self.wfile.write(head % (status, len(body)) + body)
 
-        do_POST = do_DELETE = do_GET  # noqa: N815 - as the server calls them
+        do_POST = do_DELETE = do_GET  # noqa: N815 - http.server requires these names
 
     with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
         docker.url = f"tcp://127.0.0.1:{server.server_port}"
@@ -88,30 +94,30 @@ def docker() -> Iterator[Imitation]:
         server.shutdown()
 
 
-def test_a_built_image_is_local_and_known_by_its_configurations_after_one_export(docker: Imitation) -> None:
+def test_a_built_image_is_local_and_known_by_its_configurations_after_one_export(docker: FakeDocker) -> None:
     engine = Engine(docker.url)
     assert engine.look("web:1") == IMAGE.pin
     assert engine.has(IMAGE)
     assert not engine.has(Image("web:1", Pin(Origin.LOCAL, (Variant("linux/amd64", digest_of(b"")),)), "linux/amd64"))
-    assert docker.asked.count(f"GET {API}{SAVE}") == 1
+    assert docker.requests.count(f"GET {API}{SAVE}") == 1
     assert engine.layers(IMAGE) == (digest_of(LAYERS["arm64"][0]),)
     assert engine.present_layers([digest_of(LAYERS["amd64"][0])]) == 0
 
 
-def test_a_pulled_image_has_its_registrys_digest(docker: Imitation) -> None:
+def test_a_pulled_image_has_its_registrys_digest(docker: FakeDocker) -> None:
     docker.answers[SAVE] = tar_of(oci_layout("web:1", LAYERS, source="docker.io"))
     assert Engine(docker.url).look("web:1") == Pin(Origin.PRIVATE, VARIANTS, ID)
     public = Image("web:1", Pin(Origin.PUBLIC, (Variant("linux/amd64"),), ID), "linux/amd64")
     assert Engine(docker.url).id_of(public) == VARIANTS[0].id
 
 
-def test_an_image_that_was_pulled_under_another_name_is_local(docker: Imitation) -> None:
+def test_an_image_that_was_pulled_under_another_name_is_local(docker: FakeDocker) -> None:
     """Otherwise a deploy would ask for ``web:1`` at Docker Hub, and run what is there."""
     docker.answers[SAVE] = tar_of(oci_layout("web:1", LAYERS, source="registry.example"))
     assert Engine(docker.url).look("web:1") == IMAGE.pin
 
 
-def test_an_archive_of_another_image_is_refused(docker: Imitation) -> None:
+def test_an_archive_of_another_image_is_refused(docker: FakeDocker) -> None:
     docker.answers[SAVE] = tar_of(oci_layout("web:1", {"amd64": layers_saying("other")}))
     with pytest.raises(EngineError, match="exported a different image"):
         Engine(docker.url).look("web:1")
@@ -125,7 +131,7 @@ def test_the_api_is_the_newest_tested_one_that_the_engine_speaks(oldest: str | N
     assert negotiate({"ApiVersion": newest, "MinAPIVersion": oldest}) == spoken
 
 
-def test_an_image_is_still_found_after_an_upgrade_that_drops_the_api_in_use(docker: Imitation) -> None:
+def test_an_image_is_still_found_after_an_upgrade_that_drops_the_api_in_use(docker: FakeDocker) -> None:
     engine, upgraded = Engine(docker.url), docker.answers["/version"]
     docker.answers["/version"], docker.api = {"ApiVersion": "1.41"}, "/v1.41"
     assert engine.has(IMAGE)
@@ -133,7 +139,7 @@ def test_an_image_is_still_found_after_an_upgrade_that_drops_the_api_in_use(dock
     assert engine.inspect("web:1") == INSPECTED
 
 
-def test_an_image_that_has_lost_its_name_is_found_by_its_size_or_from_memory(docker: Imitation) -> None:
+def test_an_image_that_has_lost_its_name_is_found_by_its_size_or_from_memory(docker: FakeDocker) -> None:
     engine = Engine(docker.url)
     del docker.answers["/images/web:1/json"]
     assert engine.has(IMAGE)
@@ -141,22 +147,22 @@ def test_an_image_that_has_lost_its_name_is_found_by_its_size_or_from_memory(doc
     assert engine.has(IMAGE)
 
 
-def test_an_image_that_could_not_be_unpacked_does_not_stay(docker: Imitation) -> None:
+def test_an_image_that_could_not_be_unpacked_is_removed(docker: FakeDocker) -> None:
     docker.answers["/images/load"] = {"stream": "Error unpacking image web: no space left on device\n"}
     docker.answers[f"/images/{own_name(IMAGE)}"] = [{"Deleted": ID}]
     with pytest.raises(EngineError, match="no space left"):
         Engine(docker.url).load(IMAGE, configuration_of(LAYERS["arm64"], "arm64"), lambda _: (1, [b"x"]))
-    assert docker.asked[-1] == f"DELETE {API}/images/{own_name(IMAGE)}"
+    assert docker.requests[-1] == f"DELETE {API}/images/{own_name(IMAGE)}"
 
 
-def test_an_engine_that_stops_reading_is_heard(docker: Imitation) -> None:
+def test_the_error_of_an_engine_that_stops_reading_is_reported(docker: FakeDocker) -> None:
     docker.answers["/images/load"], docker.reads_bodies = {"message": "no space left on device"}, False
     layer = (32 << 20, [bytes(1 << 20)] * 32)
     with pytest.raises(EngineError, match="no space left"):
         Engine(docker.url).load(IMAGE, configuration_of(LAYERS["arm64"], "arm64"), lambda _: layer)
 
 
-async def test_a_password_that_a_registry_repeats_is_in_no_error(docker: Imitation) -> None:
+async def test_a_password_that_a_registry_repeats_is_in_no_error(docker: FakeDocker) -> None:
     password = "canary"
     refusal = {"message": f"unauthorized: {password} is wrong"}
     docker.answers |= {"/distribution/shop:1/json": refusal, "/images/create": refusal}
@@ -165,11 +171,11 @@ async def test_a_password_that_a_registry_repeats_is_in_no_error(docker: Imitati
         RegistryCredentials({"username": "me", "password": password}),
     )
     image = Image("shop:1", Pin(Origin.PRIVATE, (), ID), "linux/amd64")
-    for asking in (runtime.ask_registry(image.name, login), runtime.pull(image, login)):
+    for request in (runtime.ask_registry(image.name, login), runtime.pull(image, login)):
         with pytest.raises(RegistryFailure) as raised:
-            await asking
+            await request
         assert RegistryTrouble.of(str(raised.value)) is RegistryTrouble.LOGIN_REFUSED
-        assert password not in "".join([*traceback.format_exception(raised.value), *docker.asked])
+        assert password not in "".join([*traceback.format_exception(raised.value), *docker.requests])
     await runtime.close()
 
 
@@ -181,12 +187,12 @@ def test_an_engine_behind_ssh_is_dialled_as_docker_does_it(tmp_path: Path, monke
     )
     ssh.chmod(0o755)
     monkeypatch.setenv("PATH", os.fspath(tmp_path))
-    told = Engine("ssh://me@engine.invalid:2222").inspect("web")
-    assert told is not None
-    assert told["said"].endswith("-l me -p 2222 -- engine.invalid docker system dial-stdio")
+    inspected = Engine("ssh://me@engine.invalid:2222").inspect("web")
+    assert inspected is not None
+    assert inspected["said"].endswith("-l me -p 2222 -- engine.invalid docker system dial-stdio")
 
 
-def test_an_engine_that_is_not_there_is_an_error(tmp_path: Path) -> None:
+def test_a_missing_engine_is_an_error(tmp_path: Path) -> None:
     for url in (f"unix://{tmp_path}/none", "nonsense"):
         with pytest.raises(EngineError):
             Engine(url).look("web")

@@ -1,4 +1,4 @@
-"""Content between couriers, and from a command to one."""
+"""Tests transfers of images and blobs between transfer workers, and uploads from the CLI."""
 
 from __future__ import annotations
 
@@ -37,14 +37,14 @@ def pool() -> Iterator[ThreadPoolExecutor]:
 
 @pytest.fixture
 def host(tmp_path: Path) -> Iterator[Hosts]:
-    made: list[Host] = []
+    hosts: list[Host] = []
 
     def make(free_bytes: int = 0, timeout_s: float = 60) -> Host:
-        made.append(Host(tmp_path / f"n{len(made)}", free_bytes, timeout_s))
-        return made[-1]
+        hosts.append(Host(tmp_path / f"n{len(hosts)}", free_bytes, timeout_s))
+        return hosts[-1]
 
     yield make
-    for each in made:
+    for each in hosts:
         each.server.keep(())
 
 
@@ -55,7 +55,7 @@ def send(source: Source, content: Content, stream: io.BytesIO) -> int:
 
 
 @pytest.mark.parametrize("names_layers", [False, True])
-def test_images_go_from_engine_to_engine_and_no_layer_goes_twice(host: Hosts, names_layers: bool) -> None:
+def test_images_are_transferred_between_engines_and_no_layer_is_sent_twice(host: Hosts, names_layers: bool) -> None:
     first, second = host(), host()
     first.engine.names_layers = names_layers
     same_size = Built(DATA[::-1])
@@ -69,14 +69,14 @@ def test_images_go_from_engine_to_engine_and_no_layer_goes_twice(host: Hosts, na
     assert second.counters["received_bytes"] == sum(map(len, blobs))
 
 
-def test_layers_that_the_engine_has_do_not_travel(host: Hosts) -> None:
+def test_layers_that_the_engine_has_are_not_transferred(host: Hosts) -> None:
     first, second = host().holding(*WEB.blobs.values()), host()
     second.engine.present = 1
     second.fetch(WEB.image, first.source(WEB.image), loads=True)
     assert second.counters["received_bytes"] == WEB.size_bytes - len(BASE)
 
 
-def test_a_public_image_travels_though_its_pin_has_no_id(host: Hosts) -> None:
+def test_a_public_image_is_transferred_though_its_pin_has_no_id(host: Hosts) -> None:
     image = Image("web", Pin(Origin.PUBLIC, (Variant("linux/amd64"),), digest_of(b"list")), "linux/amd64")
     first, second = host(), host()
     first.engine.built[image] = WEB
@@ -84,18 +84,23 @@ def test_a_public_image_travels_though_its_pin_has_no_id(host: Hosts) -> None:
     assert second.engine.loaded == [image]
 
 
-def test_an_empty_blob_travels(host: Hosts) -> None:
+def test_an_empty_blob_is_transferred(host: Hosts) -> None:
     empty, second = Blob(digest_of(b""), 0), host()
     second.fetch(empty, host().holding(b"").source(empty))
     assert second.store.is_complete(APP, empty)
 
 
-def test_a_layer_is_passed_on_and_loaded_as_it_arrives_and_goes_on_from_the_next_source(
+def test_a_layer_is_relayed_and_loaded_while_it_arrives_and_resumes_from_the_next_source(
     host: Hosts, pool: ThreadPoolExecutor
 ) -> None:
-    failing, whole, relay, last = host().holding(WEB.configuration), host().holding(*WEB.blobs.values()), host(), host()
+    failing, complete, relay, last = (
+        host().holding(WEB.configuration),
+        host().holding(*WEB.blobs.values()),
+        host(),
+        host(),
+    )
     with failing.halfway(BASE):
-        relaying = pool.submit(relay.fetch, WEB.image, failing.source(WEB.image), whole.source(WEB.image))
+        relaying = pool.submit(relay.fetch, WEB.image, failing.source(WEB.image), complete.source(WEB.image))
         until(lambda: not relay.downloads.is_idle)
         loading = pool.submit(last.fetch, WEB.image, relay.source(WEB.image), loads=True)
         until(lambda: last.engine.read_bytes == len(BASE) // 2)
@@ -108,9 +113,9 @@ def test_a_layer_is_passed_on_and_loaded_as_it_arrives_and_goes_on_from_the_next
 @pytest.mark.parametrize(
     ("begun", "received"),
     [(DATA[:1000], len(DATA) - 1000), (DATA, 0), (bytes(1000), 2 * len(DATA) - 1000), (DATA + b"x", len(DATA))],
-    ids=["sound", "whole", "damaged", "too long"],
+    ids=["intact", "complete", "damaged", "too long"],
 )
-def test_a_transfer_goes_on_where_it_was_unless_that_is_damaged(host: Hosts, begun: bytes, received: int) -> None:
+def test_a_transfer_resumes_unless_the_partial_file_is_corrupt(host: Hosts, begun: bytes, received: int) -> None:
     second = host()
     second.store.partial(APP, BLOB.digest).write_bytes(begun)
     second.fetch(BLOB, host().holding(DATA).source(BLOB))
@@ -118,7 +123,7 @@ def test_a_transfer_goes_on_where_it_was_unless_that_is_damaged(host: Hosts, beg
     assert second.counters["received_bytes"] == received
 
 
-def test_a_damaged_layer_is_named_and_not_loaded_and_its_source_throws_it_away(host: Hosts) -> None:
+def test_a_corrupt_layer_is_reported_not_loaded_and_deleted_at_its_source(host: Hosts) -> None:
     bad, second = host().holding(*WEB.blobs.values()), host()
     bad.store.path(APP, BASE_DIGEST).write_bytes(BASE[::-1])
     with pytest.raises(TransferFailed, match=f"from n0: blob {BASE_DIGEST[:19]} is corrupt"):
@@ -129,7 +134,7 @@ def test_a_damaged_layer_is_named_and_not_loaded_and_its_source_throws_it_away(h
 
 
 @pytest.mark.parametrize("digest", [BASE_DIGEST, WEB.id], ids=["layer", "configuration"])
-def test_what_is_damaged_here_and_at_one_source_comes_from_another(host: Hosts, digest: str) -> None:
+def test_a_blob_that_is_corrupt_locally_and_at_one_source_comes_from_another(host: Hosts, digest: str) -> None:
     bad, good, own = (host().holding(*WEB.blobs.values()) for _ in range(3))
     for each in (bad, own):
         each.store.path(APP, digest).write_bytes(WEB.blobs[digest][::-1])
@@ -148,7 +153,7 @@ def test_a_closed_port_and_a_stalled_source_are_both_named(host: Hosts) -> None:
             host(timeout_s=0.1).fetch(BLOB, *sources)
 
 
-def test_a_full_disk_is_named_and_nothing_stays(host: Hosts) -> None:
+def test_a_full_disk_is_reported_and_leaves_no_partial_files(host: Hosts) -> None:
     full = host(free_bytes=2**60).holding(WEB.configuration)
     with pytest.raises(TransferFailed, match=r"^the disk is full.*disk_free_mb"):
         full.fetch(WEB.image, host().holding(*WEB.blobs.values()).source(WEB.image), loads=True)
@@ -157,7 +162,7 @@ def test_a_full_disk_is_named_and_nothing_stays(host: Hosts) -> None:
     assert (full.files(), full.engine.loaded) == ({WEB.id[7:]}, [])
 
 
-def test_a_host_with_a_full_disk_hands_out_what_its_engine_has(host: Hosts) -> None:
+def test_a_host_with_a_full_disk_serves_images_from_its_engine(host: Hosts) -> None:
     full, second = host(free_bytes=2**60), host()
     full.engine.built[WEB.image] = WEB
     second.store.partial(APP, BASE_DIGEST).write_bytes(BASE[:1_500_000])
@@ -166,7 +171,7 @@ def test_a_host_with_a_full_disk_hands_out_what_its_engine_has(host: Hosts) -> N
     assert (full.files(), second.engine.loaded) == (set(), [WEB.image])
 
 
-def test_fetches_at_once_share_a_layer_also_between_deployments(host: Hosts, pool: ThreadPoolExecutor) -> None:
+def test_concurrent_fetches_share_a_layer_even_between_deployments(host: Hosts, pool: ThreadPoolExecutor) -> None:
     source, second = host().holding(*(WEB.blobs | NEXT.blobs).values()).source(WEB.image, NEXT.image), host()
     asked = [(WEB, APP), (NEXT, APP), (NEXT, OTHER), (WEB, APP)]
     for fetch in [pool.submit(second.fetch, built.image, source, deployment=app) for built, app in asked]:
@@ -176,7 +181,7 @@ def test_fetches_at_once_share_a_layer_also_between_deployments(host: Hosts, poo
 
 
 @pytest.mark.parametrize("size", [1, 2, 3])
-def test_newcomers_that_wait_for_each_other_turn_to_one_who_has_it(
+def test_downloads_that_wait_for_each_other_fall_back_to_a_complete_source(
     host: Hosts, pool: ThreadPoolExecutor, size: int
 ) -> None:
     holder, ring = host().holding(*WEB.blobs.values()).source(WEB.image), [host() for _ in range(size)]
@@ -185,7 +190,7 @@ def test_newcomers_that_wait_for_each_other_turn_to_one_who_has_it(
         fetch.result(60)
 
 
-def test_a_transfer_ends_with_its_deployment(host: Hosts, pool: ThreadPoolExecutor) -> None:
+def test_a_transfer_is_cancelled_when_its_deployment_is_removed(host: Hosts, pool: ThreadPoolExecutor) -> None:
     first, second = host(), host()
     with first.halfway(DATA):
         fetch = pool.submit(second.fetch, BLOB, first.source(BLOB))
@@ -270,7 +275,7 @@ def test_an_upload_sends_only_what_is_missing(host: Hosts, names_layers: bool) -
     member.fetch(NEXT.image, loads=True)
 
 
-def test_an_upload_of_something_else_is_refused(host: Hosts) -> None:
+def test_an_upload_of_the_wrong_content_is_refused(host: Hosts) -> None:
     member = host()
     source = member.source(BLOB, WEB.image, to_upload=True)
     for reason, data in {"is corrupt": DATA[::-1], "has only": DATA[:5], "is larger": DATA * 2}.items():

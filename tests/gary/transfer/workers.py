@@ -1,4 +1,4 @@
-"""Couriers on loopback within the test's process, with engines that are dictionaries."""
+"""Transfer workers that run on loopback inside the test process, with in-memory fake engines."""
 
 from __future__ import annotations
 
@@ -135,7 +135,7 @@ class Host:
 
     @contextmanager
     def halfway(self, blob: bytes) -> Iterator[None]:
-        """Half of it has arrived here. At the end it stops arriving."""
+        """Simulate a download of ``blob`` that is half complete. It is aborted when the block exits."""
         with self.partials.claim(APP, digest_of(blob)) as partial:
             assert partial is not None
             partial.written_bytes = self.store.partial(APP, partial.digest).write_bytes(blob[: len(blob) // 2])
