@@ -88,7 +88,7 @@ def test_packages_import_only_downwards(package: str) -> None:
 
 
 @pytest.mark.parametrize("module", list(ONLY_IN))
-def test_a_third_party_is_known_in_one_place_only(module: str) -> None:
+def test_a_third_party_package_is_imported_only_where_allowed(module: str) -> None:
     users = {
         file.relative_to(REPOSITORY).as_posix()
         for package in PACKAGES
@@ -104,7 +104,7 @@ def test_a_third_party_is_known_in_one_place_only(module: str) -> None:
     assert not violations
 
 
-def test_cores_have_no_clock_no_randomness_of_their_own_and_no_io() -> None:
+def test_cores_import_no_clock_randomness_or_io() -> None:
     for package, names in CORES.items():
         for core in (REPOSITORY / package / name for name in names):
             files = [core.with_suffix(".py")] if core.with_suffix(".py").exists() else sorted(core.rglob("*.py"))
@@ -168,7 +168,7 @@ def test_there_is_no_import_cycle_between_modules() -> None:
     TopologicalSorter(imports).prepare()
 
 
-def test_the_agent_s_process_does_not_load_what_an_agent_has_no_use_for() -> None:
+def test_the_agent_process_does_not_load_modules_that_it_does_not_need() -> None:
     useless = {
         *("typer", "rich", "pydantic", "yaml", "argparse", "gary.cli", "gary.compose"),
         *("prometheus_client", "tomllib", "frozenlist._frozenlist"),

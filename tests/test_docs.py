@@ -99,7 +99,7 @@ def test_every_link_of_a_page_resolves(path: Path) -> None:
     assert not broken
 
 
-def test_the_versions_of_formats_are_those_of_the_code() -> None:
+def test_documented_format_versions_match_the_code() -> None:
     text = (REPOSITORY / "docs" / "internals" / "formats.md").read_text(encoding="utf-8")
     documented = dict(re.findall(r"^\| [^|]+ \| `([^`]+)`[^|]* \| (\d+) \|", text, re.MULTILINE))
     assert {module: int(version) for module, version in documented.items()} == {

@@ -52,7 +52,7 @@ def after_skeleton(*sets: SetKey, seq: int = 1, start_op: int = len(MAPS) + 1, a
 @example([b""])
 @example([MAGIC])
 @example([MAGIC + bytes(20)])
-def test_any_bytes_applied_are_refused(raws: list[bytes]) -> None:
+def test_applying_arbitrary_bytes_is_rejected(raws: list[bytes]) -> None:
     target, change = lively()
     before = state(target)
     applied = target.apply(raws, permit_all)
@@ -74,7 +74,7 @@ def test_a_forged_change_with_a_valid_checksum_is_refused_or_applied_as_encoded(
     keeps_working(target)
 
 
-def test_every_byte_of_a_change_may_be_forged_without_harm() -> None:
+def test_a_change_with_any_byte_forged_leaves_the_replica_intact() -> None:
     target, change = lively()
     before = state(target)
     noise = random.Random(1)

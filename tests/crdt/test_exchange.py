@@ -237,7 +237,7 @@ moves = st.lists(
 
 
 @given(moves)
-def test_after_any_loss_repetition_and_reordering_a_few_comparisons_make_all_equal(
+def test_replicas_converge_after_message_loss_duplication_and_reordering(
     moves: list[tuple[str, int, int]],
 ) -> None:
     group = Group(4)

@@ -47,7 +47,7 @@ def settled_members(hosts: Cluster, host: Host, name: str) -> set[str]:
     return hosts.eventually(settled, TAKE_OVER_TIMEOUT_S, f"the deployment has converged on {host}")
 
 
-def test_01_twenty_replicas_run_on_five_hosts_and_nothing_of_them_comes_to_rest_on_a_sixth(hosts: Cluster) -> None:
+def test_01_twenty_replicas_run_on_five_hosts_and_a_sixth_stores_none_of_their_data(hosts: Cluster) -> None:
     words = {where: canary(where) for where in ("name", "image", "command", "value", "label", *PLACES)}
     everyone = hosts.start_agents(6, labels=lambda host: ["role=spare" if host.number == 6 else "role=worker"])
     workers, outsider = everyone[:5], everyone[5]

@@ -152,7 +152,7 @@ def test_a_conflicting_tag_runs_one_image_despite_corruption_and_only_garys_imag
     assert tagged == [mine.top, theirs.top]
 
 
-def test_an_agent_that_is_no_member_passes_on_what_was_built_and_sees_nothing(hosts: Cluster, tmp_path) -> None:
+def test_a_non_member_relays_a_built_image_without_seeing_its_contents(hosts: Cluster, tmp_path) -> None:
     member, outsider = hosts.start_agents(2)
     file = spread(1, IMAGE, f"node.hostname == {member}", resilience=1)
     hosts.deploy(member, file)

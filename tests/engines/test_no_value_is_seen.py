@@ -118,7 +118,7 @@ def with_digests(words: Mapping[str, str]) -> dict[str, str]:
 
 
 @pytest.mark.engine
-def test_no_value_is_seen_in_any_command_route_log_event_metric_process_or_engine(hosts: Cluster) -> None:
+def test_no_secret_leaks_into_a_command_route_log_event_metric_process_or_engine(hosts: Cluster) -> None:
     since_s = time.time()
     old, new = ({where: canary(where) for where in PLACES} for _ in range(2))
     shown = {"environment": canary("environment")}

@@ -84,7 +84,7 @@ def forgeries() -> dict[str, Message]:
 
 
 @pytest.mark.parametrize("forgery", forgeries())
-def test_whatever_a_stranger_says_it_gets_nothing_and_nothing_changes(forgery: str) -> None:
+def test_a_non_member_receives_nothing_and_changes_nothing_with_any_message(forgery: str) -> None:
     members = group(A, B, C)
     member, message = members[A], forgeries()[forgery]
     member.present = [A, B, C, X]
@@ -123,7 +123,7 @@ def test_a_node_that_claims_the_deployment_without_a_proof_is_rejected_and_logge
     assert len([event for event in members[A].told if event.startswith("stranger:")]) == 1
 
 
-def test_what_a_stranger_learns_from_a_proof_proves_nothing_to_others() -> None:
+def test_a_non_member_cannot_reuse_a_proof() -> None:
     members = group(A, B, C)
     members[A].present = [A, B, C, X]
     members[A].hear(X, Behind(ID, 0))
@@ -170,7 +170,7 @@ def test_a_leaving_member_finishes_leaving_after_its_peers_stop_syncing_with_it(
     assert members[C].left_deployments
 
 
-def test_who_was_forgotten_and_returns_is_dismissed_and_keeps_nothing_of_the_document() -> None:
+def test_a_forgotten_member_that_returns_is_dismissed_and_drops_the_document() -> None:
     members = group(A, B, C)
     members[C].present = [C]
     for node in (A, B):

@@ -68,7 +68,7 @@ def learn(solo: Solo, members: Sequence[Member]) -> None:
 
 @pytest.mark.usefixtures("traced")
 @pytest.mark.parametrize("count", [2000, pytest.param(8000, marks=pytest.mark.long)])
-def test_a_member_costs_a_node_less_than_half_a_kilobyte_however_many_there_are(count: int) -> None:
+def test_a_member_takes_under_half_a_kilobyte_of_memory_at_any_cluster_size(count: int) -> None:
     solo = Solo()
     learn(solo, all_members(REMEMBERED + 1))
     solo = Solo()

@@ -32,7 +32,7 @@ def test_a_frame_that_was_changed_is_a_frame_or_a_bad_frame(data: bytes) -> None
 @pytest.mark.long
 @settings(max_examples=examples(150))
 @given(st.lists(st.tuples(hostile_frames(HOSTILE, messages_of_a_cluster(5)), st.floats(0, 1.0)), max_size=8))
-def test_no_frames_of_a_hostile_member_raise_anything_or_grow_anything_without_end(
+def test_hostile_frames_cause_no_exception_and_no_unbounded_growth(
     frames: list[tuple[bytes, float]],
 ) -> None:
     solo = Solo(config=SMALL, knows=[2, 3, 4, 5])
@@ -58,7 +58,7 @@ def receive(network: Network, host: Agent, data: bytes) -> None:
         st.tuples(hostile_frames(5, messages_of_a_cluster(5)), st.integers(1, 15), st.floats(0, 2.0)), max_size=8
     ),
 )
-def test_nobody_who_answers_is_held_down_and_once_the_hostile_member_is_expelled_the_others_agree(
+def test_honest_members_are_never_marked_down_and_converge_once_the_attacker_is_expelled(
     seed: int, frames: list[tuple[bytes, int, float]]
 ) -> None:
     network = Network(seed=seed)
@@ -82,7 +82,7 @@ def test_nobody_who_answers_is_held_down_and_once_the_hostile_member_is_expelled
 
 
 @pytest.mark.parametrize("path", CORPUS, ids=lambda path: path.stem)
-def test_frames_that_were_interesting_once_do_no_harm(path: Path) -> None:
+def test_frames_from_the_fuzz_corpus_do_no_harm(path: Path) -> None:
     solo = Solo(config=SMALL, knows=[2, 3, 4, 5])
     solo.answering = (2, 3, 4, 5)
     for _ in range(3):

@@ -185,7 +185,7 @@ async def test_the_oldest_pending_connections_are_closed_when_there_are_too_many
         assert len(opened) <= 40 + handshake_limiter.RECOUNT_AFTER_MIN + 1
 
 
-def test_a_source_that_floods_takes_no_other_s_place() -> None:
+def test_a_flooding_source_does_not_evict_others() -> None:
     async def test(loop: ClockAhead) -> None:
         async with listener(waiting_max=40) as server:
             honest = await server.open_connection("127.0.0.2")
@@ -284,7 +284,7 @@ def no_file_left_to_open() -> Iterator[None]:
         yield
 
 
-def test_when_no_file_can_be_opened_any_more_those_who_wait_are_hung_up_on_all_the_same() -> None:
+def test_stalled_handshakes_are_closed_even_when_file_descriptors_run_out() -> None:
     async def test(loop: ClockAhead) -> None:
         async with listener(waiting_max=20) as server:
             slow = [await server.open_connection(), await server.open_connection()]

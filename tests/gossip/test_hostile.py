@@ -73,9 +73,7 @@ def forged(victim: Member) -> dict[str, Claim]:
 
 @pytest.mark.parametrize("lie", forged(member(VICTIM, Status.ALIVE)))
 @pytest.mark.parametrize("also_to_the_victim", [True, False])
-def test_no_lie_however_often_it_is_told_makes_anybody_hold_down_a_member_that_answers(
-    lie: str, also_to_the_victim: bool
-) -> None:
+def test_repeated_forged_updates_never_mark_a_responsive_member_down(lie: str, also_to_the_victim: bool) -> None:
     network, hosts = settled_cluster()
     honest, victim = hosts[:5], hosts[VICTIM - 1]
     audience = [host for host in honest if also_to_the_victim or host is not victim]
@@ -276,7 +274,7 @@ def test_the_total_size_of_advertisements_is_bounded_and_those_of_dead_members_a
     assert solo.swim.directory.size_bytes == 900
 
 
-def test_what_a_hostile_member_keeps_going_is_bounded() -> None:
+def test_state_caused_by_a_hostile_member_is_bounded() -> None:
     solo = Solo(config=SwimConfig(members_max=200), knows=[2, 3])
     for turn in range(50):
         numbers = range(100 * turn, 100 * turn + 100)

@@ -150,9 +150,7 @@ async def test_frames_before_the_hello_are_counted_and_go_nowhere(authority: Aut
 
 
 @pytest.mark.parametrize("claimed", [BOB, ALICE, GUEST + EVE])
-async def test_another_s_name_is_counted_and_ends_the_connection(
-    authority: Authority, eve: Intruder, claimed: str
-) -> None:
+async def test_impersonation_is_counted_and_disconnects(authority: Authority, eve: Intruder, claimed: str) -> None:
     async with alice_and_bob(authority) as (alice, _):
         sock = await eve.connect(alice)
         for message in (hello(claimed), frames(b"believe me")):
@@ -175,7 +173,7 @@ async def test_another_s_name_is_counted_and_ends_the_connection(
         "an unknown kind",
     ],
 )
-async def test_garbage_ends_the_connection_and_is_counted(authority: Authority, eve: Intruder, garbage: bytes) -> None:
+async def test_garbage_is_counted_and_disconnects(authority: Authority, eve: Intruder, garbage: bytes) -> None:
     async with alice_and_bob(authority) as (alice, _):
         sock = await eve.connect(alice)
         sock.send(hello(EVE))
@@ -198,7 +196,7 @@ async def test_frames_over_the_limit_are_not_delivered(authority: Authority, eve
         assert not [received for received in alice.heard.frames if len(received.frame) > 1_000]
 
 
-async def test_one_node_holds_few_connections_and_its_newest(authority: Authority, eve: Intruder) -> None:
+async def test_a_node_keeps_only_its_newest_connections(authority: Authority, eve: Intruder) -> None:
     async with alice_and_bob(authority) as (alice, _):
         most = connections.ACCEPTED_OF_NODE_MAX
         socks = []
@@ -281,7 +279,7 @@ def left_behind(node: Node) -> int:
 @pytest.mark.skipif(
     not handshake_limiter.HandshakeLimiter.works_here(), reason="leaked descriptors can be listed only on Linux"
 )
-def test_what_those_leave_behind_who_hang_up_as_the_handshake_ends_is_cleared_away(
+def test_sockets_leaked_by_a_disconnect_at_the_end_of_the_handshake_are_closed(
     authority: Authority, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(nng, "HandshakeLimiter", StrictLimiter)
@@ -337,9 +335,7 @@ sys.stdin.readline()
     not handshake_limiter.HandshakeLimiter.works_here(), reason="pending connections can be listed only on Linux"
 )
 @pytest.mark.parametrize("said", [b"", b"\x16\x03\x01\x02\x00\x01"], ids=["nothing", "half a hello"])
-async def test_a_flood_of_connections_that_shake_no_hands_holds_up_nobody_else(
-    authority: Authority, said: bytes
-) -> None:
+async def test_a_flood_of_stalled_handshakes_does_not_block_other_peers(authority: Authority, said: bytes) -> None:
     count = 2 * handshake_limiter.WAITING_MAX
     async with alice_and_bob(authority) as (alice, bob):
         host, port = split_address(alice.transport.address)

@@ -59,7 +59,7 @@ def strangers(authority: Authority) -> dict[str, Credentials | None]:
 
 
 @pytest.mark.parametrize("stranger", strangers(Authority()))
-async def test_a_stranger_gets_no_frame_through_and_is_counted(stranger: str) -> None:
+async def test_an_untrusted_peer_is_rejected_and_counted(stranger: str) -> None:
     authority = Authority()
     shown = strangers(authority)[stranger]
     async with started(ONE, authority.credentials(ONE)) as one, started(OTHER, shown) as other:

@@ -132,7 +132,7 @@ def test_liveness_waits_for_an_update_to_finish() -> None:
     assert growth(cluster, 20.0) == []
 
 
-def test_growth_sees_a_document_that_grows() -> None:
+def test_growth_detects_a_growing_document() -> None:
     cluster = settled(cluster_of(4, 1), app(4))
     assert growth(cluster, 60.0) == []
     cluster.post(cluster.hosts[0], "scale", {"app": "shop", "services": {"web": 5}})
@@ -212,7 +212,7 @@ def test_safety_detects_a_document_that_is_sent_to_or_stored_by_an_unlisted_node
     assert "but is not listed as a member" in safety.pop()
 
 
-def test_safety_sees_what_is_told_before_it_is_on_disk() -> None:
+def test_safety_detects_changes_sent_before_being_saved() -> None:
     cluster = settled(cluster_of(5, 1), app(1))
     late = Safely()
     cluster.watch(late)  # This checker missed all earlier writes, so it treats them as not on disk.

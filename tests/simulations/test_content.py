@@ -284,7 +284,7 @@ def test_each_host_runs_its_own_variant_and_keeps_a_copy_of_all() -> None:
     assert len(status(cluster)["images"][0]["held_by"]) == 3
 
 
-def test_only_a_fellow_gets_a_ticket_and_only_for_what_the_document_names() -> None:
+def test_only_members_get_tickets_and_only_for_content_in_the_document() -> None:
     cluster = cluster_of(3, 1)
     first = cluster.hosts[0]
     cluster.transfer_service.give(first, "other", TWO)

@@ -15,7 +15,7 @@ CORPUS = sorted((Path(simulations.__file__).parent / "corpus").glob("*.toml"))
 
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("file", CORPUS, ids=lambda file: file.stem)
-def test_what_once_went_wrong_goes_well(file: Path, seed: int) -> None:
+def test_regression_scenarios_pass(file: Path, seed: int) -> None:
     run = Run(Overrides(seed=seed).apply(find(str(file))))
     for _ in run.steps():
         pass

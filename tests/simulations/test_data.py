@@ -157,7 +157,7 @@ def test_a_slot_waits_for_data_on_an_expelled_host_until_it_is_released(seed: in
 
 
 @seeds
-def test_a_host_that_lost_the_disk_of_its_agent_shows_its_data_again(seed: int) -> None:
+def test_a_host_that_lost_its_agent_state_reports_its_data_again(seed: int) -> None:
     cluster = settled(cluster_of(4, seed), DATABASE)
     home = database(cluster)
     others = [host for host in cluster.hosts if host is not home]

@@ -25,7 +25,7 @@ def test_idle_traffic_does_not_grow_with_the_cluster_and_times_grow_as_its_logar
     assert rows[1].idle_bytes == pytest.approx(rows[0].idle_bytes, rel=0.05)
 
 
-def test_a_small_cluster_that_members_leave_and_join_all_the_time_keeps_up_at_little_expense() -> None:
+def test_a_small_cluster_converges_under_constant_churn_with_little_traffic() -> None:
     result = churn.churn(40, duration_s=20, replaced_per_minute=0.3)
     assert (result.replaced, result.false_deaths, result.diverged) == (8, 0, 0)
     assert result.sent.mean < 900
@@ -33,7 +33,7 @@ def test_a_small_cluster_that_members_leave_and_join_all_the_time_keeps_up_at_li
 
 
 @pytest.mark.long
-def test_without_being_told_what_one_lacks_churn_costs_much_more() -> None:
+def test_churn_costs_much_more_traffic_without_tell_lacking() -> None:
     costs = [
         churn.churn(150, duration_s=15, replaced_per_minute=0.2, config=SwimConfig(tell_lacking=tells)).sent.mean
         for tells in (True, False)

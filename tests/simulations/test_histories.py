@@ -56,7 +56,7 @@ class Engines:
         )
 
 
-def test_a_database_that_starts_without_its_data_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_database_started_without_its_data_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = cluster_of(4, 1)
     checker = DataLoss(cluster, CommandLog(cluster))
     settled(cluster, app(1, mounts=(VOLUME,), partition=Partition.HOLD))

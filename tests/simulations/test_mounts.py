@@ -64,7 +64,7 @@ def replace_with_old_version(files: Files) -> None:
         (replace_with_old_version, "with the wrong version of /run/secrets/token"),
     ],
 )
-def test_a_start_without_what_belongs_to_it_is_found(spoil: Callable[[Files], None], what: str) -> None:
+def test_a_start_with_wrong_mounts_is_detected(spoil: Callable[[Files], None], what: str) -> None:
     run, host = running()
     run.cluster.driver.watch(StartContainer, lambda host, effect: spoil(host.files))
     run.cluster.kill(host)

@@ -90,7 +90,7 @@ def told(cluster: Cluster, kind: str) -> list[str]:
 
 
 @seeds
-def test_a_node_in_between_sees_nothing_of_what_it_passes_on_and_keeps_nothing(seed: int) -> None:
+def test_a_relay_neither_sees_nor_stores_the_data_that_it_forwards(seed: int) -> None:
     safety = Safely(*(word.encode() for word in CANARIES.values()), *FORMS)
     cluster = cluster_of(6, seed)
     cluster.watch(safety)

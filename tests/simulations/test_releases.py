@@ -31,7 +31,7 @@ REPOSITORY = Path(__file__).parents[2]
 
 
 @pytest.mark.parametrize("version", releases())
-def test_the_sources_of_a_release_are_those_of_its_commit(version: str) -> None:
+def test_the_sources_of_a_release_match_its_commit(version: str) -> None:
     commit, sources = read(version)
     lookup = subprocess.run(["git", "cat-file", "-e", commit], cwd=REPOSITORY, capture_output=True, check=False)
     if lookup.returncode != 0:
@@ -206,7 +206,7 @@ def with_known_state(fields: Fields) -> Fields:
 @pytest.mark.parametrize(
     ("written", "read"), [(with_extra_field, without_extra_field), (with_unknown_state, with_known_state)]
 )
-def test_who_writes_what_released_versions_cannot_read_is_found(
+def test_writing_a_format_that_releases_cannot_read_is_detected(
     written: Callable[[Fields], Fields], read: Callable[[Fields], Fields], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Current agents write promises in a form that 0.1.0 cannot read, so 0.1.0 sees their slots as vacant."""

@@ -104,7 +104,7 @@ def test_rejected_registry_credentials_deploy_nothing() -> None:
     assert not members(cluster)
 
 
-def test_an_outsider_is_told_neither_spec_nor_login_and_no_member_keeps_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_non_member_gets_no_spec_or_login_and_no_member_keeps_the_login(monkeypatch: pytest.MonkeyPatch) -> None:
     def logins() -> int:
         gc.collect()
         return sum(type(value) is RegistryCredentials for value in gc.get_objects())

@@ -143,7 +143,7 @@ def unsigned_requests(id: str) -> list[Request]:
 
 
 @seeds
-def test_a_node_that_is_no_member_gets_nothing_and_changes_nothing_whatever_it_says(seed: int) -> None:
+def test_forged_messages_of_a_non_member_reveal_nothing_and_change_nothing(seed: int) -> None:
     safety, tap = Safely(CANARY.encode()), Tap()
     cluster, members, others = two_members(seed, app(2, resilience=2, image=CANARY), safety, tap)
     hostile = others[0]
@@ -166,7 +166,7 @@ def test_a_node_that_is_no_member_gets_nothing_and_changes_nothing_whatever_it_s
 
 
 @seeds
-def test_a_claim_to_hold_a_deployment_that_was_guessed_brings_neither_document_nor_commands(seed: int) -> None:
+def test_advertising_a_guessed_deployment_id_yields_no_document_or_commands(seed: int) -> None:
     safety, tap = Safely(CANARY.encode()), Tap()
     cluster, members, others = two_members(seed, app(2, resilience=2, image=CANARY), safety, tap)
     hostile, relaying = others[0], others[1]
@@ -185,9 +185,7 @@ def test_a_claim_to_hold_a_deployment_that_was_guessed_brings_neither_document_n
 
 
 @seeds
-def test_who_claims_alone_to_hold_a_deployment_is_told_nothing_of_it(
-    seed: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_false_sole_holder_learns_nothing_about_the_deployment(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """With all members down, the operator's command reaches only the lying node, which receives only a greeting."""
     cluster, members, others = two_members(seed, app(2, resilience=2))
     hostile, relaying = others[0], others[1]
@@ -226,7 +224,7 @@ class Liar:
 
 
 @seeds
-def test_frames_and_envelopes_that_were_recorded_do_nothing_when_they_come_again(seed: int) -> None:
+def test_replayed_frames_and_envelopes_have_no_effect(seed: int) -> None:
     tap = Tap()
     cluster, members, others = two_members(seed, app(2, resilience=2))
     relaying, hostile = others[0], others[1]
@@ -325,7 +323,7 @@ TAMPERINGS: dict[str, Tampering] = {
 
 @pytest.mark.parametrize("operation", ["hello", "status"])
 @pytest.mark.parametrize("tampering", TAMPERINGS)
-def test_an_answer_that_was_tampered_with_is_refused(tampering: str, operation: str) -> None:
+def test_a_tampered_response_is_rejected(tampering: str, operation: str) -> None:
     cluster, _, others = two_members(1, app(2, resilience=2))
     operator = tampered_operator(cluster, others[0], TAMPERINGS[tampering], operation)
     with pytest.raises(CommandError) as refused:
@@ -333,7 +331,7 @@ def test_an_answer_that_was_tampered_with_is_refused(tampering: str, operation: 
     assert refused.value.code in (ErrorCode.INTERNAL, ErrorCode.UNAVAILABLE)
 
 
-def test_an_agent_that_leads_to_another_deployment_is_found_out() -> None:
+def test_a_redirect_to_another_deployment_is_detected() -> None:
     """The local agent returns the members of another deployment of the same operator."""
     cluster = settled(cluster_of(8, 1), app(2, resilience=2))
     settled(cluster, app(2, name="test", resilience=2), cluster.hosts[3])
@@ -357,7 +355,7 @@ def test_an_agent_that_leads_to_another_deployment_is_found_out() -> None:
 
 
 @seeds
-def test_a_call_shows_only_what_is_needed_and_who_was_not_invited_gets_nothing(seed: int) -> None:
+def test_a_call_reveals_only_requirements_and_uninvited_nodes_get_nothing(seed: int) -> None:
     tap, safety = Tap(), Safely(CANARY.encode(), *FORMS)
     cluster = cluster_of(8, seed)
     cluster.watch(tap, safety)

@@ -69,7 +69,7 @@ def test_an_image_is_forwarded_while_it_is_still_downloading(cluster: Cluster) -
     assert 4.0 <= cluster.clock.now - began < 4.5
 
 
-def test_a_ticket_is_good_for_what_it_names_alone(cluster: Cluster) -> None:
+def test_a_ticket_is_only_valid_for_its_content(cluster: Cluster) -> None:
     first, blob = cluster.hosts[0], Blob("sha256:1", 10)
     for other in (source_of(cluster, first, "other", IMAGE), source_of(cluster, first, "id", blob)):
         assert fetch(cluster, other) == IoFailure("n0: the peer rejected the transfer ticket")

@@ -329,7 +329,7 @@ def test_a_clock_an_hour_or_a_year_off_loses_no_update(seed: int, skew_s: float)
 
 
 @seeds
-def test_a_poisoned_document_on_disk_is_fetched_again_and_its_containers_run_on(seed: int) -> None:
+def test_a_corrupt_document_is_fetched_again_and_its_containers_keep_running(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(10))
     before = cluster.started()
     host = cluster.hosts[3]

@@ -99,7 +99,7 @@ def test_a_join_fails_while_the_issuer_is_down_and_succeeds_later_with_the_same_
 
 
 @seeds
-def test_uses_are_exact_when_many_come_at_once(seed: int) -> None:
+def test_the_use_limit_holds_for_parallel_joins(seed: int) -> None:
     cluster = started(8, seed)
     token = cluster.invite(cluster.hosts[0], uses=3)
     numbers = [(host, cluster.post(host, "join", {"token": token})) for host in cluster.hosts[1:]]
@@ -181,7 +181,7 @@ def test_a_node_that_gains_a_peer_while_joining_stays_in_its_own_cluster(seed: i
 
 
 @seeds
-def test_an_invitation_that_has_expired_was_revoked_or_is_somebody_elses_lets_nobody_in(seed: int) -> None:
+def test_an_expired_revoked_or_foreign_invitation_admits_no_node(seed: int) -> None:
     cluster = started(5, seed)
     issuer, peer_host, joiner, stranger, _ = cluster.hosts
     assert cluster.join(peer_host, issuer).error is None
@@ -282,7 +282,7 @@ def test_a_node_that_has_not_received_the_new_ca_key_yet_refuses_to_invite(seed:
 
 
 @seeds
-def test_an_expelled_node_is_refused_by_everybody_at_once_and_its_slots_are_replaced(seed: int) -> None:
+def test_all_nodes_reject_an_expelled_node_at_once_and_replace_its_slots(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(10))
     victim, others = cluster.hosts[2], [host for host in cluster.hosts if host is not cluster.hosts[2]]
     expelled_id = victim.node
@@ -314,7 +314,7 @@ def test_an_expelled_node_is_refused_by_everybody_at_once_and_its_slots_are_repl
 
 
 @seeds
-def test_who_was_away_learns_of_an_expulsion_when_it_returns(seed: int) -> None:
+def test_an_offline_node_learns_of_an_expulsion_on_return(seed: int) -> None:
     cluster = settled(cluster_of(6, seed), app(6))
     expelled_id = cluster.hosts[5].node
     cluster.kill(cluster.hosts[4], with_host=False)
@@ -340,7 +340,7 @@ def test_who_was_away_learns_of_an_expulsion_when_it_returns(seed: int) -> None:
 
 
 @seeds
-def test_two_sides_that_expel_each_other_are_both_out_after_healing_and_an_event_says_so(seed: int) -> None:
+def test_nodes_that_expel_each_other_in_a_partition_are_both_expelled_with_an_event(seed: int) -> None:
     cluster = settled(cluster_of(6, seed), app(6))
     first, second = cluster.hosts[0], cluster.hosts[3]
     cluster.partition(cluster.hosts[:3], cluster.hosts[3:])
@@ -392,7 +392,7 @@ def slots_on(cluster: Cluster, host: Host) -> int:
 
 
 @seeds
-def test_who_was_off_when_it_was_expelled_is_told_by_the_first_who_refuses_it_and_takes_nothing_over(seed: int) -> None:
+def test_a_node_expelled_while_down_is_notified_on_return_and_takes_over_no_slots(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(10))
     victim = cluster.hosts[2]
     cluster.kill(victim)
@@ -640,7 +640,7 @@ def test_two_rotations_at_once_merge_into_one_root(seed: int) -> None:
 
 
 @seeds
-def test_a_node_that_does_not_vouch_gets_a_certificate_of_the_new_root_and_not_its_secret(seed: int) -> None:
+def test_a_node_without_the_ca_key_gets_a_new_certificate_but_not_the_new_key(seed: int) -> None:
     cluster = Cluster(3, seed)
     cluster.hosts[2].vouches = False
     cluster.join_all()

@@ -69,7 +69,7 @@ def formats_of(hosts: Sequence[Host]) -> set[int]:
 
 
 @from_each_release
-def test_nothing_starts_or_stops_while_nodes_are_upgraded_and_go_back(old: str) -> None:
+def test_no_container_starts_or_stops_during_upgrade_and_downgrade(old: str) -> None:
     cluster = cluster_of(4, old=old)
     watch = Safely()
     cluster.watch(watch)

@@ -87,7 +87,7 @@ def test_an_incomplete_body_times_out(serve: Serve, client: Client) -> None:
     assert agent.commands.asked == [("version", {})]
 
 
-def test_an_answer_that_nobody_takes_is_given_up(serve: Serve, client: Client) -> None:
+def test_a_response_that_the_client_does_not_read_times_out(serve: Serve, client: Client) -> None:
     agent = serve(Limits(reader_s=0.2), answers={"nodes": {"nodes": "x" * 4_000_000}, "version": {"version": "1"}})
     stalled = client(agent).send(b"GET /v1/nodes HTTP/1.1\r\nHost: gary\r\n\r\n")
     _until(lambda: agent.api.counters().get("readers_too_slow", 0) == 1)
@@ -206,7 +206,7 @@ def test_an_oversized_request_is_rejected(serve: Serve, client: Client, request_
     assert agent.commands.asked == []
 
 
-def test_whoever_is_turned_away_is_told_why_and_counted(serve: Serve, client: Client) -> None:
+def test_a_rejected_request_gets_a_reason_and_is_counted(serve: Serve, client: Client) -> None:
     agent = serve(DEFAULT_LIMITS)
     foreign = client(agent).send(_get(b"Host: gary", b"Origin: http://evil.example")).answer()
     assert _status_and_message(*foreign) == (

@@ -66,7 +66,7 @@ def _request_as(user: int, groups: list[int], path: Path) -> tuple[int, bytes]:
 
 
 @as_root
-def test_the_kernel_lets_in_the_owner_the_group_and_nobody_else(socket_dir: Path) -> None:
+def test_only_the_owner_and_the_group_can_connect_to_the_socket(socket_dir: Path) -> None:
     path = socket_dir / "agent.sock"
     with AgentDouble(path, PreparedCommands({"version": {"version": "1"}}), group=SOCKET_GROUP) as agent:
         assert _request_as(NOBODY, [], path) == (errno.EACCES, b"")
@@ -92,7 +92,7 @@ def test_the_socket_does_not_inherit_the_group_of_a_setgid_directory(socket_dir:
         assert (socket_dir / "agent.sock").stat().st_gid == os.getegid()
 
 
-def test_it_is_never_more_open_than_it_will_be(socket_dir: Path) -> None:
+def test_the_socket_never_exceeds_its_final_mode(socket_dir: Path) -> None:
     path, seen, is_watching = socket_dir / "agent.sock", [], True
 
     def watch(event: str, arguments: tuple[object, ...]) -> None:

@@ -67,7 +67,7 @@ def test_an_unauthorized_operator_is_refused_with_a_hint(agents: tuple[RealAgent
     assert outside.gary("status", "nowhere").returncode == 4
 
 
-def test_who_was_granted_commands_through_any_agent_which_keeps_nothing_of_it(
+def test_a_granted_operator_can_use_any_agent_and_the_relay_retains_no_data(
     agents: tuple[RealAgent, RealAgent],
 ) -> None:
     member, outside = agents

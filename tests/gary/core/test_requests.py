@@ -272,7 +272,7 @@ def test_nothing_is_sent_after_the_last_item_or_a_cancel() -> None:
     assert len(sent) == 2
 
 
-def test_what_is_remembered_of_answers_is_bounded_and_a_stream_under_way_is_not_dropped_for_it() -> None:
+def test_the_response_cache_is_bounded_and_evicts_finished_responses_before_open_streams() -> None:
     serving, sent = RequestServer(), list[Response]()
     stream = serving.accept(A, Request(0, "logs", b"\x80"), sent.append)
     assert stream is not None

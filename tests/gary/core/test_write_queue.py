@@ -88,7 +88,9 @@ def test_a_cancelled_write_is_not_retried() -> None:
 
 
 @given(st.randoms(use_true_random=False), st.floats(0.0, 0.8))
-def test_what_is_told_is_always_durable_and_told_in_order_on_any_disk(rng: random.Random, failure_rate: float) -> None:
+def test_callbacks_run_in_order_and_after_their_write_is_durable_on_any_disk(
+    rng: random.Random, failure_rate: float
+) -> None:
     (queue, underway), storage, completed = new_queue(), MemoryStorage(), list[int]()
 
     def callback_for(number: int) -> Callable[[float], None]:

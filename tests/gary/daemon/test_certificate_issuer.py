@@ -89,7 +89,7 @@ def test_a_rotated_root_ca_is_trusted_through_its_cross_certificate(root: CaCrea
     leaf.verify_directly_issued_by(load(new.cross_certificate))
 
 
-def test_what_another_node_certified_is_looked_at_before_it_is_used(root: CaCreated, keys: Keys) -> None:
+def test_a_certificate_from_another_node_is_verified_before_use(root: CaCreated, keys: Keys) -> None:
     result = answer(Certify(root.root_certificate, root.root_key, keys.tls_public, NODE))
     assert isinstance(result, Certified)
     assert answer(Examine(root.root_certificate, result.certificate, keys.tls_public, NODE)) == result

@@ -88,7 +88,7 @@ async def test_a_blob_is_uploaded_through_an_agent_fetched_and_kept_until_it_is_
     assert not [record for record in caplog.records if record.levelname == "ERROR"]
 
 
-async def test_a_tunnel_leads_to_couriers_of_live_nodes_alone() -> None:
+async def test_a_tunnel_only_reaches_live_transfer_workers() -> None:
     def greet(_reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(b"220 another program is ready\r\n")
         writer.close()

@@ -163,7 +163,7 @@ def _secrets_of(agent: RealAgent, when: str) -> dict[str, bytes]:
     return found
 
 
-def test_no_secret_is_seen_outside_the_state_directories(observed: Observations) -> None:
+def test_no_secret_leaks_outside_the_state_directories(observed: Observations) -> None:
     expected = {"the token", "the key seed in the token", "the operator's key", "the seed of one at first"}
     assert expected <= observed.secrets.keys()
     tls_keys = {

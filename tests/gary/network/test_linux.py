@@ -138,7 +138,7 @@ def test_connections_survive_an_agent_restart(pair: Pair) -> None:
         assert echoes(client, served)
 
 
-def test_a_container_that_asks_in_floods_holds_up_nobody(pair: Pair) -> None:
+def test_a_dns_flood_does_not_block_other_containers(pair: Pair) -> None:
     patient = pair.hosts[0].run_container(network(SHOP, 1), container(SHOP, 1, 1))
     assert patient.addresses("db") == pair.containers[0].addresses("db") == (VIRTUAL,)
     question, service = DNSRecord.question("db").pack(), (router_of(network(SHOP, 1).subnets[0]), 53)
@@ -403,7 +403,7 @@ def test_a_tunnel_port_in_use_is_reported(pair: Pair) -> None:
     other.stop()
 
 
-def test_a_container_that_finds_the_router_gets_into_no_other_network(pair: Pair) -> None:
+def test_a_container_cannot_reach_another_network_through_the_router(pair: Pair) -> None:
     ours, here, inside = network(BLOG, 1), pair.hosts[0], pair.containers[0]
     assert here.agent.apply(Wanted((*pair.wanted().networks, ours), pair.wanted().peers)) == ""
     here.make_bridge(ours)

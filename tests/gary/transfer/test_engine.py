@@ -162,7 +162,7 @@ def test_the_error_of_an_engine_that_stops_reading_is_reported(docker: FakeDocke
         Engine(docker.url).load(IMAGE, configuration_of(LAYERS["arm64"], "arm64"), lambda _: layer)
 
 
-async def test_a_password_that_a_registry_repeats_is_in_no_error(docker: FakeDocker) -> None:
+async def test_a_password_echoed_by_a_registry_is_in_no_error(docker: FakeDocker) -> None:
     password = "canary"
     refusal = {"message": f"unauthorized: {password} is wrong"}
     docker.answers |= {"/distribution/shop:1/json": refusal, "/images/create": refusal}

@@ -201,7 +201,7 @@ def test_a_transfer_is_cancelled_when_its_deployment_is_removed(host: Hosts, poo
     assert not second.store.deployments()
 
 
-def test_a_ticket_is_good_for_what_it_names_alone(host: Hosts) -> None:
+def test_a_ticket_is_only_valid_for_its_content(host: Hosts) -> None:
     first, second = host().holding(DATA), host()
     good = first.source(BLOB)
     refused = {
@@ -243,7 +243,7 @@ def test_a_bad_request_is_refused_with_a_reason(host: Hosts, message: dict[str, 
             connection.receive_message()
 
 
-def test_connections_are_bounded_and_those_without_a_ticket_make_way(host: Hosts) -> None:
+def test_connections_are_bounded_and_unauthenticated_ones_are_evicted(host: Hosts) -> None:
     source = host().source(BLOB)
     with ExitStack() as stack:
         address = (source.host, source.ticket.port)
@@ -255,7 +255,7 @@ def test_connections_are_bounded_and_those_without_a_ticket_make_way(host: Hosts
             dial(source.host, source.ticket, BLOB.digest, 60)
 
 
-def test_the_port_closes_with_the_last_ticket_and_that_stays_void(host: Hosts) -> None:
+def test_the_port_closes_when_the_last_ticket_expires_for_good(host: Hosts) -> None:
     first = host().holding(DATA)
     old = first.source(BLOB)
     first.server.expire(time.monotonic() + TICKET_S + 1)

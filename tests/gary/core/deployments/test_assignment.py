@@ -376,7 +376,7 @@ def play(cluster: ModelCluster, step: str, node: NodeId, other: NodeId, slot: Sl
 
 
 @given(steps, st.randoms(use_true_random=False))
-def test_whatever_happened_in_the_end_each_slot_has_exactly_one_holder(
+def test_every_slot_ends_up_with_exactly_one_holder_after_any_history(
     history: list[tuple[str, NodeId, NodeId, Slot]], rng: random.Random
 ) -> None:
     cluster = ModelCluster(TWO)
@@ -387,7 +387,7 @@ def test_whatever_happened_in_the_end_each_slot_has_exactly_one_holder(
 
 
 @given(steps, st.randoms(use_true_random=False))
-def test_the_last_holder_of_a_slot_never_withdraws_whatever_the_views(
+def test_the_last_holder_of_a_slot_never_withdraws_under_any_views(
     history: list[tuple[str, NodeId, NodeId, Slot]], rng: random.Random
 ) -> None:
     """Yielding is excluded: a yielding node reports that the slot has failed, so the failure causes any gap."""
@@ -406,7 +406,7 @@ def test_the_last_holder_of_a_slot_never_withdraws_whatever_the_views(
     st.lists(st.sampled_from([G1, G2]), min_size=4, max_size=4),
     st.data(),
 )
-def test_holders_with_old_news_of_each_other_never_all_withdraw(
+def test_holders_with_stale_views_of_each_other_never_all_withdraw(
     lamports: list[int], states: list[PromiseState], generations: list[Generation], data: st.DataObject
 ) -> None:
     """Each node sees any earlier version of the other promises: a lower generation, any health, or no promise."""

@@ -109,7 +109,7 @@ def test_a_node_may_write_its_own_facts(name: str, key: str, before: bytes | Non
         ("nonsense", A, None, b""),
     ],
 )
-def test_a_node_may_not_state_what_is_anothers_or_immutable(
+def test_a_node_may_not_write_the_facts_of_another_node_or_immutable_facts(
     name: str, key: str, before: bytes | None, after: bytes
 ) -> None:
     assert permit(ACTOR_A, name, key, before, after)
@@ -131,7 +131,7 @@ def test_any_write_is_permitted_or_refused_with_a_reason(
         assert verdict is not None
 
 
-def test_a_promise_forged_for_another_is_refused_by_everyone_who_hears_it() -> None:
+def test_a_promise_forged_for_another_node_is_rejected_by_its_receivers() -> None:
     forger, honest = Copy(B), Copy(C)
     change = forger.write_raw("promises", f"{A}/web/1", b"anything")
     assert honest.hear([change]) == ("cannot write another node's promise to run a replica",)

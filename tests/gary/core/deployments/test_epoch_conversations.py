@@ -74,7 +74,7 @@ def test_a_change_lost_with_its_author_does_not_block_the_next_epoch() -> None:
 
 
 @pytest.mark.parametrize("lost", [Behind, Snapshot, Sync])
-def test_a_message_that_is_lost_is_made_up_for(lost: type[Message]) -> None:
+def test_members_reach_the_same_epoch_despite_a_lost_message(lost: type[Message]) -> None:
     members = group(A, B, C)
     members[B].fill()
     talk(members)

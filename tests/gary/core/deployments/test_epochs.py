@@ -211,7 +211,7 @@ def test_a_node_copies_its_own_promises_across_any_number_of_epochs() -> None:
     assert all(copy.state.promise(C, "web/9") == promise(C, "web/9", lamport=9) for copy in copies)
 
 
-def test_halves_that_began_different_epochs_lose_nothing_when_they_meet() -> None:
+def test_partitions_that_began_different_epochs_lose_nothing_when_they_merge() -> None:
     copies = deployment(A, B, C, D)
     left, right = copies[:2], copies[2:]
     later = Generation(INSTANCE, G2.clock, D)
@@ -539,7 +539,7 @@ STEPS = (
 
 
 @given(st.lists(st.tuples(st.sampled_from(STEPS), *[st.integers(0, 3)] * 3), max_size=40), st.sets(st.integers(0, 3)))
-def test_whatever_happens_documents_say_in_the_end_what_they_would_without_epochs(
+def test_documents_converge_to_the_same_state_with_and_without_epochs(
     steps: list[tuple[str, int, int, int]], dead: set[int]
 ) -> None:
     nodes = [Node(Copy(node), Copy(node)) for node in (A, B, C, D)]

@@ -85,7 +85,7 @@ def _by_an_epoch(document: Document) -> Document:
 
 @pytest.mark.parametrize("way", [_by_changes, _by_snapshot, _by_an_epoch])
 @given(_later_facts)
-def test_what_a_later_version_says_comes_out_unharmed(
+def test_facts_of_a_later_version_survive_replication_and_compaction(
     way: Callable[[Document], Document], facts: dict[Place, bytes]
 ) -> None:
     author = Copy(A)

@@ -41,7 +41,7 @@ _steps = st.lists(
 
 
 @given(_steps)
-def test_whatever_members_hear_of_each_other_in_the_end_each_container_has_an_address_of_its_own(
+def test_every_container_ends_up_with_a_unique_address_after_any_history(
     steps: list[tuple[str, int, int, set[NodeId]]],
 ) -> None:
     hosts = application(NODES[2:6], service(replicas=9, networks=("back", "front")))
@@ -82,7 +82,7 @@ def test_whatever_members_hear_of_each_other_in_the_end_each_container_has_an_ad
         assert set(staying[0].state.allocation.subnets(network)) <= {host.node for host in staying}
 
 
-def test_twenty_that_join_at_once_do_not_clash() -> None:
+def test_twenty_members_that_join_at_once_get_distinct_addresses() -> None:
     hosts = application(MANY, service(replicas=20))
     hosts[0].claim(MANY)
     meet(*(host.copy for host in hosts))

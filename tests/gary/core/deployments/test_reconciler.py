@@ -117,7 +117,7 @@ containers_seen = st.lists(
 
 
 @given(st.sets(slots), st.sets(slots), st.sets(slots), containers_seen, st.floats(0, 100))
-def test_no_operation_without_positive_knowledge(
+def test_only_wanted_or_released_slots_are_changed(
     kept: set[str], released: set[str], busy: set[str], seen: list[Container], now: float
 ) -> None:
     want = {slot: Wanted(slot, service(), "f1") for slot in sorted(kept)}
@@ -349,7 +349,7 @@ def test_a_refused_start_is_retried_with_backoff_and_the_promise_has_the_reason(
 
 
 @given(st.floats(0.0, 400.0), st.booleans(), st.sampled_from([0, 1, None]))
-def test_a_container_that_keeps_ending_writes_little_whenever_it_ends(
+def test_a_container_that_keeps_exiting_causes_few_writes(
     runs_for_s: float, checked: bool, exit_code: int | None
 ) -> None:
     """The document must not grow with restarts (rule 6)."""

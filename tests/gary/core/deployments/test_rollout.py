@@ -157,7 +157,7 @@ class Update:
 
 
 @given(st.randoms(use_true_random=False), st.integers(1, 3), st.integers(2, 7), st.sets(st.integers(1, 7), max_size=3))
-def test_no_more_move_at_once_than_allowed_whatever_old_news_they_act_on_and_all_move_in_the_end(
+def test_parallelism_holds_with_stale_state_and_every_slot_is_updated(
     rng: random.Random, parallelism: int, replicas: int, absent: set[int]
 ) -> None:
     unplaced = frozenset(f"web/{number}" for number in absent) & frozenset(slots(replicas))

@@ -222,9 +222,7 @@ def until_it_fails(answers: Iterator[Answer]) -> tuple[list[Answer], ErrorCode |
 
 
 @given(st.randoms(use_true_random=False), st.floats(0.0, 0.9))
-def test_what_is_left_out_of_a_stream_is_counted_and_its_end_is_not_left_out_unnoticed(
-    rng: random.Random, loss: float
-) -> None:
+def test_dropped_stream_items_are_counted_and_a_dropped_end_is_an_error(rng: random.Random, loss: float) -> None:
     kept = [index for index in range(len(ITEMS)) if rng.random() >= loss]
     agent = LocalAgent(Node(1), tamper=lambda answers: [answers[index] for index in kept])
     items, failure = until_it_fails(operator(agent).command("status", {"app": "shop"}))

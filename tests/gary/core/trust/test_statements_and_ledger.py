@@ -126,13 +126,13 @@ def test_a_full_ledger_rejects_further_statements() -> None:
         built.hear(signed_by_later_version(["of the future", STATEMENTS_MAX]))
 
 
-def test_a_statement_of_somebody_who_is_no_root_is_nobody_s_word() -> None:
+def test_a_statement_not_signed_by_a_root_is_ignored() -> None:
     built = ledger(signed(EXPULSION, KEYS[3]))
     assert not built.expulsions
     assert built.ids == ()
 
 
-def test_strangers_cannot_fill_the_ledger() -> None:
+def test_unknown_signers_cannot_fill_the_ledger() -> None:
     built = ledger(*(signed(Expulsion(A, f"{n}", B, b"", n), KEYS[3]) for n in range(UNSUPPORTED_MAX * 3)))
     built.hear(signed(EXPULSION))
     assert set(built.expulsions) == {A}

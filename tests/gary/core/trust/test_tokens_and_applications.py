@@ -57,7 +57,7 @@ def test_the_repr_of_a_token_hides_its_secret() -> None:
 
 
 @given(st.integers(0, 10_000), st.sampled_from("AZaz09-_"))
-def test_a_token_with_a_slip_in_it_or_cut_short_is_refused_with_a_reason(place: int, letter: str) -> None:
+def test_a_mistyped_or_truncated_token_is_rejected_with_a_reason(place: int, letter: str) -> None:
     text = write(TOKEN)
     place %= len(text)
     with pytest.raises(BadToken, match="token"):
@@ -99,7 +99,7 @@ def test_changed_bytes_decode_to_a_message_or_are_rejected(
         decode(bytes(raw))
 
 
-def test_an_application_is_genuine_only_if_the_node_s_own_key_has_signed_for_the_other() -> None:
+def test_a_join_request_is_valid_only_if_the_node_key_has_signed_the_tls_key() -> None:
     good = create_join_request(OURS, b"tls public", "node-1", vouches=True)
     assert good.is_signed_by_node
     assert not JoinRequest(good.public, b"another", good.signature, True, "node-1").is_signed_by_node
