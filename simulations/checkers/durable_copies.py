@@ -68,12 +68,7 @@ class DurableCopies:
                     if stored:
                         copies.append(_Copy(host, id, _node_on(host), host.storage.losses_count(id)))
             self._instances[order] = frozenset(instances)
-            if (
-                not copies
-                and not order.was_deferred
-                and not self._may_have_been_stored(order)
-                and not self._repeats_unwritten_change(order)
-            ):
+            if not copies and not order.was_deferred and not self._may_have_been_stored(order):
                 self._ignored.add(order)
 
     def was_ignored(self, order: IssuedCommand) -> bool:
@@ -99,12 +94,6 @@ class DurableCopies:
         """
         first, second = self._instances.get(one), self._instances.get(other)
         return not (first and second) or not first.isdisjoint(second)
-
-    def _repeats_unwritten_change(self, order: IssuedCommand) -> bool:
-        """Whether the command asked for a state that an agent already had in memory. Gary answers that at once."""
-        deployments = (one for host in self._cluster.live() if host.agent for one in host.agent.deployments.values())
-        specs = (deployment.state.spec for deployment in deployments if deployment.name == order.app)
-        return order.was_no_op and any(spec is not None and matches_command(order, spec) for spec in specs)
 
     def _may_have_been_stored(self, order: IssuedCommand) -> bool:
         """Whether a disk has the requested state, or may have had it before a data loss, removal or compaction."""

@@ -72,3 +72,21 @@ def test_a_redeploy_survives_a_failure_to_delete_the_previous_deployment_from_di
     cluster.run(5.0)
     cluster.restart(host)
     assert deployment_names(host) == ["shop"]
+
+
+def test_a_repeated_scale_is_not_acknowledged_while_the_first_one_is_only_in_memory() -> None:
+    cluster, host = alone(1)
+    arguments = {"app": "shop", "services": {"web": 3}}
+    host.storage.failing = FULL
+    cluster.post(host, "scale", arguments)
+    cluster.run(1.0)
+    refused = cluster.post(host, "scale", arguments)
+    assert cluster.run_until(lambda: bool(host.replies[refused]), 60.0)
+    assert FULL in str(host.replies[refused][-1].error)
+
+    delayed = cluster.post(host, "scale", arguments)
+    cluster.run(0.5)
+    assert host.replies[delayed] == []
+    host.storage.failing = None
+    assert cluster.run_until(lambda: bool(host.replies[delayed]), 60.0)
+    assert host.replies[delayed][-1].error is None

@@ -348,8 +348,13 @@ class DeploymentCommands:
         planned["replicas_before"] = {service.name: service.replicas for service in state.spec.services}
         _add_mount_notes(seeding, planned)
         self._check_downgrade_possible(spec, state.format, command)
-        if command.has_flag("dry_run") or not is_new:
+        # A repeated command finds its own earlier change in memory, even if the disk has refused it.
+        may_be_unsaved = state.effective.author == here.node and deployment.replication.unwritten
+        if command.has_flag("dry_run") or not (is_new or may_be_unsaved):
             responder.end(planned)
+            return
+        if not is_new:
+            self._answer_when_durable(deployment, deployment.document.replica.heads()[0], planned, responder)
             return
         check_not_expelled(self._node)
         generation = Generation(state.effective.instance, next_clock(here.clock.wall_s(), state.clock), here.node)
