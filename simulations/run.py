@@ -17,6 +17,7 @@ from simulations.build import build
 from simulations.checkers import Checkers, healed, safety
 from simulations.checkers.acknowledged import Acknowledged
 from simulations.checkers.base import Checker
+from simulations.checkers.connections import Connections
 from simulations.checkers.crashes import Crashes
 from simulations.checkers.data_loss import DataLoss
 from simulations.checkers.disk_records import DiskRecords
@@ -73,7 +74,11 @@ class Run:
             DataLoss(self.cluster, self.orders),
             Mounts(self.cluster),
         )
-        judging = (*healed(Acknowledged(self.orders, copy_tracker), disk_log), ContentScope(self.cluster, disk_log))
+        judging = (
+            *healed(Acknowledged(self.orders, copy_tracker), disk_log),
+            Connections(),
+            ContentScope(self.cluster, disk_log),
+        )
         self.checkers = Checkers(watching, judging, IdleActivity(), Crashes())
         self.cluster.watch(disk_log, *self.checkers.all)
         self.cluster.driver.ended = lambda host, error: self.checkers.answering.ended(self.cluster, host, error)

@@ -13,7 +13,6 @@ from simulations.checkers.absence import JustifiedStops
 from simulations.checkers.acknowledged import Acknowledged
 from simulations.checkers.base import Checker
 from simulations.checkers.bounds import Bounds
-from simulations.checkers.connections import Connections
 from simulations.checkers.convergence import Agreement, Members, Promises, RunningSlots
 from simulations.checkers.crashes import Crashes
 from simulations.checkers.decisions import Decisions
@@ -73,7 +72,7 @@ def safety(disk_log: DiskRecords, canaries: Iterable[bytes]) -> tuple[Checker, .
 
 
 def healed(acknowledged: Acknowledged, disk_log: DiskRecords | None = None) -> tuple[Checker, ...]:
-    """Return the checkers for a cluster that has had time to recover. Without it,, disk loss excuses nothing."""
+    """Return the checkers for a cluster that has recovered. ``disk_log`` lets them excuse lost disks."""
     return (
         Membership(),
         Trust(),
@@ -86,7 +85,6 @@ def healed(acknowledged: Acknowledged, disk_log: DiskRecords | None = None) -> t
         SecretValues(),
         acknowledged,
         GossipSettled(),
-        Connections(),
     )
 
 

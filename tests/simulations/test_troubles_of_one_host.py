@@ -334,7 +334,7 @@ def test_a_corrupt_document_is_fetched_again_and_its_containers_keep_running(see
     before = cluster.started()
     host = cluster.hosts[3]
     cluster.kill(host, with_host=False)
-    host.storage.wipe_documents() if hasattr(host.storage, "wipe_documents") else corrupt_document(host)
+    corrupt_document(host)
     cluster.start(host)
     cluster.run(40.0)
     assert runs(cluster, 10)

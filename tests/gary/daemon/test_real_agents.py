@@ -78,6 +78,13 @@ def _modes(directory: Path) -> dict[str, int]:
     return found
 
 
+def _saw_check_file(observed: Observations, agents) -> bool:
+    """Record the modes again. Each health check recreates its output file, so a single walk may miss it."""
+    for agent in agents:
+        observed.modes |= _modes(agent.state_dir)
+    return any(Path(path).name == "check" for path in observed.modes)
+
+
 def _run_scenario(directory: Path) -> Observations:
     observed = Observations()
     one, two = RealAgent(directory / "one", umask=0), RealAgent(directory / "two", umask=0)
@@ -99,6 +106,7 @@ def _run_scenario(directory: Path) -> Observations:
             observed.modes |= _modes(agent.state_dir)
             observed.listening[agent.directory.name] = agent.listening()
             observed.expected[agent.directory.name] = {f"127.0.0.1:{agent.port + lane}" for lane in (0, 1)}
+        one.until(lambda: _saw_check_file(observed, (one, two)), "no health check has written its output")
         _run(observed, two, "remove", "shop", "--json")
         one.until(lambda: not one.client.call("ps")["deployments"], "the application was not removed")
     del observed.places["gary invite --json on one"]  # This command is meant to print the token.
