@@ -35,7 +35,7 @@ from gossip.errors import (
     TransportError,
     UnknownTransport,
 )
-from gossip.layered import Layered
+from gossip.layered_dict import Layered
 from gossip.member import Claim, Incarnation, Member, Status
 from gossip.messages import VERSIONS, VersionRange
 from gossip.roll import Roll

@@ -1,5 +1,7 @@
 """Advertisements (metadata that each node publishes about itself) and an index from names to the nodes that list them.
 
+Gary lists the opaque IDs of a node's deployments as these names, so any node can find a deployment's members.
+
 Only the node itself writes its advertisement, and the version only increases. The directory is updated whenever an
 advertisement changes. Down members stay listed until they are forgotten, because it matters most which nodes were
 responsible for a name when those nodes are gone.
@@ -10,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from gossip.layered import Layered
+from gossip.layered_dict import Layered
 from gossip.member import Incarnation
 
 NEVER = Incarnation(-1, 0)

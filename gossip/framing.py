@@ -134,8 +134,9 @@ def decode_batch(message: bytes) -> Batch:
 class Flow:
     """The flow control state of one connection: counts of the messages sent, acknowledged (``credited``) and received.
 
-    Counts wrap at 32 bits. Each side's hello is its first message, and bare credits are not counted. ``asked`` is the
-    number of the last message that requested a credit. ``owes`` is true while the peer is waiting for one.
+    A credit is an acknowledgement. Counts wrap at 32 bits. Each side's hello is its first message, and a credit without
+    data is not counted. ``asked`` is the number of the last message that requested a credit. ``owes`` is true while the
+    peer is waiting for one.
     """
 
     sent: int = 1

@@ -4,8 +4,8 @@ The table only stores members; ``gossip.view`` decides whether an update overrid
 change does not depend on the number of members.
 
 A member costs one entry each in the table, the address index and the roster, plus the immutable ``Member``, which many
-tables can share. Simulated nodes that start with equal tables share those too (``gossip.layered``). Data that only some
-members have, such as the time of death or of the last frame, is kept in separate tables.
+tables can share. Simulated nodes that start with equal tables share those too (``gossip.layered_dict``). Data that only
+some members have, such as the time of death or of the last frame, is kept in separate tables.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain
 from typing import Final
 
-from gossip.layered import Layered
+from gossip.layered_dict import Layered
 from gossip.member import Member, Status
 from gossip.roll import Roll
 

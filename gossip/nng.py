@@ -28,12 +28,12 @@ import pynng as untyped_pynng
 
 from gossip import framing
 from gossip.connections import BATCH_BYTES, LaneConnections
-from gossip.cork import Corks
 from gossip.dialler import Dial, Dialler, advertised_address, join_address, split_address
 from gossip.errors import TransportError
 from gossip.framing import Hello
 from gossip.handshake_limiter import HandshakeLimiter
 from gossip.nng_endpoints import Endpoints
+from gossip.tcp_cork import Corks
 from gossip.traffic import Traffic
 from gossip.transport import (
     NOT_GARY,

@@ -13,8 +13,8 @@ from gossip.member import Member, Status
 class Roll:
     """A read-only list of live members and their advertisements, which simulated nodes load with ``Swim.adopt``.
 
-    All nodes share one instance and store only their differences from it (``gossip.layered``), so a member costs no
-    memory per node. It must not be modified. Raises ``ValueError`` if a member is not alive, a node id or address
+    All nodes share one instance and store only their differences from it (``gossip.layered_dict``), so a member costs
+    no memory per node. It must not be modified. Raises ``ValueError`` if a member is not alive, a node id or address
     occurs twice, or a publication does not belong to a member.
     """
 

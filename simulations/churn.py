@@ -16,8 +16,8 @@ from statistics import fmean
 from typing import Final
 
 from gossip import SwimConfig
+from simulations.gossip_cluster import Agent, Swarm
 from simulations.growth import MembershipLog, PropagationTimes, mean_of, spread
-from simulations.swarm import Agent, Swarm
 
 AGENTS: Final = 2000
 DURATION_S: Final = 120

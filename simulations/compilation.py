@@ -19,11 +19,11 @@ PACKAGES: Final = ("crdt", "gary", "gossip", "simulations")
 MODULES: Final = tuple(
     f"{package}/{module}.py"
     for package, modules in (
-        ("gossip", "antientropy config digest directory dissemination effects health joiner layered"),
+        ("gossip", "antientropy config digest directory dissemination effects health joiner layered_dict"),
         ("gossip", "member membership messages outbox rate_limit probe roll suspicion swim traffic transport view"),
         (
             "gary/core",
-            "agent clock cluster engines events gossip outbox node orphans requests trust/ledger trust/state",
+            "agent clock cluster engines events gossip outbox node orphans rpc trust/ledger trust/state",
         ),
         ("simulations", "clock cluster driver host network releases/agent releases/release"),
     )

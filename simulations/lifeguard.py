@@ -16,7 +16,7 @@ from itertools import product
 from typing import Final
 
 from gossip import MemberChanged, Status, SwimConfig
-from simulations.swarm import Agent, Anomaly, Swarm
+from simulations.gossip_cluster import Agent, Anomaly, Swarm
 
 AGENTS: Final = 128
 QUIESCE_S: Final = 15.0

@@ -14,8 +14,8 @@ from typing import Final
 
 from rich.table import Table
 
+from simulations.gossip_cluster import Anomaly
 from simulations.lifeguard import VARIANTS, Outcome, Trial
-from simulations.swarm import Anomaly
 
 BASE: Final = "SWIM"
 FULL_LIFEGUARD: Final = "Lifeguard"

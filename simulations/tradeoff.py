@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from gossip import PROFILES, MemberChanged, Status, SwimConfig
-from simulations.swarm import Agent, Swarm
+from simulations.gossip_cluster import Agent, Swarm
 
 AGENTS: Final = 128
 REST_S: Final = 40.0

@@ -27,8 +27,8 @@ from gary.cli.app import app
 from gary.cli.demo.cluster import free_ports
 from gary.compose import load
 from gary.config import resolve
-from gary.core.advertisements import PROTOCOL
 from gary.core.deployments.failover_delay import failover_delay_s
+from gary.core.node_profile import PROTOCOL
 from gary.core.trust import join_request
 from gary.runtime import process_records
 from gossip import VERSIONS, framing
@@ -107,7 +107,7 @@ def test_documented_format_versions_match_the_code() -> None:
         "gary/spec/codec.py": formats.READS,
         "gary/storage/": formats.READS,
         "gary/runtime/process_records.py": process_records.FORMAT,
-        "gary/core/advertisements.py": PROTOCOL,
+        "gary/core/node_profile.py": PROTOCOL,
         "gossip/messages.py": VERSIONS.highest,
         "gossip/framing.py": framing.VERSION,
         "gary/core/trust/join_request.py": join_request.VERSION,

@@ -31,7 +31,7 @@ from aiohttp.web_response import Response, StreamResponse, json_response
 from aiohttp.web_routedef import RouteDef, route
 from aiohttp.web_runner import AppRunner
 
-from gary.api import control
+from gary.api import unix_socket
 from gary.api.connections import Connection, Connections, Limits
 from gary.api.routes import PATH_FIELDS, REQUIRED, ROUTES, Field, Route
 from gary.config import ControlSocket, split_address
@@ -120,7 +120,7 @@ class Api:
 
     def open(self) -> None:
         """Create the Unix socket. Clients that connect wait until ``start`` is called. Raises ``SocketUnusable``."""
-        self._listener = control.listen(self._control)
+        self._listener = unix_socket.listen(self._control)
 
     async def start(self) -> None:
         """Start serving requests. Raises ``SocketUnusable`` if the socket or the metrics address cannot be bound."""
@@ -146,7 +146,7 @@ class Api:
             connections.close()
         if self._listener is not None:
             self._listener.close()
-            control.remove(self._control)
+            unix_socket.remove(self._control)
             self._listener = None
         self._runners.clear()
         self._servers.clear()
@@ -172,7 +172,7 @@ class Api:
         self._runners.append(runner)
         assert runner.server is not None
         connections = Connections(runner.server, limits, self._counters)
-        server = await asyncio.get_running_loop().create_server(connections, sock=listener, backlog=control.BACKLOG)
+        server = await asyncio.get_running_loop().create_server(connections, sock=listener, backlog=unix_socket.BACKLOG)
         self._servers.append((server, connections))
 
     async def _answer(self, request: Request, handler: Handler, names: frozenset[str] | None) -> StreamResponse:

@@ -21,7 +21,7 @@ from gary.cli.commands import (
     invite,
     join,
     key,
-    leave,
+    leave_and_drain,
     logs,
     network,
     nodes,
@@ -87,7 +87,7 @@ def gary(
 agent.add_to(app)
 nodes.add_to(app)
 join.add_to(app)
-leave.add_to(app)
+leave_and_drain.add_to(app)
 volumes.add_to(app)
 version.add_to(app)
 invite.add_to(app)

@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from enum import StrEnum
 from typing import TYPE_CHECKING, Protocol
 
-from gary.cli import failed_container_logs, update_status
+from gary.cli import failed_container_logs, rolling_update_status
 from gary.cli.client import Answer, Client, brief_status
 from gary.cli.exit_codes import TRANSIENT_ERRORS, AgentUnreachable, JobFailed, NotConverged
 from gary.cli.output.cells import reason_cell
@@ -82,7 +82,7 @@ class DeployWatch:
     def is_awaited(self, status: Answer) -> bool:
         """Whether ``status`` describes the deploy that is being waited for, or the rollback of that deploy."""
         if self._stamp and status.get("stamp"):
-            return status["stamp"] == self._stamp or update_status.was_rolled_back(status, self._stamp)
+            return status["stamp"] == self._stamp or rolling_update_status.was_rolled_back(status, self._stamp)
         return status.get("generation") == self._generation
 
     def is_later(self, generation: object) -> bool:
@@ -105,7 +105,7 @@ def transferred_bytes(status: Answer) -> list[object]:
 
 def _is_settled(status: Answer) -> bool:
     """Whether nothing is in progress, so that no replica will change its state without an outside event."""
-    if update_status.are_in_progress(status):
+    if rolling_update_status.are_in_progress(status):
         return False
     slots = status.get("slots", ())
     if any(reason_code(slot) == ReasonCode.WAITING_FOR_CONTENT for slot in slots):
@@ -198,7 +198,11 @@ def wait_until_converged(
             if status is not None:
                 view.update(status)
             progress = watch.judge(status, clock())
-            if status is not None and progress is Progress.WHOLE and not update_status.was_rolled_back(status, stamp):
+            if (
+                status is not None
+                and progress is Progress.WHOLE
+                and not rolling_update_status.was_rolled_back(status, stamp)
+            ):
                 return status
             unchanged_s = clock() - watch.unchanged_since
             is_agent_down = isinstance(answer, AgentUnreachable) and unchanged_s >= AGENT_DOWN_TIMEOUT_S
@@ -209,9 +213,9 @@ def wait_until_converged(
         view.close()
     if isinstance(answer, GaryError):
         raise status_unavailable_error(app, answer, unchanged_s)
-    if update_status.was_rolled_back(answer, stamp):
+    if rolling_update_status.was_rolled_back(answer, stamp):
         raise NotConverged(
-            update_status.rollback_message(app, answer, failed_container_logs.evidence(client, app, answer))
+            rolling_update_status.rollback_message(app, answer, failed_container_logs.evidence(client, app, answer))
         )
     if not watch.is_awaited(answer):
         raise NotConverged(_superseded_message(app, generation, answer, progress))
@@ -266,7 +270,7 @@ def _not_converged_message(
     why = f"nothing has changed for {STALL_TIMEOUT_S:.0f} s" if is_stuck else f"timed out after {waited_s:.0f} s"
     if progress is Progress.JOB_FAILED:
         why = f"job {_jobs(status, 'failed')[0].get('slot')} failed"
-    details = [f"  {line}" for line in (*update_status.lines(status), *problem_lines(status))]
+    details = [f"  {line}" for line in (*rolling_update_status.lines(status), *problem_lines(status))]
     details += ["Running replicas:", *(f"  {line}" for line in service_summaries(status)), *network_warnings(status)]
     lines = [f"{app} did not converge: {why}.", *map(wrap_line, details), *evidence]
     failing = [

@@ -8,14 +8,14 @@ from ipaddress import IPv4Network
 from typing import Protocol
 
 from gary import formats
-from gary.core.advertisements import Profile, encode_profile
 from gary.core.capabilities import Capabilities, capabilities_of
 from gary.core.deployments.addresses import SPACE
-from gary.core.deployments.epochs import CHANGES_PER_EPOCH
+from gary.core.deployments.document_compaction import CHANGES_PER_EPOCH
 from gary.core.deployments.placement import AvailableResources, objection, requirement, supports
 from gary.core.effects import Alarm, SetAlarm
 from gary.core.engines import Engines
 from gary.core.host_policy import Policy
+from gary.core.node_profile import Profile, encode_profile
 from gary.core.retained_data import RetainedData
 from gary.core.trust.state import TrustState
 from gary.core.upgrade import Upgrade

@@ -23,7 +23,6 @@ from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any
 
-from gary.core.advertisements import Profile
 from gary.core.advertising import Settings
 from gary.core.agent_restart_grace import WAIT_S
 from gary.core.boot import Boot
@@ -35,6 +34,7 @@ from gary.core.effects import Alarm, Effect, Event, Reply, SetAlarm
 from gary.core.full_disk_start import FullDiskStart
 from gary.core.gossip import Gossip
 from gary.core.node import Node
+from gary.core.node_profile import Profile
 from gary.core.trust.state import TrustState
 from gary.identity import DeploymentId, NodeId
 from gary.runtime.base import Capacity, Container

@@ -6,12 +6,12 @@ from collections.abc import Callable, Iterable, Sequence
 from enum import Enum, auto
 
 from gary import formats
-from gary.core.advertisements import Profile
 from gary.core.advertising import Advertising
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.placement import AvailableResources, is_suitable, supports, unmet_constraint
 from gary.core.deployments.state import PromiseState, State
 from gary.core.engines import Engines
+from gary.core.node_profile import Profile
 from gary.identity import DeploymentId, NodeId
 from gary.spec import Mode, Service, has_template
 from gossip import Layered, Status, Swim

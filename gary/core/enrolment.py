@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 
 from gary.core.boot import Boot, peer_writes
-from gary.core.records import drop_cluster, drop_peer, drop_seed, put_cluster, put_ids, put_peer_names
+from gary.core.stored_records import drop_cluster, drop_peer, drop_seed, put_cluster, put_ids, put_peer_names
 from gary.identity import PSEUDONYM_MARK, DeploymentId, NodeId, deployment_id, pseudonym
 from gary.storage.base import Write
 from gossip import Peer

@@ -13,7 +13,7 @@ from dataclasses import astuple, dataclass, field, replace
 from functools import partial
 from itertools import groupby
 
-from gary.core import records
+from gary.core import stored_records
 from gary.core.clock import Clock
 from gary.core.effects import ReadLogs, StopLogs
 from gary.core.engines import Engines
@@ -93,7 +93,7 @@ class Failures:
 
     def __init__(
         self,
-        stored: records.Records,
+        stored: stored_records.Records,
         clock: Clock,
         engines: Engines,
         write_queue: WriteQueue,
@@ -110,7 +110,7 @@ class Failures:
         self._emit = emit
         self._evaluate = evaluate
         self._kept: dict[DeploymentId, dict[Slot, Failure]] = {}
-        for (id, slot), fields in records.read_failures(stored).items():
+        for (id, slot), fields in stored_records.read_failures(stored).items():
             self._kept.setdefault(id, {})[slot] = Failure(*fields)
         self._noticed: dict[DeploymentId, dict[str, tuple[str, ContainerState]]] = {}
         """The run and state of each container that was failing at the last check, by container id."""
@@ -195,7 +195,9 @@ class Failures:
         for id, slot in self._unwritten:
             failure = self._kept.get(id, {}).get(slot)
             writes.append(
-                records.put_failure(id, slot, astuple(failure)) if failure else records.drop_failure(id, slot)
+                stored_records.put_failure(id, slot, astuple(failure))
+                if failure
+                else stored_records.drop_failure(id, slot)
             )
         self._unwritten, self._is_writing = {}, True
         self._write_queue.add(writes, self._written)

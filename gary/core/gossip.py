@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from gary.core.advertisements import decode_profile
 from gary.core.cluster import NodeChange
 from gary.core.effects import Alarm, SetAlarm
 from gary.core.inbox import Inbox
 from gary.core.node import Node
+from gary.core.node_profile import decode_profile
 from gary.core.trust.keys import node_id_of
 from gary.core.trust.rate_limit import RateLimit
 from gary.identity import NodeId

@@ -6,7 +6,7 @@ from crdt import CorruptReplica
 from gary import formats
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.document import Document
-from gary.core.deployments.recruitment import TOO_OLD
+from gary.core.deployments.volunteer_search import TOO_OLD
 from gary.core.messages import (
     Acceptance,
     Acquaintance,
@@ -38,7 +38,7 @@ from gary.core.messages import (
     decode,
 )
 from gary.core.node import Node
-from gary.core.requests import PACED, RequestServer, arguments_of
+from gary.core.rpc import PACED, RequestServer, arguments_of
 from gary.identity import WITNESS, DeploymentId, NodeId
 
 

@@ -15,8 +15,8 @@ from gary.core.clock import Clock
 from gary.core.cluster import Cluster
 from gary.core.deployments.addresses import SharedEndpoint
 from gary.core.deployments.cluster_view import ClusterView
+from gary.core.deployments.connection_draining import Wait
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.drains import Wait
 from gary.core.deployments.host_networks import Shared, clients, network_id, private_networks
 from gary.core.deployments.state import State
 from gary.core.engines import Engines

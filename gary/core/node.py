@@ -13,17 +13,17 @@ from dataclasses import replace
 
 from crdt import CorruptReplica, Replica
 from gary import formats
-from gary.core import records
+from gary.core import stored_records
 from gary.core.advertising import Advertising, Settings
 from gary.core.agent_restart_grace import WAIT_S, AgentRestartGrace
 from gary.core.boot import EPOCH_RAISED_MAX, Boot
 from gary.core.clock import Clock
 from gary.core.cluster import Cluster, NodeChange
-from gary.core.commands.operations import Commands
+from gary.core.commands.dispatch import Commands
 from gary.core.content.manager import ContentManager
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.document import Document
-from gary.core.deployments.facts import MAPS
+from gary.core.deployments.document_entries import MAPS
 from gary.core.deployments.membership_proofs import digest, proof_of_instance
 from gary.core.deployments.pending_deploy import PendingDeploy
 from gary.core.deployments.state import Home, State
@@ -39,10 +39,10 @@ from gary.core.messages import Gone
 from gary.core.networking import Networking
 from gary.core.orphans import Orphans
 from gary.core.outbox import Outbox
-from gary.core.records import put_epoch
-from gary.core.requests import Requests
 from gary.core.retained_data import RetainedData
+from gary.core.rpc import Requests
 from gary.core.shared_networks import SharedNetworks
+from gary.core.stored_records import put_epoch
 from gary.core.tombstones import Tombstones
 from gary.core.trust.invitations import Invitations
 from gary.core.trust.join_request import Approval
@@ -506,7 +506,7 @@ class Node:
         self.supply.drop(deployment)
         self.secrets.look_soon()
         self.evaluate(deployment)  # Update its shared networks, since its containers are gone.
-        waiting = [] if dropped.pending_deploy is None else [records.drop_waiting(deployment)]
+        waiting = [] if dropped.pending_deploy is None else [stored_records.drop_waiting(deployment)]
         data = self.retained_data.remember(deployment, self._homes_to_remember(dropped.state))
         self.persist([DropDocument(deployment), *waiting, *data, *writes])
         self.write_upgrade()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from gary.core.records import put_tombstone, read_tombstone
+from gary.core.stored_records import put_tombstone, read_tombstone
 from gary.identity import DeploymentId
 from gary.storage.base import PutRecord
 

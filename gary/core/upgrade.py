@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from gary import formats
-from gary.core import records
+from gary.core import stored_records
 from gary.storage.base import Need, Stored, Table, Write
 
 
@@ -23,7 +23,7 @@ class Upgrade:
     """
 
     def __init__(self, stored: Stored, *, is_founded: bool) -> None:
-        self._stored = max(formats.FIRST, records.read_node(stored.records[Table.NODE]).settled)
+        self._stored = max(formats.FIRST, stored_records.read_node(stored.records[Table.NODE]).settled)
         self.settled = self._stored if is_founded else formats.READS
         self._needed = stored.needed
 
@@ -46,7 +46,7 @@ class Upgrade:
         writes: list[Write] = []
         if self.settled != self._stored:
             self._stored = self.settled
-            writes.append(records.put_settled(self.settled))
+            writes.append(stored_records.put_settled(self.settled))
         return [*writes, *self._need(max(self.settled, held))]
 
     def needs(self, format: int) -> Sequence[Write]:

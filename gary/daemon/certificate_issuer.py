@@ -8,7 +8,7 @@ from asyncio.subprocess import PIPE, Process
 from gary.core.certificate_requests import LENGTH_SIZE_BYTES, MESSAGE_SIZE_BYTES_MAX, decode_answer, encode
 from gary.core.io_requests import IoRequest, T
 from gary.errors import GaryError
-from gary.interpreter import module_command
+from gary.python_subprocess import module_command
 
 IDLE_S = 5.0
 """How long the idle child process waits for more requests. Nodes often join a cluster in quick succession."""

@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
 
-from gary.interpreter import module_command
+from gary.python_subprocess import module_command
 from gary.transfer.base import Ticket
 from gary.transfer.errors import TransferFailed
 from gary.transfer.ipc import LENGTH_BYTES, Get, Report, Setup, WorkerRequest, framed

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Final
 
-from gary.network.commands import run, table_removal
+from gary.network.system_tools import run, table_removal
 
 _RULES: Final = """\
 table ip {table} {{

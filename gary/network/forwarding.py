@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from gary.network.base import NetworkFailed
-from gary.network.commands import missing, run
+from gary.network.system_tools import missing, run
 
 _USER_CHAIN: Final = "DOCKER-USER"
 _DOCKER_JUMPS: Final = tuple(f"-j {chain}" for chain in (_USER_CHAIN, "DOCKER-ISOLATION-STAGE-1", "DOCKER-FORWARD"))

@@ -12,7 +12,7 @@ import json
 import re
 from typing import Final
 
-from gary.network.commands import ip, run, table_removal
+from gary.network.system_tools import ip, run, table_removal
 
 _DEVICE: Final = re.compile(r"[\w.@+-]+", re.ASCII)
 """Matches device names that are safe to put between quotes in an nftables rule."""

@@ -22,12 +22,12 @@ from pathlib import Path
 from typing import Final
 
 from gary.network.base import NetworkFailed, NetworkSettings, PrivateNetwork, bridge
-from gary.network.commands import ip, run, table_removal
 from gary.network.conntrack import delete_misdirected_flows
 from gary.network.devices import ingress_source
 from gary.network.firewall_watch import FirewallWatch
 from gary.network.forwarding import Forwarding, forward
 from gary.network.ipv6_proxy import HostPort, Ipv6Proxies
+from gary.network.system_tools import ip, run, table_removal
 
 _log = logging.getLogger(__name__)
 

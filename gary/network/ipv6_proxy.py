@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Final, TypeAlias
 
 from gary.network.base import NetworkFailed
-from gary.network.commands import run
+from gary.network.system_tools import run
 
 _log = logging.getLogger(__name__)
 

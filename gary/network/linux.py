@@ -22,7 +22,6 @@ from gary.network.base import NetworkFailed, NetworkSettings, PrivateNetwork, Ta
 from gary.network.bridge_filter import guard
 from gary.network.bridge_watch import BridgeWatch
 from gary.network.checks import checked
-from gary.network.commands import PACKAGES, ip, missing
 from gary.network.conntrack import delete_flows, end_connections
 from gary.network.devices import (
     HOST_VETH,
@@ -44,6 +43,7 @@ from gary.network.ingress import HostIngress
 from gary.network.local_agents import is_local_peer, rules, with_local_peers
 from gary.network.mtu_probe import largest_echo
 from gary.network.namespace import Namespace
+from gary.network.system_tools import PACKAGES, ip, missing
 from gary.network.wireguard import Tunnel, host_links
 
 _log = logging.getLogger(__name__)

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final, TypeVar
 
 from gary.network.base import NetworkFailed
-from gary.network.commands import ip, run
+from gary.network.system_tools import ip, run
 from gary.syscalls import setns
 
 T = TypeVar("T")

@@ -16,8 +16,8 @@ from pathlib import Path
 from typing import Final
 
 from gary.network.base import NetworkFailed, NetworkSettings, Peer
-from gary.network.commands import run
 from gary.network.namespace import Namespace
+from gary.network.system_tools import run
 
 _SOCKETS: Final = Path("/var/run/wireguard")
 """The directory of the control sockets through which ``wg`` configures ``wireguard-go``."""

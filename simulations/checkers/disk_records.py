@@ -10,7 +10,7 @@ import msgpack
 
 from crdt import CorruptReplica, Replica
 from gary.core.deployments.document import Document
-from gary.core.deployments.facts import MAPS
+from gary.core.deployments.document_entries import MAPS
 from gary.core.deployments.state import State
 from gary.identity import DeploymentId, NodeId
 from gary.storage.base import AppendChanges, PutRecord, PutSnapshot, StoredDocument, Table, Write

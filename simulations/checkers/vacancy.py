@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from gary.core.deployments.document import Document
-from gary.core.deployments.facts import PROMISES
+from gary.core.deployments.document_entries import PROMISES
 from gary.core.deployments.state import Promise, PromiseState
 from gary.core.effects import Effect, Persist
 from gary.identity import Claim, DeploymentId, NodeId, Slot

@@ -14,15 +14,15 @@ from typing import Any
 
 from crdt import Replica
 from gary import formats
-from gary.core.advertisements import Profile, decode_profile
 from gary.core.agent import Agent, Settings
 from gary.core.boot import boot, refused
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.document import Document
-from gary.core.deployments.facts import MAPS
+from gary.core.deployments.document_entries import MAPS
 from gary.core.deployments.state import State
 from gary.core.deployments.write_permissions import permit
 from gary.core.io_requests import DiskFacts, IoFailure
+from gary.core.node_profile import Profile, decode_profile
 from gary.core.trust import state as standing
 from gary.core.trust.keys import SEED_SIZE_BYTES
 from gary.errors import StorageFailed

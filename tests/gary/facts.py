@@ -9,7 +9,7 @@ from typing import Any
 from crdt import Replica
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.document import Document, Draft
-from gary.core.deployments.facts import MAPS
+from gary.core.deployments.document_entries import MAPS
 from gary.core.deployments.placement import AvailableResources
 from gary.core.deployments.state import DocumentMember, Promise, PromiseState, Role, State
 from gary.core.deployments.write_permissions import permit

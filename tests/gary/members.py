@@ -17,7 +17,7 @@ from gary.core.deployments.addresses import SPACE
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.document import Document, Draft
-from gary.core.deployments.facts import MAPS
+from gary.core.deployments.document_entries import MAPS
 from gary.core.deployments.placement import AvailableResources
 from gary.core.deployments.state import Promise, State
 from gary.core.deployments.write_permissions import permit, permit_in

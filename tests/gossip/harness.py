@@ -49,7 +49,7 @@ from gossip.messages import (
     frame,
     frame_head,
 )
-from simulations.swarm import Agent, Anomaly, Swarm
+from simulations.gossip_cluster import Agent, Anomaly, Swarm
 
 CLUSTER = bytes(range(16))
 CONFIG = SwimConfig()

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from gossip import Advertisement, Status, SwimConfig
 from gossip.digest import BUCKETS, bucket_of
 from gossip.messages import Buckets, Message, Records, Versions, Wanted
-from simulations.swarm import Agent
+from simulations.gossip_cluster import Agent
 from tests.gossip.harness import (
     CONFIG,
     Network,

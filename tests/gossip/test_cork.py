@@ -8,8 +8,8 @@ from contextlib import ExitStack
 
 import pytest
 
-from gossip.cork import CORKED_S, Corks
 from gossip.handshake_limiter import address_of
+from gossip.tcp_cork import CORKED_S, Corks
 
 pytestmark = pytest.mark.skipif(not Corks.work_here(), reason="TCP_CORK is Linux's")
 

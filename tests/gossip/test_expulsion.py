@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from gossip import Advertisement, Claim, Forgotten, Incarnation, MemberChanged, Peer, Status, SwimConfig
 from gossip.directory import Publication
 from gossip.messages import Ack, Buckets, Join, Message, Nack, Ping, PingRequest, Records, Versions, Wanted
-from simulations.swarm import Agent
+from simulations.gossip_cluster import Agent
 from tests.examples import examples
 from tests.gossip.harness import (
     CONFIG,

@@ -4,7 +4,7 @@ import pytest
 
 from gossip import Advertisement, Deliver, Effect, Incarnation, Lane, Send
 from gossip.messages import Ack, Join, Message, Payload, PingRequest, Refuse, encode, frame, frame_head
-from simulations.swarm import Agent
+from simulations.gossip_cluster import Agent
 from tests.gossip.harness import CLUSTER, Network, Solo, alive, left, node_id, ping
 
 HOSTILE, VICTIM, STRANGER = 2, 3, 9

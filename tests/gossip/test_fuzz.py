@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from gossip import BadFrame, Lane, MemberChanged, Status, SwimConfig
 from gossip.messages import Frame, decode
-from simulations.swarm import Agent
+from simulations.gossip_cluster import Agent
 from tests.examples import examples
 from tests.gossip.harness import Network, Solo, assert_bounded, node_id
 from tests.gossip.strategies import hostile_frames, messages, messages_of_a_cluster

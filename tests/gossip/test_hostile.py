@@ -7,7 +7,7 @@ import pytest
 from gossip import Advertisement, Claim, Incarnation, Lane, Member, MemberChanged, Peer, Status, SwimConfig
 from gossip.directory import Directory, Publication
 from gossip.messages import Ack, Join, Message, Ping, PingRequest, Records, Refuse, Welcome, encode, frame, frame_head
-from simulations.swarm import Agent
+from simulations.gossip_cluster import Agent
 from tests.gossip.harness import (
     CLUSTER,
     CONFIG,

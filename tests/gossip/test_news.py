@@ -7,7 +7,7 @@ import pytest
 from gossip import Claim, Effect, Heard, NewsTooLarge, SwimConfig, TimerKind
 from gossip.dissemination import Broadcasts
 from gossip.messages import Ack, News
-from simulations.swarm import Agent
+from simulations.gossip_cluster import Agent
 from tests.gossip.harness import CONFIG, Network, Solo, alive, dead, left, node_id, of_type, ping
 
 

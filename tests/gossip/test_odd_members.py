@@ -5,7 +5,7 @@ from functools import partial
 import pytest
 
 from gossip import Advertisement
-from simulations.swarm import Agent
+from simulations.gossip_cluster import Agent
 from tests.gossip.harness import Network, hold_dead, settled_cluster, without_gossip
 
 

@@ -53,7 +53,7 @@ from gossip.messages import (
     Welcome,
     decode,
 )
-from simulations.swarm import Agent
+from simulations.gossip_cluster import Agent
 from tests.gossip.harness import Network, node_id
 
 COPIES = "10.9."

@@ -140,7 +140,7 @@ MUTATIONS = (
     Mutation(
         check="scope",
         bug="changes are sent to nodes that are not members",
-        file="gary/core/deployments/replication.py",
+        file="gary/core/deployments/document_sync.py",
         old="{*state.holders, *filter(",
         new="{*alive, *filter(",
         scenario="no-faults",
@@ -156,7 +156,7 @@ MUTATIONS = (
     Mutation(
         check="durability",
         bug="sync replies do not wait for pending writes",
-        file="gary/core/deployments/replication.py",
+        file="gary/core/deployments/document_sync.py",
         old="if outgoing and self._outbox:",
         new="if False:",
         scenario="slow-disks",
@@ -204,7 +204,7 @@ MUTATIONS = (
     Mutation(
         check="bounds",
         bug="messages queue up behind a full disk",
-        file="gary/core/deployments/replication.py",
+        file="gary/core/deployments/document_sync.py",
         old="if self.failure:",
         new="if False:",
         scenario="disk-full-for-long",
@@ -332,7 +332,7 @@ MUTATIONS = (
     Mutation(
         check="acknowledged",
         bug="a deploy is acknowledged before it is on disk",
-        file="gary/core/deployments/replication.py",
+        file="gary/core/deployments/document_sync.py",
         old="not self._waits or self._outbox",
         new="not self._waits",
         scenario="one-host-with-a-slow-disk",
@@ -364,7 +364,7 @@ MUTATIONS = (
     Mutation(
         check="steadiness",
         bug="a delay is used as a deadline, so documents are compared without a pause",
-        file="gary/core/deployments/replication.py",
+        file="gary/core/deployments/document_sync.py",
         old="now + pause_s",
         new="pause_s",
         scenario="no-faults",
@@ -372,7 +372,7 @@ MUTATIONS = (
     Mutation(
         check="answering",
         bug="the agent crashes on an empty list",
-        file="gary/core/deployments/recruitment.py",
+        file="gary/core/deployments/volunteer_search.py",
         old='absent, key=self._node.cluster.missing_since, default=""',
         new="absent, key=self._node.cluster.missing_since",
         scenario="no-faults",

@@ -8,7 +8,7 @@ import pytest
 from crdt import Replica
 from gary.core.deployments import assignment
 from gary.core.deployments.document import Document
-from gary.core.deployments.facts import MAPS
+from gary.core.deployments.document_entries import MAPS
 from gary.core.deployments.state import PromiseState
 from gary.core.effects import Effect, Reply, StartContainer, StopContainer
 from gary.core.messages import Snapshot, encode

@@ -12,7 +12,7 @@ import msgpack
 import pytest
 
 from crdt import Replica
-from gary.core.deployments import document, facts
+from gary.core.deployments import document, document_entries
 from gary.core.deployments.state import PromiseState
 from simulations.checkers import liveness
 from simulations.cluster import Cluster
@@ -211,17 +211,17 @@ def test_writing_a_format_that_releases_cannot_read_is_detected(
 ) -> None:
     """Current agents write promises in a form that 0.1.0 cannot read, so 0.1.0 sees their slots as vacant."""
 
-    def in_form(form: Callable[[Fields], Fields], place: facts.Place, value: bytes) -> bytes:
-        packed: bytes = msgpack.packb(form(msgpack.unpackb(value))) if place[0] == facts.PROMISES else value
+    def in_form(form: Callable[[Fields], Fields], place: document_entries.Place, value: bytes) -> bytes:
+        packed: bytes = msgpack.packb(form(msgpack.unpackb(value))) if place[0] == document_entries.PROMISES else value
         return packed
 
     class Draft(document.Draft):
         @property
-        def writes(self) -> Mapping[facts.Place, bytes]:
+        def writes(self) -> Mapping[document_entries.Place, bytes]:
             return {place: in_form(written, place, value) for place, value in super().writes.items()}
 
-    def read_document(replica: Replica) -> tuple[facts.Facts, int]:
-        stored, malformed = facts.read(replica)
+    def read_document(replica: Replica) -> tuple[document_entries.Facts, int]:
+        stored, malformed = document_entries.read(replica)
         understood = {place: replace(fact, value=in_form(read, place, fact.value)) for place, fact in stored.items()}
         return understood, malformed
 

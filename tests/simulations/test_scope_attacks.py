@@ -15,7 +15,6 @@ from typing import Any
 import msgpack
 import pytest
 
-from gary.core.advertisements import encode_profile
 from gary.core.client.operator import AskAgent, Operator
 from gary.core.commands.signed_commands import SignedCommands
 from gary.core.deployments.document import Document
@@ -40,7 +39,8 @@ from gary.core.messages import (
     Sync,
     encode,
 )
-from gary.core.requests import RemoteResponder
+from gary.core.node_profile import encode_profile
+from gary.core.rpc import RemoteResponder
 from gary.core.trust.envelope import AnswerSealer, BadEnvelope, open_command
 from gary.errors import CommandError, ErrorCode
 from gary.identity import Generation

@@ -3,8 +3,8 @@
 import pytest
 
 from gossip import Lane, MemberChanged, Status, SwimConfig
+from simulations.gossip_cluster import Agent, Anomaly, Swarm
 from simulations.lifeguard import swim
-from simulations.swarm import Agent, Anomaly, Swarm
 
 
 def settled(count: int = 5, config: SwimConfig | None = None, read_s: float = 0.0001) -> tuple[Swarm, list[str]]:

@@ -13,14 +13,14 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from gary.core.advertisements import encode_profile
 from gary.core.agent import Agent
 from gary.core.effects import Effect, Persist, Reply, RequestIo
 from gary.core.messages import CertificateExchange, CompareLedger, Entrust, Entrusted, LedgerStatements, Message, encode
+from gary.core.node_profile import encode_profile
 from gary.core.trust.join_request import Approval, JoinRequest, Rejection, create_join_request
 from gary.core.trust.join_request import encode as encode_entry
 from gary.core.trust.keys import KeyPair, node_id_of
-from gary.core.trust.statements import Expulsion, OperatorAdmission, Root, Rotation, sign
+from gary.core.trust.ledger_entries import Expulsion, OperatorAdmission, Root, Rotation, sign
 from gossip import Advertisement, Lane, Send, Status
 from gossip.directory import Publication
 from gossip.member import Claim, Incarnation, Member

@@ -15,7 +15,7 @@ import typer
 from gary.cli.exit_codes import reports_errors
 from gary.cli.options import example
 from gary.config import DECLINABLE, LOG_FORMATS, LOG_LEVELS, PROFILES, encode, resolve
-from gary.interpreter import module_command
+from gary.python_subprocess import module_command
 
 
 def add_to(app: typer.Typer) -> None:

@@ -20,7 +20,7 @@ from gary.cli.demo.engines import Engine
 from gary.cli.exit_codes import AgentUnreachable
 from gary.cli.key_file import FILE_NAME
 from gary.errors import GaryError
-from gary.interpreter import module_command
+from gary.python_subprocess import module_command
 
 START_TIMEOUT_S = 30.0
 STOP_TIMEOUT_S = 10.0

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from rich.console import Group, RenderableType
 from rich.text import Text
 
-from gary.cli import failed_container_logs, update_status
+from gary.cli import failed_container_logs, rolling_update_status
 from gary.cli.output.cells import (
     BAD,
     PENDING,
@@ -57,7 +57,7 @@ def status_page(answer: Answer) -> RenderableType:
         parts += ["", Text("Operator keys with access through any node"), *(Text(f"  {key}") for key in keys)]
     if lines := _upgrade_waits(answer):
         parts += ["", Text("Waiting for an upgrade", PENDING), *(Text(f"  {line}") for line in lines)]
-    if lines := update_status.lines(answer):
+    if lines := rolling_update_status.lines(answer):
         parts += ["", Text("Updates", PENDING), *map(indented, lines)]
     if lines := [*problem_lines(answer), *map(replication_line, under_replicated(answer))]:
         parts += ["", Text("Missing", BAD), *map(indented, lines)]

@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
-from gary.core.batches import BATCHES, unpacked
+from gary.core.stream_batches import BATCHES, unpacked
 from gary.errors import CommandError, ErrorCode, error_in
 from gary.formats import FIRST, PINS
 from gary.identity import NodeId, pseudonym

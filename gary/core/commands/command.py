@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from gary.core.effects import Reply
-from gary.core.requests import Responder
+from gary.core.rpc import Responder
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
 

@@ -6,7 +6,6 @@ from collections.abc import Iterable, Sequence, Set
 from dataclasses import replace
 
 from gary import spec as specs
-from gary.core.advertisements import CPU_STEP, MEMORY_STEP_BYTES, Profile
 from gary.core.commands.node_names import listed
 from gary.core.deployments.placement import (
     AvailableResources,
@@ -17,6 +16,7 @@ from gary.core.deployments.placement import (
     requirement,
     unmet_constraint,
 )
+from gary.core.node_profile import CPU_STEP, MEMORY_STEP_BYTES, Profile
 from gary.spec import Mode, Partition, Service, Spec
 from gary.spec.files import shown_path
 from gary.spec.host_data import FILE, TREE, has_initial_contents

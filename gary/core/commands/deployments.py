@@ -11,7 +11,7 @@ from gary import formats
 from gary import spec as specs
 from gary.core.commands import deploy_warnings, networks, status_output, updates
 from gary.core.commands.command import Command, Json
-from gary.core.commands.lookup import DeploymentLookup
+from gary.core.commands.deployment_lookup import DeploymentLookup
 from gary.core.commands.mounts.carry_over import former_sources, with_host_paths, with_sources, writable_relative_mounts
 from gary.core.commands.mounts.host_paths import host_paths_to_search, with_new_directories
 from gary.core.commands.mounts.initial_contents import (
@@ -31,10 +31,10 @@ from gary.core.deployments.assignment import resilience
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.document import Document, Draft
 from gary.core.deployments.home_nodes import GUESSED_TURN, HOMES_SINCE
-from gary.core.deployments.new_directories import without_used_directories
+from gary.core.deployments.missing_mount_directories import without_used_directories
 from gary.core.deployments.pending_deploy import PendingDeploy
 from gary.core.deployments.state import Move, Promise, State
-from gary.core.requests import Responder
+from gary.core.rpc import Responder
 from gary.core.trust.credentials import Credential
 from gary.errors import CommandError, ErrorCode
 from gary.identity import DeploymentId, Generation, NodeId, next_clock, service_of

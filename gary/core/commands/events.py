@@ -15,7 +15,7 @@ from gary.core.commands.scatter_gather import gather
 from gary.core.commands.streams import Streams
 from gary.core.deployments.deployment import Deployment
 from gary.core.effects import Event
-from gary.core.requests import Responder
+from gary.core.rpc import Responder
 from gary.identity import NodeId
 
 

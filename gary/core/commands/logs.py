@@ -7,14 +7,14 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
-from gary.core.batches import BATCHES, Packer
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node import CommandedNode
 from gary.core.commands.streams import AnswerStream, Streams
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.state import Role, State
 from gary.core.effects import ReadLogs, StopLogs
-from gary.core.requests import RemoteResponder, Responder
+from gary.core.rpc import RemoteResponder, Responder
+from gary.core.stream_batches import BATCHES, Packer
 from gary.errors import CommandError, ErrorCode
 from gary.identity import DeploymentId, NodeId, Slot, index_of, service_of
 from gary.runtime.base import Container, ContainerState

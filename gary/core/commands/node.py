@@ -21,8 +21,8 @@ from gary.core.external_secrets import ExternalSecrets
 from gary.core.failure_logs import Failures
 from gary.core.io_requests import IoRequests
 from gary.core.networking import Networking
-from gary.core.requests import Requests
 from gary.core.retained_data import RetainedData
+from gary.core.rpc import Requests
 from gary.core.tombstones import Tombstones
 from gary.core.trust.invitations import Invitations
 from gary.core.trust.keys import KeyPair

@@ -9,7 +9,7 @@ from typing import Any
 
 from gary.core.commands.command import Command
 from gary.core.commands.node import CommandedNode
-from gary.core.requests import WINDOW, Responder
+from gary.core.rpc import WINDOW, Responder
 from gary.core.trust.envelope import ENVELOPE_SIZE_BYTES_MAX
 from gary.errors import CommandError, ErrorCode
 

@@ -12,8 +12,8 @@ from gary import formats
 from gary import spec as specs
 from gary.core.commands import status_output
 from gary.core.commands.command import Command
+from gary.core.commands.deployment_lookup import DeploymentLookup
 from gary.core.commands.deployments import DeploymentCommands, parse_spec
-from gary.core.commands.lookup import DeploymentLookup
 from gary.core.commands.node import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.commands.preconditions import not_held

@@ -10,11 +10,11 @@ from dataclasses import dataclass
 from typing import Any
 
 from gary.core.commands.command import Command
-from gary.core.commands.lookup import DeploymentLookup
+from gary.core.commands.deployment_lookup import DeploymentLookup
 from gary.core.commands.node import CommandedNode
 from gary.core.commands.preconditions import not_held
 from gary.core.deployments.deployment import Deployment
-from gary.core.requests import RemoteResponder
+from gary.core.rpc import RemoteResponder
 from gary.core.trust.envelope import AnswerSealer, BadEnvelope, SignedCommand, open_command
 from gary.core.trust.replay_guard import ReplayGuard
 from gary.errors import CommandError, ErrorCode

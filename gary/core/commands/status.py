@@ -8,7 +8,7 @@ from gary import formats
 from gary import spec as specs
 from gary.core.commands import content, networks, previous_logs, status_output
 from gary.core.commands.command import Command, Json
-from gary.core.commands.lookup import ADVERTISEMENT_WAIT_S, DeploymentLookup
+from gary.core.commands.deployment_lookup import ADVERTISEMENT_WAIT_S, DeploymentLookup
 from gary.core.commands.node import CommandedNode
 from gary.core.commands.scatter_gather import OnAnswers, gather
 from gary.core.commands.volumes import sizes_of

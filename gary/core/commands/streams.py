@@ -6,10 +6,10 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from gary.core.batches import Packer, Unpacker
 from gary.core.commands.command import Json
 from gary.core.commands.node import CommandedNode
-from gary.core.requests import WINDOW, Responder
+from gary.core.rpc import WINDOW, Responder
+from gary.core.stream_batches import Packer, Unpacker
 from gary.errors import CommandError
 from gary.identity import NodeId
 

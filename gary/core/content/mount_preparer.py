@@ -8,7 +8,7 @@ from dataclasses import replace
 from gary.core.content.io_requests import CountUnpacked, GuardFiles, KeepFiles, PrepareMounts
 from gary.core.content.node import ContentNode
 from gary.core.deployments.initial_contents import enclosing_mounts, seedable, with_versions
-from gary.core.deployments.new_directories import creatable
+from gary.core.deployments.missing_mount_directories import creatable
 from gary.core.deployments.state import State
 from gary.identity import DeploymentId, Slot, service_of
 from gary.runtime.base import StartRequest

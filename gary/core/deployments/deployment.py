@@ -17,7 +17,7 @@ from dataclasses import replace
 from functools import partial
 
 from gary import spec as specs
-from gary.core import records
+from gary.core import stored_records
 from gary.core.cluster import NodeChange
 from gary.core.deployments.address_claims import NETWORKS_SINCE, claims, record_claims
 from gary.core.deployments.assignment import (
@@ -32,24 +32,24 @@ from gary.core.deployments.assignment import (
     staying_members,
 )
 from gary.core.deployments.cluster_view import ClusterView
+from gary.core.deployments.connection_draining import Drains, Wait
 from gary.core.deployments.deploy_notices import DeployNotices
 from gary.core.deployments.document import Document, Draft
-from gary.core.deployments.drains import Drains, Wait
+from gary.core.deployments.document_sync import Replication
 from gary.core.deployments.home_nodes import GUESSED_TURN, HOMES_SINCE, slots_with_leftover_data, uses_data
 from gary.core.deployments.home_records import inherit_homes
 from gary.core.deployments.membership_proofs import digest, is_proven, proof_of_instance, proofs
+from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node import MemberNode
 from gary.core.deployments.pending_deploy import PendingDeploy
 from gary.core.deployments.reconciler import Containers
-from gary.core.deployments.recruitment import Placement, Recruitment
 from gary.core.deployments.removal import LOOK_AGAIN_S, Removal
-from gary.core.deployments.replication import Replication
 from gary.core.deployments.secret_propagation import SecretPropagation
 from gary.core.deployments.state import GONE, Move, Role, State
 from gary.core.deployments.stopping import NetworkState
 from gary.core.deployments.supervisor import SlotSupervisor
 from gary.core.deployments.updates.rollbacks import rollback_plan
-from gary.core.deployments.wake_up import WakeUp
+from gary.core.deployments.volunteer_search import Placement, Recruitment
 from gary.core.effects import Alarm, SetAlarm
 from gary.core.messages import Acceptance, Dismissed, Gone, Invitation, OrphanQuery, Released, Snapshot, Sync, Without
 from gary.core.write_queue import After
@@ -641,7 +641,7 @@ class Deployment:
             message = "the deploy that was waiting for node upgrades was dropped: a newer deploy replaced it"
         self._node.events.tell("deploy", message, deployment=self.name)
         # Writes reach the disk in order, so the spec is in the document before the pending record is deleted.
-        self.replication.write_local((records.drop_waiting(self.id),))
+        self.replication.write_local((stored_records.drop_waiting(self.id),))
         self.pending_deploy = None
 
     # Removal and leaving

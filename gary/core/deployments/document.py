@@ -53,7 +53,7 @@ from gary.core.deployments.addresses import (
     VirtualClaim,
     parse_range,
 )
-from gary.core.deployments.facts import (
+from gary.core.deployments.document_entries import (
     ADDRESSES,
     BREAKS,
     CALLING,
@@ -541,7 +541,7 @@ def _spec(key: str, raw: bytes) -> tuple[Generation, Spec | None]:
 
 def _removed(key: str, raw: bytes) -> str:
     if not is_instance(key):
-        raise ValueError("invalid deployment instance id")
+        raise ValueError("invalid removal record: the id of the removed deployment is malformed")
     return key
 
 

@@ -17,9 +17,9 @@ from gary.core.deployments.assignment import (
     live_members,
 )
 from gary.core.deployments.cluster_view import ClusterView
+from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node import MemberNode
 from gary.core.deployments.state import State
-from gary.core.deployments.wake_up import WakeUp
 from gary.core.messages import ContactAnswer, ContactQuery
 from gary.identity import NodeId
 

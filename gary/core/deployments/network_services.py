@@ -14,8 +14,8 @@ from gary.core.deployments.addresses import SharedEndpoint, address_at, networks
 from gary.core.deployments.assignment import current_slots
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.container_names import host_name
-from gary.core.deployments.serving import may_run, reachable, serves
 from gary.core.deployments.state import Promise, PromiseState, State
+from gary.core.deployments.traffic_targets import may_run, reachable, serves
 from gary.identity import DeploymentId, NodeId, Slot, service_of, slot_order
 from gary.reasons import ReasonCode
 from gary.spec import DEFAULT_NETWORK, Alias, EndpointMode, Network, Service

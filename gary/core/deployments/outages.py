@@ -15,11 +15,11 @@ from gary.core.deployments.assignment import (
 )
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.home_nodes import home_of
+from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node import MemberNode
 from gary.core.deployments.restart_backoff import RestartState, engine_lost, interrupted
 from gary.core.deployments.state import Promise, PromiseState, State
 from gary.core.deployments.updates.plan import is_job
-from gary.core.deployments.wake_up import WakeUp
 from gary.identity import Slot, service_of
 from gary.reasons import ReasonCode
 from gary.runtime.base import Container, ContainerState

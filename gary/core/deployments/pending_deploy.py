@@ -14,7 +14,7 @@ from typing import Final
 
 from gary import formats
 from gary import spec as specs
-from gary.core import records
+from gary.core import stored_records
 from gary.identity import DeploymentId, Generation
 from gary.spec import Spec, SpecError
 from gary.storage.base import Write
@@ -32,12 +32,12 @@ class PendingDeploy:
     def write(self, deployment: DeploymentId) -> Write:
         format = specs.needed_format(self.spec)
         generation = f"format={format} {self.generation}" if format >= _FORMAT_IS_WRITTEN_SINCE else self.generation
-        return records.put_waiting(deployment, str(generation), specs.encode(self.spec))
+        return stored_records.put_waiting(deployment, str(generation), specs.encode(self.spec))
 
 
 def pending_deploy_in(raw: bytes) -> PendingDeploy | None:
     """Decode the pending deploy in a deployment's stored record; None if there is none that this version can read."""
-    stored = records.read_waiting(raw)
+    stored = stored_records.read_waiting(raw)
     if stored is None:
         return None
     format, _, generation = stored[0].removeprefix("format=").rpartition(" ")

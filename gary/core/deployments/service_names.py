@@ -22,8 +22,8 @@ from gary.core.deployments.addresses import networks_of
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.container_names import compose_name, host_name
 from gary.core.deployments.network_services import Addresses, NetworkService
-from gary.core.deployments.serving import is_reachable
 from gary.core.deployments.state import State
+from gary.core.deployments.traffic_targets import is_reachable
 from gary.identity import Slot, index_of
 from gary.network.base import LABEL_LENGTH_MAX
 from gary.spec import Service

@@ -25,12 +25,14 @@ from gary.core.deployments.assignment import (
 )
 from gary.core.deployments.attachments import reason_to_decline
 from gary.core.deployments.cluster_view import ClusterView
+from gary.core.deployments.connection_draining import Drains
 from gary.core.deployments.container_operations import ContainerOperations
 from gary.core.deployments.dependencies import awaited_before_start, is_start_awaited
 from gary.core.deployments.document import REASON_LENGTH_MAX, Draft
-from gary.core.deployments.drains import Drains
+from gary.core.deployments.final_exits import record_terminal_status, reset_terminal_status
 from gary.core.deployments.home_nodes import HOMES_SINCE, demoted_home, places, uses_data
 from gary.core.deployments.home_records import record_home
+from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node import MemberNode
 from gary.core.deployments.outages import (
     ENGINE_NOTICE_S,
@@ -61,13 +63,11 @@ from gary.core.deployments.reconciler import (
     promised_container,
 )
 from gary.core.deployments.restart_backoff import RestartState, failed, observe, settles_at_s
-from gary.core.deployments.serving import serves
 from gary.core.deployments.state import Promise, PromiseState, State
-from gary.core.deployments.terminal_status import record_terminal_status, reset_terminal_status
+from gary.core.deployments.traffic_targets import serves
 from gary.core.deployments.updates.plan import restart_policy
 from gary.core.deployments.updates.replacements import wanted_fingerprint
 from gary.core.deployments.updates.slot_updater import SlotUpdater, is_replacement, with_update_delay
-from gary.core.deployments.wake_up import WakeUp
 from gary.identity import Claim, DeploymentId, Generation, Slot, service_of
 from gary.runtime.base import Container, ContainerState, Health
 from gary.spec import Service

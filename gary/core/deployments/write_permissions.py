@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from crdt import Permit
 from gary.core.deployments.document import granter_of, role_in
-from gary.core.deployments.facts import CARRIED, EPOCH, META, decode_carried, decode_number
+from gary.core.deployments.document_entries import CARRIED, EPOCH, META, decode_carried, decode_number
 from gary.core.deployments.state import Role
 from gary.identity import NODE_ID_SIZE_BYTES, NodeId
 

@@ -14,9 +14,9 @@ from gary.core.certificate_requests import CaRotated, RotateCa
 from gary.core.messages import Entrust, Entrusted, LedgerStatements
 from gary.core.trust.callbacks import OnDone, OnFailure
 from gary.core.trust.keys import BadSeal, KeyPair, seal
+from gary.core.trust.ledger_entries import BadStatement, Root, Rotation, Signed, read, root_name, sign
 from gary.core.trust.node import TrustNode
 from gary.core.trust.state import RootSecret
-from gary.core.trust.statements import BadStatement, Root, Rotation, Signed, read, root_name, sign
 from gary.identity import NodeId
 
 URGENT_OVERLAP_S = 30.0

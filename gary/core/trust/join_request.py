@@ -16,7 +16,7 @@ from typing import Any
 import msgpack
 
 from gary.core.trust.keys import PUBLIC_SIZE_BYTES, BadSeal, KeyPair, is_key, is_signed, node_id_of, seal
-from gary.core.trust.statements import CERTIFICATE_LENGTH_MAX, Root
+from gary.core.trust.ledger_entries import CERTIFICATE_LENGTH_MAX, Root
 from gary.errors import GaryError
 from gary.identity import NodeId
 

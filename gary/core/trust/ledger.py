@@ -16,7 +16,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Iterable, Mapping, Sequence
 
-from gary.core.trust.statements import BadStatement, Expulsion, OperatorAdmission, Root, Rotation, Signed, read
+from gary.core.trust.ledger_entries import BadStatement, Expulsion, OperatorAdmission, Root, Rotation, Signed, read
 from gary.identity import NodeId
 
 STATEMENTS_MAX = 4096

@@ -11,9 +11,9 @@ from collections.abc import Callable
 
 from gary.core.messages import CompareLedger, LedgerStatements
 from gary.core.trust.callbacks import OnDone
+from gary.core.trust.ledger_entries import BadStatement, Signed, Statement
 from gary.core.trust.node import TrustNode
 from gary.core.trust.rate_limit import RateLimit
-from gary.core.trust.statements import BadStatement, Signed, Statement
 from gary.identity import NodeId
 
 SETTLED_S = 2.0

@@ -15,9 +15,9 @@ from gary.core.certificate_requests import Certified, Certify, Examine, Keys, Ma
 from gary.core.io_requests import InstallCredentials
 from gary.core.messages import CertificateExchange
 from gary.core.trust.join_request import Approval, Decision, Rejection, create_join_request, encode
+from gary.core.trust.ledger_entries import BadStatement
 from gary.core.trust.node import TrustNode
 from gary.core.trust.state import Tls
-from gary.core.trust.statements import BadStatement
 from gary.identity import NodeId
 from gossip.transport import Credentials
 

@@ -1,7 +1,7 @@
 """This node's trust state: its trust ledger, its TLS certificate, and the CA keys that it holds. No IO.
 
 Methods change the state and return the disk writes that save the change. All of it is stored in the table ``trust``;
-see ``gary.core.records``.
+see ``gary.core.stored_records``.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 import msgpack
 
 from gary.core.certificate_requests import CaCreated, CreateCa
-from gary.core.records import (
+from gary.core.stored_records import (
     drop_root_secret,
     drop_statement,
     drop_trust_state,
@@ -29,7 +29,7 @@ from gary.core.records import (
 from gary.core.trust.join_request import Approval
 from gary.core.trust.keys import BadSeal, KeyPair
 from gary.core.trust.ledger import Ledger
-from gary.core.trust.statements import BadStatement, Root, Signed, Statement, root_name, sign
+from gary.core.trust.ledger_entries import BadStatement, Root, Signed, Statement, root_name, sign
 from gary.errors import GaryError
 from gary.identity import NodeId
 from gary.storage.base import Write

@@ -16,7 +16,7 @@ from typing import Any
 import msgpack
 
 from gary.core.certificate_requests import NUMBER_SIZE_BYTES
-from gary.core.trust.statements import CERTIFICATE_LENGTH_MAX
+from gary.core.trust.ledger_entries import CERTIFICATE_LENGTH_MAX
 from gary.errors import GaryError
 from gary.identity import NodeId, is_node_id
 from gossip.transport import GUEST, Credentials

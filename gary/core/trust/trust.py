@@ -10,7 +10,7 @@ from collections.abc import Callable
 from gary.core.certificate_requests import BACKDATED_DAYS, CertifyGuest, GuestCertified
 from gary.core.io_requests import InstallCredentials
 from gary.core.messages import CertificateExchange, CompareLedger, Entrust, Entrusted, LedgerStatements
-from gary.core.records import put_peer
+from gary.core.stored_records import put_peer
 from gary.core.trust.ca_rotation import CaRotation
 from gary.core.trust.callbacks import OnDone, OnFailure
 from gary.core.trust.invitations import ClusterInvitation
@@ -25,12 +25,12 @@ from gary.core.trust.join_request import (
     open_answer,
     seal_answer,
 )
+from gary.core.trust.ledger_entries import Expulsion, OperatorAdmission, Rotation, Signed
 from gary.core.trust.ledger_sync import LedgerSync
 from gary.core.trust.node import TrustNode
 from gary.core.trust.rate_limit import RateLimit
 from gary.core.trust.registrar import Registrar
 from gary.core.trust.renewal import Renewal
-from gary.core.trust.statements import Expulsion, OperatorAdmission, Rotation, Signed
 from gary.core.trust.tokens import Token
 from gary.identity import NodeId
 from gossip.transport import GUEST, NOT_TRUSTED, Peer

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from gary.api.control import listen
+from gary.api.unix_socket import listen
 from gary.config import ControlSocket
 from gary.errors import SocketUnusable
 from tests.gary.agent_double import AgentDouble, PreparedCommands

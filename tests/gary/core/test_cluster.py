@@ -6,10 +6,10 @@ from dataclasses import dataclass, field, replace
 
 import pytest
 
-from gary.core.advertisements import Profile
 from gary.core.advertising import Advertising, Settings
 from gary.core.cluster import Cluster, NodeChange
 from gary.core.engines import Engines
+from gary.core.node_profile import Profile
 from gary.core.retained_data import RetainedData
 from gary.core.trust.keys import KeyPair
 from gary.core.upgrade import Upgrade

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from gary.cli import failed_container_logs as shown
 from gary.cli.terminal import print_json
-from gary.core import records
+from gary.core import stored_records
 from gary.core.clock import Clock
 from gary.core.effects import Effect, Persist, ReadLogs, SetAlarm, StopLogs
 from gary.core.engines import Engines
@@ -83,7 +83,7 @@ def test_the_tail_is_the_bounded_end_of_the_output_for_any_chunk_size(sizes: lis
 
 @given(st.binary(max_size=40))
 def test_any_bytes_are_a_stored_failure_or_are_skipped(raw: bytes) -> None:
-    assert len(records.read_failures({"failure/d/web/1": raw})) <= 1
+    assert len(stored_records.read_failures({"failure/d/web/1": raw})) <= 1
 
 
 @given(st.text())

@@ -7,7 +7,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.advertisements import Profile, decode_profile, encode_profile
 from gary.core.deployments.placement import AvailableResources, Requirement
 from gary.core.messages import (
     Acceptance,
@@ -34,6 +33,7 @@ from gary.core.messages import (
     decode,
     encode,
 )
+from gary.core.node_profile import Profile, decode_profile, encode_profile
 from gary.core.trust.keys import KeyPair
 from gary.spec import Constraint, RuntimeName
 from tests.gary.facts import A, room

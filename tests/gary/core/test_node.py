@@ -11,10 +11,10 @@ from crdt import CorruptReplica
 from gary.core.advertising import Settings
 from gary.core.boot import EPOCH_MAX, Boot
 from gary.core.deployments.document import Document
-from gary.core.deployments.epochs import facts_to_copy
+from gary.core.deployments.document_compaction import facts_to_copy
 from gary.core.messages import Request, Response, decode, encode
 from gary.core.node import Node
-from gary.core.requests import RequestServer
+from gary.core.rpc import RequestServer
 from gary.core.trust.keys import KeyPair
 from gary.storage.memory import MemoryStorage
 from gossip import SwimConfig

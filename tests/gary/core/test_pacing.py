@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.batches import Item, Packer, unpacked
 from gary.core.messages import Message, More, Response, decode, encode
-from gary.core.requests import WINDOW, RemoteResponder, Requests
+from gary.core.rpc import WINDOW, RemoteResponder, Requests
+from gary.core.stream_batches import Item, Packer, unpacked
 
 BATCHES, ITEMS = 50, 3
 

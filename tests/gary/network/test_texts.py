@@ -26,13 +26,13 @@ from gary.network.base import (
     load_network,
 )
 from gary.network.checks import checked
-from gary.network.commands import run
 from gary.network.devices import Devices, changes, present_devices, taken, wanted_devices
 from gary.network.firewall import marked, marks, ruleset
 from gary.network.linux import LinuxNetwork
 from gary.network.local_agents import rules as neighbour_rules
 from gary.network.local_agents import with_local_peers
 from gary.network.namespace import Namespace
+from gary.network.system_tools import run
 from gary.network.testing import BLOG, SHOP, container, network, part
 from gary.network.wireguard import Tunnel, configuration, connected, key_text
 
@@ -96,7 +96,7 @@ async def test_a_program_that_fails_or_takes_too_long_is_named(monkeypatch: pyte
     with pytest.raises(NetworkFailed, match=r"cat /missing: cat: /missing: No such file"):
         await run("cat", "/missing")
     assert await run("cat", stdin="said") == "said"
-    monkeypatch.setattr("gary.network.commands.TIMEOUT_S", 0.01)
+    monkeypatch.setattr("gary.network.system_tools.TIMEOUT_S", 0.01)
     with pytest.raises(NetworkFailed, match=r"sleep 60 timed out after 0\.01 s"):
         await run("sleep", "60")
 

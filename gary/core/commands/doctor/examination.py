@@ -9,7 +9,6 @@ from math import isfinite
 from typing import Any
 
 from gary import formats
-from gary.core.advertisements import PROTOCOL
 from gary.core.certificate_requests import YEARS
 from gary.core.commands.command import Command
 from gary.core.commands.doctor.checks import examine
@@ -32,6 +31,7 @@ from gary.core.commands.node import CommandedNode
 from gary.core.commands.status_output import with_last_known_names
 from gary.core.commands.upgrade import formats_by_node
 from gary.core.io_requests import Dial, DiskFacts, InspectDisk, ListRoutes, ProbePort, ProbeTunnel
+from gary.core.node_profile import PROTOCOL
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
 from gary.network.base import Taken, Wanted

@@ -20,7 +20,7 @@ from gary.core.commands.images.tags import (
 )
 from gary.core.content.io_requests import InspectImage, Pull, QueryRegistry
 from gary.core.io_requests import IoFailure
-from gary.core.requests import Responder
+from gary.core.rpc import Responder
 from gary.errors import CommandError
 from gary.identity import DeploymentId, NodeId
 from gary.spec import Pin
@@ -46,7 +46,7 @@ class LookupContext:
 
 
 class ImageLookup:
-    """Resolves one image name, then calls ``done`` with the result for each service, or fails the command.
+    """Resolves an image tag to a digest or ID, then calls ``done`` with each service's result, or fails the command.
 
     Only its pending requests refer to this object, so the registry credentials are freed when the last one finishes.
     """

@@ -14,6 +14,7 @@ from functools import partial
 from gary.core.capabilities import Capabilities
 from gary.core.client.local_artifacts import blob_in, content_out, not_upgraded
 from gary.core.commands.command import Command, Json
+from gary.core.commands.deployment_lookup import DeploymentLookup
 from gary.core.commands.deployments import check_name_available, parse_spec
 from gary.core.commands.images.lookup import ImageLookup, LookupContext
 from gary.core.commands.images.member_engines import (
@@ -22,7 +23,6 @@ from gary.core.commands.images.member_engines import (
     rejecting_invalid_arguments,
 )
 from gary.core.commands.images.tags import ImageRequest, ImageSources, ResolvedImage
-from gary.core.commands.lookup import DeploymentLookup
 from gary.core.commands.node import CommandedNode
 from gary.core.commands.preconditions import check_not_expelled
 from gary.core.content.io_requests import Find, IssueTicket, Presence

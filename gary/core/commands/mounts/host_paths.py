@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from gary.core.commands.mounts.initial_contents import Hosts, MountPlan
 from gary.core.commands.mounts.path_search import PathSearchResult
 from gary.core.commands.node_names import listed
-from gary.core.deployments.new_directories import known_paths, without_used_directories
+from gary.core.deployments.missing_mount_directories import known_paths, without_used_directories
 from gary.core.deployments.placement import is_suitable
 from gary.core.deployments.state import State
 from gary.identity import NodeId, service_of

@@ -11,12 +11,12 @@ from dataclasses import dataclass, replace
 from gary.core.deployments.assignment import is_wanted
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.document import Draft
+from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.restart_backoff import RestartState
 from gary.core.deployments.state import Promise, PromiseState, Stage, State, UpdateStatus
 from gary.core.deployments.updates.plan import plan
 from gary.core.deployments.updates.rollout import delay_s
 from gary.core.deployments.updates.slot_status import is_monitored, update_status_for
-from gary.core.deployments.wake_up import WakeUp
 from gary.identity import Generation, Slot
 from gary.reasons import ReasonCode
 

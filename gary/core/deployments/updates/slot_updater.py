@@ -17,6 +17,7 @@ from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.container_operations import ContainerOperations, stop_grace_period_s
 from gary.core.deployments.dependencies import awaited
 from gary.core.deployments.document import Draft
+from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node import MemberNode
 from gary.core.deployments.outages import (
     ENGINE_FAILOVER_S,
@@ -35,7 +36,6 @@ from gary.core.deployments.updates.replacements import (
 )
 from gary.core.deployments.updates.rollout import waits_for
 from gary.core.deployments.updates.start_first import StartFirst
-from gary.core.deployments.wake_up import WakeUp
 from gary.identity import DeploymentId, Slot, service_of
 from gary.reasons import ReasonCode, not_updated, update_waiting, waiting_for
 from gary.runtime.base import Container

@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary.core.deployments.document import Draft
-from gary.core.deployments.facts import MAPS, Fact, decode_number, encode_carried
+from gary.core.deployments.document_entries import MAPS, Fact, decode_number, encode_carried
 from gary.core.deployments.membership_proofs import proofs_of_instances
 from gary.core.deployments.state import DocumentMember, Grant, Promise, PromiseState, Role, State, TerminalStatus
 from gary.core.deployments.write_permissions import author_of, permit

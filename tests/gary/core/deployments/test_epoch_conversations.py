@@ -10,8 +10,8 @@ from dataclasses import replace
 import pytest
 
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.epochs import EPOCHS_AHEAD_MAX, facts_to_copy
-from gary.core.deployments.replication import ASK_AGAIN_S
+from gary.core.deployments.document_compaction import EPOCHS_AHEAD_MAX, facts_to_copy
+from gary.core.deployments.document_sync import ASK_AGAIN_S
 from gary.core.deployments.state import PromiseState, Role
 from gary.core.messages import Acquaintance, Behind, Invitation, Message, Snapshot, Sync
 from gary.identity import NodeId

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from gary.core.deployments.assignment import assignments
 from gary.core.deployments.document import Draft
-from gary.core.deployments.epochs import (
+from gary.core.deployments.document_compaction import (
     EPOCHS_AHEAD_MAX,
     GONE_MAX,
     SIZE_BYTES_PER_EPOCH,
@@ -22,7 +22,7 @@ from gary.core.deployments.epochs import (
     has_too_much_obsolete_data,
     is_reachable,
 )
-from gary.core.deployments.facts import MAPS, Fact, encode_carried
+from gary.core.deployments.document_entries import MAPS, Fact, encode_carried
 from gary.core.deployments.state import Promise, PromiseState, Role, TerminalStatus
 from gary.core.deployments.write_permissions import permit_in
 from gary.identity import Generation, NodeId, rendezvous

@@ -14,8 +14,8 @@ from hypothesis import strategies as st
 from crdt import Replica
 from gary.core.deployments.assignment import assignments, reason_to_withdraw
 from gary.core.deployments.document import Document
-from gary.core.deployments.epochs import facts_to_copy
-from gary.core.deployments.facts import MAPS, Place, register
+from gary.core.deployments.document_compaction import facts_to_copy
+from gary.core.deployments.document_entries import MAPS, Place, register
 from gary.core.deployments.state import PromiseState, Role
 from gary.core.deployments.write_permissions import permit, permit_in
 from gary.core.messages import Acceptance, Behind, CallForVolunteers, Invitation, Snapshot, Sync, TooOld

@@ -11,9 +11,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary.core.deployments.addresses import SharedEndpoint
-from gary.core.deployments.client_names import OWN_NAME_ADDRESSES_MAX
 from gary.core.deployments.container_names import container_name
-from gary.core.deployments.facts import GUESTS
+from gary.core.deployments.document_entries import GUESTS
+from gary.core.deployments.per_client_dns import OWN_NAME_ADDRESSES_MAX
 from gary.core.deployments.state import PromiseState, TerminalStatus
 from gary.frozen_text import COMPLETED, PAUSED, STARTED, UNHEALTHY
 from gary.network.base import LABEL_LENGTH_MAX, default_host_name

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary.core.commands.updates import updates, warnings
-from gary.core.deployments.epochs import facts_to_copy
+from gary.core.deployments.document_compaction import facts_to_copy
 from gary.core.deployments.state import Stage, State, UpdateStatus
 from gary.core.deployments.updates.rollbacks import rollback_plan
 from gary.identity import Generation, NodeId, next_clock

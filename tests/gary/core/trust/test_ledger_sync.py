@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import msgpack
 
-from gary.core.records import put_statement
-from gary.core.trust.statements import read
+from gary.core.stored_records import put_statement
+from gary.core.trust.ledger_entries import read
 from simulations.cluster import Cluster
 
 

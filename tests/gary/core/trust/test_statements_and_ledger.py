@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from gary.core.trust.keys import KeyPair
 from gary.core.trust.ledger import STATEMENTS_MAX, UNSUPPORTED_MAX, Ledger
-from gary.core.trust.statements import (
+from gary.core.trust.ledger_entries import (
     STATEMENT_SIZE_BYTES_MAX,
     BadStatement,
     Expulsion,

@@ -20,7 +20,7 @@ from gary.core.trust.join_request import (
     encode,
 )
 from gary.core.trust.keys import KeyPair
-from gary.core.trust.statements import Root
+from gary.core.trust.ledger_entries import Root
 from gary.core.trust.tokens import LENGTH_MAX, BadToken, Token, read, write
 from gary.daemon.certificates import answer
 from tests.gary.facts import A, B

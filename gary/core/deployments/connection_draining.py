@@ -14,9 +14,9 @@ from dataclasses import dataclass
 from gary.core.deployments.address_keys import may_overlap
 from gary.core.deployments.assignment import current_slots
 from gary.core.deployments.cluster_view import ClusterView
-from gary.core.deployments.serving import reachable, serves
+from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.state import State
-from gary.core.deployments.wake_up import WakeUp
+from gary.core.deployments.traffic_targets import reachable, serves
 from gary.identity import Slot, service_of
 from gary.runtime.base import Container, ContainerState, Health
 

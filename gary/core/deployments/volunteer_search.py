@@ -24,6 +24,7 @@ from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.document import Draft
 from gary.core.deployments.failover_delay import FailoverDelay, Timeouts
 from gary.core.deployments.home_nodes import group_of, places
+from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node import MemberNode
 from gary.core.deployments.placement import (
     NO_NETWORKS,
@@ -39,7 +40,6 @@ from gary.core.deployments.placement import (
     unsuitable,
 )
 from gary.core.deployments.state import PromiseState, State
-from gary.core.deployments.wake_up import WakeUp
 from gary.core.messages import Acceptance, CallForVolunteers, ContactAnswer, Invitation, Offer
 from gary.identity import WITNESS, DeploymentId, Generation, NodeId, Slot, rendezvous, service_of
 from gary.spec import needs_network

@@ -6,16 +6,16 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any
 
-from gary.core.commands.cluster import ClusterCommands
 from gary.core.commands.command import Command, LocalResponder
 from gary.core.commands.content import ContentCommands
+from gary.core.commands.deployment_lookup import ADVERTISEMENT_WAIT_S, DeploymentLookup
 from gary.core.commands.deployments import DeploymentCommands
 from gary.core.commands.doctor.examination import Doctor
 from gary.core.commands.events import Events
 from gary.core.commands.images.member_engines import ASK_ENGINE, MemberEngines
 from gary.core.commands.images.resolve import ResolveCommands
+from gary.core.commands.join_and_leave import ClusterCommands
 from gary.core.commands.logs import Logs
-from gary.core.commands.lookup import ADVERTISEMENT_WAIT_S, DeploymentLookup
 from gary.core.commands.mounts.path_search import SEARCH_PATHS, answer_search
 from gary.core.commands.node import CommandedNode
 from gary.core.commands.operators import OperatorCommands
@@ -30,7 +30,7 @@ from gary.core.commands.streams import Streams
 from gary.core.commands.trust import TrustCommands
 from gary.core.commands.upgrade import UpgradeCommands
 from gary.core.commands.volumes import VolumeCommands
-from gary.core.requests import RemoteResponder, Responder
+from gary.core.rpc import RemoteResponder, Responder
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
 from gossip import JoinFailure

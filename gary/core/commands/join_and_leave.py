@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 
-from gary.core.advertisements import PROTOCOL
 from gary.core.commands import status_output
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node import CommandedNode
@@ -14,7 +13,8 @@ from gary.core.commands.scatter_gather import gather
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.placement import AvailableResources
 from gary.core.deployments.state import Promise
-from gary.core.requests import Responder
+from gary.core.node_profile import PROTOCOL
+from gary.core.rpc import Responder
 from gary.core.trust import tokens
 from gary.core.trust.tokens import BadToken, Token
 from gary.errors import CommandError, ErrorCode

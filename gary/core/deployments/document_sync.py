@@ -13,12 +13,17 @@ from dataclasses import dataclass
 from crdt import CorruptReplica, Exchange, ExchangeConfig, Outgoing
 from gary import formats
 from gary.core.deployments.document import Document, Draft
-from gary.core.deployments.epochs import changes_until, facts_to_copy, has_too_much_obsolete_data, is_reachable
-from gary.core.deployments.facts import MEMBERS, Fact
+from gary.core.deployments.document_compaction import (
+    changes_until,
+    facts_to_copy,
+    has_too_much_obsolete_data,
+    is_reachable,
+)
+from gary.core.deployments.document_entries import MEMBERS, Fact
 from gary.core.deployments.membership_proofs import is_proven, knows_all, proofs, proofs_of_instances
+from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node import MemberNode
 from gary.core.deployments.state import GONE, Role, State
-from gary.core.deployments.wake_up import WakeUp
 from gary.core.deployments.write_permissions import permit_in
 from gary.core.effects import Alarm, SetAlarm
 from gary.core.messages import Acceptance, Acquaintance, Behind, Dismissed, Snapshot, Sync, TooOld

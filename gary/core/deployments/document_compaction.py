@@ -37,7 +37,7 @@ from gary.core.deployments.document import (
     role_in,
     rollback_targets_in,
 )
-from gary.core.deployments.facts import (
+from gary.core.deployments.document_entries import (
     BREAKS,
     IMMUTABLE,
     MEMBERS,
