@@ -40,7 +40,7 @@ def status_page(answer: Answer) -> RenderableType:
         "  ",
         styled_state(answer.get("state")),
         f"  generation {cell(answer.get('generation'))}",
-        f"  stored on {cell(resilience.get('have'))} of {cell(resilience.get('wanted'))} required nodes",
+        f"  copies of its state: {cell(resilience.get('have'))} (minimum {cell(resilience.get('wanted'))})",
     )
     table = slots_table(answer, _SLOTS_SHOWN if unlisted_counts(answer) else None)
     content = [network_containers_table(answer)] if answer.get("network") else [services_table(answer), "", table]
