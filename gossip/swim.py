@@ -27,8 +27,8 @@ from gossip.config import SwimConfig
 from gossip.directory import Advertisement, Publication
 from gossip.effects import Deliver, Effect, Heard, Joined, JoinFailure, MarkDiffers, Timer, TimerKind
 from gossip.errors import AdvertisementTooLarge, BadFrame, NewsTooLarge
-from gossip.health import LocalHealth
 from gossip.joiner import Joiner
+from gossip.local_health import LocalHealth
 from gossip.member import Claim, Incarnation, Member, Status
 from gossip.messages import (
     ADDRESS_LENGTH_MAX,

@@ -18,7 +18,7 @@ from gossip.config import SwimConfig
 from gossip.digest import Digest
 from gossip.directory import NEVER, Advertisement, Directory, Publication
 from gossip.effects import AdvertisementChanged, EpochRaised, Forgotten, IdentityConflict, MemberChanged, TimerKind
-from gossip.health import LocalHealth
+from gossip.local_health import LocalHealth
 from gossip.member import DOWN_FOR_S_MAX, Claim, Incarnation, Member, Status
 from gossip.membership import Membership
 from gossip.messages import encode

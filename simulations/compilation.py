@@ -19,7 +19,7 @@ PACKAGES: Final = ("crdt", "gary", "gossip", "simulations")
 MODULES: Final = tuple(
     f"{package}/{module}.py"
     for package, modules in (
-        ("gossip", "antientropy config digest directory dissemination effects health joiner layered_dict"),
+        ("gossip", "antientropy config digest directory dissemination effects local_health joiner layered_dict"),
         ("gossip", "member membership messages outbox rate_limit probe roll suspicion swim traffic transport view"),
         (
             "gary/core",

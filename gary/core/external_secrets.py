@@ -14,7 +14,7 @@ from gary.core.clock import Clock
 from gary.core.cluster import Cluster
 from gary.core.deployments.addresses import SharedEndpoint
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.secret_values import Value
+from gary.core.deployments.external_secret_values import Value
 from gary.core.enrolment import Enrolment
 from gary.core.outbox import Outbox
 from gary.core.shared_networks import request_access

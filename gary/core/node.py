@@ -24,10 +24,10 @@ from gary.core.content.manager import ContentManager
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.document import Document
 from gary.core.deployments.document_entries import MAPS
+from gary.core.deployments.document_write_rules import permit, permit_in
 from gary.core.deployments.membership_proofs import digest, proof_of_instance
 from gary.core.deployments.pending_deploy import PendingDeploy
 from gary.core.deployments.state import Home, State
-from gary.core.deployments.write_permissions import permit, permit_in
 from gary.core.effects import Effect, Exit, Expel, Observe
 from gary.core.engines import Engines
 from gary.core.enrolment import Enrolment

@@ -24,8 +24,8 @@ from gary.runtime.errors import RuntimeFailure
 from gary.spec import Mount, Service
 
 if TYPE_CHECKING:
-    from gary.daemon.file_modes import ModeWatch
-    from gary.mounts.host import HostFiles
+    from gary.daemon.mounted_file_watch import ModeWatch
+    from gary.mounts.write_secrets_and_files import HostFiles
 
 FilesRequest = PrepareMounts | CountUnpacked | GuardFiles | KeepFiles | Search
 
@@ -83,14 +83,14 @@ class Files:
     @cached_property
     def _host(self) -> HostFiles:
         """Return the ``HostFiles``, imported on first use to save memory on hosts without mounted files."""
-        from gary.mounts.host import HostFiles
+        from gary.mounts.write_secrets_and_files import HostFiles
         from gary.transfer.blob_store import Store
 
         free_bytes = self._config.disk_free_mb * 10**6
         return HostFiles(self.places, Store(self._config.content_dir, free_bytes), free_bytes)
 
     async def _prepare_mounts(self, request: PrepareMounts) -> tuple[Mount, ...]:
-        from gary.mounts.host import plain_mount
+        from gary.mounts.write_secrets_and_files import plain_mount
 
         deployment, fingerprint, service = request.deployment, request.fingerprint, request.service
         if (needed := self._needed.get(deployment, frozenset())) is not None:
@@ -109,7 +109,7 @@ class Files:
             return mounts
 
     def _guard(self, deployment: str, fingerprint: str, service: Service) -> None:
-        from gary.daemon.file_modes import ModeWatch
+        from gary.daemon.mounted_file_watch import ModeWatch
 
         if directories := self._host.directories(deployment):
             self._guarded[deployment, fingerprint] = service

@@ -37,9 +37,9 @@ from gary.network.devices import (
 )
 from gary.network.dns.resolver import Table
 from gary.network.dns.supervisor import DnsSupervisor, table
-from gary.network.firewall import marked, marks, ruleset
 from gary.network.fragments import allow_fragments, remove_fragment_rules
 from gary.network.ingress import HostIngress
+from gary.network.load_balancing_and_isolation import marked, marks, ruleset
 from gary.network.local_agents import is_local_peer, rules, with_local_peers
 from gary.network.mtu_probe import largest_echo
 from gary.network.namespace import Namespace

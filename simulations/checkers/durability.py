@@ -55,4 +55,4 @@ class Durability(Checker):
         state = self._disk_log.on_disk(host, id)
         mine = None if state is None else state.promise(host.node, slot)
         if mine is None or mine.state is PromiseState.WITHDRAWN:
-            self.found(cluster, f"{host.name} started {slot} before writing its promise to run it to disk")
+            self.found(cluster, f"{host.name} started {slot} before it saved on disk that it runs this replica")

@@ -147,7 +147,7 @@ def test_a_volume_is_listed_and_can_be_removed_only_when_unused(hosts: Cluster) 
     assert listed["size_bytes"] > 0
     (shown,) = host.agent.ask("/v1/deployments/shop")["data"]
     assert (shown["node_name"], shown["source"], shown["size_bytes"]) == (host.name, "data", listed["size_bytes"])
-    with pytest.raises(GaryCommandError, match="shop_data: it has the data of shop/web/1"):
+    with pytest.raises(GaryCommandError, match="shop_data: it has the data of replica shop/web/1"):
         host.agent.gary("volumes", "--remove", "shop_data")
     host.agent.gary("remove", "shop")
     hosts.eventually(lambda: hosts.count() == 0, HEALED_WITHIN_S, "the database is removed")

@@ -9,7 +9,7 @@ from crdt import Replica
 from gary.core.deployments.document import Document, Draft
 from gary.core.deployments.document_compaction import facts_to_copy
 from gary.core.deployments.document_entries import MAPS
-from gary.core.deployments.write_permissions import permit_in
+from gary.core.deployments.document_write_rules import permit_in
 from gary.identity import NodeId
 from tests.gary.facts import Copy
 

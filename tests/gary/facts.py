@@ -10,9 +10,9 @@ from crdt import Replica
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.document import Document, Draft
 from gary.core.deployments.document_entries import MAPS
+from gary.core.deployments.document_write_rules import permit
 from gary.core.deployments.placement import AvailableResources
 from gary.core.deployments.state import DocumentMember, Promise, PromiseState, Role, State
-from gary.core.deployments.write_permissions import permit
 from gary.identity import Claim, Generation, NodeId, Slot
 from gary.spec import Service, Spec
 

@@ -18,9 +18,9 @@ from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.document import Document, Draft
 from gary.core.deployments.document_entries import MAPS
+from gary.core.deployments.document_write_rules import permit, permit_in
 from gary.core.deployments.placement import AvailableResources
 from gary.core.deployments.state import Promise, State
-from gary.core.deployments.write_permissions import permit, permit_in
 from gary.core.effects import Effect, Persist
 from gary.core.messages import (
     Acceptance,
@@ -52,7 +52,8 @@ _actors = itertools.count(1)
 
 @dataclass
 class Member:
-    """A fake ``gary.core.deployments.node.MemberNode`` with one deployment. Outgoing messages collect in ``sent``.
+    """A fake ``gary.core.deployments.node_interface.MemberNode`` with one deployment. Outgoing messages collect in
+    ``sent``.
 
     - ``has_disk``: ``talk`` completes its writes.
     - ``has_engine``: its engine responds and reports the containers in ``here``, but never carries out an operation.

@@ -188,7 +188,7 @@ MUTATIONS = (
     Mutation(
         check="rollout",
         bug="an update replaces one replica too many at a time",
-        file="gary/core/deployments/updates/rollout.py",
+        file="gary/core/deployments/updates/replica_order.py",
         old="len(pending) >= limit",
         new="len(pending) > limit",
         scenario="update",
@@ -308,7 +308,7 @@ MUTATIONS = (
     Mutation(
         check="uptake",
         bug="the new value of an external secret counts as outdated",
-        file="gary/core/deployments/secret_values.py",
+        file="gary/core/deployments/external_secret_values.py",
         old="<= origin.order",
         new=">= origin.order",
         scenario="files-updated",
@@ -348,7 +348,7 @@ MUTATIONS = (
     Mutation(
         check="connections",
         bug="the DNS name of a replica is misspelled",
-        file="gary/core/deployments/service_names.py",
+        file="gary/core/deployments/dns_records.py",
         old="{service}.{index_of(slot)}",
         new="{service}-{index_of(slot)}",
         scenario="private-networks",

@@ -292,7 +292,7 @@ def test_a_rollout_that_ignores_its_parallelism_is_detected(
     if not is_sequential:
         # Count a slot as done as soon as it is updated, even if it is not healthy yet.
         monkeypatch.setattr(
-            "gary.core.deployments.updates.rollout.is_done",
+            "gary.core.deployments.updates.replica_order.is_done",
             lambda state, slot: any(map(state.is_current, state.by_slot.get(slot, ()))),
         )
     cluster, safety = cluster_of(5, 1), Safely()
@@ -321,7 +321,7 @@ def test_stopping_a_container_that_was_not_healthy_does_not_count_as_update_down
             super().performs(cluster, host, effect)
 
     monkeypatch.setattr(
-        "gary.core.deployments.updates.rollout.is_done",
+        "gary.core.deployments.updates.replica_order.is_done",
         lambda state, slot: any(map(state.is_current, state.by_slot.get(slot, ()))),
     )
     cluster, disk_log = cluster_of(5, 1), DiskRecords()

@@ -7,7 +7,7 @@ from dataclasses import asdict
 from functools import partial
 
 from gary.core.commands.command import Command, Json
-from gary.core.commands.node import CommandedNode
+from gary.core.commands.node_interface import CommandedNode
 from gary.core.content.artifacts import Artifact, artifacts_of
 from gary.core.content.deployment_content import DeploymentContent
 from gary.core.content.io_requests import IssueTicket

@@ -9,7 +9,7 @@ from functools import partial
 
 from gary import formats
 from gary import spec as specs
-from gary.core.commands import deploy_warnings, networks, status_output, updates
+from gary.core.commands import deploy_warnings, networks, status_json, updates
 from gary.core.commands.command import Command, Json
 from gary.core.commands.deployment_lookup import DeploymentLookup
 from gary.core.commands.mounts.carry_over import former_sources, with_host_paths, with_sources, writable_relative_mounts
@@ -22,7 +22,7 @@ from gary.core.commands.mounts.initial_contents import (
     report_host_paths,
 )
 from gary.core.commands.mounts.path_search import PathSearch, PathSearchResult
-from gary.core.commands.node import CommandedNode
+from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.commands.operators import parse_credential
 from gary.core.commands.preconditions import check_not_expelled
@@ -219,7 +219,7 @@ class DeploymentCommands:
     def remove(self, command: Command, deployment: Deployment) -> None:
         check_not_expelled(self._node)
         name, state = deployment.name, deployment.state
-        present = len(status_output.attached_containers(state, deployment.view()))
+        present = len(status_json.attached_containers(state, deployment.view()))
         if present:
             containers = f"{present} container{'s' if present > 1 else ''}"
             message = f"cannot remove network {name!r}: it is in use by {containers}"
@@ -375,7 +375,7 @@ class DeploymentCommands:
         _record_home_nodes(seeding, draft)
         change = deployment.write(draft, now)
         here.events.tell("deploy", f"generation {number} was deployed by {here.settings.name}", deployment=spec.name)
-        self._answer_when_durable(deployment, change, {**planned, "stamp": status_output.stamp(generation)}, responder)
+        self._answer_when_durable(deployment, change, {**planned, "stamp": status_json.stamp(generation)}, responder)
         deployment.evaluate(now)
 
     def _check_downgrade_possible(self, spec: Spec, format: int, command: Command) -> None:

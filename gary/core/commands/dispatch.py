@@ -17,7 +17,7 @@ from gary.core.commands.images.resolve import ResolveCommands
 from gary.core.commands.join_and_leave import ClusterCommands
 from gary.core.commands.logs import Logs
 from gary.core.commands.mounts.path_search import SEARCH_PATHS, answer_search
-from gary.core.commands.node import CommandedNode
+from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.operators import OperatorCommands
 from gary.core.commands.preconditions import held_deployment, is_peer
 from gary.core.commands.previous_logs import LOCAL_PREVIOUS_LOGS, PreviousLogs

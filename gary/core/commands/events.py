@@ -9,7 +9,7 @@ from math import isfinite
 from typing import Any
 
 from gary.core.commands.command import Command, Json
-from gary.core.commands.node import CommandedNode
+from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.preconditions import is_peer
 from gary.core.commands.scatter_gather import gather
 from gary.core.commands.streams import Streams

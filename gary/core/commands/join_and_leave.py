@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 
-from gary.core.commands import status_output
+from gary.core.commands import status_json
 from gary.core.commands.command import Command, Json
-from gary.core.commands.node import CommandedNode
+from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import NAMED_MAX, listed
 from gary.core.commands.release_data import check_no_data_left_behind, release, slots_with_data_on
 from gary.core.commands.scatter_gather import gather
@@ -324,9 +324,9 @@ class ClusterCommands:
         own = {here.node: {"declined": deployment.recruitment.missing_report(slots)}}
 
         def answered(answers: Mapping[NodeId, Json]) -> None:
-            reports = {**own, **{node: status_output.validate_report(answer) for node, answer in answers.items()}}
+            reports = {**own, **{node: status_json.validate_report(answer) for node, answer in answers.items()}}
             for slot in slots:
-                refusals = sorted(status_output.refusals(slot, reports).items())
+                refusals = sorted(status_json.refusals(slot, reports).items())
                 if refusals:
                     done(f"; no node can take {slot}: {', '.join(f'{reason} ({count})' for reason, count in refusals)}")
                     return

@@ -8,7 +8,7 @@ from functools import partial
 from typing import Any
 
 from gary.core.commands.command import Command, Json
-from gary.core.commands.node import CommandedNode
+from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.streams import AnswerStream, Streams
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.state import Role, State

@@ -6,7 +6,7 @@ Also handles the handshake in which a node proves to an operator that it stores 
 from __future__ import annotations
 
 from gary.core.commands.command import Command
-from gary.core.commands.node import CommandedNode
+from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.preconditions import check_not_expelled
 from gary.core.deployments.deployment import Deployment
 from gary.core.trust.credentials import BadCredential, Credential, read_credential, read_key

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from gary.core.commands.command import Command
-from gary.core.commands.node import CommandedNode
+from gary.core.commands.node_interface import CommandedNode
 from gary.core.deployments.deployment import Deployment
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId

@@ -6,9 +6,9 @@ from collections.abc import Iterator, Mapping
 from functools import partial
 from typing import Any
 
-from gary.core.commands import status_output
+from gary.core.commands import status_json
 from gary.core.commands.command import Command, Json
-from gary.core.commands.node import CommandedNode
+from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.streams import AnswerStream, Streams
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.state import PromiseState, Role, State
@@ -22,7 +22,7 @@ FAILURES_SINCE = 3
 """The first data format version whose nodes save the output of failed containers."""
 REPORTED_MAX = 5
 """The maximum number of failures in one node's status report. The most recent ones are included."""
-_ITEM: Json = {**status_output.FAILURE, "node_name": str, "lines": [{"stream": str, "line": str}]}
+_ITEM: Json = {**status_json.FAILURE, "node_name": str, "lines": [{"stream": str, "line": str}]}
 
 
 def unresolved(here: CommandedNode, deployment: Deployment) -> list[Json]:
@@ -124,4 +124,4 @@ class PreviousLogs:
 
 def _item_from(item: Mapping[str, Any]) -> Json | None:
     """Validate a failed container's log that another node sent. Return None if it is malformed."""
-    return status_output.validate_report(item, {**_ITEM, "lost": int}) or None
+    return status_json.validate_report(item, {**_ITEM, "lost": int}) or None

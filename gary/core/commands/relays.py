@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from gary.core.commands.command import Command
-from gary.core.commands.node import CommandedNode
+from gary.core.commands.node_interface import CommandedNode
 from gary.core.rpc import WINDOW, Responder
 from gary.core.trust.envelope import ENVELOPE_SIZE_BYTES_MAX
 from gary.errors import CommandError, ErrorCode

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from gary import formats
 from gary import spec as specs
 from gary.core.commands.command import Command, Json
-from gary.core.commands.node import CommandedNode
+from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import find_node, listed
 from gary.core.commands.preconditions import check_not_expelled
 from gary.core.deployments.assignment import SlotAssignment, is_believed_healthy

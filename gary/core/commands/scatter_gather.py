@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from gary.core.commands.command import Json
-from gary.core.commands.node import CommandedNode
+from gary.core.commands.node_interface import CommandedNode
 from gary.identity import NodeId
 
 ANSWERS_WAIT_S = 1.0

@@ -10,15 +10,15 @@ from dataclasses import replace
 
 from gary import formats
 from gary import spec as specs
-from gary.core.commands import status_output
+from gary.core.commands import status_json
 from gary.core.commands.command import Command
 from gary.core.commands.deployment_lookup import DeploymentLookup
 from gary.core.commands.deployments import DeploymentCommands, parse_spec
-from gary.core.commands.node import CommandedNode
+from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.commands.preconditions import not_held
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.secret_values import origin_of, origins, with_secret_values
+from gary.core.deployments.external_secret_values import origin_of, origins, with_secret_values
 from gary.errors import CommandError, ErrorCode
 from gary.spec import Spec, SpecError
 from gary.spec.external import PREFIX, external_files
@@ -45,7 +45,7 @@ class SecretCommands:
 
     def remove(self, command: Command, deployment: Deployment) -> None:
         state = deployment.state
-        if state.value is not None and (users := len(status_output.users(state, deployment.view()))):
+        if state.value is not None and (users := len(status_json.users(state, deployment.view()))):
             name = deployment.name.removeprefix(PREFIX)
             message = f"cannot remove secret {name!r}: it is in use by {users} application{'s' if users > 1 else ''}"
             hint = "'gary secret ls' lists the applications; remove them first, or deploy them without the secret"

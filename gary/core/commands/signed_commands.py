@@ -11,7 +11,7 @@ from typing import Any
 
 from gary.core.commands.command import Command
 from gary.core.commands.deployment_lookup import DeploymentLookup
-from gary.core.commands.node import CommandedNode
+from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.preconditions import not_held
 from gary.core.deployments.deployment import Deployment
 from gary.core.rpc import RemoteResponder

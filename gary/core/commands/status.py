@@ -6,10 +6,10 @@ from collections.abc import Callable, Mapping
 
 from gary import formats
 from gary import spec as specs
-from gary.core.commands import content, networks, previous_logs, status_output
+from gary.core.commands import content, networks, previous_logs, status_json
 from gary.core.commands.command import Command, Json
 from gary.core.commands.deployment_lookup import ADVERTISEMENT_WAIT_S, DeploymentLookup
-from gary.core.commands.node import CommandedNode
+from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.scatter_gather import OnAnswers, gather
 from gary.core.commands.volumes import sizes_of
 from gary.core.deployments.assignment import current_assignments, live_members
@@ -58,7 +58,7 @@ class StatusCommands:
 
     def _summarise(self, deployment: Deployment) -> Json:
         state = deployment.state
-        return status_output.summary(state, deployment.view(), deployment.id, self._node.cluster.display_name)
+        return status_json.summary(state, deployment.view(), deployment.id, self._node.cluster.display_name)
 
     # One deployment
 
@@ -71,9 +71,7 @@ class StatusCommands:
                 )
                 return
             view, names = deployment.view(), self._node.cluster.display_name
-            status = status_output.status(
-                state, view, deployment.id, names, reports, is_brief=command.has_flag("brief")
-            )
+            status = status_json.status(state, view, deployment.id, names, reports, is_brief=command.has_flag("brief"))
             networked = networks.nodes_with_networked_containers(state, view)
             command.responder.end(
                 {
@@ -91,16 +89,14 @@ class StatusCommands:
     def promises(self, command: Command, deployment: Deployment) -> None:
         def answer(reports: Mapping[NodeId, Json]) -> None:
             state = deployment.state
-            command.responder.end(
-                status_output.promises(state, self._node.cluster.display_name, reports, state.holders)
-            )
+            command.responder.end(status_json.promises(state, self._node.cluster.display_name, reports, state.holders))
 
         self._with_reports(deployment, answer)
 
     def endpoints(self, command: Command, deployment: Deployment) -> None:
         def answer(reports: Mapping[NodeId, Json]) -> None:
             state, view = deployment.state, deployment.view()
-            ports = status_output.endpoints(state, view, self._node.cluster.display_name, reports)
+            ports = status_json.endpoints(state, view, self._node.cluster.display_name, reports)
             command.responder.end({**ports, "names": networks.names(state, view)})
 
         self._with_reports(deployment, answer)
@@ -141,7 +137,7 @@ class StatusCommands:
                 "report",
                 {"deployment": deployment.id, "sizes": sizes, "brief": is_brief},
                 lambda answers: done(
-                    {**own, **{node: status_output.validate_report(reply) for node, reply in answers.items()}}
+                    {**own, **{node: status_json.validate_report(reply) for node, reply in answers.items()}}
                 ),
             )
 
@@ -152,14 +148,14 @@ class StatusCommands:
         view = deployment.view()
         situation = current_assignments(state, view)
         declined = deployment.recruitment.missing_report(
-            status_output.limit_unassigned(situation) if is_brief else situation
+            status_json.limit_unassigned(situation) if is_brief else situation
         )
         trouble = [f"cannot write to disk: {deployment.replication.failure}"] if deployment.replication.failure else []
         used = {here.engines.runtime_for(service) for service in state.services.values()}
-        trouble += [status_output.engine_down_message(runtime) for runtime in here.engines.away() if runtime in used]
+        trouble += [status_json.engine_down_message(runtime) for runtime in here.engines.away() if runtime in used]
         address = here.swim.address.rpartition(":")[0]
         containers = [*here.engines.containers(deployment.id), *here.engines.living(deployment.id)]
-        report = status_output.report(
+        report = status_json.report(
             state,
             view,
             containers,

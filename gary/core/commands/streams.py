@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from gary.core.commands.command import Json
-from gary.core.commands.node import CommandedNode
+from gary.core.commands.node_interface import CommandedNode
 from gary.core.rpc import WINDOW, Responder
 from gary.core.stream_batches import Packer, Unpacker
 from gary.errors import CommandError

@@ -5,7 +5,7 @@ from __future__ import annotations
 from gary.core.certificate_requests import YEARS
 from gary.core.commands.command import Command, Json
 from gary.core.commands.deployment_lookup import command_recipients
-from gary.core.commands.node import CommandedNode
+from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import find_node, listed
 from gary.core.trust import tokens
 from gary.core.trust.credentials import BadCredential, read_key

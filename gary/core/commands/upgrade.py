@@ -5,7 +5,7 @@ from __future__ import annotations
 from gary import formats
 from gary.core.cluster import Cluster
 from gary.core.commands.command import Command, Json
-from gary.core.commands.node import CommandedNode
+from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.commands.preconditions import check_not_expelled
 from gary.errors import CommandError, ErrorCode

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from gary.core.commands.command import Command, Json
-from gary.core.commands.node import CommandedNode
+from gary.core.commands.node_interface import CommandedNode
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.state import State
 from gary.core.io_requests import VolumesSeen
@@ -38,7 +38,7 @@ class VolumeCommands:
             volume, row = found
             if row["needed_by"]:
                 slot = f"{row['deployment']}/{row['needed_by'][0]}"
-                message = f"cannot remove volume {name}: it has the data of {slot}"
+                message = f"cannot remove volume {name}: it has the data of replica {slot}"
                 hint = (
                     f"if the data is no longer needed, remove the application first: 'gary remove {row['deployment']}'"
                 )

@@ -12,9 +12,9 @@ from gary.core.content.artifacts import is_all_known
 from gary.core.content.deployment_content import DeploymentContent
 from gary.core.content.io_requests import Keep
 from gary.core.content.mount_preparer import MountPreparer
-from gary.core.content.node import ContentNode
+from gary.core.content.node_interface import ContentNode
 from gary.core.content.staging import Staging
-from gary.core.deployments.node import MissingContent
+from gary.core.deployments.node_interface import MissingContent
 from gary.identity import DeploymentId, Slot
 from gary.runtime.base import StartRequest
 from gary.spec import Service

@@ -6,7 +6,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import replace
 
 from gary.core.content.io_requests import CountUnpacked, GuardFiles, KeepFiles, PrepareMounts
-from gary.core.content.node import ContentNode
+from gary.core.content.node_interface import ContentNode
 from gary.core.deployments.initial_contents import enclosing_mounts, seedable, with_versions
 from gary.core.deployments.missing_mount_directories import creatable
 from gary.core.deployments.state import State

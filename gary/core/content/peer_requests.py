@@ -11,7 +11,7 @@ from functools import partial
 from typing import Any
 
 from gary.core.content.artifacts import copy_candidates
-from gary.core.content.node import ContentNode
+from gary.core.content.node_interface import ContentNode
 from gary.core.deployments.deployment import Deployment
 from gary.errors import CommandError
 from gary.identity import NodeId

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from gary.core.content.artifacts import contents_of, key_of
 from gary.core.content.io_requests import Find, Presence
-from gary.core.content.node import ContentNode
+from gary.core.content.node_interface import ContentNode
 from gary.identity import DeploymentId
 from gary.transfer.base import Content, Image
 

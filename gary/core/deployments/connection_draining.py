@@ -21,7 +21,7 @@ from gary.identity import Slot, service_of
 from gary.runtime.base import Container, ContainerState, Health
 
 DRAIN_S = 2.0
-"""How long a container keeps running after all members know of its stop, so rules change and DNS expires (1 s)."""
+"""How long a container keeps running once all members know of its stop, so load balancers and DNS caches drop it."""
 OVERLAP_DRAIN_S = 5.0
 """The drain time if the replacement already serves. No replica is missing, so requests get longer to finish."""
 HEARING_S_MAX = 10.0

@@ -5,7 +5,7 @@ from __future__ import annotations
 from gary import spec as specs
 from gary.core.deployments.attachments import NetworkAttachments, network_attachments
 from gary.core.deployments.container_names import container_name
-from gary.core.deployments.node import MemberNode
+from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.reconciler import (
     Start,
     Stop,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from gary.core.deployments.document import Document
 from gary.core.deployments.document_entries import REMOVED, SPECS, Place
-from gary.core.deployments.node import MemberNode
+from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.state import State
 from gary.identity import Generation
 

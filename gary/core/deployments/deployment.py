@@ -40,7 +40,7 @@ from gary.core.deployments.home_nodes import GUESSED_TURN, HOMES_SINCE, slots_wi
 from gary.core.deployments.home_records import inherit_homes
 from gary.core.deployments.membership_proofs import digest, is_proven, proof_of_instance, proofs
 from gary.core.deployments.next_evaluation import WakeUp
-from gary.core.deployments.node import MemberNode
+from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.pending_deploy import PendingDeploy
 from gary.core.deployments.reconciler import Containers
 from gary.core.deployments.removal import LOOK_AGAIN_S, Removal

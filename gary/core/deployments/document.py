@@ -1,8 +1,8 @@
 """Read and write a deployment's document: the replicated record of its specs, members and running replicas.
 
 The document is a ``crdt.Replica`` with one register per fact. Each kind of fact has one kind of author (rule 1).
-``Draft`` has no method that writes another node's fact, and ``write_permissions`` rejects such a fact from the network.
-The facts are decoded into a ``state.State``.
+``Draft`` has no method that writes another node's fact, and ``document_write_rules`` rejects such a fact from the
+network. The facts are decoded into a ``state.State``.
 
   meta/epoch                             how often the document was compacted; absent in the first epoch
   specs/<generation>                     the canonical spec; immutable; by the generation's author. Later epochs

@@ -20,11 +20,11 @@ from gary.core.deployments.document_compaction import (
     is_reachable,
 )
 from gary.core.deployments.document_entries import MEMBERS, Fact
+from gary.core.deployments.document_write_rules import permit_in
 from gary.core.deployments.membership_proofs import is_proven, knows_all, proofs, proofs_of_instances
 from gary.core.deployments.next_evaluation import WakeUp
-from gary.core.deployments.node import MemberNode
+from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.state import GONE, Role, State
-from gary.core.deployments.write_permissions import permit_in
 from gary.core.effects import Alarm, SetAlarm
 from gary.core.messages import Acceptance, Acquaintance, Behind, Dismissed, Snapshot, Sync, TooOld
 from gary.core.write_queue import After, WriteQueue

@@ -18,7 +18,7 @@ from gary.core.deployments.assignment import (
 )
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.next_evaluation import WakeUp
-from gary.core.deployments.node import MemberNode
+from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.state import State
 from gary.core.messages import ContactAnswer, ContactQuery
 from gary.identity import NodeId

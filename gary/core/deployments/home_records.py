@@ -8,7 +8,7 @@ from gary import spec as specs
 from gary.core.deployments.document import Draft
 from gary.core.deployments.home_nodes import HOMES_SINCE
 from gary.core.deployments.missing_mount_directories import mounts_new_directory
-from gary.core.deployments.node import MemberNode
+from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.reconciler import (
     Containers,
     promised_container,

@@ -17,9 +17,9 @@ from gary.core.deployments.address_claims import (
 from gary.core.deployments.address_keys import address_key, address_keys
 from gary.core.deployments.addresses import shared_slot
 from gary.core.deployments.cluster_view import ClusterView
+from gary.core.deployments.dns_records import zone
 from gary.core.deployments.network_services import NetworkService, services_in
 from gary.core.deployments.per_client_dns import ClientNames
-from gary.core.deployments.service_names import zone
 from gary.core.deployments.state import State
 from gary.identity import DeploymentId, NodeId, Slot
 from gary.network.base import SEARCH_DOMAIN, Client, Ingress, PrivateNetwork, VirtualAddress

@@ -16,7 +16,7 @@ from gary.core.deployments.assignment import (
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.home_nodes import home_of
 from gary.core.deployments.next_evaluation import WakeUp
-from gary.core.deployments.node import MemberNode
+from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.restart_backoff import RestartState, engine_lost, interrupted
 from gary.core.deployments.state import Promise, PromiseState, State
 from gary.core.deployments.updates.plan import is_job

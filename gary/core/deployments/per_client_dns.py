@@ -18,14 +18,7 @@ from gary.core.deployments.address_claims import networks_in_order
 from gary.core.deployments.address_keys import address_key, slot_at
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.container_names import compose_name
-from gary.core.deployments.network_services import (
-    Addresses,
-    NetworkService,
-    own_addresses_in,
-    own_services_in,
-    services_in,
-)
-from gary.core.deployments.service_names import (
+from gary.core.deployments.dns_records import (
     Names,
     aliases_of,
     domain_of,
@@ -33,6 +26,13 @@ from gary.core.deployments.service_names import (
     numbered_name,
     promised_host_names,
     with_domain,
+)
+from gary.core.deployments.network_services import (
+    Addresses,
+    NetworkService,
+    own_addresses_in,
+    own_services_in,
+    services_in,
 )
 from gary.core.deployments.state import State
 from gary.identity import DeploymentId, Slot

@@ -5,10 +5,10 @@ from __future__ import annotations
 from gary.core.deployments.assignment import live_members
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.document import Draft
+from gary.core.deployments.external_secret_values import origins, with_newer_values
 from gary.core.deployments.missing_mount_directories import without_used_directories
 from gary.core.deployments.next_evaluation import WakeUp
-from gary.core.deployments.node import MemberNode
-from gary.core.deployments.secret_values import origins, with_newer_values
+from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.state import State
 from gary.identity import Generation, rendezvous
 from gary.spec import Spec, SpecError

@@ -24,7 +24,7 @@ from gary.core.deployments.addresses import (
     layout_of,
     networks_of,
 )
-from gary.core.deployments.secret_values import origins
+from gary.core.deployments.external_secret_values import origins
 from gary.identity import Claim, Generation, NodeId, Slot, index_of, service_of, slot_order
 from gary.reasons import ReasonCode, code_of
 from gary.spec import FailureAction, Mode, Network, Payload, Service, Spec

@@ -33,7 +33,7 @@ from gary.core.deployments.final_exits import record_terminal_status, reset_term
 from gary.core.deployments.home_nodes import HOMES_SINCE, demoted_home, places, uses_data
 from gary.core.deployments.home_records import record_home
 from gary.core.deployments.next_evaluation import WakeUp
-from gary.core.deployments.node import MemberNode
+from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.outages import (
     ENGINE_NOTICE_S,
     Outages,

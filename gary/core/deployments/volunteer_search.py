@@ -25,7 +25,7 @@ from gary.core.deployments.document import Draft
 from gary.core.deployments.failover_delay import FailoverDelay, Timeouts
 from gary.core.deployments.home_nodes import group_of, places
 from gary.core.deployments.next_evaluation import WakeUp
-from gary.core.deployments.node import MemberNode
+from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.placement import (
     NO_NETWORKS,
     AvailableResources,

@@ -15,7 +15,7 @@ from gary.core.messages import Entrust, Entrusted, LedgerStatements
 from gary.core.trust.callbacks import OnDone, OnFailure
 from gary.core.trust.keys import BadSeal, KeyPair, seal
 from gary.core.trust.ledger_entries import BadStatement, Root, Rotation, Signed, read, root_name, sign
-from gary.core.trust.node import TrustNode
+from gary.core.trust.node_interface import TrustNode
 from gary.core.trust.state import RootSecret
 from gary.identity import NodeId
 

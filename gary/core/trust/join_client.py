@@ -19,7 +19,7 @@ from gary.core.trust.join_request import (
     open_answer,
 )
 from gary.core.trust.ledger_entries import BadStatement
-from gary.core.trust.node import TrustNode
+from gary.core.trust.node_interface import TrustNode
 from gary.core.trust.tokens import Token
 from gossip.transport import NOT_TRUSTED, Peer
 

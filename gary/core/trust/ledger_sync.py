@@ -12,7 +12,7 @@ from collections.abc import Callable
 from gary.core.messages import CompareLedger, LedgerStatements
 from gary.core.trust.callbacks import OnDone
 from gary.core.trust.ledger_entries import BadStatement, Signed, Statement
-from gary.core.trust.node import TrustNode
+from gary.core.trust.node_interface import TrustNode
 from gary.core.trust.rate_limit import RateLimit
 from gary.identity import NodeId
 

@@ -12,7 +12,7 @@ from gary.core.certificate_requests import Certified, Certify
 from gary.core.trust.invitations import ClusterInvitation
 from gary.core.trust.join_request import Approval, Decision, JoinRequest, Rejection
 from gary.core.trust.keys import seal
-from gary.core.trust.node import TrustNode
+from gary.core.trust.node_interface import TrustNode
 from gary.core.trust.rate_limit import RateLimit
 from gary.identity import NodeId
 

@@ -16,7 +16,7 @@ from gary.core.io_requests import InstallCredentials
 from gary.core.messages import CertificateExchange
 from gary.core.trust.join_request import Approval, Decision, Rejection, create_join_request, encode
 from gary.core.trust.ledger_entries import BadStatement
-from gary.core.trust.node import TrustNode
+from gary.core.trust.node_interface import TrustNode
 from gary.core.trust.state import Tls
 from gary.identity import NodeId
 from gossip.transport import Credentials

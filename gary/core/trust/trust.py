@@ -27,7 +27,7 @@ from gary.core.trust.join_request import (
 )
 from gary.core.trust.ledger_entries import Expulsion, OperatorAdmission, Rotation, Signed
 from gary.core.trust.ledger_sync import LedgerSync
-from gary.core.trust.node import TrustNode
+from gary.core.trust.node_interface import TrustNode
 from gary.core.trust.rate_limit import RateLimit
 from gary.core.trust.registrar import Registrar
 from gary.core.trust.renewal import Renewal

@@ -11,7 +11,7 @@ from collections.abc import Generator, Sequence
 from time import monotonic
 
 from gary.network.dns.loop import READ, Step, Wait, receive_message, send_message
-from gary.network.dns.messages import MESSAGE_SIZE_BYTES_MAX, REFUSED, SERVFAIL, Query, response_code
+from gary.network.dns.wire_format import MESSAGE_SIZE_BYTES_MAX, REFUSED, SERVFAIL, Query, response_code
 
 _RESOLV_CONF = "/etc/resolv.conf"
 _SERVERS_MAX = 3

@@ -10,7 +10,7 @@ from bisect import bisect
 from collections.abc import Mapping, Sequence
 from socket import AF_INET, inet_pton
 
-from gary.network.dns.messages import ANY, NOERROR, NXDOMAIN, PTR, REFUSED, A, BadQuery, Query, encode_name, record
+from gary.network.dns.wire_format import ANY, NOERROR, NXDOMAIN, PTR, REFUSED, A, BadQuery, Query, encode_name, record
 
 Addresses = Mapping[str, Sequence[str]]
 """Maps DNS names to their IP addresses."""
@@ -21,6 +21,8 @@ NetworkRow = tuple[str, str, bool, Addresses, Mapping[str, str], Mapping[str, Cl
 Table = tuple[str, list[NetworkRow]]
 """The DNS server's data: the search domain and the networks. It has only built-in types, so ``marshal`` can send it."""
 
+_TTL_S = 1
+"""How long clients may cache an answer. It is short because replicas move."""
 _REVERSE_DOMAIN = ".in-addr.arpa"
 _PLAIN_CLIENT: ClientRow = {}, (), ()
 
@@ -89,14 +91,14 @@ class Names:
 
 def _address_response(query: Query, addresses: Sequence[str]) -> bytes:
     asked = addresses if query.type in (A, ANY) else ()
-    return query.response(NOERROR, [record(A, inet_pton(AF_INET, address)) for address in asked])
+    return query.response(NOERROR, [record(A, _TTL_S, inet_pton(AF_INET, address)) for address in asked])
 
 
 def _pointer_response(query: Query, name: str) -> bytes:
     encoded = encode_name(name)
     if encoded is None:
         return query.response(NXDOMAIN)
-    return query.response(NOERROR, [record(PTR, encoded)] if query.type in (PTR, ANY) else ())
+    return query.response(NOERROR, [record(PTR, _TTL_S, encoded)] if query.type in (PTR, ANY) else ())
 
 
 def _reversed_address(name: str) -> str:

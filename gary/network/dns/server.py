@@ -7,8 +7,8 @@ from collections.abc import Callable, Generator
 
 from gary.network.dns.forwarder import forward
 from gary.network.dns.loop import NEVER, READ, Loop, Task, Wait, receive_message, send_message, within
-from gary.network.dns.messages import QUERY_SIZE_BYTES_MAX, SERVFAIL, BadQuery, Query
 from gary.network.dns.resolver import Names
+from gary.network.dns.wire_format import QUERY_SIZE_BYTES_MAX, SERVFAIL, BadQuery, Query
 
 PORT = 53
 COUNTERS = ("answered", "forwarded", "failed", "refused", "dropped")

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from gary.core.commands import status_output
+from gary.core.commands import status_json
 from gary.core.deployments.restart_backoff import RestartState
 from gary.core.deployments.state import DocumentMember, Home, PromiseState, Role
 from gary.identity import NodeId
@@ -23,13 +23,13 @@ def names(node: NodeId) -> str:
     return f"host-{int(node, 16)}"
 
 
-def report(node: NodeId, *slots: str, **more: Any) -> status_output.Json:
+def report(node: NodeId, *slots: str, **more: Any) -> status_json.Json:
     ports = (PublishedPort(80, "tcp", "0.0.0.0", 32768),)
     containers = [
         Container(f"c-{slot}", slot, Labels("d", slot, str(G1), "f", node), ContainerState.RUNNING, ports=ports)
         for slot in slots
     ]
-    built = status_output.report(state(), view(node), containers, {}, {}, f"10.0.0.{int(node, 16)}", "")
+    built = status_json.report(state(), view(node), containers, {}, {}, f"10.0.0.{int(node, 16)}", "")
     return {**built, **more}
 
 
@@ -45,12 +45,12 @@ def report(node: NodeId, *slots: str, **more: Any) -> status_output.Json:
     ids=["healthy", "other boot epoch", "starting", "failing", "down"],
 )
 def test_an_assessment_depends_on_the_state_and_liveness_of_the_promise(promised: Any, expected: str) -> None:
-    assert status_output.assessment(promised, view(A)) == expected
+    assert status_json.assessment(promised, view(A)) == expected
 
 
 def test_a_deployment_is_converged_with_one_healthy_current_replica_per_slot_and_enough_members() -> None:
     doc_state = state(promise(A), promise(B, "web/2"), specs=TWO)
-    assert status_output.condition(doc_state, view()) == "whole"
+    assert status_json.condition(doc_state, view()) == "whole"
     for other in (
         state(promise(A), promise(B, "web/2", state=STARTING), specs=TWO),
         state(promise(A), promise(B, "web/2"), promise(C, "web/2", lamport=2), specs=TWO),
@@ -60,18 +60,18 @@ def test_a_deployment_is_converged_with_one_healthy_current_replica_per_slot_and
         state(promise(A), promise(B, "web/2"), specs=TWO, members=members(A, B)),
         state(promise(A), promise(B, "web/2"), specs={**TWO, G2: spec(service(image="other:1", replicas=2))}),
     ):
-        assert status_output.condition(other, view()) == "converging"
+        assert status_json.condition(other, view()) == "converging"
     for broken in (
         state(promise(A), specs=TWO),
         state(promise(A), promise(D, "web/2"), specs=TWO),
         state(promise(A), promise(B, "web/2", state=FAILING), specs=TWO),
     ):
-        assert status_output.condition(broken, view()) == "degraded"
+        assert status_json.condition(broken, view()) == "degraded"
 
 
 def test_a_summary_is_one_line() -> None:
     doc_state = state(promise(A), promise(B, "web/2", state=STARTING), specs=TWO)
-    assert status_output.summary(doc_state, view(), "id1", names) == {
+    assert status_json.summary(doc_state, view(), "id1", names) == {
         "name": "shop",
         "id": "id1",
         "generation": 1,
@@ -87,7 +87,7 @@ def test_a_summary_is_one_line() -> None:
 def test_a_status_shows_each_slot_with_its_container_if_that_was_reported() -> None:
     holders = {**members(A, B, D), C: DocumentMember(Role.INVITED, A)}
     doc_state = state(promise(A), promise(B, "web/2"), specs=TWO, members=holders)
-    shown = status_output.status(doc_state, view(left=frozenset()), "id1", names, {A: report(A, "web/1")})
+    shown = status_json.status(doc_state, view(left=frozenset()), "id1", names, {A: report(A, "web/1")})
     first, second = shown["slots"]
     assert (first["slot"], first["state"], first["node_name"], first["container"]) == (
         "web/1",
@@ -111,7 +111,7 @@ def test_a_status_shows_each_slot_with_its_container_if_that_was_reported() -> N
 def test_a_status_shows_surplus_promises_and_unassigned_slots() -> None:
     doc_state = state(promise(A), promise(B, lamport=2), promise(C, "db/1"), promise(D, "web/2"), specs=TWO)
     shown = [
-        (s["slot"], s["state"], s["node"]) for s in status_output.status(doc_state, view(), "id1", names, {})["slots"]
+        (s["slot"], s["state"], s["node"]) for s in status_json.status(doc_state, view(), "id1", names, {})["slots"]
     ]
     assert shown == [
         ("web/1", "healthy", A),
@@ -126,7 +126,7 @@ def test_a_missing_slot_shows_how_many_nodes_declined_and_why() -> None:
         A: report(A, declined={"web/1": {"not enough memory": 2, "no docker runtime": 1}}),
         B: report(B, declined={"web/1": {"not enough memory": 3}}),
     }
-    (slot,) = status_output.status(state(), view(), "id1", names, reports)["missing"]
+    (slot,) = status_json.status(state(), view(), "id1", names, reports)["missing"]
     assert slot == {
         "slot": "web/1",
         "asked": 4,
@@ -137,7 +137,7 @@ def test_a_missing_slot_shows_how_many_nodes_declined_and_why() -> None:
 
 def test_a_missing_slot_shows_what_it_waits_for() -> None:
     def detail(doc_state: Any) -> str:
-        return str(status_output.status(doc_state, view(), "id1", names, {})["missing"][0]["detail"])
+        return str(status_json.status(doc_state, view(), "id1", names, {})["missing"][0]["detail"])
 
     assert detail(state(promise(A, state=FAILING, reason="the container ended with code 1"))) == (
         "the container ended with code 1"
@@ -146,13 +146,13 @@ def test_a_missing_slot_shows_what_it_waits_for() -> None:
     hold = {G1: spec(service(partition=Partition.HOLD))}
     reserved = state(promise(D), specs=hold, members=members(A, D))
     assert "permanently lost: 'gary release' starts web/1 EMPTY" in detail(reserved)
-    assert status_output.status(reserved, view(), "id1", names, {})["slots"][0]["state"] == "held"
+    assert status_json.status(reserved, view(), "id1", names, {})["slots"][0]["state"] == "held"
 
 
 def test_promises_show_each_members_assessment_and_unknown_for_members_without_a_report() -> None:
     doc_state = state(promise(B), promise(C, state=WITHDRAWN))
     reports = {A: report(A, assessments={f"{B}/web/1": "kept"})}
-    (shown,) = status_output.promises(doc_state, names, reports, [A, B])["promises"]
+    (shown,) = status_json.promises(doc_state, names, reports, [A, B])["promises"]
     assert (shown["node_name"], shown["state"], shown["claim"]) == ("host-2", "healthy", "1")
     assert shown["assessments"] == {"host-1": "kept", "host-2": "unknown"}
 
@@ -160,29 +160,29 @@ def test_promises_show_each_members_assessment_and_unknown_for_members_without_a
 def test_endpoints_list_only_healthy_slots_on_live_nodes() -> None:
     doc_state = state(promise(A), promise(B, "web/2"), specs=TWO)
     reports = {A: report(A, "web/1"), B: report(B, "web/2")}
-    shown = status_output.endpoints(doc_state, view(), names, reports)["endpoints"]
+    shown = status_json.endpoints(doc_state, view(), names, reports)["endpoints"]
     assert [(e["slot"], e["address"], e["port"]) for e in shown] == [
         ("web/1", "10.0.0.1", 32768),
         ("web/2", "10.0.0.2", 32768),
     ]
-    dead = status_output.endpoints(doc_state, view(A, alive=[A]), names, reports)["endpoints"]
+    dead = status_json.endpoints(doc_state, view(A, alive=[A]), names, reports)["endpoints"]
     assert [e["slot"] for e in dead] == ["web/1"]
     failing = replace(doc_state, promises=(promise(A, state=FAILING), promise(B, "web/2")))
-    assert [e["slot"] for e in status_output.endpoints(failing, view(), names, reports)["endpoints"]] == ["web/2"]
+    assert [e["slot"] for e in status_json.endpoints(failing, view(), names, reports)["endpoints"]] == ["web/2"]
 
 
 def test_a_status_shows_the_location_and_size_of_data() -> None:
     db = service("db", mounts=(Mount(MountType.VOLUME, "data", "/data"),), partition=Partition.HOLD)
     doc_state = state(specs={G1: spec(db)}, homes=(Home(E, "db/1", 0, 1, ("data",), "host-5"),), format=2)
-    rows = status_output.data(doc_state, names, {E: report(E, sizes={"data": 7})})
+    rows = status_json.data(doc_state, names, {E: report(E, sizes={"data": 7})})
     assert rows == [{"slot": "db/1", "source": "data", "node": E, "node_name": "host-5", "size_bytes": 7}]
-    assert status_output.data(doc_state, names, {})[0]["size_bytes"] is None
+    assert status_json.data(doc_state, names, {})[0]["size_bytes"] is None
 
 
 def test_an_endpoint_bound_to_one_host_address_shows_that_address() -> None:
     own = report(A, "web/1")
     own["containers"][0]["ports"][0]["host_ip"] = "127.0.0.1"
-    (shown,) = status_output.endpoints(state(promise(A)), view(), names, {A: own})["endpoints"]
+    (shown,) = status_json.endpoints(state(promise(A)), view(), names, {A: own})["endpoints"]
     assert shown["address"] == "127.0.0.1"
 
 
@@ -191,7 +191,7 @@ def test_a_report_contains_the_local_state_of_its_node() -> None:
         "web/1": RestartState(restarts=3, reason="the container ended with code 1"),
         "web/2": RestartState(),
     }
-    built = status_output.report(
+    built = status_json.report(
         state(promise(B)),
         view(A),
         [],
@@ -215,24 +215,24 @@ def test_a_report_contains_the_local_state_of_its_node() -> None:
 
 def test_report_validation_ignores_unknown_keys_and_discards_invalid_reports() -> None:
     sent = report(B, "web/1", restarts={"web/1": 2}, declined={"web/2": {"not enough CPU": 3}})
-    read = status_output.validate_report({**sent, "of a later version": 1})
+    read = status_json.validate_report({**sent, "of a later version": 1})
     assert {key: read[key] for key in ("restarts", "declined", "address")} == {
         key: sent[key] for key in ("restarts", "declined", "address")
     }
-    shown = [status_output.status(state(promise(B)), view(), "id1", names, {B: one})["slots"] for one in (sent, read)]
+    shown = [status_json.status(state(promise(B)), view(), "id1", names, {B: one})["slots"] for one in (sent, read)]
     assert shown[0] == shown[1]
-    assert status_output.validate_report({**sent, "reasons": {"web/1": 5}}) == {}
+    assert status_json.validate_report({**sent, "reasons": {"web/1": 5}}) == {}
 
 
 def test_empty_reports_are_tolerated() -> None:
     doc_state = state(promise(A), promise(B, "web/2"), specs=TWO)
-    nothing: dict[NodeId, status_output.Json] = {A: {}, B: {}}
-    assert status_output.endpoints(doc_state, view(), names, nothing) == {"endpoints": []}
-    assert len(status_output.status(doc_state, view(), "id1", names, nothing)["slots"]) == 2
+    nothing: dict[NodeId, status_json.Json] = {A: {}, B: {}}
+    assert status_json.endpoints(doc_state, view(), names, nothing) == {"endpoints": []}
+    assert len(status_json.status(doc_state, view(), "id1", names, nothing)["slots"]) == 2
 
 
 def test_a_process_replica_does_not_show_a_docker_outage_as_its_reason() -> None:
     services = spec(service("web"), service("worker", runtime=RuntimeName.PROCESS))
     both = state(promise(A, "web/1"), promise(A, "worker/1"), specs={G1: services})
-    status = status_output.status(both, view(), "id", str, {A: {"trouble": "its docker engine does not answer"}})
+    status = status_json.status(both, view(), "id", str, {A: {"trouble": "its docker engine does not answer"}})
     assert [slot["reason"] for slot in status["slots"]] == ["its docker engine does not answer", ""]

@@ -14,7 +14,7 @@ import pytest
 from gary.config import AgentConfig
 from gary.core.content.io_requests import GuardFiles, PrepareMounts
 from gary.core.host_policy import Policy
-from gary.daemon import file_modes
+from gary.daemon import mounted_file_watch
 from gary.daemon.mounts import Files
 from gary.mounts.archives import remove
 from gary.runtime.memory import MemoryRuntime
@@ -54,7 +54,7 @@ def damage(files: Files) -> None:
 def test_permissions_are_restored_before_a_start_after_a_restart_and_while_containers_run(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(file_modes, "SETTLE_S", 0.01)
+    monkeypatch.setattr(mounted_file_watch, "SETTLE_S", 0.01)
 
     async def run() -> None:
         async with agent(tmp_path) as files:

@@ -20,7 +20,7 @@ from gary.mounts.archives import remove
 from gary.mounts.content_hashes import content_hash_of
 from gary.mounts.directories import MountDirs
 from gary.mounts.errors import MountError
-from gary.mounts.host import HostFiles
+from gary.mounts.write_secrets_and_files import HostFiles
 from gary.runtime.errors import StartRefused
 from gary.spec import File, FileKind, Mount, MountType, Payload, Service
 from gary.spec.host_data import FILE, UNKNOWN

@@ -12,9 +12,9 @@ from hypothesis import strategies as st
 
 from gary.network.base import SEARCH_DOMAIN, Client
 from gary.network.dns.forwarder import nameservers
-from gary.network.dns.messages import QUERY_SIZE_BYTES_MAX, BadQuery, Query
 from gary.network.dns.resolver import Names
 from gary.network.dns.supervisor import table
+from gary.network.dns.wire_format import QUERY_SIZE_BYTES_MAX, BadQuery, Query
 from gary.network.testing import BLOG, SHOP, container, network
 
 MANY = tuple(str(IPv4Address("10.130.17.0") + number) for number in range(40))

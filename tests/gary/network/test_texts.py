@@ -27,8 +27,8 @@ from gary.network.base import (
 )
 from gary.network.checks import checked
 from gary.network.devices import Devices, changes, present_devices, taken, wanted_devices
-from gary.network.firewall import marked, marks, ruleset
 from gary.network.linux import LinuxNetwork
+from gary.network.load_balancing_and_isolation import marked, marks, ruleset
 from gary.network.local_agents import rules as neighbour_rules
 from gary.network.local_agents import with_local_peers
 from gary.network.namespace import Namespace

@@ -27,8 +27,8 @@ from gary.core.commands.doctor.facts import (
     TunnelFacts,
     UpgradeFacts,
 )
-from gary.core.commands.node import CommandedNode
-from gary.core.commands.status_output import with_last_known_names
+from gary.core.commands.node_interface import CommandedNode
+from gary.core.commands.status_json import with_last_known_names
 from gary.core.commands.upgrade import formats_by_node
 from gary.core.io_requests import Dial, DiskFacts, InspectDisk, ListRoutes, ProbePort, ProbeTunnel
 from gary.core.node_profile import PROTOCOL

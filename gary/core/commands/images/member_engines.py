@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 from gary.core.commands.command import Command, Json
-from gary.core.commands.node import CommandedNode
+from gary.core.commands.node_interface import CommandedNode
 from gary.core.content.io_requests import InspectImage, Pull, QueryRegistry
 from gary.core.deployments.deployment import Deployment
 from gary.core.io_requests import IoFailure

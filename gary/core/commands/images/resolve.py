@@ -23,7 +23,7 @@ from gary.core.commands.images.member_engines import (
     rejecting_invalid_arguments,
 )
 from gary.core.commands.images.tags import ImageRequest, ImageSources, ResolvedImage
-from gary.core.commands.node import CommandedNode
+from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.preconditions import check_not_expelled
 from gary.core.content.io_requests import Find, IssueTicket, Presence
 from gary.core.deployments.deployment import Deployment

@@ -18,7 +18,7 @@ from gary.core.deployments.container_operations import ContainerOperations, stop
 from gary.core.deployments.dependencies import awaited
 from gary.core.deployments.document import Draft
 from gary.core.deployments.next_evaluation import WakeUp
-from gary.core.deployments.node import MemberNode
+from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.outages import (
     ENGINE_FAILOVER_S,
     engine_down_since,
@@ -34,7 +34,7 @@ from gary.core.deployments.updates.replacements import (
     is_unstarted_replacement,
     wanted_fingerprint,
 )
-from gary.core.deployments.updates.rollout import waits_for
+from gary.core.deployments.updates.replica_order import waits_for
 from gary.core.deployments.updates.start_first import StartFirst
 from gary.identity import DeploymentId, Slot, service_of
 from gary.reasons import ReasonCode, not_updated, update_waiting, waiting_for

@@ -23,8 +23,8 @@ from gary.core.deployments.document_compaction import (
     is_reachable,
 )
 from gary.core.deployments.document_entries import MAPS, Fact, encode_carried
+from gary.core.deployments.document_write_rules import permit_in
 from gary.core.deployments.state import Promise, PromiseState, Role, TerminalStatus
-from gary.core.deployments.write_permissions import permit_in
 from gary.identity import Generation, NodeId, rendezvous
 from gary.spec import Partition, fingerprint
 from tests.gary.epochs import begin, follow, hear, meet, write

@@ -14,7 +14,6 @@ _UDP_SIZE_BYTES = 512
 _HEADER_SIZE_BYTES = 12
 _NAME_SIZE_BYTES_MAX = 255
 _LABEL_SIZE_BYTES_MAX = 63
-_TTL_S = 1
 
 _RESPONSE, _OPCODE, _AUTHORITATIVE, _TRUNCATED = 0x8000, 0x7800, 0x400, 0x200
 _RECURSION_DESIRED, _RECURSION_AVAILABLE, _CODE = 0x100, 0x80, 0xF
@@ -72,9 +71,9 @@ def response_code(response: bytes) -> int:
     return _number(response, 2) & _CODE
 
 
-def record(type: int, data: bytes) -> bytes:
+def record(type: int, ttl_s: int, data: bytes) -> bytes:
     """Encode a DNS resource record for the name in the query's question."""
-    return b"".join((_NAME_OF_QUESTION, type.to_bytes(2), _CLASS_IN, _TTL_S.to_bytes(4), len(data).to_bytes(2), data))
+    return b"".join((_NAME_OF_QUESTION, type.to_bytes(2), _CLASS_IN, ttl_s.to_bytes(4), len(data).to_bytes(2), data))
 
 
 def encode_name(name: str) -> bytes | None:

@@ -12,11 +12,11 @@ from dataclasses import dataclass, field
 
 from gary.core.content.artifacts import key_of
 from gary.core.content.io_requests import Fetch, Find, Presence, Pull
-from gary.core.content.node import ContentNode
+from gary.core.content.node_interface import ContentNode
 from gary.core.content.peer_requests import Holding, PeerRequests
 from gary.core.content.source_search import NO_SOURCE, Search
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.node import MissingContent
+from gary.core.deployments.node_interface import MissingContent
 from gary.identity import NodeId
 from gary.reasons import waiting_for
 from gary.spec.pins import Origin

@@ -1,4 +1,4 @@
-"""Service discovery: build the DNS records of one network. ``client_names`` has the per-container answers.
+"""Service discovery: build the DNS records of one network. ``per_client_dns`` has the per-container answers.
 
 For the service ``web`` of the application ``shop``:
 
