@@ -28,7 +28,7 @@ MAY_IMPORT = {
 ONLY_IN = {
     "pynng": ("gossip/nng.py", "gossip/nng_endpoints.py"),
     "automerge": ("crdt/",),
-    "aiodocker": ("gary/runtime/docker.py", "gary/runtime/docker_connection.py", "gary/runtime/docker_pulls.py"),
+    "aiodocker": ("gary/runtime/docker.py", "gary/runtime/docker_connection.py", "gary/runtime/docker_pull_stream.py"),
     "typer": ("gary/cli/",),
     "rich": ("gary/cli/", "simulations/"),
     "yaml": ("gary/compose/",),

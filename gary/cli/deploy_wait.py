@@ -17,7 +17,7 @@ from gary.cli.exit_codes import TRANSIENT_ERRORS, AgentUnreachable, JobFailed, N
 from gary.cli.output.cells import reason_cell
 from gary.cli.output.deploy_progress import progress_page, service_summaries
 from gary.cli.output.networks import network_warnings
-from gary.cli.output.slots import REASON_LENGTH_MAX, problem_lines, reason_code, slot_line
+from gary.cli.output.replica_table import REASON_LENGTH_MAX, problem_lines, reason_code, slot_line
 from gary.cli.terminal import print_stderr, stderr_console, stderr_is_terminal, wrap_line
 from gary.errors import CommandError, ErrorCode, GaryError
 from gary.reasons import ReasonCode

@@ -45,7 +45,7 @@ from gary.runtime.base import (
 from gary.runtime.docker_connection import NAME, REQUEST_S_MAX, Connection
 from gary.runtime.docker_errors import shorten_error
 from gary.runtime.docker_images import REGISTRY_S_MAX, DockerImages
-from gary.runtime.docker_pulls import Pulls
+from gary.runtime.docker_pull_stream import Pulls
 from gary.runtime.errors import (
     ContainerMissing,
     EngineUnavailable,

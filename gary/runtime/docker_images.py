@@ -16,7 +16,7 @@ from urllib.parse import quote, urlencode
 from gary.runtime import docker_api as api
 from gary.runtime import docker_registries as registries
 from gary.runtime.docker_errors import shorten_error
-from gary.runtime.docker_pulls import RegistryStalled
+from gary.runtime.docker_pull_stream import RegistryStalled
 from gary.runtime.errors import ImageMissing, RegistryFailure, RegistryTrouble
 from gary.spec import Origin, Pin, Service, Variant
 from gary.transfer import image_identity

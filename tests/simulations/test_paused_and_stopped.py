@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from gary.cli.output.ps import ps_table
-from gary.cli.output.slots import problem_lines
+from gary.cli.output.replica_table import problem_lines
 from gary.cli.output.status import services_table
 from gary.cli.terminal import show
 from gary.compose import load

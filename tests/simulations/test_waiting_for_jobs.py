@@ -9,7 +9,7 @@ import typer
 
 from gary.cli.deploy_wait import STALL_TIMEOUT_S, wait_until_converged
 from gary.cli.exit_codes import reports_errors
-from gary.cli.output.slots import problem_lines, slot_line
+from gary.cli.output.replica_table import problem_lines, slot_line
 from gary.compose import load
 from gary.runtime.memory import Behaviour
 from simulations.cluster import Cluster

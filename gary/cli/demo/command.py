@@ -179,7 +179,7 @@ def _watch(agent: DemoAgent, app: str, view: DemoView, started: float, done: Cal
     Raises ``DemoFailed`` with the unhealthy replicas after a timeout.
     """
     from gary.cli.demo.cluster import DemoFailed
-    from gary.cli.output.slots import problem_lines
+    from gary.cli.output.replica_table import problem_lines
 
     status: Answer | None = None
     while time.monotonic() - started < STAGE_TIMEOUT_S:

@@ -11,7 +11,7 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
-from gary.cli.output.slots import slot_line
+from gary.cli.output.replica_table import slot_line
 from gary.cli.terminal import print_stderr, stderr_console, stderr_is_terminal
 
 if TYPE_CHECKING:

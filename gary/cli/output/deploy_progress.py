@@ -9,7 +9,7 @@ from rich.console import Group, RenderableType
 from rich.text import Text
 
 from gary.cli.output.cells import cell, indented, rows_of, state_counts, styled_state
-from gary.cli.output.slots import ALIKE_SHOWN, displayed_slots, has_long_reason, problem_lines, slots_table
+from gary.cli.output.replica_table import ALIKE_SHOWN, displayed_slots, has_long_reason, problem_lines, slots_table
 from gary.core.commands.node_names import listed
 
 if TYPE_CHECKING:

@@ -23,8 +23,8 @@ from gary.cli.output.cells import (
 )
 from gary.cli.output.images import images_table, replication_line, under_replicated
 from gary.cli.output.networks import application_networks_table, network_containers_table
+from gary.cli.output.replica_table import problem_lines, slots_table, unlisted_counts
 from gary.cli.output.sizes import format_size
-from gary.cli.output.slots import problem_lines, slots_table, unlisted_counts
 from gary.cli.output.tables import TextTable
 
 if TYPE_CHECKING:

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from gary.core.commands.command import Json
 from gary.core.deployments.assignment import SlotAssignment
 from gary.core.deployments.state import Promise, PromiseState, State
-from gary.core.deployments.updates.plan import is_job
+from gary.core.deployments.updates.choose_settings import is_job
 from gary.identity import Slot, service_of
 from gary.reasons import ReasonCode, exit_code_of
 from gary.spec import Mode, RestartCondition

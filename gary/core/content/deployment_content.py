@@ -13,8 +13,8 @@ from gary.core.content.artifacts import (
     retained,
     services_to_run,
 )
-from gary.core.content.download_with_retries import Download, Want
 from gary.core.content.node_interface import ContentNode
+from gary.core.content.pull_and_fetch_retries import Download, Want
 from gary.core.content.replication import Copies
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.initial_contents import enclosing_mounts, seedable, with_versions

@@ -13,9 +13,9 @@ from dataclasses import dataclass
 from functools import partial
 
 from gary.core.content.artifacts import Artifact, artifacts_of, copy_candidates
-from gary.core.content.download_with_retries import PAUSE_S_MAX, PAUSE_S_MIN
 from gary.core.content.node_interface import ContentNode
 from gary.core.content.peer_requests import Holding, Holdings, PeerRequests
+from gary.core.content.pull_and_fetch_retries import PAUSE_S_MAX, PAUSE_S_MIN
 from gary.core.deployments.assignment import resilience
 from gary.core.deployments.deployment import Deployment
 from gary.identity import NodeId

@@ -19,7 +19,7 @@ from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.restart_backoff import RestartState, engine_lost, interrupted
 from gary.core.deployments.state import Promise, PromiseState, State
-from gary.core.deployments.updates.plan import is_job
+from gary.core.deployments.updates.choose_settings import is_job
 from gary.identity import Slot, service_of
 from gary.reasons import ReasonCode
 from gary.runtime.base import Container, ContainerState

@@ -65,7 +65,7 @@ from gary.core.deployments.reconciler import (
 from gary.core.deployments.restart_backoff import RestartState, failed, observe, settles_at_s
 from gary.core.deployments.state import Promise, PromiseState, State
 from gary.core.deployments.traffic_targets import serves
-from gary.core.deployments.updates.plan import restart_policy
+from gary.core.deployments.updates.choose_settings import restart_policy
 from gary.core.deployments.updates.replacements import wanted_fingerprint
 from gary.core.deployments.updates.slot_updater import SlotUpdater, is_replacement, with_update_delay
 from gary.identity import Claim, DeploymentId, Generation, Slot, service_of

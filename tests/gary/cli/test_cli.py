@@ -39,7 +39,7 @@ from gary.cli.output.log_prefixes import Prefixes
 from gary.cli.output.nodes import nodes_table
 from gary.cli.output.promises import promises_table
 from gary.cli.output.ps import ps_table
-from gary.cli.output.slots import problem_lines
+from gary.cli.output.replica_table import problem_lines
 from gary.cli.output.status import status_page
 from gary.cli.output.tables import TextTable
 from gary.cli.reference import reference

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 import pytest
 
 from gary import frozen_text
-from gary.cli.output.slots import slot_line
+from gary.cli.output.replica_table import slot_line
 from gary.errors import CommandError, ErrorCode
 from gary.reasons import describe, exited
 from tests.gary.agent_double import AgentDouble, PreparedCommands

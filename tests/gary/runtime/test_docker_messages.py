@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from gary.runtime.docker import PULL_SILENCE_S_MAX
 from gary.runtime.docker_errors import CHARACTERS_MAX, shorten_error
-from gary.runtime.docker_pulls import PullProgress
+from gary.runtime.docker_pull_stream import PullProgress
 
 LAYERS = (
     "failed to create task for container: failed to create shim task: OCI runtime create failed: runc create failed: "

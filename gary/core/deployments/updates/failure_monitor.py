@@ -14,7 +14,7 @@ from gary.core.deployments.document import Draft
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.restart_backoff import RestartState
 from gary.core.deployments.state import Promise, PromiseState, Stage, State, UpdateStatus
-from gary.core.deployments.updates.plan import plan
+from gary.core.deployments.updates.choose_settings import plan
 from gary.core.deployments.updates.replica_order import delay_s
 from gary.core.deployments.updates.slot_status import is_monitored, update_status_for
 from gary.identity import Generation, Slot

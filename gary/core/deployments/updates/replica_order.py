@@ -16,7 +16,7 @@ from gary.core.deployments.assignment import current_slots, live_promises
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.placement import AvailableResources, refusal, requirement
 from gary.core.deployments.state import Promise, PromiseState, State
-from gary.core.deployments.updates.plan import parallelism, plan
+from gary.core.deployments.updates.choose_settings import parallelism, plan
 from gary.core.deployments.updates.slot_status import failed_updates, is_halted
 from gary.identity import Slot, service_of
 from gary.spec import Service

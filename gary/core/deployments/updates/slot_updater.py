@@ -26,8 +26,8 @@ from gary.core.deployments.outages import (
 from gary.core.deployments.reconciler import FAILURES_TO_FAIL, Containers, Start, Stop, outcome, promised_container
 from gary.core.deployments.restart_backoff import RestartState, reset
 from gary.core.deployments.state import Promise, PromiseState, State
+from gary.core.deployments.updates.choose_settings import starts_first
 from gary.core.deployments.updates.failure_monitor import UpdateMonitor
-from gary.core.deployments.updates.plan import starts_first
 from gary.core.deployments.updates.replacements import (
     Replacements,
     UpdateDelay,
