@@ -25,6 +25,7 @@ from gary.reasons import ReasonCode
 if TYPE_CHECKING:
     from rich.console import Console
 
+# The default of --timeout is in deploy_steps, because this module is loaded only when a command waits.
 POLL_INTERVAL_S = 0.2
 STALL_TIMEOUT_S = 15.0
 """A deploy counts as stuck when nothing has changed for this long and nothing is in progress.

@@ -67,7 +67,7 @@ START_S_MAX: Final = 120.0
 PULL_SILENCE_S_MAX: Final = 300.0
 """A pull is aborted after this long without progress, so that an unreachable registry cannot block a replica.
 
-A pull that makes progress has no time limit. Extracting layers has a longer timeout; see ``docker_pulls``.
+A pull that makes progress has no time limit. Extracting layers has a longer timeout; see ``docker_pull_stream``.
 """
 SIZES_S_MAX: Final = 600.0
 """Timeout for listing volumes with their sizes, for which the engine scans every file of every volume."""
