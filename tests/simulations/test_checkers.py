@@ -245,7 +245,7 @@ def test_safety_detects_a_start_without_a_promise_and_a_stop_without_another_pro
     (container,) = here.engine.present(cluster.clock.now)
     request = StartRequest("shop", "shop", container.labels, Service("web"), "1")
     safety.performs(cluster, there, StartContainer(1, "docker", request))
-    assert "before writing its promise" in safety.pop()
+    assert "before it saved on disk" in safety.pop()
     safety.performs(cluster, here, StartContainer(1, "docker", request))
     assert safety.violations == []
     safety.performs(cluster, here, StopContainer(1, "docker", container.id, 0.0))
