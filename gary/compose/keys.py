@@ -568,8 +568,8 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
     },
     LIMITS: {"cpus": Supported(""), "memory": Supported(""), "pids": Supported("")},
     RESERVATIONS: {
-        "cpus": Supported(""),
-        "memory": Supported(""),
+        "cpus": Supported("Without it, a replica is never declined for lack of CPU."),
+        "memory": Supported("Without it, a replica counts as 32 MiB, or as its memory limit if that is lower."),
         "devices": Supported(
             "Devices that the node's engine selects, such as GPUs. Gary does not track how many are in use."
         ),

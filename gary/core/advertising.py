@@ -11,7 +11,7 @@ from gary import formats
 from gary.core.capabilities import Capabilities, capabilities_of
 from gary.core.deployments.addresses import SPACE
 from gary.core.deployments.document_compaction import CHANGES_PER_EPOCH
-from gary.core.deployments.placement import AvailableResources, objection, requirement, supports
+from gary.core.deployments.placement import AvailableResources, Requirement, objection, requirement, supports
 from gary.core.effects import Alarm, SetAlarm
 from gary.core.engines import Engines
 from gary.core.host_policy import Policy
@@ -66,8 +66,8 @@ class Settings:
 class HeldDeployment(Protocol):
     """A deployment that may have replicas on this node."""
 
-    def running_services(self) -> Iterable[Service]:
-        """Return the service of each replica that this node runs."""
+    def requirements(self) -> Iterable[Requirement]:
+        """Return the resources that each replica on this node needs."""
 
 
 class Advertising:
@@ -91,6 +91,7 @@ class Advertising:
         retained_data: RetainedData,
         host_epoch: int = 0,
     ) -> None:
+        self.name = settings.name
         self.host_epoch = host_epoch
         self.is_draining = False
         self._upgrade = upgrade
@@ -115,8 +116,7 @@ class Advertising:
         ports: set[tuple[int, str]] = set()
         count = 0
         for deployment in self._deployments.values():
-            for service in deployment.running_services():
-                needed = requirement(service)
+            for needed in deployment.requirements():
                 cpus -= needed.cpus
                 memory -= needed.memory_bytes
                 ports.update(needed.ports)

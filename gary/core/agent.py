@@ -234,8 +234,12 @@ class Agent:
         """
         here = self.here
         here.clock.now = now
-        if here.engines.observed(runtime, containers, capacity, now, reason):
+        change = here.engines.observed(runtime, containers, capacity, now, reason)
+        if change.affects_all:
             here.evaluate_all()
+        for deployment in change.deployments:
+            here.evaluate(deployment)
+        if change.affects_all or change.deployments:
             here.advertising.publish_soon()
             here.orphans.look_soon()
         return self._finish()

@@ -26,7 +26,7 @@ from gossip.transport import REFUSED
 WAIT_S = 30.0
 LOOK_AGAIN_S = 2.0
 """The probe interval. It is shorter than the gap between the turns of the nodes that may start a failover
-(``deployments.recruitment``), so they act in rank order even if they notice a host failure in another order.
+(``deployments.volunteer_search``), so they act in rank order even if they notice a host failure in another order.
 """
 
 
@@ -98,11 +98,14 @@ class AgentRestartGrace:
                 self._evaluate_all(node)
             self._clock.after(min(left_s, LOOK_AGAIN_S), lambda at: self._probe(address, node, since_s))
             return
-        if failures and not is_refused:
+        is_newly_silent = bool(failures) and not is_refused and not cluster.is_silent(node)
+        was_awaited = node in cluster.awaited
+        if is_newly_silent:
             cluster.found_silent(node)
-        if node in cluster.awaited:
+        if was_awaited:
             cluster.give_up(node, self._clock.now)
-        self._evaluate_all(node)
+        if is_newly_silent or was_awaited:  # Each deployment that this node joins meanwhile causes another probe.
+            self._evaluate_all(node)
 
     def _is_missing(self, node: NodeId, since_s: float) -> bool:
         """Whether ``node`` is still in the outage that began at ``since_s``, and has neither returned nor left."""

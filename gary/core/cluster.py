@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import replace
 from enum import Enum, auto
 
 from gary import formats
@@ -26,20 +27,22 @@ FORGOTTEN_MAX = 10_000
 class NodeChange(Enum):
     """A change in a peer's status that may affect deployments.
 
-    ``CAME``: it joined, returned or restarted. ``WENT``: it is no longer alive. ``OFFERS``: its advertised resources
-    changed.
+    ``CAME``: it joined, returned or restarted. ``WENT``: it is no longer alive. ``OFFERS``: its labels, runtimes or
+    other features changed. ``CAPACITY``: only its free CPUs, memory or number of containers changed.
     """
 
     CAME = auto()
     WENT = auto()
     OFFERS = auto()
+    CAPACITY = auto()
     NONE = auto()
 
 
 class Cluster:
     """The known status of all nodes, including this one (``node``).
 
-    ``alive`` maps every node that is considered alive to its boot epoch, in order of arrival.
+    ``alive`` maps every node that is considered alive to its boot epoch, in order of arrival. ``revision`` grows
+    with every change other than of free capacity, so that results derived from ``view`` can be cached.
     """
 
     def __init__(
@@ -53,6 +56,7 @@ class Cluster:
     ) -> None:
         self.alive: Layered[NodeId, int] = Layered()
         self.alive[node] = boot_epoch
+        self.revision = 0
         self._node = node
         self._swim = swim
         self._engines = engines
@@ -100,14 +104,17 @@ class Cluster:
 
         ``older``: the nodes that support only older data formats. The arguments are shared and must not be modified.
         """
+        self.revision += 1
         self.alive, self._profiles, self._older = Layered(epochs), Layered(profiles), older
 
     def set_boot_epoch(self, boot_epoch: int) -> None:
         """Set this node's own boot epoch (the count of agent starts)."""
+        self.revision += 1
         self.alive[self._node] = boot_epoch
 
     def update(self, node: NodeId, status: Status, boot_epoch: int, now: float) -> NodeChange:
         """Record a peer's status as reported by gossip, and return how it changed."""
+        self.revision += 1
         before = self.alive.get(node)
         if (status is Status.LEFT) is not (node in self._left):
             self._left ^= {node}
@@ -130,8 +137,8 @@ class Cluster:
             self._missing.setdefault(node, now)
         return NodeChange.WENT if was_alive else NodeChange.NONE
 
-    def update_profile(self, node: NodeId, profile: Profile) -> bool:
-        """Store a peer's profile. Return whether its resources, data format or ``host_epoch`` changed."""
+    def update_profile(self, node: NodeId, profile: Profile) -> NodeChange:
+        """Store a peer's profile, and return how it changed."""
         before, host_epoch = self._profiles.get(node), self.host_epoch(node)
         self._profiles[node] = profile
         if self._profile_epoch(node) >= (self.alive.get(node) or 0):
@@ -144,8 +151,10 @@ class Cluster:
         if node in self._unnamed:
             self._unnamed.discard(node)
             self._log_event("member", f"node {profile.name} is {Status.ALIVE.value}")
-        is_same = before is not None and (before.room, before.reads) == (profile.room, profile.reads)
-        return not is_same or host_epoch != self.host_epoch(node)
+        if before is None or _features(before) != _features(profile) or host_epoch != self.host_epoch(node):
+            self.revision += 1
+            return NodeChange.OFFERS
+        return NodeChange.NONE if before.room == profile.room else NodeChange.CAPACITY
 
     def _profile_epoch(self, node: NodeId) -> int:
         """Return the boot epoch (agent start count) in which ``node`` last published its profile, or 0."""
@@ -164,6 +173,7 @@ class Cluster:
 
     def wait_for(self, node: NodeId) -> None:
         """Mark ``node`` as expected back soon: its agent is down, but its host is up."""
+        self.revision += 1
         self._awaited |= {node}
 
     def found_silent(self, node: NodeId) -> None:
@@ -172,6 +182,7 @@ class Cluster:
 
     def give_up(self, node: NodeId, now: float) -> None:
         """Stop waiting for the agent of ``node`` to restart. Its replicas fail over as if it had just died."""
+        self.revision += 1
         self._awaited -= {node}
         self._given_up |= {node}
         self._missing[node] = now
@@ -183,11 +194,13 @@ class Cluster:
 
     def expel(self, node: NodeId) -> None:
         """Mark ``node`` as permanently banned from the cluster, so that no deployment waits for its replicas."""
+        self.revision += 1
         self._clear_wait(node)
         self._expelled |= {node}
         self._left |= {node}
 
     def forget(self, node: NodeId) -> None:
+        self.revision += 1
         self._clear_wait(node)
         since = self._missing.pop(node, None)
         if since is not None:
@@ -337,7 +350,9 @@ class Cluster:
         return [node for node, profile in profiles if profile is None or profile.vouches]
 
     def display_name(self, node: NodeId) -> str:
-        profile = self.profile(node)
+        if node == self._node:
+            return self._advertising.name
+        profile = self._profiles.get(node)
         return node[:8] if profile is None else profile.name
 
     def view(self, state: State) -> ClusterView:
@@ -395,3 +410,9 @@ class Cluster:
             return False
         has_engine = node != self._node or self._engines.runtime_for(service) is not None
         return (is_running_there and has_engine) or supports(service.runtime, room)
+
+
+def _features(profile: Profile) -> tuple[object, ...]:
+    """Return the parts of a profile that can affect a deployment whose slots are all assigned."""
+    room = replace(profile.room, free_cpus=0.0, free_memory_bytes=0, free_containers=0)
+    return room, profile.reads, profile.tunnel_port, profile.keeps

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from gary.core.effects import CreateContainer, StartContainer, StopContainer
 from gary.identity import DeploymentId, Slot
@@ -39,6 +39,24 @@ class _Engine:
     """Whether an event has reported that the engine is unreachable."""
     living: frozenset[str] = frozenset()
     """The containers whose processes were still running when the engine was last unreachable."""
+    by_deployment: dict[DeploymentId, list[Container]] = field(default_factory=dict)
+
+    def set_containers(self, containers: Iterable[Container]) -> None:
+        self.containers, self.by_deployment = tuple(containers), {}
+        for container in self.containers:
+            self.by_deployment.setdefault(container.labels.deployment, []).append(container)
+
+    def containers_of(self, deployment: DeploymentId) -> Sequence[Container]:
+        """Return the containers of ``deployment``, or all if that is empty."""
+        return self.by_deployment.get(deployment, ()) if deployment else self.containers
+
+
+@dataclass(frozen=True, slots=True)
+class EngineChange:
+    """What an engine's report changed: its availability or capacity (``affects_all``), or some ``deployments``."""
+
+    affects_all: bool
+    deployments: tuple[DeploymentId, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,13 +108,13 @@ class Engines:
         capacity: Capacity | None,
         now: float,
         reason: str,
-    ) -> bool:
-        """Store the container list of ``runtime``, and return whether anything changed.
+    ) -> EngineChange:
+        """Store the container list of ``runtime``, and return what changed.
 
         ``containers`` is None if the engine is unreachable. ``capacity`` is None if it has not changed.
         """
         engine = self._engines[runtime]
-        before = engine.away_since is None, engine.containers, engine.capacity
+        before, known = (engine.away_since is None, engine.capacity), engine.by_deployment
         engine.reason = reason
         if containers is None:
             if engine.away_since is None:
@@ -111,9 +129,11 @@ class Engines:
                     "engine", f"the {runtime} runtime is reachable{'' if engine.capacity is None else ' again'}"
                 )
             engine.away_since = None
-            engine.containers = tuple(containers)
+            engine.set_containers(containers)
             engine.capacity = capacity or engine.capacity
-        return before != (engine.away_since is None, engine.containers, engine.capacity)
+        listed = engine.by_deployment
+        changed = (id for id in sorted(known.keys() | listed.keys()) if known.get(id) != listed.get(id))
+        return EngineChange(before != (engine.away_since is None, engine.capacity), tuple(changed))
 
     def programs_seen(self, runtime: str, living: Collection[str]) -> bool:
         """Record which containers still run while their engine is unreachable. Return whether the set changed."""
@@ -132,7 +152,7 @@ class Engines:
             engine = self._engines[operation.runtime]
             removed = container.id if container is not None else operation.container_id
             others = tuple(c for c in engine.containers if c.id != removed)
-            engine.containers = others if container is None else (*others, container)
+            engine.set_containers(others if container is None else (*others, container))
         return operation
 
     # Operations and queries
@@ -164,13 +184,12 @@ class Engines:
     def containers(self, deployment: DeploymentId = "") -> list[Container]:
         """Return the last seen containers of all reachable runtimes, optionally only those of ``deployment``."""
         answering = [engine for engine in self._engines.values() if engine.away_since is None]
-        return [c for engine in answering for c in engine.containers if deployment in ("", c.labels.deployment)]
+        return [c for engine in answering for c in engine.containers_of(deployment)]
 
     def living(self, deployment: DeploymentId = "") -> list[Container]:
         """Return the containers that still run although their runtime is unreachable, optionally of one deployment."""
         away = [engine for engine in self._engines.values() if engine.away_since is not None]
-        living = [c for engine in away for c in engine.containers if c.id in engine.living]
-        return [c for c in living if deployment in ("", c.labels.deployment)]
+        return [c for engine in away for c in engine.containers_of(deployment) if c.id in engine.living]
 
     def runtime_of(self, container: str) -> str | None:
         """Return the name of the runtime that has the container with this id, or None."""
@@ -189,7 +208,7 @@ class Engines:
 
     def deployments(self) -> list[DeploymentId]:
         """Return the ids of the deployments that had containers on this host when it was last checked."""
-        return sorted({c.labels.deployment for engine in self._engines.values() for c in engine.containers})
+        return sorted({id for engine in self._engines.values() for id in engine.by_deployment})
 
     def answering(self) -> list[str]:
         return [name for name, engine in self._engines.items() if engine.away_since is None]

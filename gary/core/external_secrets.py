@@ -51,7 +51,7 @@ class ExternalSecrets:
         """The generation and instances of each local secret and of each application that uses one, when last
         synchronized.
         """
-        self._is_due = False
+        self._changed: set[DeploymentId] = set()
         self._asks = 0
         self._is_asking = False
 
@@ -84,16 +84,16 @@ class ExternalSecrets:
                 found.append(SharedEndpoint(self._node, f"{id}/1", id, is_healthy=is_current, has_virtual=False))
         return found
 
-    def look_soon(self) -> None:
-        """Mark the secrets to be checked again, because a deployment may have been added, changed or removed."""
-        self._is_due = True
+    def look_soon(self, deployment: DeploymentId) -> None:
+        """Mark the secrets to be checked again, because ``deployment`` may have been added, changed or removed."""
+        self._changed.add(deployment)
 
     def consider(self) -> None:
         """After a change, update each secret's list of users, and let applications pick up new secret values."""
-        if not self._is_due:
+        if not self._changed:
             return
-        self._is_due = False
-        states = ((id, deployment.state) for id, deployment in self._deployments.items())
+        candidates, self._changed = self._changed | self._seen.keys(), set()
+        states = ((id, self._deployments[id].state) for id in sorted(candidates & self._deployments.keys()))
         seen = {id: (state.effective, state.instances) for id, state in states if state.secrets or state.value}
         if seen == self._seen:
             return

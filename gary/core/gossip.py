@@ -148,8 +148,8 @@ class Gossip:
         if profile is None or profile.room.node != node or node_id_of(profile.key) != node:
             here.counters["advertisements_malformed"] += 1
         else:
-            if here.cluster.update_profile(node, profile):
-                here.members_changed(node, NodeChange.OFFERS)
+            if (change := here.cluster.update_profile(node, profile)) is not NodeChange.NONE:
+                here.members_changed(node, change)
             if node in here.enrolment.peers and profile.name != here.enrolment.name_of(node):
                 self.have_peers_changed = True
             here.record_peer_data(node, profile.keeps)

@@ -13,15 +13,17 @@ from ipaddress import IPv4Network
 from gary.core.advertising import Settings
 from gary.core.clock import Clock
 from gary.core.cluster import Cluster
+from gary.core.deployments.address_allocation import is_occupied
 from gary.core.deployments.addresses import SharedEndpoint
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.connection_draining import Wait
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.host_networks import Shared, clients, network_id, private_networks
+from gary.core.deployments.host_networks import Shared, network_id
 from gary.core.deployments.state import State
 from gary.core.engines import Engines
 from gary.core.events import EventLog
 from gary.core.io_requests import AnswerNames, ApplyNetwork, IoRequests, ListRoutes
+from gary.core.network_cache import NetworkCache, combined_networks
 from gary.core.shared_networks import SharedNetworks
 from gary.core.trust.keys import wireguard_public
 from gary.identity import DeploymentId, NodeId, service_of
@@ -71,6 +73,7 @@ class Networking:
         self._shared = shared_networks
         self._engines = engines
         self._evaluate = evaluate
+        self._cache = NetworkCache(swim.node, cluster, deployments, shared_networks.of)
         self._is_watching = False
         self._taken: Sequence[Taken] = ()
         """The private IP ranges in use on this host. Other hosts and Compose files may choose any private range."""
@@ -96,8 +99,7 @@ class Networking:
         """True while a request is in progress, or while waiting for the profiles of peers."""
 
     def occupied(self, deployment: DeploymentId) -> Collection[IPv4Network]:
-        others = (other.network_state for id, other in self._deployments.items() if id != deployment)
-        ranges = [state.allocation.ranges[network] for state in others for network in self._local_networks(state)]
+        ranges = [range for id, part in self._cache.parts().items() if id != deployment for range in part.ranges]
         own = {network_id(deployment, network) for network in self._deployments[deployment].network_state.networks}
         return [*ranges, *(taken.addresses for taken in self._taken if taken.network not in own)]
 
@@ -107,10 +109,19 @@ class Networking:
     def _on_routes(self, all_taken: Sequence[Taken]) -> None:
         self._clock.after(REPAIR_S, self._list_routes)
         taken, self._inspect_error = [route for route in all_taken if any(map(route.addresses.overlaps, PRIVATE))], ""
-        if taken != self._taken:
-            self._taken = taken
-            for id in self._deployments:
+        changed, self._taken = set(taken) ^ set(self._taken), taken
+        for id in self._deployments if changed else ():
+            if self._depends_on_routes(id, changed):
                 self._evaluate(id)
+
+    def _depends_on_routes(self, id: DeploymentId, routes: Collection[Taken]) -> bool:
+        """Whether ``routes`` overlap the deployment's networks without being theirs, or a network has no range yet."""
+        state = self._deployments[id].network_state
+        ranges, own = state.allocation.ranges, {network_id(id, network) for network in state.networks}
+        if state.shared or any(network not in ranges for network in state.networks):
+            return True
+        foreign = [route.addresses for route in routes if route.network not in own]
+        return any(is_occupied(range, foreign) for range in ranges.values())
 
     def _on_routes_error(self, failure: str) -> None:
         self._clock.after(REPAIR_S, self._list_routes)
@@ -118,27 +129,20 @@ class Networking:
             self._inspect_error = failure
             self._events.tell("network", f"cannot list this host's network routes: {failure}")
 
-    def _local_networks(self, state: State) -> Iterable[str]:
-        """Return the networks of a deployment that have a subnet on this host."""
-        return [network for network in state.networks if self._swim.node in state.allocation.subnets(network)]
-
     def lacking(self, nodes: Iterable[NodeId]) -> Collection[NodeId]:
-        profiles = ((node, self._cluster.profile(node)) for node in nodes)
-        return {node for node, profile in profiles if profile is None or not profile.tunnel_port}
+        return {node for node in nodes if not self._has_networks(node)}
+
+    def _has_networks(self, node: NodeId) -> bool:
+        if node == self._swim.node:
+            return self.are_on
+        profile = self._cluster.profile(node)
+        return profile is not None and profile.tunnel_port > 0
 
     def shared(self, state: State) -> Shared:
         return self._shared.of(state)
 
     def guests(self, network: DeploymentId) -> Collection[SharedEndpoint]:
         return self._shared.guests(network)
-
-    def _peers(self, state: State) -> Mapping[NodeId, Sequence[str]]:
-        """Return the subnets, by node, of those networks of a deployment that exist on this host."""
-        found: dict[NodeId, list[str]] = {}
-        for network in self._local_networks(state):
-            for node, parts in state.allocation.subnets(network).items():
-                found.setdefault(node, []).extend(parts)
-        return found
 
     def check(self, deployment: DeploymentId, attachments: Sequence[Attachment]) -> bool:
         is_ready = all((attachment.network, attachment.address) in self._connected for attachment in attachments)
@@ -157,8 +161,10 @@ class Networking:
             waits.append(deployment.when_replicated(until_s))
         return waits
 
-    def look_soon(self) -> None:
-        """Mark the network configuration to be computed again, because a deployment or a peer may have changed."""
+    def look_soon(self, deployment: DeploymentId) -> None:
+        """Mark the network configuration to be computed again, because ``deployment`` or its peers may have changed."""
+        self._cache.invalidate(deployment)
+        self._shared.look_soon(deployment)
         self._is_due = True
 
     def consider(self) -> None:
@@ -209,17 +215,15 @@ class Networking:
         """
         if self._has_applied or not self._cluster.is_starting(self._clock.now, STARTUP_WAIT_S):
             return False
-        held = self._deployments.values()
-        return any(
-            not deployment.replication.is_synced
-            or any(self._cluster.profile(node) is None for node in self._peers(deployment.state))
-            for deployment in held
-        )
+        if not all(deployment.replication.is_synced for deployment in self._deployments.values()):
+            return True
+        return any(self._cluster.profile(node) is None for node in self._subnets())
 
     def _serve_dns(self) -> None:
         """Serve DNS from the stored deployment state during startup, and check again soon."""
         self._is_busy = True
-        networks = self._networks(self._optimistic_view)
+        held = (deployment for _, deployment in sorted(self._deployments.items()))
+        networks = combined_networks(self._cache.compute(each, partial(self._optimistic_view, each)) for each in held)
         if networks == self._dns_networks:
             self._wait(None)
         else:
@@ -245,7 +249,12 @@ class Networking:
     def _is_unheard(self, node: NodeId) -> bool:
         """Whether ``node`` has not published its profile since this agent started, but is not known to be down."""
         cluster = self._cluster
-        if cluster.profile(node) is not None or node in cluster.left or cluster.is_silent(node):
+        if (
+            node == self._swim.node
+            or cluster.profile(node) is not None
+            or node in cluster.left
+            or cluster.is_silent(node)
+        ):
             return False
         return cluster.is_starting(cluster.missing_since(node), STARTUP_WAIT_S)
 
@@ -286,14 +295,7 @@ class Networking:
 
     def networks(self) -> tuple[PrivateNetwork, ...]:
         """Return the private networks that this host should have."""
-        return self._networks(lambda deployment: deployment.view())
-
-    def _networks(self, view_of: Callable[[Deployment], ClusterView]) -> tuple[PrivateNetwork, ...]:
-        held = [
-            (id, deployment.network_state, view_of(deployment)) for id, deployment in sorted(self._deployments.items())
-        ]
-        all_clients = [client for id, state, view in held for client in clients(id, state, view, self.shared(state))]
-        return tuple(network for id, state, view in held for network in private_networks(state, view, id, all_clients))
+        return combined_networks(self._cache.parts().values())
 
     def peers(self) -> Mapping[NodeId, Peer]:
         """Return the WireGuard peers: the other nodes that share a private network with this host, sorted by id."""
@@ -303,15 +305,17 @@ class Networking:
     def _subnets(self) -> Mapping[NodeId, Sequence[str]]:
         """Return each node's subnets in the private networks on this host, sorted by node id."""
         subnets: dict[NodeId, list[str]] = {}
-        for _, deployment in sorted(self._deployments.items()):
-            for node, parts in self._peers(deployment.network_state).items():
-                subnets.setdefault(node, []).extend(parts)
+        for part in self._cache.parts().values():
+            for node, own in part.subnets.items():
+                subnets.setdefault(node, []).extend(own)
         return dict(sorted(subnets.items()))
 
     def _peer(self, node: NodeId, subnets: Collection[str]) -> Peer | None:
         """Return the WireGuard peer for ``node``, or None if it is this node or its tunnel endpoint is unknown."""
+        if node == self._swim.node:
+            return None
         member, profile = self._swim.member(node), self._cluster.profile(node)
-        if node == self._swim.node or member is None or profile is None or not profile.tunnel_port:
+        if member is None or profile is None or not profile.tunnel_port:
             return None
         endpoint = f"{member.address.rpartition(':')[0]}:{profile.tunnel_port}"
         return Peer(wireguard_public(profile.key), endpoint, tuple(subnets), self._cluster.is_silent(node))

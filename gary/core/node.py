@@ -1,7 +1,7 @@
 """The state of the local node: its identity, its deployments, and the components that act on them.
 
 Deployments, commands and message handlers all act through ``Node``, which collects the resulting effects. Deployments
-see it as ``deployments.node.MemberNode``.
+see it as ``deployments.node_interface.MemberNode``.
 """
 
 from __future__ import annotations
@@ -504,7 +504,7 @@ class Node:
         dropped = self.deployments.pop(deployment)
         self.failures.keep_only(self.deployments)
         self.supply.drop(deployment)
-        self.secrets.look_soon()
+        self.secrets.look_soon(deployment)
         self.evaluate(deployment)  # Update its shared networks, since its containers are gone.
         waiting = [] if dropped.pending_deploy is None else [stored_records.drop_waiting(deployment)]
         data = self.retained_data.remember(deployment, self._homes_to_remember(dropped.state))

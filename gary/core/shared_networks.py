@@ -54,6 +54,8 @@ class SharedNetworks:
         """The local containers that were last reported to each network."""
         self._reported_addresses: dict[DeploymentId, Mapping[Slot, str]] = {}
         """The local addresses that were last reported to the applications, by network."""
+        self._involved: set[DeploymentId] = set()
+        """The shared networks on this node, and the applications that use any."""
         self._asks = 0
         self._is_asking = False
 
@@ -70,6 +72,16 @@ class SharedNetworks:
             return None
         return SharedNetwork(id, deployment.state)
 
+    def look_soon(self, id: DeploymentId) -> None:
+        """Note whether the deployment, which may have changed, is or uses a shared network."""
+        deployment = self._deployments.get(id)
+        if deployment is not None and (deployment.state.is_network or deployment.state.has_shared_networks):
+            self._involved.add(id)
+
+    def _involved_deployments(self) -> list[tuple[DeploymentId, Deployment]]:
+        self._involved &= self._deployments.keys()
+        return [(id, self._deployments[id]) for id in sorted(self._involved)]
+
     def guests(self, network: DeploymentId) -> tuple[SharedEndpoint, ...]:
         """Return the containers on this host that are attached to ``network``, or are about to be."""
         held = self._deployments[network].state.instances
@@ -77,7 +89,7 @@ class SharedNetworks:
 
     def _guests(self) -> Iterator[tuple[DeploymentId, Network, SharedEndpoint]]:
         """Yield every container on this host that uses a shared network, with that network."""
-        for id, deployment in sorted(self._deployments.items()):
+        for id, deployment in self._involved_deployments():
             state = deployment.network_state
             if state.shared:
                 slots = deployment.slot_supervisor.slots_here(state)
@@ -86,7 +98,7 @@ class SharedNetworks:
 
     def consider(self) -> None:
         """Update each shared network's list of local containers, and pass their addresses to the applications."""
-        for id in [id for id, deployment in self._deployments.items() if deployment.state.is_network]:
+        for id in [id for id, deployment in self._involved_deployments() if deployment.state.is_network]:
             state = self._deployments[id].state
             present = {guest.slot: guest for guest in self.guests(id)}
             if self._reported_endpoints.get(id, {}) != present:
@@ -104,7 +116,7 @@ class SharedNetworks:
             self._ask(self._clock.now)
 
     def _evaluate_applications(self, network: DeploymentId) -> None:
-        for id, deployment in self._deployments.items():
+        for id, deployment in self._involved_deployments():
             if any(self._enrolment.id_of(shared.external_name) == network for shared in deployment.state.shared):
                 self._evaluate(id)
 

@@ -106,7 +106,7 @@ class Member:
         self.failures = SimpleNamespace(observe=lambda id, failed: None, being_read=lambda id: set())
         self.networks = _Networks(self)
         self.supply = _Supply(self.engines)
-        self.secrets = SimpleNamespace(look_soon=lambda: None)
+        self.secrets = SimpleNamespace(look_soon=lambda deployment: None)
         self.enrolment = SimpleNamespace(former=self.former)
         self.deployment = Deployment(ID, self.blank_document(), self, self.now, is_restored=False)
 
@@ -223,6 +223,9 @@ class _Cluster(_Collaborator):
     def alive(self) -> Mapping[NodeId, int]:
         return dict.fromkeys(sorted(self._member.present), 1)
 
+    def profile(self, node: NodeId) -> None:
+        """No node of these tests has published a profile."""
+
     @property
     def expelled(self) -> Collection[NodeId]:
         return self._member.expelled
@@ -287,7 +290,7 @@ class _Networks(_Collaborator):
     mtu = 1420
     space = SPACE
     shared = staticmethod(lambda state: {})
-    look_soon = staticmethod(lambda: None)
+    look_soon = staticmethod(lambda deployment: None)
     lacking = staticmethod(lambda nodes: ())
     announce = staticmethod(lambda state, until_s: ())
     check = staticmethod(lambda deployment, attachments: True)

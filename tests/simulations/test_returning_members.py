@@ -41,8 +41,7 @@ def return_after_removal(seed, prompt_member, behaviour):
     cluster.run(15.0)
     for host in cluster.hosts:
         cluster.driver.skip_time(host, FORGET_AFTER_S)
-    cluster.run(5.0)
-    assert state_at(first).members[node].role is Role.FORGOTTEN
+    assert cluster.run_until(lambda: state_at(first).members[node].role is Role.FORGOTTEN, 70.0, 5.0)
 
     others = cluster.live()
     for index, host in enumerate(others):

@@ -83,9 +83,10 @@ def _limit(service: Service, room: AvailableResources) -> tuple[int, str]:
         return 0, reason
     limits = [
         (room.free_containers, "container limit reached"),
-        (int(min(room.free_containers + 1, (room.free_cpus + 1e-9) / needed.cpus)), "not enough CPU"),
         (room.free_memory_bytes // needed.memory_bytes, "not enough memory"),
     ]
+    if needed.cpus:
+        limits.append((int(min(room.free_containers + 1, (room.free_cpus + 1e-9) / needed.cpus)), "not enough CPU"))
     if needed.ports:
         limits.append((1, f"only one replica per host can publish port {needed.ports[0][0]}"))
     if service.replicas_per_node_max:

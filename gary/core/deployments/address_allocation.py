@@ -26,7 +26,8 @@ from gary.identity import NodeId, Slot
 
 def is_occupied(network: IPv4Network, occupied: Iterable[IPv4Network]) -> bool:
     """Whether ``network`` overlaps any of the ``occupied`` IP ranges."""
-    return any(network.overlaps(other) for other in occupied)
+    first, last = int(network.network_address), int(network.broadcast_address)  # ``overlaps`` is slow.
+    return any(int(other.network_address) <= last and first <= int(other.broadcast_address) for other in occupied)
 
 
 @dataclass(frozen=True)

@@ -42,6 +42,7 @@ from gary.core.deployments.membership_proofs import digest, is_proven, proof_of_
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.pending_deploy import PendingDeploy
+from gary.core.deployments.placement import Requirement, requirement
 from gary.core.deployments.reconciler import Containers
 from gary.core.deployments.removal import LOOK_AGAIN_S, Removal
 from gary.core.deployments.secret_propagation import SecretPropagation
@@ -96,6 +97,7 @@ class Deployment:
         self._notices = DeployNotices(here, document.state)
         self._propagation = SecretPropagation(here)
         self._network_state = NetworkState()
+        self._requirements: tuple[State | None, list[Requirement]] = None, []
         self._removed_at: float | None = None
         """When this agent learned that the deployment was removed."""
         self._alarm_at = 0.0
@@ -339,6 +341,8 @@ class Deployment:
         may_help = change is not NodeChange.WENT and self.recruitment.is_looking
         if may_help:
             self.recruitment.retry_soon()
+        if change is NodeChange.CAPACITY:
+            return may_help
         is_known = node in state.members or node in self._node.cluster.owners(self.id)
         return may_help or is_known or depends_on_all_nodes(state, self._node.cluster.alive)
 
@@ -380,8 +384,8 @@ class Deployment:
         self.replication.check_waiting()
         self._evaluate_at = wake_up.at
         self._set_alarm(min(self._evaluate_at, compare_at), now)
-        self._node.networks.look_soon()
-        self._node.secrets.look_soon()
+        self._node.networks.look_soon(self.id)
+        self._node.secrets.look_soon(self.id)
         self._node.supply.look_soon(self.id)
 
     def _set_alarm(self, at: float, now: float) -> None:
@@ -445,7 +449,7 @@ class Deployment:
     def _claim_addresses(self, state: State, view: ClusterView, promised: Sequence[Slot], draft: Draft) -> None:
         """Claim IP addresses for all slots on this node. ``promised``: the slots that are newly added in ``draft``."""
         networks = self._node.networks
-        if not networks.are_on or state.format < NETWORKS_SINCE or not self.replication.is_synced:
+        if not (networks.are_on and state.networks and self.replication.is_synced) or state.format < NETWORKS_SINCE:
             return
         if self._node.is_expelled:
             return  # The claims of an expelled node never count, so it would keep making new ones.
@@ -747,10 +751,13 @@ class Deployment:
 
     # Queries
 
-    def running_services(self) -> list[specs.Service]:
-        """Return the service of each slot that this node runs, with one entry per slot."""
-        services = (self.state.promised(promise) for promise in self.state.promises_of(self._node.node))
-        return [service for service in services if service is not None]
+    def requirements(self) -> list[Requirement]:
+        """Return the resources that each of this node's slots needs. Cached, since every offer sums all deployments."""
+        state = self.state
+        if self._requirements[0] is not state:
+            services = (state.promised(promise) for promise in state.promises_of(self._node.node))
+            self._requirements = state, [requirement(service) for service in services if service is not None]
+        return self._requirements[1]
 
     def situation(self) -> dict[Slot, SlotAssignment]:
         return current_assignments(self.state, self.view())

@@ -62,8 +62,8 @@ class PrivateNetworks(Protocol):
         updated. The waits for the members end at ``until_s``.
         """
 
-    def look_soon(self) -> None:
-        """Schedule a refresh of this host's networks, because a deployment's needs may have changed."""
+    def look_soon(self, deployment: DeploymentId) -> None:
+        """Schedule a refresh of this host's networks, because the deployment's needs may have changed."""
 
 
 class Secrets(Protocol):
@@ -75,7 +75,7 @@ class Secrets(Protocol):
     def guests(self, secret: DeploymentId) -> Collection[SharedEndpoint]:
         """Return the applications on this node that use the secret."""
 
-    def look_soon(self) -> None:
+    def look_soon(self, deployment: DeploymentId) -> None:
         """Schedule a refresh, because a secret's value or its users may have changed."""
 
 

@@ -18,9 +18,10 @@ from gary.identity import DeploymentId, NodeId, Slot, index_of, rendezvous, serv
 from gary.spec import Constraint, Mode, RuntimeName, Service
 from gary.spec.platforms import architecture
 
-DEFAULT_CPUS = 0.05
 DEFAULT_MEMORY_BYTES = 32 * 1024 * 1024
 """The memory counted for a container without a reservation, so that a node cannot accept unlimited containers."""
+CONTAINERS_PER_LOAD_LEVEL = 4
+"""Per CPU. Within one level of load, a node that is already a member is preferred to a less loaded one."""
 ZONE = "zone"
 """The node label for a failure domain: nodes that may fail together, such as a rack or an availability zone."""
 
@@ -95,17 +96,29 @@ class AvailableResources:
                 return ""
 
 
+@dataclass(frozen=True, slots=True)
+class NodeSize:
+    """A node's total CPUs and its limit of containers."""
+
+    cpus: float
+    containers_max: int
+
+    def load_level(self, available: AvailableResources) -> int:
+        """Return the node's containers per CPU, in steps of ``CONTAINERS_PER_LOAD_LEVEL``."""
+        containers = max(0, self.containers_max - available.free_containers)
+        return int(containers / (CONTAINERS_PER_LOAD_LEVEL * (self.cpus if self.cpus > 0 else 1.0)))
+
+
 def requirement(service: Service) -> Requirement:
-    """Return what one replica of ``service`` needs, with default CPU and memory if it reserves none."""
+    """Return what one replica of ``service`` needs, with a default for memory but not for CPUs."""
     resources = service.resources
-    cpus = resources.reserve_cpus or min(DEFAULT_CPUS, resources.limit_cpus or DEFAULT_CPUS)
     memory = resources.reserve_memory_bytes or min(
         DEFAULT_MEMORY_BYTES, resources.limit_memory_bytes or DEFAULT_MEMORY_BYTES
     )
     ports = tuple(sorted((port.host, port.protocol) for port in service.ports if port.host))
     return Requirement(
         service.runtime,
-        cpus,
+        resources.reserve_cpus or 0.0,
         memory,
         ports,
         service.constraints,
@@ -198,7 +211,7 @@ def refusal(needed: Requirement, available: AvailableResources) -> str | None:
         return unmet
     if available.free_containers < 1:
         return "no room for another container"
-    if needed.cpus > available.free_cpus + 1e-9:
+    if needed.cpus and needed.cpus > available.free_cpus + 1e-9:
         return "not enough CPU"
     if needed.memory_bytes > available.free_memory_bytes:
         return "not enough memory"
@@ -268,12 +281,13 @@ def distribute(
     members: Mapping[NodeId, str],
     failing: Collection[tuple[NodeId, str]] = (),
     occupied_nodes: Iterable[AvailableResources] = (),
+    sizes: Mapping[NodeId, NodeSize] | None = None,
 ) -> Distribution:
     """Assign unassigned slots to the nodes that made offers, spreading the replicas over nodes and zones.
 
     ``kept``: the deployment's slots that each node already runs. ``occupied_nodes``: the advertised resources of those
     nodes. ``members``: the zone of each node that runs a slot or stores the document. ``failing``: the (node, service)
-    pairs that have just failed.
+    pairs that have just failed. A node without an entry in ``sizes`` counts as idle.
 
     Slots that must run together go to a node that has capacity for most of them. Among such nodes, the order of
     preference is:
@@ -283,8 +297,9 @@ def distribute(
     3. The node's zone has no replica of the service yet.
     4. The node, and then its zone, has fewer replicas of the service.
     5. The node, and then its zone, has fewer replicas of the whole deployment.
-    6. The node is already a member.
-    7. The node has capacity for more containers.
+    6. The node runs clearly fewer containers per CPU, so that work is spread in proportion to the hosts' sizes.
+    7. The node is already a member.
+    8. The node has capacity for more containers.
 
     So each zone gets one replica, and after that all nodes get equal numbers, however large their zones are.
     """
@@ -327,6 +342,7 @@ def distribute(
                 in_zone[zones[node], name],
                 of_service[node, ""],
                 in_zone[zones[node], ""],
+                sizes[node].load_level(left[node]) if sizes and node in sizes else 0,
                 node not in members,
                 -left[node].free_containers,
                 place[node],

@@ -406,6 +406,11 @@ class State:
         return tuple(found.values())
 
     @cached_property
+    def has_shared_networks(self) -> bool:
+        """Whether any generation uses a shared network, even one that no container runs any more."""
+        return any(network.external_name for spec in self.specs.values() for network in spec.networks)
+
+    @cached_property
     def _in_use(self) -> tuple[Spec, ...]:
         """The current spec and the older specs that containers still run with, oldest first."""
         running = {promise.generation for promises in self.active_promises.values() for promise in promises}

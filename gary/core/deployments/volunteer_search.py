@@ -30,6 +30,7 @@ from gary.core.deployments.placement import (
     NO_NETWORKS,
     AvailableResources,
     Call,
+    NodeSize,
     Requirement,
     Vacancy,
     choose_witnesses,
@@ -357,7 +358,10 @@ class Recruitment:
         rooms = [self._node.advertising.room(), *offers]
         kept = self._slots_by_node(state, view)
         zones = self._zones({*live_members(state, view), *kept})
-        distribution = distribute(vacancies, rooms, kept, zones, self._failing(state, now), self._resources(kept))
+        profiles = {room.node: self._node.cluster.profile(room.node) for room in rooms}
+        sizes = {node: NodeSize(profile.cpus, profile.containers_max) for node, profile in profiles.items() if profile}
+        failing = self._failing(state, now)
+        distribution = distribute(vacancies, rooms, kept, zones, failing, self._resources(kept), sizes)
         invited = dict(distribution.invited)
         own = invited.pop(view.node, ())
         coming = {*staying_members(state, view), *invited, *self._invited_until}

@@ -166,9 +166,10 @@ def test_a_node_that_dies_before_its_profile_arrives_is_logged_by_id() -> None:
 def test_only_changed_resources_count_as_a_change_and_draining_is_tracked_for_all_nodes() -> None:
     observer = Observer()
     observer.set_status(B, ALIVE, 11.0)
-    assert observer.cluster.update_profile(B, profile(B, "b"))
-    assert not observer.cluster.update_profile(B, replace(profile(B, "b"), containers=7))
-    assert observer.cluster.update_profile(B, profile(B, "b", accepting=False))
+    assert observer.cluster.update_profile(B, profile(B, "b")) is NodeChange.OFFERS
+    assert observer.cluster.update_profile(B, replace(profile(B, "b"), containers=7)) is NodeChange.NONE
+    assert observer.cluster.update_profile(B, profile(B, "b", free_containers=3)) is NodeChange.CAPACITY
+    assert observer.cluster.update_profile(B, profile(B, "b", accepting=False)) is NodeChange.OFFERS
     assert observer.cluster.view(state()).draining == {B}
     observer.advertising.is_draining = True
     assert observer.cluster.view(state()).draining == {A, B}

@@ -12,7 +12,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary.core.deployments.placement import (
-    DEFAULT_CPUS,
     DEFAULT_MEMORY_BYTES,
     AvailableResources,
     Call,
@@ -42,10 +41,10 @@ def vacancies(count: int, wanted: Service, barred: frozenset[str] = frozenset())
 # Requirements
 
 
-def test_a_container_without_reservations_requires_a_default_capped_by_its_limits() -> None:
-    assert requirement(service()) == Requirement(RuntimeName.DOCKER, DEFAULT_CPUS, DEFAULT_MEMORY_BYTES)
+def test_a_container_without_reservations_requires_no_cpu_and_default_memory_capped_by_its_limit() -> None:
+    assert requirement(service()) == Requirement(RuntimeName.DOCKER, 0.0, DEFAULT_MEMORY_BYTES)
     small = requirement(service(resources=Resources(limit_cpus=0.01, limit_memory_bytes=1000)))
-    assert (small.cpus, small.memory_bytes) == (0.01, 1000)
+    assert (small.cpus, small.memory_bytes) == (0.0, 1000)
     reserved = requirement(service(resources=Resources(reserve_cpus=2.0, reserve_memory_bytes=5, limit_cpus=4.0)))
     assert (reserved.cpus, reserved.memory_bytes) == (2.0, 5)
 
@@ -80,7 +79,7 @@ def test_a_call_for_volunteers_reveals_only_the_requirements() -> None:
         3,
         1,
         A,
-        [["docker", DEFAULT_CPUS, DEFAULT_MEMORY_BYTES, [[8080, "tcp"]], [["node.labels.disk", True, "ssd"]]]],
+        [["docker", 0.0, DEFAULT_MEMORY_BYTES, [[8080, "tcp"]], [["node.labels.disk", True, "ssd"]]]],
     ]
 
 

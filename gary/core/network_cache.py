@@ -1,0 +1,125 @@
+"""Cache what each deployment adds to this host's network configuration, so that only changed ones are computed."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import replace
+from functools import cached_property
+from ipaddress import IPv4Network
+
+from gary.core.cluster import Cluster
+from gary.core.deployments.cluster_view import ClusterView
+from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.host_networks import Shared, clients, private_networks
+from gary.core.deployments.state import State
+from gary.identity import DeploymentId, NodeId
+from gary.network.base import Client, PrivateNetwork
+
+
+class NetworkPart:
+    """One deployment's networks on the host of ``node``. Each property is computed when it is first needed."""
+
+    def __init__(self, node: NodeId, deployment: Deployment, shared: Shared, view: Callable[[], ClusterView]) -> None:
+        self.shared = shared
+        self._node = node
+        self._id = deployment.id
+        self.state = deployment.network_state
+        self._get_view = view
+
+    @cached_property
+    def _view(self) -> ClusterView:
+        return self._get_view()
+
+    @cached_property
+    def _local(self) -> list[str]:
+        """The names of the networks that have a subnet on this host."""
+        return [network for network in self.state.networks if self._node in self.state.allocation.subnets(network)]
+
+    @cached_property
+    def ranges(self) -> list[IPv4Network]:
+        return [self.state.allocation.ranges[network] for network in self._local]
+
+    @cached_property
+    def subnets(self) -> Mapping[NodeId, Sequence[str]]:
+        """Each node's subnets in the networks that exist on this host."""
+        found: dict[NodeId, list[str]] = {}
+        for network in self._local:
+            for node, subnets in self.state.allocation.subnets(network).items():
+                found.setdefault(node, []).extend(subnets)
+        return found
+
+    @cached_property
+    def clients(self) -> list[tuple[str, Client]]:
+        """This host's containers, each with the id of its network. That may be another deployment's shared network."""
+        return list(clients(self._id, self.state, self._view, self.shared))
+
+    @cached_property
+    def networks(self) -> tuple[PrivateNetwork, ...]:
+        """The deployment's networks, with only its own containers as clients."""
+        return private_networks(self.state, self._view, self._id, self.clients)
+
+
+class NetworkCache:
+    """The ``NetworkPart`` of each of ``deployments``, which is a live view.
+
+    A part is computed again after ``invalidate`` for its deployment or for a shared network, and after a change in the
+    cluster. ``shared_of`` returns the shared networks of an application.
+    """
+
+    def __init__(
+        self,
+        node: NodeId,
+        cluster: Cluster,
+        deployments: Mapping[DeploymentId, Deployment],
+        shared_of: Callable[[State], Shared],
+    ) -> None:
+        self._node = node
+        self._cluster = cluster
+        self._deployments = deployments
+        self._shared_of = shared_of
+        self._parts: dict[DeploymentId, NetworkPart] = {}
+        self._invalid: set[DeploymentId] = set()
+        self._revision = cluster.revision
+
+    def invalidate(self, deployment: DeploymentId) -> None:
+        self._invalid.add(deployment)
+
+    def parts(self) -> Mapping[DeploymentId, NetworkPart]:
+        """Return the current part of each deployment, sorted by id."""
+        invalid, self._invalid = self._invalid, set()
+        if self._revision != self._cluster.revision:
+            self._revision, self._parts = self._cluster.revision, {}
+        if self._parts.keys() != self._deployments.keys():
+            invalid |= self._parts.keys() ^ self._deployments.keys()
+        if any(self._is_shared_network(id) for id in invalid):
+            invalid |= {id for id, part in self._parts.items() if part.state.shared}
+        is_sorted = invalid <= self._parts.keys()
+        for id in invalid:
+            if (deployment := self._deployments.get(id)) is None:
+                self._parts.pop(id, None)
+            else:
+                self._parts[id] = self.compute(deployment, deployment.view)
+        if not is_sorted:
+            self._parts = dict(sorted(self._parts.items()))
+        return self._parts
+
+    def compute(self, deployment: Deployment, view: Callable[[], ClusterView]) -> NetworkPart:
+        """Return the deployment's part for the given view of the cluster, without caching it."""
+        return NetworkPart(self._node, deployment, self._shared_of(deployment.network_state), view)
+
+    def _is_shared_network(self, id: DeploymentId) -> bool:
+        """Whether ``id`` is a shared network now, or was one when its part was computed."""
+        return any(known.state.is_network for known in (self._deployments.get(id), self._parts.get(id)) if known)
+
+
+def combined_networks(parts: Iterable[NetworkPart]) -> tuple[PrivateNetwork, ...]:
+    """Return the networks of all parts. A shared network gets the clients of the applications that use it."""
+    networks: list[PrivateNetwork] = []
+    guests: dict[str, list[Client]] = {}
+    for part in parts:
+        networks += part.networks
+        own = {network.id for network in part.networks} if part.shared else ()
+        for network, client in part.clients if part.shared else ():
+            if network not in own:
+                guests.setdefault(network, []).append(client)
+    return tuple(replace(each, clients=tuple(guests[each.id])) if each.id in guests else each for each in networks)
