@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Protocol
 
@@ -40,6 +40,13 @@ class Contestant(Protocol):
 
     def clear(self, cluster: Cluster) -> None:
         """Undo ``prepare``. All hosts are powered on and connected."""
+
+
+class Orchestrator(Contestant, Protocol):
+    """A contestant that deploys Compose files."""
+
+    def deploy_file(self, cluster: Cluster, file: Mapping[str, Any]) -> None:
+        """Deploy ``file`` with the contestant's command on the first host."""
 
 
 class RawApi:
@@ -111,6 +118,10 @@ class Swarm:
         cluster.hosts[0].engine.ask("POST", "/services/create", service)
         return begin
 
+    def deploy_file(self, cluster: Cluster, file: Mapping[str, Any]) -> None:
+        unnamed = json.dumps({"services": file["services"]})  # Swarm takes the name only as an argument.
+        cluster.hosts[0].docker("stack", "deploy", "--compose-file", "-", file["name"], stdin=unnamed)
+
     def special(self, cluster: Cluster) -> Host:
         return cluster.hosts[0]
 
@@ -149,6 +160,9 @@ class Gary:
         if status != 200:
             raise RuntimeError(f"the deployment was refused: {status} {answer.decode(errors='replace')}")
         return begin
+
+    def deploy_file(self, cluster: Cluster, file: Mapping[str, Any]) -> None:
+        cluster.deploy(cluster.hosts[0], file)
 
     def special(self, cluster: Cluster) -> Host:
         return cluster.hosts[0]

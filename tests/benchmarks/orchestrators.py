@@ -1,6 +1,8 @@
-"""Compares Gary with Docker Swarm and the raw Docker API, on the same five engines in one run.
+"""Compares Gary with Docker Swarm and the raw Docker API, on the same engines in one run.
 
-    python -m tests.benchmarks.orchestrators [--repeats 3] [--only gary] [--json figures.json]
+    python -m tests.benchmarks.orchestrators [--case small] [--repeats 3] [--only gary] [--json figures.json]
+
+The small case has one application with 20 containers on five hosts. See ``many_applications`` for the large case.
 
 Needs root and the prerequisites of the engine tests. Timing starts when the request is sent to the local API, or when
 the host is lost, and stops when the engines report the containers as running. All contestants use the same image and
@@ -16,12 +18,15 @@ import sys
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass
+from itertools import product
 from pathlib import Path
 
 from rich.console import Console
 from rich.table import Table
 
+from tests.benchmarks import many_applications
 from tests.benchmarks.contestants import Contestant, Gary, RawApi, Swarm, daemons
+from tests.benchmarks.many_applications import ManyApplications
 from tests.benchmarks.measuring import cpu_s, resident_mb
 from tests.engines.engines import missing_for_engines
 from tests.engines.hosts import Cluster, Host, cluster, power_off
@@ -105,7 +110,7 @@ class Benchmark:
         self._hosts = hosts
         self._network = network
         self._failover_timeout_s = failover_timeout_s
-        self._console = console
+        self.console = console
 
     def deploy(self, contestant: Contestant) -> float | None:
         """Return the seconds until all containers run."""
@@ -149,9 +154,6 @@ class Benchmark:
         """Wait for the activity after a deploy to die down, so that it does not affect the next measurement."""
         time.sleep(3)
 
-    def log(self, what: str) -> None:
-        self._console.print(f"[dim]{time.strftime('%H:%M:%S')}[/] {what}")
-
 
 class Trial:
     """A context manager that prepares the contestant for one measurement, and resets the hosts afterwards."""
@@ -175,7 +177,7 @@ def measure(benchmark: Benchmark, contestants: Sequence[Contestant], repeats: in
 
     def note(work: str, contestant: Contestant, value: float | None, unit: str = "s") -> None:
         values.setdefault((work, contestant.name), []).append(value)
-        benchmark.log(f"{contestant.name}: {work}: {'never' if value is None else f'{value:.2f} {unit}'}")
+        log(benchmark.console, contestant, work, value, unit)
 
     for _ in range(repeats):
         for contestant in contestants:
@@ -198,18 +200,36 @@ def measure(benchmark: Benchmark, contestants: Sequence[Contestant], repeats: in
     ]
 
 
+def measure_many(contestants: Sequence[Contestant], repeats: int, rest_s: float, console: Console) -> list[Figures]:
+    """Measure the large case. Each trial gets new engines, which is faster than removing 200 containers."""
+    values: dict[tuple[str, str, str], list[float | None]] = {}
+    orchestrators = [each for each in contestants if isinstance(each, Gary | Swarm)]
+    sizes = ManyApplications.with_few, ManyApplications.with_many
+    for _, trial, orchestrator in product(range(repeats), sizes, orchestrators):
+        with cluster(many_applications.HOSTS) as hosts:
+            orchestrator.prepare(hosts)
+            for result in trial(ManyApplications(hosts, orchestrator, rest_s)):
+                values.setdefault((result.work, orchestrator.name, result.unit), []).append(result.value)
+                log(console, orchestrator, result.work, result.value, result.unit)
+    return [Figures(*row, tuple(found)) for row, found in values.items()]
+
+
+def log(console: Console, contestant: Contestant, work: str, value: float | None, unit: str) -> None:
+    shown = "never" if value is None else f"{value:.2f} {unit}"
+    console.print(f"[dim]{time.strftime('%H:%M:%S')}[/] {contestant.name}: {work}: {shown}")
+
+
 def table(figures: Sequence[Figures], contestants: Sequence[Contestant], rest_s: float) -> Table:
     """Return a table with the minimum, median and maximum of each measurement."""
-    about_rest = f"at rest: the median host in {rest_s:g} s; raw API and Swarm are dockerd and containerd"
+    about_rest = f"idle figures cover {rest_s:g} s; raw API and Swarm are dockerd and containerd"
     shown = Table(title="minimum / median / maximum", caption=about_rest)
     shown.add_column("work")
     for contestant in contestants:
         shown.add_column(contestant.name, justify="right")
     shown.add_column("target", justify="right")
     by_place = {(each.work, each.contestant): each.text for each in figures}
-    for work, target in TARGETS.items():
-        if any(work == each.work for each in figures):
-            shown.add_row(work, *(by_place.get((work, each.name), "") for each in contestants), target)
+    for work in dict.fromkeys(each.work for each in figures):
+        shown.add_row(work, *(by_place.get((work, each.name), "") for each in contestants), TARGETS.get(work, ""))
     return shown
 
 
@@ -218,11 +238,12 @@ def main() -> int:
     parser = argparse.ArgumentParser(
         description="Compare Gary with Docker Swarm and the raw Docker API on the same engines."
     )
+    parser.add_argument("--case", choices=("small", "large"), help="measure only this case")
     parser.add_argument("--repeats", type=int, default=3, help="number of runs of each measurement")
     parser.add_argument(
         "--only", choices=sorted(CONTESTANTS), action="append", help="measure only this contestant (repeatable)"
     )
-    parser.add_argument("--network", choices=("host", "bridge"), default="host", help="network mode of all containers")
+    parser.add_argument("--network", choices=("host", "bridge"), default="host", help="network mode in the small case")
     parser.add_argument("--patience", type=float, default=90, help="seconds to wait for a failover")
     parser.add_argument("--rest", type=float, default=60, help="seconds to measure at rest; 0 skips this")
     parser.add_argument("--json", type=Path, help="also write all values to this file")
@@ -232,9 +253,13 @@ def main() -> int:
         console.print(f"cannot measure here: {reason}")
         return 2
     contestants = [CONTESTANTS[name]() for name in chosen.only or CONTESTANTS]
-    with cluster(HOSTS) as hosts:
-        benchmark = Benchmark(hosts, chosen.network, chosen.patience, console)
-        figures = measure(benchmark, contestants, chosen.repeats, chosen.rest)
+    figures: list[Figures] = []
+    if chosen.case != "large":
+        with cluster(HOSTS) as hosts:
+            benchmark = Benchmark(hosts, chosen.network, chosen.patience, console)
+            figures += measure(benchmark, contestants, chosen.repeats, chosen.rest)
+    if chosen.case != "small":
+        figures += measure_many(contestants, chosen.repeats, chosen.rest, console)
     output = Console()
     if not output.is_terminal:
         output = Console(width=TABLE_WIDTH)  # a file has no terminal width

@@ -21,13 +21,17 @@ Running = Mapping[str, frozenset[str]]
 
 @dataclass(frozen=True, slots=True)
 class ContainerEvent:
-    """A container's start (``runs``) or exit on a host. ``at_ns`` is from the clock that all engines share."""
+    """A container's start (``runs``) or exit on a host. ``at_ns`` is from the clock that all engines share.
+
+    ``replica`` identifies a replica of Gary or Swarm among all applications, on whichever host it runs.
+    """
 
     at_ns: int
     host: str
     slot: str
     id: str
     runs: bool
+    replica: str
 
 
 class Watch:
@@ -89,8 +93,11 @@ class Watch:
         assert isinstance(at_ns, int)
         assert isinstance(container, str)
         runs = event["Action"] == "start"
+        labels = actor["Attributes"]
+        slot, swarm_task = labels.get("gary.slot", ""), labels.get("com.docker.swarm.task.name", "")
+        replica = swarm_task.rpartition(".")[0] or f"{labels.get('gary.deployment')}/{slot}"
         with self._changed:
-            self._history.append(ContainerEvent(at_ns, name, actor["Attributes"].get("gary.slot", ""), container, runs))
+            self._history.append(ContainerEvent(at_ns, name, slot, container, runs, replica))
             if runs:
                 self._running[name].add(container)
             else:

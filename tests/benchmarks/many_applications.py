@@ -1,0 +1,125 @@
+"""The orchestrators benchmark's large case: 100 applications on four hosts, one of which loses power.
+
+Each application has two idle services and its own network. Gary and Swarm get the same Compose files, through
+``gary deploy`` and ``docker stack deploy``, with default settings. A cluster with 12 applications is the reference for
+the CPU time of a failover.
+"""
+
+from __future__ import annotations
+
+import statistics
+import time
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from tests.benchmarks.contestants import COMMAND, Orchestrator, daemons
+from tests.benchmarks.measuring import children_cpu_s, cpu_s, resident_mb
+from tests.engines.engines import IMAGE
+from tests.engines.hosts import Cluster, Host
+from tests.engines.watch import Running, Watch, at_least, watching
+
+HOSTS = 4
+MANY = 100
+FEW = 12
+"""The number of applications in the reference failover."""
+FEW_AT_REST = 10
+SERVICES = ("web", "db")
+DEPLOYS_COMPARED = 5
+"""The time of the nth deploy is the median of this many deploys, up to the nth."""
+DEPLOY_TIMEOUT_S = 120.0
+FAILOVER_TIMEOUT_S = 300.0
+SETTLE_S = 40.0
+"""The pause before a measurement. Gary's members that are no longer needed leave a deployment after 30 s."""
+AFTERMATH_S = 20.0
+"""For this long after all containers run again, CPU time and container starts still count for the failover."""
+
+
+@dataclass(frozen=True, slots=True)
+class Result:
+    """One measured value. None means a timeout."""
+
+    work: str
+    unit: str
+    value: float | None
+
+
+def application(number: int) -> dict[str, Any]:
+    """Return the Compose file of one application."""
+    service = {"image": IMAGE, "command": list(COMMAND), "stop_signal": "SIGKILL"}
+    return {"name": f"app{number}", "services": dict.fromkeys(SERVICES, service)}
+
+
+class ManyApplications:
+    """Measures one orchestrator on hosts that it has just formed into a cluster."""
+
+    def __init__(self, hosts: Cluster, orchestrator: Orchestrator, rest_s: float) -> None:
+        self._hosts = hosts
+        self._orchestrator = orchestrator
+        self._rest_s = rest_s
+        self._deploys_s: list[float] = []
+
+    def with_few(self) -> Iterator[Result]:
+        with watching(self._hosts.hosts) as watch:
+            yield self._deploy_up_to(FEW_AT_REST, watch)
+            yield from self._rest()
+            self._deploy_up_to(FEW, watch)
+            time.sleep(SETTLE_S)
+            yield from self._fail_over(watch)
+
+    def with_many(self) -> Iterator[Result]:
+        with watching(self._hosts.hosts) as watch:
+            yield self._deploy_up_to(MANY, watch)
+            yield from self._rest()
+            yield from self._fail_over(watch)
+
+    def _result(self, work: str, unit: str, value: float | None) -> Result:
+        return Result(f"{len(self._deploys_s)} applications: {work}", unit, value)
+
+    def _deploy_up_to(self, count: int, watch: Watch) -> Result:
+        """Deploy applications one after another. Each is timed from its command until both of its containers run."""
+        while len(self._deploys_s) < count:
+            number, begin_ns = len(self._deploys_s) + 1, time.time_ns()
+            self._orchestrator.deploy_file(self._hosts, application(number))
+            if watch.wait_until(at_least(number * len(SERVICES), self._hosts.hosts), DEPLOY_TIMEOUT_S) is None:
+                raise RuntimeError(f"{self._orchestrator.name} did not start application {number}")
+            self._deploys_s.append((watch.history()[-1].at_ns - begin_ns) / 1e9)
+        return self._result("the last deploy", "s", statistics.median(self._deploys_s[-DEPLOYS_COMPARED:]))
+
+    def _rest(self) -> Iterator[Result]:
+        time.sleep(SETTLE_S)
+        if self._rest_s:
+            hosts = self._hosts.hosts
+            before_s, begin = self._cpu_s(hosts), time.monotonic()
+            time.sleep(self._rest_s)  # the measurement itself
+            share = (self._cpu_s(hosts) - before_s) / len(hosts) / (time.monotonic() - begin)
+            memory = statistics.mean(sum(map(resident_mb, daemons(host, self._orchestrator))) for host in hosts)
+            yield self._result("idle memory per node", "MB", memory)
+            yield self._result("idle CPU per node", "%", 100 * share)
+
+    def _fail_over(self, watch: Watch) -> Iterator[Result]:
+        """Power off the last host, which is Swarm's only worker, and measure until its containers run elsewhere."""
+        *survivors, victim = self._hosts.hosts
+        before = watch.history()
+        replicas = {event.id: event.replica for event in before}
+        lost = {replicas[container.id] for container in victim.engine.containers() if container.id in replicas}
+
+        def all_run(running: Running) -> bool:
+            replicas.update((event.id, event.replica) for event in watch.history()[len(before) :])
+            return lost <= {replicas[id] for host in survivors for id in running[host.name]}
+
+        before_s, begin = self._cpu_s(survivors), time.monotonic()
+        victim.power_off()
+        end = watch.wait_until(all_run, FAILOVER_TIMEOUT_S)
+        time.sleep(AFTERMATH_S)
+        used_s = self._cpu_s(survivors) - before_s
+        starts = Counter(event.replica for event in watch.history()[len(before) :] if event.runs)
+        yield self._result("containers on the lost host", "", len(lost))
+        yield self._result("all run again", "s", None if end is None else end - begin)
+        yield self._result("CPU time per replaced container", "s", used_s / len(lost))
+        yield self._result("replicas started twice", "", sum(n > (replica in lost) for replica, n in starts.items()))
+
+    def _cpu_s(self, hosts: Sequence[Host]) -> float:
+        """Return the CPU time of the orchestrator's daemons, including the programs that they have run."""
+        return sum(cpu_s(pid) + children_cpu_s(pid) for host in hosts for pid in daemons(host, self._orchestrator))
