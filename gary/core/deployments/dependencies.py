@@ -5,6 +5,7 @@ from __future__ import annotations
 from gary.core.deployments.assignment import assignment_of, current_slots, is_believed_healthy
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.state import Promise, PromiseState, State
+from gary.core.deployments.view_cache import cached_per_view
 from gary.identity import Slot, service_of
 from gary.reasons import ReasonCode, waiting_for
 from gary.spec import Condition, Dependency
@@ -23,7 +24,14 @@ def awaited(state: State, view: ClusterView, slot: Slot) -> str:
     A service that is being rolled back does not wait for its dependencies.
     """
     service = state.service(slot)
-    for dependency in () if service is None or service.name in state.rolled_back else service.depends_on:
+    if service is None or not service.depends_on or service.name in state.rolled_back:
+        return ""
+    return _first_unmet(state, view, service.name)
+
+
+@cached_per_view
+def _first_unmet(state: State, view: ClusterView, name: str) -> str:
+    for dependency in state.services[name].depends_on:
         for other in current_slots(state, view):
             if service_of(other) == dependency.service and (reason := _unmet(state, view, dependency, other)):
                 return reason

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, replace
+from functools import cached_property
 
 from gary.core.deployments.address_keys import address_key, address_keys, slot_at, version
 from gary.core.deployments.addresses import SharedEndpoint, address_at, networks_of, shared_slot
@@ -16,6 +17,7 @@ from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.container_names import host_name
 from gary.core.deployments.state import Promise, PromiseState, State
 from gary.core.deployments.traffic_targets import may_run, reachable, serves
+from gary.core.deployments.view_cache import cached_per_view
 from gary.identity import DeploymentId, NodeId, Slot, service_of, slot_order
 from gary.reasons import ReasonCode
 from gary.spec import DEFAULT_NETWORK, Alias, EndpointMode, Network, Service
@@ -37,7 +39,7 @@ class Replica:
     is_starting: bool = False
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class NetworkService:
     """A service that is attached to one network, with its replicas. ``virtual``: its virtual IP address, if any.
 
@@ -49,11 +51,11 @@ class NetworkService:
     replicas: tuple[Replica, ...]
     virtual: str
 
-    @property
+    @cached_property
     def healthy(self) -> tuple[str, ...]:
         return tuple(replica.address for replica in self.replicas if replica.is_healthy and replica.address)
 
-    @property
+    @cached_property
     def starting(self) -> tuple[str, ...]:
         return tuple(replica.address for replica in self.replicas if replica.is_starting and replica.address)
 
@@ -70,6 +72,7 @@ class NetworkService:
         return (self.virtual,) if self.virtual else self.available
 
 
+@cached_per_view
 def services_in(state: State, view: ClusterView, network: str) -> Mapping[str, NetworkService]:
     """Return the services in ``network`` by name. In a shared network the key also includes the application id."""
     virtual = _virtual_addresses(state, network)

@@ -104,8 +104,9 @@ class ClientNames:
     def _of_container(self, part: _OwnPart, slot: Slot, service: Service, address: str) -> Names:
         """Return the DNS records for a container's own names. As in Compose, they include its peers, healthy or not."""
         application, connected = self._state.name, part.services.get(service.name)
-        peers = () if connected is None else (*connected.healthy, *connected.starting)
-        addresses = (address, *(peer for peer in peers if peer != address))
+        peers = () if connected is None else connected.healthy + connected.starting
+        position = peers.index(address) if address in peers else len(peers)
+        addresses = (address, *peers[:position], *peers[position + 1 :])
         own = (service.name, qualified_name(application, service.name))
         aliases = (alias for alias in aliases_of(service, part.network) if alias not in self._state.services)
         first = addresses[:OWN_NAME_ADDRESSES_MAX]

@@ -226,6 +226,11 @@ class State:
     """The highest claim number among invalidated promises. A new claim must be higher, so that it differs from them."""
 
     @cached_property
+    def view_results(self) -> dict[object, tuple[object, object]]:
+        """The storage of ``view_cache.cached_per_view``."""
+        return {}
+
+    @cached_property
     def effective(self) -> Generation | None:
         """The current generation: the highest one that has not been removed. None if the deployment is removed."""
         living = [generation for generation in self.specs if generation.instance not in self.removed]
@@ -494,11 +499,15 @@ class State:
 
     def is_current(self, promise: Promise) -> bool:
         """Whether the promised container matches the current spec, so that it needs no update."""
+        return (promise.generation, service_of(promise.slot)) in self._current_versions
+
+    @cached_property
+    def _current_versions(self) -> frozenset[tuple[Generation, str]]:
+        """The (generation, service) pairs whose containers match the current spec."""
         if self.effective is None:
-            return False
-        service = service_of(promise.slot)
-        wanted = self.fingerprints.get((self.effective, service))
-        return wanted is not None and wanted == self.fingerprints.get((promise.generation, service))
+            return frozenset()
+        wanted = {name: self.fingerprints[self.effective, name] for name in self.services}
+        return frozenset(key for key, fingerprint in self.fingerprints.items() if fingerprint == wanted.get(key[1]))
 
     def promise(self, node: NodeId, slot: Slot) -> Promise | None:
         return self._by_place.get((node, slot))
@@ -509,8 +518,11 @@ class State:
 
     def promised(self, promise: Promise) -> Service | None:
         """Return the service definition that ``promise`` runs, which may be from an older generation."""
-        spec = self.specs.get(promise.generation)
-        return None if spec is None else spec.service(service_of(promise.slot))
+        return self._versions.get((promise.generation, service_of(promise.slot)))
+
+    @cached_property
+    def _versions(self) -> Mapping[tuple[Generation, str], Service]:
+        return {(generation, each.name): each for generation, spec in self.specs.items() for each in spec.services}
 
     @cached_property
     def last_terminal_statuses(self) -> Mapping[Slot, TerminalStatus]:

@@ -9,8 +9,8 @@ A slot also waits while its host could not run the new container, so the old one
 
 from __future__ import annotations
 
-from collections.abc import Collection
-from dataclasses import replace
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, replace
 
 from gary.core.deployments.assignment import current_slots, live_promises
 from gary.core.deployments.cluster_view import ClusterView
@@ -18,6 +18,7 @@ from gary.core.deployments.placement import AvailableResources, refusal, require
 from gary.core.deployments.state import Promise, PromiseState, State
 from gary.core.deployments.updates.choose_settings import parallelism, plan
 from gary.core.deployments.updates.slot_status import failed_updates, is_halted
+from gary.core.deployments.view_cache import cached_per_view
 from gary.identity import Slot, service_of
 from gary.spec import Service
 
@@ -27,6 +28,47 @@ ANY_ADDRESS = ("", "0.0.0.0", "::")
 def is_done(state: State, slot: Slot) -> bool:
     """Whether ``slot`` has been healthy with the current configuration at least once, on any node."""
     return any(promise.once_healthy and state.is_current(promise) for promise in state.by_slot.get(slot, ()))
+
+
+@dataclass(frozen=True, slots=True)
+class _Progress:
+    """The progress of one service's update. All slots are in the order of the update.
+
+    ``waiting``: the slots that a live node runs, and that are neither done nor failed. ``started``: those of them that
+    have moved to the new generation. ``positions``: for each slot, the number of waiting and of unassigned slots before
+    it, and of started slots up to and including it. ``end``: the position of a slot that the spec does not require.
+    """
+
+    failed: tuple[Slot, ...]
+    is_halted: bool
+    waiting: tuple[Slot, ...]
+    started: tuple[Slot, ...]
+    positions: Mapping[Slot, tuple[int, int, int]]
+    end: tuple[int, int, int]
+
+
+@cached_per_view
+def _progress(state: State, view: ClusterView, name: str) -> _Progress:
+    service = state.services[name]
+    failed = dict.fromkeys(status.slot for status in failed_updates(state, view, service))
+    waiting: list[Slot] = []
+    started: list[Slot] = []
+    unassigned, positions = 0, {}
+    for slot in _slots_of(state, view, name):
+        before = len(waiting), unassigned
+        if not is_done(state, slot) and slot not in failed:
+            live = live_promises(state, view, slot)
+            waiting += [slot] if live else []
+            started += [slot] if any(map(state.is_current, live)) else []
+            unassigned += not live
+        positions[slot] = *before, len(started)
+    end = len(waiting), unassigned, len(started)
+    return _Progress(tuple(failed), is_halted(state, view, service), tuple(waiting), tuple(started), positions, end)
+
+
+@cached_per_view
+def _slots_of(state: State, view: ClusterView, name: str) -> tuple[Slot, ...]:
+    return tuple(slot for slot in current_slots(state, view) if service_of(slot) == name)
 
 
 def waits_for(state: State, view: ClusterView, own: Promise) -> tuple[Slot, ...]:
@@ -42,27 +84,15 @@ def waits_for(state: State, view: ClusterView, own: Promise) -> tuple[Slot, ...]
     service = state.service(own.slot)
     if service is None or state.is_current(own) or own.state is not PromiseState.HEALTHY:
         return ()
-    failed = tuple(status.slot for status in failed_updates(state, view, service))
-    if parallelism(state, service) == 0 or own.slot in failed:
+    progress = _progress(state, view, service.name)
+    if parallelism(state, service) == 0 or own.slot in progress.failed:
         return ()
-    if is_halted(state, view, service):
-        return failed
-    pending: list[Slot] = []
-    unassigned = 0
-    is_before = True
-    for slot in current_slots(state, view):
-        if slot == own.slot:
-            is_before = False
-        elif service_of(slot) != service.name or is_done(state, slot) or slot in failed:
-            continue
-        elif not is_before:
-            pending += [slot] if any(state.is_current(held) for held in live_promises(state, view, slot)) else []
-        elif live_promises(state, view, slot):
-            pending.append(slot)
-        else:
-            unassigned += 1
+    if progress.is_halted:
+        return progress.failed
+    waiting, unassigned, started = progress.positions.get(own.slot, progress.end)
+    pending = progress.waiting[:waiting] + progress.started[started:]
     limit = max(1, parallelism(state, service) - unassigned)
-    return tuple(pending) if len(pending) >= limit else ()
+    return pending if len(pending) >= limit else ()
 
 
 def delay_s(state: State, view: ClusterView, own: Promise) -> float:
@@ -70,7 +100,7 @@ def delay_s(state: State, view: ClusterView, own: Promise) -> float:
     service = state.service(own.slot)
     if service is None or not plan(state, service).delay_s or own.state is not PromiseState.HEALTHY:
         return 0.0
-    slots = [slot for slot in current_slots(state, view) if service_of(slot) == service.name]
+    slots = _slots_of(state, view, service.name)
     return 0.0 if own.slot in slots[: parallelism(state, service) or None] else plan(state, service).delay_s
 
 
