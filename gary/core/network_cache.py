@@ -10,7 +10,8 @@ from ipaddress import IPv4Network
 from gary.core.cluster import Cluster
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.host_networks import Shared, clients, private_networks
+from gary.core.deployments.host_networks import clients, private_networks
+from gary.core.deployments.network_shares import Shared, Shares, shares_of
 from gary.core.deployments.state import State
 from gary.identity import DeploymentId, NodeId
 from gary.network.base import Client, PrivateNetwork
@@ -19,16 +20,12 @@ from gary.network.base import Client, PrivateNetwork
 class NetworkPart:
     """One deployment's networks on the host of ``node``. Each property is computed when it is first needed."""
 
-    def __init__(self, node: NodeId, deployment: Deployment, shared: Shared, view: Callable[[], ClusterView]) -> None:
-        self.shared = shared
+    def __init__(self, node: NodeId, id: DeploymentId, state: State, shares: Shares, view: ClusterView) -> None:
+        self.state = state
+        self.shares = shares
+        self.view = view
         self._node = node
-        self._id = deployment.id
-        self.state = deployment.network_state
-        self._get_view = view
-
-    @cached_property
-    def _view(self) -> ClusterView:
-        return self._get_view()
+        self._id = id
 
     @cached_property
     def _local(self) -> list[str]:
@@ -51,19 +48,20 @@ class NetworkPart:
     @cached_property
     def clients(self) -> list[tuple[str, Client]]:
         """This host's containers, each with the id of its network. That may be another deployment's shared network."""
-        return list(clients(self._id, self.state, self._view, self.shared))
+        return list(clients(self._id, self.state, self.view, self.shares))
 
     @cached_property
     def networks(self) -> tuple[PrivateNetwork, ...]:
         """The deployment's networks, with only its own containers as clients."""
-        return private_networks(self.state, self._view, self._id, self.clients)
+        return private_networks(self.state, self.view, self._id, self.clients)
 
 
 class NetworkCache:
     """The ``NetworkPart`` of each of ``deployments``, which is a live view.
 
-    A part is computed again after ``invalidate`` for its deployment or for a shared network, and after a change in the
-    cluster. ``shared_of`` returns the shared networks of an application.
+    ``invalidate`` announces that a deployment may have changed. A part is computed again only if its state, its view or
+    its share of a shared network differs, and after a change in the cluster. ``shared_of`` returns the shared
+    networks of an application.
     """
 
     def __init__(
@@ -91,25 +89,40 @@ class NetworkCache:
             self._revision, self._parts = self._cluster.revision, {}
         if self._parts.keys() != self._deployments.keys():
             invalid |= self._parts.keys() ^ self._deployments.keys()
-        if any(self._is_shared_network(id) for id in invalid):
-            invalid |= {id for id, part in self._parts.items() if part.state.shared}
+        guests = (
+            [id for id, part in self._parts.items() if part.state.shared]
+            if any(map(self._has_network_changed, invalid))
+            else []
+        )
         is_sorted = invalid <= self._parts.keys()
         for id in invalid:
             if (deployment := self._deployments.get(id)) is None:
                 self._parts.pop(id, None)
             else:
-                self._parts[id] = self.compute(deployment, deployment.view)
+                self._update(id, deployment.network_state, deployment.view())
+        for id in guests:
+            if id not in invalid:
+                self._update(id, self._parts[id].state, self._parts[id].view)
         if not is_sorted:
             self._parts = dict(sorted(self._parts.items()))
         return self._parts
 
+    def _update(self, id: DeploymentId, state: State, view: ClusterView) -> None:
+        part, shares = self._parts.get(id), shares_of(id, state, self._shared_of(state))
+        if part is None or part.state is not state or part.shares != shares or part.view != view:
+            self._parts[id] = NetworkPart(self._node, id, state, shares, view)
+
     def compute(self, deployment: Deployment, view: Callable[[], ClusterView]) -> NetworkPart:
         """Return the deployment's part for the given view of the cluster, without caching it."""
-        return NetworkPart(self._node, deployment, self._shared_of(deployment.network_state), view)
+        id, state = deployment.id, deployment.network_state
+        return NetworkPart(self._node, id, state, shares_of(id, state, self._shared_of(state)), view())
 
-    def _is_shared_network(self, id: DeploymentId) -> bool:
-        """Whether ``id`` is a shared network now, or was one when its part was computed."""
-        return any(known.state.is_network for known in (self._deployments.get(id), self._parts.get(id)) if known)
+    def _has_network_changed(self, id: DeploymentId) -> bool:
+        """Whether ``id`` is or was a shared network, and has changed since its part was computed."""
+        deployment, part = self._deployments.get(id), self._parts.get(id)
+        if deployment is not None and part is not None and deployment.state is part.state:
+            return False
+        return any(known.state.is_network for known in (deployment, part) if known)
 
 
 def combined_networks(parts: Iterable[NetworkPart]) -> tuple[PrivateNetwork, ...]:
@@ -118,8 +131,9 @@ def combined_networks(parts: Iterable[NetworkPart]) -> tuple[PrivateNetwork, ...
     guests: dict[str, list[Client]] = {}
     for part in parts:
         networks += part.networks
-        own = {network.id for network in part.networks} if part.shared else ()
-        for network, client in part.clients if part.shared else ():
-            if network not in own:
-                guests.setdefault(network, []).append(client)
+        if part.shares:
+            own = {network.id for network in part.networks}
+            for network, client in part.clients:
+                if network not in own:
+                    guests.setdefault(network, []).append(client)
     return tuple(replace(each, clients=tuple(guests[each.id])) if each.id in guests else each for each in networks)

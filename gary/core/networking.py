@@ -18,7 +18,8 @@ from gary.core.deployments.addresses import SharedEndpoint
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.connection_draining import Wait
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.host_networks import Shared, network_id
+from gary.core.deployments.host_networks import network_id
+from gary.core.deployments.network_shares import Shared
 from gary.core.deployments.state import State
 from gary.core.engines import Engines
 from gary.core.events import EventLog

@@ -7,15 +7,15 @@ members gain access by proving that they know this id (``deployments.membership_
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 
 from gary.core.clock import Clock
 from gary.core.cluster import Cluster
-from gary.core.deployments.addresses import SharedEndpoint
+from gary.core.deployments.addresses import SharedEndpoint, shared_slot
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.host_networks import Shared, SharedNetwork
 from gary.core.deployments.membership_proofs import proof_of_instance
 from gary.core.deployments.network_services import guests
+from gary.core.deployments.network_shares import Shared, SharedNetwork, split_key
 from gary.core.deployments.state import State
 from gary.core.enrolment import Enrolment
 from gary.core.messages import OrphanQuery
@@ -25,6 +25,9 @@ from gary.spec import DEFAULT_NETWORK, Network
 
 ASK_AGAIN_S = 1.0
 ASKED_MAX = 3
+
+_Guest = tuple[DeploymentId, str, SharedEndpoint]
+"""A local container in a shared network, after the network's id and the instance id in the application's spec."""
 
 
 class SharedNetworks:
@@ -54,8 +57,11 @@ class SharedNetworks:
         """The local containers that were last reported to each network."""
         self._reported_addresses: dict[DeploymentId, Mapping[Slot, str]] = {}
         """The local addresses that were last reported to the applications, by network."""
-        self._involved: set[DeploymentId] = set()
-        """The shared networks on this node, and the applications that use any."""
+        self._networks: dict[DeploymentId, SharedNetwork | None] = {}
+        """The shared networks on this node, each with the value that ``of`` last returned for it."""
+        self._applications: dict[DeploymentId, list[_Guest] | None] = {}
+        """The applications that use a shared network, each with its local containers; None if they are outdated."""
+        self._revision = cluster.revision
         self._asks = 0
         self._is_asking = False
 
@@ -70,35 +76,53 @@ class SharedNetworks:
         deployment = self._deployments.get(id)
         if deployment is None or not deployment.state.is_network or network.key not in deployment.state.instances:
             return None
-        return SharedNetwork(id, deployment.state)
+        held = self._networks.get(id)
+        if held is None or held.state is not deployment.state:
+            held = self._networks[id] = SharedNetwork(id, deployment.state)
+        return held
 
     def look_soon(self, id: DeploymentId) -> None:
         """Note whether the deployment, which may have changed, is or uses a shared network."""
         deployment = self._deployments.get(id)
-        if deployment is not None and (deployment.state.is_network or deployment.state.has_shared_networks):
-            self._involved.add(id)
-
-    def _involved_deployments(self) -> list[tuple[DeploymentId, Deployment]]:
-        self._involved &= self._deployments.keys()
-        return [(id, self._deployments[id]) for id in sorted(self._involved)]
+        if deployment is not None and deployment.state.is_network:
+            self._networks.setdefault(id, None)
+        if deployment is not None and deployment.state.has_shared_networks:
+            self._applications[id] = None
 
     def guests(self, network: DeploymentId) -> tuple[SharedEndpoint, ...]:
         """Return the containers on this host that are attached to ``network``, or are about to be."""
         held = self._deployments[network].state.instances
-        return tuple(guest for id, shared, guest in self._guests() if id == network and shared.key in held)
+        return tuple(guest for id, key, guest in self._guests() if id == network and key in held)
 
-    def _guests(self) -> Iterator[tuple[DeploymentId, Network, SharedEndpoint]]:
-        """Yield every container on this host that uses a shared network, with that network."""
-        for id, deployment in self._involved_deployments():
-            state = deployment.network_state
-            if state.shared:
-                slots = deployment.slot_supervisor.slots_here(state)
-                for network, guest in guests(id, state, deployment.view(), slots):
-                    yield self._enrolment.id_of(network.external_name), network, guest
+    def _guests(self) -> list[_Guest]:
+        """Return every container on this host that uses a shared network."""
+        if self._revision != self._cluster.revision:
+            self._revision, self._applications = self._cluster.revision, dict.fromkeys(self._applications)
+        found: list[_Guest] = []
+        for id, known in sorted(self._applications.items()):
+            if id not in self._deployments:
+                del self._applications[id]
+            elif known is None:
+                found += self._list_guests(self._deployments[id])
+            else:
+                found += known
+        return found
+
+    def _list_guests(self, deployment: Deployment) -> list[_Guest]:
+        state = deployment.network_state
+        slots = deployment.slot_supervisor.slots_here(state)
+        found = self._applications[deployment.id] = [
+            (self._enrolment.id_of(network.external_name), network.key, guest)
+            for network, guest in guests(deployment.id, state, deployment.view(), slots)
+        ]
+        return found
 
     def consider(self) -> None:
         """Update each shared network's list of local containers, and pass their addresses to the applications."""
-        for id in [id for id, deployment in self._involved_deployments() if deployment.state.is_network]:
+        for id in sorted(self._networks):
+            if id not in self._deployments or not self._deployments[id].state.is_network:
+                del self._networks[id]
+                continue
             state = self._deployments[id].state
             present = {guest.slot: guest for guest in self.guests(id)}
             if self._reported_endpoints.get(id, {}) != present:
@@ -106,23 +130,24 @@ class SharedNetworks:
                 self._evaluate(id)
             addresses = state.allocation.addresses(DEFAULT_NETWORK)
             local_addresses = {slot: address for (node, slot), address in addresses.items() if node == self._node}
-            if self._reported_addresses.get(id, {}) != local_addresses:
+            changed = self._reported_addresses.get(id, {}).items() ^ local_addresses.items()
+            if changed:
                 self._reported_addresses[id] = local_addresses
-                self._evaluate_applications(id)
+                self._evaluate_applications({split_key(slot)[0] for slot, _ in changed})
         for known in (self._reported_endpoints, self._reported_addresses):
             for id in known.keys() - self._deployments.keys():
                 del known[id]
         if not self._is_asking and self._missing():
             self._ask(self._clock.now)
 
-    def _evaluate_applications(self, network: DeploymentId) -> None:
-        for id, deployment in self._involved_deployments():
-            if any(self._enrolment.id_of(shared.external_name) == network for shared in deployment.state.shared):
+    def _evaluate_applications(self, prefixes: set[str]) -> None:
+        for id in sorted(self._applications):
+            if shared_slot(id, "") in prefixes:
                 self._evaluate(id)
 
     def _missing(self) -> dict[DeploymentId, str]:
         """Return the access key, by id, of each shared network that local containers need but this node lacks."""
-        return {id: network.key for id, network, _ in self._guests() if id not in self._deployments}
+        return {id: key for id, key, _ in self._guests() if id not in self._deployments}
 
     def _ask(self, now: float) -> None:
         """Request access to the missing shared networks from some of their members, and retry with others later."""

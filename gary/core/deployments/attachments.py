@@ -12,10 +12,10 @@ from dataclasses import dataclass, replace
 from gary.core.deployments.address_allocation import is_occupied
 from gary.core.deployments.address_claims import NETWORKS_SINCE
 from gary.core.deployments.addresses import Layout, networks_of
+from gary.core.deployments.dns_records import short_names
 from gary.core.deployments.home_nodes import network_owner
 from gary.core.deployments.host_networks import attachments, network_id
 from gary.core.deployments.node_interface import MemberNode
-from gary.core.deployments.per_client_dns import short_names
 from gary.core.deployments.placement import NO_NETWORKS, is_suitable
 from gary.core.deployments.state import State
 from gary.identity import DeploymentId, Slot

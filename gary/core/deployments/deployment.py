@@ -554,6 +554,7 @@ class Deployment:
     # Planned stops
 
     def _announce(self, until_s: float) -> Sequence[Wait]:
+        self._node.networks.look_soon(self.id)  # Shared networks must learn which containers are about to stop.
         return self.when_replicated(until_s), *self._node.networks.announce(self.network_state, until_s)
 
     def when_replicated(self, until_s: float) -> Wait:

@@ -101,6 +101,12 @@ def numbered_name(service: str, slot: Slot) -> str:
     return f"{service}.{index_of(slot)}"
 
 
+def short_names(state: State) -> set[str]:
+    """Return the names and aliases of an application's services, which may clash with those of other applications."""
+    aliases = (alias.name.lower() for service in state.services.values() for alias in service.aliases)
+    return {*state.services, *aliases}
+
+
 def aliases_of(service: Service, network: str) -> list[str]:
     """Return the service's DNS aliases in ``network``, in lower case. A hostname is also listed with its domain."""
     names = [alias.name for alias in service.aliases if alias.network in ("", network)]

@@ -15,28 +15,16 @@ from gary.core.deployments.address_claims import (
     networks_in_order,
 )
 from gary.core.deployments.address_keys import address_key, address_keys
-from gary.core.deployments.addresses import shared_slot
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.dns_records import zone
 from gary.core.deployments.network_services import NetworkService, services_in
+from gary.core.deployments.network_shares import Shared, Shares, shares_of
 from gary.core.deployments.per_client_dns import ClientNames
 from gary.core.deployments.state import State
 from gary.identity import DeploymentId, NodeId, Slot
 from gary.network.base import SEARCH_DOMAIN, Client, Ingress, PrivateNetwork, VirtualAddress
 from gary.runtime.base import Attachment
 from gary.spec import DEFAULT_NETWORK, Service
-
-
-@dataclass(frozen=True, slots=True)
-class SharedNetwork:
-    """A network that several applications share: the id and state of the network's own document."""
-
-    id: DeploymentId
-    state: State
-
-
-Shared = Mapping[str, SharedNetwork]
-"""The shared networks whose documents are on this node, by the name that an application uses for them."""
 
 
 def network_id(id: DeploymentId, network: str) -> str:
@@ -49,38 +37,26 @@ def network_id(id: DeploymentId, network: str) -> str:
 
 @dataclass(frozen=True, slots=True)
 class _Endpoint:
-    """A container's entry in one network.
+    """A container's ``address`` in the network with the id ``network``, which its application calls ``name``."""
 
-    ``id`` and ``state``: the document that allocates the network's addresses. ``name`` and ``slot``: the names of the
-    network and of the container in that document.
-    """
-
-    id: DeploymentId
-    state: State
     name: str
-    slot: Slot
-
-    @property
-    def network(self) -> str:
-        return network_id(self.id, self.name)
-
-    def address(self, node: NodeId) -> str:
-        """Return the container's IP address in this network, or an empty string if it has none yet."""
-        return self.state.allocation.addresses(self.name).get((node, self.slot), "")
+    network: str
+    address: str
+    is_internal: bool
 
 
-def _endpoints(id: DeploymentId, state: State, slot: Slot, service: Service, shared: Shared) -> list[_Endpoint]:
-    """Return the container's entries in those of its networks that this node knows, non-internal networks first."""
-    found = []
-    for network in networks_in_order(state, service):
-        if network in shared:
-            document = shared[network]
-            found.append(
-                _Endpoint(document.id, document.state, DEFAULT_NETWORK, shared_slot(id, address_key(slot, service)))
-            )
-        elif network in state.networks:
-            found.append(_Endpoint(id, state, network, address_key(slot, service)))
-    return sorted(found, key=lambda endpoint: is_internal(endpoint.state, endpoint.name))
+def _endpoints(
+    id: DeploymentId, state: State, node: NodeId, slot: Slot, service: Service, shares: Shares
+) -> list[_Endpoint]:
+    """Return the container's entries in the networks in which it has an IP address, non-internal networks first."""
+    found, place = [], (node, address_key(slot, service))
+    for name in networks_in_order(state, service):
+        if (share := shares.get(name)) is not None:
+            if address := share.addresses.get(place):
+                found.append(_Endpoint(name, network_id(share.network, DEFAULT_NETWORK), address, share.is_internal))
+        elif name in state.networks and (address := state.allocation.addresses(name).get(place)):
+            found.append(_Endpoint(name, network_id(id, name), address, is_internal(state, name)))
+    return sorted(found, key=lambda endpoint: endpoint.is_internal)
 
 
 def attachments(
@@ -91,11 +67,12 @@ def attachments(
     Networks in which the container has no IP address yet are omitted.
     """
     found = []
-    for endpoint in _endpoints(id, state, slot, service, shared):
-        address, allocation = endpoint.address(node), endpoint.state.allocation
-        subnets = allocation.subnets(endpoint.name).get(node)
-        if address and subnets:
-            range, internal = str(allocation.ranges[endpoint.name]), is_internal(endpoint.state, endpoint.name)
+    for endpoint in _endpoints(id, state, node, slot, service, shares_of(id, state, shared)):
+        document, name = (
+            (shared[endpoint.name].state, DEFAULT_NETWORK) if endpoint.name in shared else (state, endpoint.name)
+        )
+        if subnets := document.allocation.subnets(name).get(node):
+            range, address, internal = str(document.allocation.ranges[name]), endpoint.address, endpoint.is_internal
             found.append(Attachment(endpoint.network, range, subnets[0], address, SEARCH_DOMAIN, mtu, internal))
     return tuple(found)
 
@@ -134,21 +111,19 @@ def private_networks(
     )
 
 
-def clients(id: DeploymentId, state: State, view: ClusterView, shared: Shared) -> Iterator[tuple[str, Client]]:
+def clients(id: DeploymentId, state: State, view: ClusterView, shares: Shares) -> Iterator[tuple[str, Client]]:
     """Yield a (network id, DNS client) pair for each network of each of the deployment's containers on this node."""
-    names = ClientNames(id, state, view, {name: network.state for name, network in shared.items()})
+    names = ClientNames(state, view, shares)
     own_slots = (promise.slot for promise in state.promises_of(view.node))
     versions = [(slot, service) for slot in own_slots for service in address_keys(state, view.node, slot).values()]
     for slot, service in versions:
         if service is None:
             continue
-        endpoints = [
-            endpoint for endpoint in _endpoints(id, state, slot, service, shared) if endpoint.address(view.node)
-        ]
+        endpoints = _endpoints(id, state, view.node, slot, service, shares)
         own = names.of(slot, service)
         for endpoint in endpoints:
             others = tuple(other.network for other in endpoints if other is not endpoint)
-            yield endpoint.network, Client(endpoint.address(view.node), own, others, service.dns)
+            yield endpoint.network, Client(endpoint.address, own, others, service.dns)
 
 
 def _ingress(

@@ -75,38 +75,29 @@ class NetworkService:
 @cached_per_view
 def services_in(state: State, view: ClusterView, network: str) -> Mapping[str, NetworkService]:
     """Return the services in ``network`` by name. In a shared network the key also includes the application id."""
-    virtual = _virtual_addresses(state, network)
+    virtual = virtual_addresses(state, network)
     if state.is_network:
         return _shared_services(state, view, virtual)
     return _promised_services(state, view, network, state.allocation.addresses(network), virtual)
 
 
 def own_services_in(
-    id: DeploymentId, state: State, view: ClusterView, network: str, shared: State
+    state: State, view: ClusterView, network: str, addresses: Addresses, virtual: Mapping[str, str]
 ) -> Mapping[str, NetworkService]:
-    """Return an application's own services in a shared network, by name. ``shared`` is that network's state.
+    """Return an application's own services in a shared network, by name, given its addresses there.
 
     Other applications use the same virtual addresses, so those lead to healthy replicas only. A service that has only
     starting replicas is therefore listed without its virtual address.
     """
-    prefix, all_addresses = shared_slot(id, ""), _virtual_addresses(shared, DEFAULT_NETWORK)
-    virtual = {key.removeprefix(prefix): address for key, address in all_addresses.items() if key.startswith(prefix)}
-    found = _promised_services(state, view, network, own_addresses_in(id, shared), virtual)
+    found = _promised_services(state, view, network, addresses, virtual)
     return {
         name: replace(connected, virtual="") if connected.starting and not connected.healthy else connected
         for name, connected in found.items()
     }
 
 
-def own_addresses_in(id: DeploymentId, shared: State) -> Addresses:
-    """Return the IP addresses of an application's containers in the shared network whose state is ``shared``."""
-    prefix, all_addresses = shared_slot(id, ""), shared.allocation.addresses(DEFAULT_NETWORK)
-    return {
-        (node, slot.removeprefix(prefix)): at for (node, slot), at in all_addresses.items() if slot.startswith(prefix)
-    }
-
-
-def _virtual_addresses(state: State, network: str) -> Mapping[str, str]:
+def virtual_addresses(state: State, network: str) -> Mapping[str, str]:
+    """Return each service's virtual IP address in ``network``, which must have a range."""
     range, offsets = state.allocation.ranges[network], state.allocation.virtual_offsets(network)
     return {service: address_at(range, offset) for service, offset in offsets.items()}
 

@@ -15,7 +15,7 @@ from gary.core.cluster import Cluster
 from gary.core.deployments.addresses import SharedEndpoint
 from gary.core.deployments.document import Document
 from gary.core.deployments.external_secret_values import Value
-from gary.core.deployments.host_networks import Shared
+from gary.core.deployments.network_shares import Shared
 from gary.core.deployments.state import State
 from gary.core.effects import Effect
 from gary.core.engines import Engines

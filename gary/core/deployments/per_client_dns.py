@@ -11,11 +11,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from functools import cached_property
 from typing import Final
 
 from gary.core.deployments.address_claims import networks_in_order
-from gary.core.deployments.address_keys import address_key, slot_at
+from gary.core.deployments.address_keys import address_key
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.container_names import compose_name
 from gary.core.deployments.dns_records import (
@@ -30,13 +29,13 @@ from gary.core.deployments.dns_records import (
 from gary.core.deployments.network_services import (
     Addresses,
     NetworkService,
-    own_addresses_in,
     own_services_in,
     services_in,
 )
+from gary.core.deployments.network_shares import Shares
 from gary.core.deployments.state import State
-from gary.identity import DeploymentId, Slot
-from gary.spec import DEFAULT_NETWORK, Service
+from gary.identity import Slot
+from gary.spec import Service
 from gary.spec.name_clashes import qualified_name
 
 OWN_NAME_ADDRESSES_MAX: Final = 16
@@ -54,36 +53,32 @@ class _OwnPart:
 
 
 class ClientNames:
-    """Builds the per-container DNS records for one application's containers on this node.
+    """Builds the per-container DNS records for one application's containers on this node."""
 
-    ``shared``: the state of each shared network, by the name that the application uses for it.
-    """
-
-    def __init__(self, id: DeploymentId, state: State, view: ClusterView, shared: Mapping[str, State]) -> None:
-        self._id = id
+    def __init__(self, state: State, view: ClusterView, shares: Shares) -> None:
         self._state = state
         self._view = view
-        self._shared = shared
+        self._shares = shares
         self._parts: dict[str, _OwnPart | None] = {}
         self._application_names: dict[tuple[str, ...], Names] = {}
 
     def of(self, slot: Slot, service: Service) -> tuple[tuple[str, tuple[str, ...]], ...]:
         """Return the DNS records that apply only to the container that runs ``service`` on ``slot``."""
         # Private networks come first, because their virtual addresses also lead to starting replicas.
-        networks = sorted(networks_in_order(self._state, service), key=self._shared.__contains__)
+        networks = sorted(networks_in_order(self._state, service), key=self._shares.__contains__)
         place = self._view.node, address_key(slot, service)
         parts = [part for part in map(self._part, networks) if part is not None and place in part.addresses]
-        names = dict(self._of_application(parts)) if any(part.network in self._shared for part in parts) else {}
+        names = dict(self._of_application(parts)) if any(part.network in self._shares for part in parts) else {}
         for part in reversed(parts):
             names |= self._of_container(part, slot, service, part.addresses[place])
         names.update(_links(service, parts))
         return tuple(names.items())
 
     def _part(self, network: str) -> _OwnPart | None:
-        """Return the application's services and addresses in ``network``; None if it has no IP range yet."""
+        """Return the application's services and addresses in ``network``; None if its own has no IP range yet."""
         if network not in self._parts:
             self._parts[network] = (
-                self._shared_part(network) if network in self._shared else self._private_part(network)
+                self._shared_part(network) if network in self._shares else self._private_part(network)
             )
         return self._parts[network]
 
@@ -94,12 +89,10 @@ class ClientNames:
         services = services_in(state, self._view, network)
         return _OwnPart(network, domain_of(state, network), state.allocation.addresses(network), services)
 
-    def _shared_part(self, network: str) -> _OwnPart | None:
-        shared = self._shared[network]
-        if DEFAULT_NETWORK not in shared.allocation.ranges:
-            return None
-        services = own_services_in(self._id, self._state, self._view, network, shared)
-        return _OwnPart(network, domain_of(shared, DEFAULT_NETWORK), own_addresses_in(self._id, shared), services)
+    def _shared_part(self, network: str) -> _OwnPart:
+        share = self._shares[network]
+        services = own_services_in(self._state, self._view, network, share.addresses, share.virtual)
+        return _OwnPart(network, share.domain, share.addresses, services)
 
     def _of_container(self, part: _OwnPart, slot: Slot, service: Service, address: str) -> Names:
         """Return the DNS records for a container's own names. As in Compose, they include its peers, healthy or not."""
@@ -123,40 +116,21 @@ class ClientNames:
         return with_domain(names, part.domain)
 
     def _of_application(self, parts: Sequence[_OwnPart]) -> Names:
-        """Return the application's DNS records in these networks. If several have a name, the first one wins."""
+        """Return the application's DNS records in these networks. If several have a name, the first one wins.
+
+        Contested names start without an address. A container that shares no network with its own application's ``db``
+        then gets no address for that name, rather than the address of another application's ``db``.
+        """
         key = tuple(part.network for part in parts)
         if key not in self._application_names:
-            names: dict[str, tuple[str, ...]] = dict.fromkeys(self._contested, ())
+            names: dict[str, tuple[str, ...]] = {
+                name: () for share in self._shares.values() for name in share.contested
+            }
             for part in reversed(parts):
                 hosts = promised_host_names(self._state, self._view, part.network, part.addresses)
                 names |= with_domain(network_names(part.services.values(), hosts, part.network), part.domain)
             self._application_names[key] = names
         return self._application_names[key]
-
-    @cached_property
-    def _contested(self) -> Sequence[str]:
-        """The application's DNS names that containers in its shared networks also use.
-
-        A container that shares no network with its own application's ``db`` then gets no address for that name, rather
-        than the address of another application's ``db``.
-        """
-        own = short_names(self._state)
-        found: list[str] = []
-        for endpoint in (endpoint for shared in self._shared.values() for endpoint in shared.guests):
-            found += (name for alias in (*endpoint.aliases, endpoint.host_name) if (name := alias.lower()) in own)
-            if endpoint.service in own:
-                found += (
-                    endpoint.service,
-                    f"tasks.{endpoint.service}",
-                    numbered_name(endpoint.service, slot_at(endpoint.slot)),
-                )
-        return found
-
-
-def short_names(state: State) -> set[str]:
-    """Return the names and aliases of an application's services, which may clash with those of other applications."""
-    aliases = (alias.name.lower() for service in state.services.values() for alias in service.aliases)
-    return {*state.services, *aliases}
 
 
 def _links(service: Service, parts: Sequence[_OwnPart]) -> Iterator[tuple[str, tuple[str, ...]]]:
