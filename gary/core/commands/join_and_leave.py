@@ -326,7 +326,7 @@ class ClusterCommands:
         def answered(answers: Mapping[NodeId, Json]) -> None:
             reports = {**own, **{node: status_json.validate_report(answer) for node, answer in answers.items()}}
             for slot in slots:
-                refusals = sorted(status_json.refusals(slot, reports).items())
+                refusals = sorted(status_json.refusals(slot, reports, len(here.cluster.alive)).items())
                 if refusals:
                     done(f"; no node can take {slot}: {', '.join(f'{reason} ({count})' for reason, count in refusals)}")
                     return

@@ -381,7 +381,7 @@ def status(
         ],
         "operators": sorted(key.hex() for key in state.operators),
         "missing": missing(
-            {slot: assignment for slot, assignment in situation.items() if slot not in done}, names, reports
+            {slot: assignment for slot, assignment in situation.items() if slot not in done}, view, names, reports
         ),
         "data": data(state, names, reports),
         "waiting": [
@@ -423,13 +423,15 @@ def with_last_known_names(state: State, names: Naming) -> Naming:
     return name
 
 
-def missing(situation: Mapping[Slot, SlotAssignment], names: Naming, reports: Mapping[NodeId, Json]) -> list[Json]:
+def missing(
+    situation: Mapping[Slot, SlotAssignment], view: ClusterView, names: Naming, reports: Mapping[NodeId, Json]
+) -> list[Json]:
     """Return a status row for each unassigned or failing replica, with the reasons why nodes declined it."""
     found: list[Json] = []
     for slot, assignment in situation.items():
         if assignment.holder is not None and assignment.holder.state is not PromiseState.FAILING:
             continue
-        declined = refusals(slot, reports)
+        declined = refusals(slot, reports, len(view.alive))
         if assignment.holder is not None and assignment.holder.reason_code is ReasonCode.PAUSED:
             detail = f"the container gets no traffic until you run 'docker unpause' on {names(assignment.holder.node)}"
         elif assignment.holder is not None:
@@ -466,13 +468,15 @@ def data(state: State, names: Naming, reports: Mapping[NodeId, Json]) -> list[Js
     return found
 
 
-def refusals(slot: Slot, reports: Mapping[NodeId, Json]) -> dict[str, int]:
-    """Return how many nodes declined to run the replica ``slot``, grouped by reason."""
-    declined: dict[str, int] = {}
-    for member in reports.values():
-        for reason, count in dict(member.get("declined", {}).get(slot, {})).items():
-            declined[reason] = max(declined.get(reason, 0), count)
-    return declined
+def refusals(slot: Slot, reports: Mapping[NodeId, Json], alive_count: int) -> dict[str, int]:
+    """Return how many nodes declined to run the replica ``slot``, grouped by reason.
+
+    Two members may have different reasons for one node, so only the most complete report is used. Members up to 0.5
+    also count nodes that are gone, so a report with more than ``alive_count`` nodes is outdated.
+    """
+    counts = (dict(member.get("declined", {}).get(slot, {})) for member in reports.values())
+    current = (declined for declined in counts if sum(declined.values()) <= alive_count)
+    return max(current, key=lambda declined: sum(declined.values()), default={})
 
 
 def _reported_container(slot: Slot, node: NodeId, reports: Mapping[NodeId, Json]) -> Json:

@@ -19,10 +19,11 @@ released, so the address is stable for the lifetime of the deployment.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Collection, Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 from ipaddress import IPv4Network
 from itertools import chain, islice
+from types import MappingProxyType
 
 from gary.core.deployments.address_allocation import is_occupied
 from gary.core.deployments.address_keys import address_keys
@@ -47,19 +48,38 @@ from gary.spec import Service
 
 NETWORKS_SINCE = 2
 """The first document format that supports private networks."""
+ATTEMPTS_MAX = 8
+"""How many new ranges a node tries for a network before it gives up."""
+RETURNS_MAX = 4 * ATTEMPTS_MAX
+"""How often a node claims a network's stable range again. Higher, so that the hosts that try new ones give up first."""
+
+
+@dataclass(frozen=True, slots=True)
+class RangeHistory:
+    """What a node remembers of a network's ranges, so that conflicts cannot renumber the network forever.
+
+    ``stable``: the last range that worked on this host for a while. Since then, the node has claimed the new ranges in
+    ``tried``, and has claimed the stable one again ``returns`` times.
+    """
+
+    stable: IPv4Network | None = None
+    tried: tuple[IPv4Network, ...] = ()
+    returns: int = 0
 
 
 @dataclass(frozen=True, slots=True)
 class Claims:
     """The new IP ranges, subnets and addresses that a node must record in the document.
 
-    If ``subnets`` has any entry for a network, it lists all of the node's subnets in that network.
+    If ``subnets`` has any entry for a network, it lists all of the node's subnets in that network. ``released``: the
+    networks in which the node gives up all its subnets.
     """
 
     ranges: tuple[RangeClaim, ...] = ()
     virtuals: tuple[VirtualClaim, ...] = ()
     subnets: tuple[SubnetClaim, ...] = ()
     addresses: tuple[SlotAddress, ...] = ()
+    released: tuple[str, ...] = ()
 
 
 def claims(
@@ -69,12 +89,16 @@ def claims(
     occupied: Collection[IPv4Network],
     lacking: Collection[NodeId] = (),
     space: IPv4Network = SPACE,
+    histories: Mapping[str, RangeHistory] = MappingProxyType({}),
+    *,
+    has_containers: bool = True,
 ) -> Claims:
     """Return what this node must claim so that each of ``slots`` has an IP address in each of its networks.
 
     ``slots``: all slots that the node runs, is about to start or still has a container for. ``occupied``: ranges that
     this host uses for something else, such as other deployments. ``lacking``: members without private networks, which
-    claim nothing. ``space``: the pool for new ranges.
+    claim nothing. ``space``: the pool for new ranges. ``has_containers``: the deployment may have containers on this
+    host, so its networks must stay here despite a conflict.
     """
     if state.format < NETWORKS_SINCE or not state.networks:
         return Claims()
@@ -85,19 +109,27 @@ def claims(
     for network in state.networks:
         recorded = _recorded_offsets(state, view.node, network)
         connected = [slot for slot in order if recorded.get(slot) or _is_in(state, slot, network)]
-        others = (*occupied, *(addresses for name, addresses in ranges.items() if name != network))
-        # Other applications use a shared network too, so a conflict on one host must not renumber it.
-        may_move = bool(connected) and not state.is_network and state.allocation.layouts[network].chosen is None
-        present = ranges.get(network)
-        is_due = is_first if present is None else may_move and is_occupied(present, others)
-        range = _range(state, network, view.node, others, space) if is_due else None
+        taken, present = taken_ranges(ranges, network, occupied), ranges.get(network)
+        history, own = histories.get(network, RangeHistory()), _claimed_by(state, network, view.node)
+        is_here = present is not None and bool(connected or own)
+        has_conflict = is_here and is_movable(state, network) and is_occupied(ranges[network], taken)
+        range = next_range(state, network, taken, space, RangeHistory()) if present is None and is_first else None
+        if has_conflict:
+            range = next_range(state, network, taken, space, history) if connected else _stable(history, taken)
         if range is not None:
-            ranges[network] = range.addresses
+            ranges[network] = range
+            claim = RangeClaim(view.node, network, _turn(state, network), state.clock, range)
+            due = replace(due, ranges=(*due.ranges, claim))
+        if is_first:
+            due = replace(due, virtuals=(*due.virtuals, *_virtuals(state, network, view.node)))
+        if has_conflict and range is None and not has_containers and present != history.stable:
+            # A subnet would put the network on this host, where it would displace whatever has the range.
+            due = replace(due, released=(*due.released, network)) if own else due
+            continue
         subnets = _subnets(state, network, view, len(connected) or _forwards_ports(state, view, network, occupied))
-        due = Claims(
-            ranges=(*due.ranges, *([] if range is None else [range])),
-            virtuals=(*due.virtuals, *(_virtuals(state, network, view.node) if is_first else ())),
-            subnets=(*due.subnets, *(() if subnets == _claimed_by(state, network, view.node) else subnets)),
+        due = replace(
+            due,
+            subnets=(*due.subnets, *(() if subnets == own else subnets)),
             addresses=(*due.addresses, *_addresses(state, network, view.node, connected, subnets)),
         )
     return due
@@ -107,7 +139,7 @@ def record_claims(draft: Draft, due: Claims) -> None:
     """Add the ranges, subnets and addresses in ``due`` to ``draft``."""
     for range in due.ranges:
         draft.claim_range(range)
-    for network in dict.fromkeys(claim.network for claim in due.subnets):
+    for network in dict.fromkeys((*due.released, *(claim.network for claim in due.subnets))):
         draft.claim_subnets(network, [claim for claim in due.subnets if claim.network == network])
     for virtual in due.virtuals:
         draft.claim_virtual(virtual)
@@ -151,23 +183,52 @@ def ingress_network(state: State, view: ClusterView, service: Service) -> str:
 # Ranges
 
 
-def _range(
-    state: State, network: str, node: NodeId, occupied: Collection[IPv4Network], space: IPv4Network
-) -> RangeClaim | None:
-    """Return a claim on a free address range for the network, or None if no range is free."""
-    current = state.allocation.winning_ranges.get(network)
+def is_movable(state: State, network: str) -> bool:
+    """Whether a conflict on one host may renumber the network: it is not shared, and the spec sets no range for it."""
+    return not state.is_network and state.allocation.layouts[network].chosen is None
+
+
+def taken_ranges(
+    ranges: Mapping[str, IPv4Network], network: str, occupied: Collection[IPv4Network]
+) -> tuple[IPv4Network, ...]:
+    """Return what ``network`` must not overlap on this host: ``occupied``, and the deployment's other ``ranges``."""
+    return (*occupied, *(addresses for name, addresses in ranges.items() if name != network))
+
+
+def next_range(
+    state: State, network: str, taken: Collection[IPv4Network], space: IPv4Network, history: RangeHistory
+) -> IPv4Network | None:
+    """Return the range that this node would claim for the network, or None if none is free or the node has given up."""
+    if (stable := _stable(history, taken)) is not None or len(history.tried) >= ATTEMPTS_MAX:
+        return stable
     assert state.effective is not None
-    turn = 0 if current is None else current.turn + 1
-    ranges = _ranges(f"{state.effective.instance}/{network}/{turn}", space)
-    free = next((addresses for addresses in ranges if not is_occupied(addresses, occupied)), None)
-    return None if free is None else RangeClaim(node, network, turn, state.clock, free)
+    seed = f"{state.effective.instance}/{network}/{_turn(state, network)}"
+    ranges = _free_ranges(seed, space, (*taken, *history.tried))
+    return next((addresses for addresses in ranges if addresses != history.stable), None)
 
 
-def _ranges(seed: str, space: IPv4Network) -> Iterator[IPv4Network]:
-    """Yield every possible address range in ``space``, starting at a position derived from ``seed``."""
-    size, count = 1 << (space.max_prefixlen - RANGE_PREFIX), 1 << (RANGE_PREFIX - space.prefixlen)
-    first = int(space.network_address)
-    return (IPv4Network((first + number * size, RANGE_PREFIX)) for number in _rotated(_hash(seed), range(count)))
+def _stable(history: RangeHistory, taken: Collection[IPv4Network]) -> IPv4Network | None:
+    """Return the network's stable range if this node may claim it again. Its containers then keep their addresses."""
+    is_free = history.stable is not None and not is_occupied(history.stable, taken)
+    return history.stable if is_free and history.returns < RETURNS_MAX else None
+
+
+def _turn(state: State, network: str) -> int:
+    current = state.allocation.winning_ranges.get(network)
+    return 0 if current is None else current.turn + 1
+
+
+def _free_ranges(seed: str, space: IPv4Network, taken: Iterable[IPv4Network]) -> Iterator[IPv4Network]:
+    """Yield the ranges in ``space`` that overlap none of ``taken``, starting at a position derived from ``seed``."""
+    size = 1 << (space.max_prefixlen - RANGE_PREFIX)
+
+    def numbers(addresses: IPv4Network) -> range:
+        return range(int(addresses.network_address) // size, int(addresses.broadcast_address) // size + 1)
+
+    pool = numbers(space)
+    blocked = {number for other in taken if other.overlaps(space) for number in min(numbers(other), pool, key=len)}
+    free = (number for number in _rotated(_hash(seed), pool) if number not in blocked)
+    return (IPv4Network((number * size, RANGE_PREFIX)) for number in free)
 
 
 # Subnets

@@ -92,7 +92,7 @@ def reason_to_decline(id: DeploymentId, here: MemberNode, state: State, service:
     """Return why this host cannot run or connect a container of ``service``; empty if it can.
 
     ``is_bound``: the slot must run on this host. A network whose range conflicts with this host is then no obstacle,
-    because it gets a new range. The same applies if no other node suits the service.
+    because it gets a new range (see ``renumbering``). The same applies if no other node suits the service.
     """
     if objection := _objection(here, service):
         return objection

@@ -19,7 +19,7 @@ from functools import partial
 from gary import spec as specs
 from gary.core import stored_records
 from gary.core.cluster import NodeChange
-from gary.core.deployments.address_claims import NETWORKS_SINCE, claims, record_claims
+from gary.core.deployments.address_claims import NETWORKS_SINCE
 from gary.core.deployments.assignment import (
     SlotAssignment,
     current_assignments,
@@ -45,6 +45,7 @@ from gary.core.deployments.pending_deploy import PendingDeploy
 from gary.core.deployments.placement import Requirement, requirement
 from gary.core.deployments.reconciler import Containers
 from gary.core.deployments.removal import LOOK_AGAIN_S, Removal
+from gary.core.deployments.renumbering import Renumbering
 from gary.core.deployments.secret_propagation import SecretPropagation
 from gary.core.deployments.state import GONE, Move, Role, State
 from gary.core.deployments.stopping import NetworkState
@@ -86,9 +87,10 @@ class Deployment:
     ) -> None:
         self.id = id
         self.pending_deploy = pending_deploy
-        self.recruitment = Recruitment(id, here)
+        self._renumbering = Renumbering(id, here)
+        self.recruitment = Recruitment(id, here, self._renumbering, lambda: self.replication.is_awaited)
         self.slot_supervisor = SlotSupervisor(
-            id, here, lambda: self.replication.is_synced_with_all, Drains(self._announce)
+            id, here, lambda: self.replication.is_synced_with_all, Drains(self._announce), self._renumbering
         )
         self.replication = Replication(
             id, document, here, lambda: self.slot_supervisor.slots_here(self.state), now, is_restored=is_restored
@@ -266,13 +268,13 @@ class Deployment:
             draft.stay(sender)
         self._record_retained_data(draft)
         for slot in invitation.slots:
-            reason, room = self.slot_supervisor.consider(state, view, slot, room, len(accepted))
+            reason, room = self.slot_supervisor.consider(sender, state, view, slot, room, len(accepted), now)
             if reason is None:
                 accepted.append(slot)
                 self.slot_supervisor.claim(draft, state, view, slot)
             else:
                 declined.append((slot, reason))
-        self._claim_addresses(state, view, accepted, draft)
+        self._claim_addresses(state, view, accepted, draft, now)
         answer = Acceptance(invitation.id, self.id, tuple(accepted), tuple(declined))
         self._idle_since = None
         self.replication.cancel_leaving()
@@ -408,7 +410,7 @@ class Deployment:
         placement = self._recruit(state, view, draft, now, wake_up)
         for slot in placement.own:
             self.slot_supervisor.claim(draft, state, view, slot)
-        self._claim_addresses(state, view, placement.own, draft)
+        self._claim_addresses(state, view, placement.own, draft, now)
         self._write_and_invite(draft, placement, now)
         self._operate(containers, now, wake_up)
         self._consider_leaving(view, containers, now, wake_up)
@@ -446,7 +448,9 @@ class Deployment:
         for slot in recorded.keys() - present.keys():
             draft.disconnect(slot)
 
-    def _claim_addresses(self, state: State, view: ClusterView, promised: Sequence[Slot], draft: Draft) -> None:
+    def _claim_addresses(
+        self, state: State, view: ClusterView, promised: Sequence[Slot], draft: Draft, now: float
+    ) -> None:
         """Claim IP addresses for all slots on this node. ``promised``: the slots that are newly added in ``draft``."""
         networks = self._node.networks
         if not (networks.are_on and state.networks and self.replication.is_synced) or state.format < NETWORKS_SINCE:
@@ -455,9 +459,9 @@ class Deployment:
             return  # The claims of an expelled node never count, so it would keep making new ones.
         own_slots = {promise.slot for promise in state.promises_of(self._node.node)}
         shared_slots = (endpoint.slot for endpoint in networks.guests(self.id)) if state.is_network else ()
-        slots = own_slots.union(promised, self.slot_supervisor.slots_here(state), shared_slots)
-        lacking = networks.lacking(state.holders)
-        record_claims(draft, claims(state, view, slots, networks.occupied(self.id), lacking, networks.space))
+        present = self.slot_supervisor.slots_here(state)
+        slots = own_slots.union(promised, present, shared_slots)
+        self._renumbering.claim(state, view, slots, draft, now, has_containers=bool(present))
 
     def _recruit(self, state: State, view: ClusterView, draft: Draft, now: float, wake_up: WakeUp) -> Placement:
         """Look for nodes to run the unassigned slots, unless this node is expelled or cannot write to its disk."""

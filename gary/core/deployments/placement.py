@@ -244,7 +244,7 @@ class Vacancy:
 
     ``barred``: nodes that must not take it because it failed there. ``places``: the only allowed nodes, because its
     data is there; empty means any. ``group``: slots of one group go to the same node. ``unconnected``: why each listed
-    node cannot provide the slot's networks.
+    node cannot provide the slot's networks, or has declined an invitation to run it.
     """
 
     slot: Slot

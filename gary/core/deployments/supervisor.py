@@ -62,13 +62,14 @@ from gary.core.deployments.reconciler import (
     outcome,
     promised_container,
 )
+from gary.core.deployments.renumbering import Renumbering
 from gary.core.deployments.restart_backoff import RestartState, failed, observe, settles_at_s
 from gary.core.deployments.state import Promise, PromiseState, State
 from gary.core.deployments.traffic_targets import serves
 from gary.core.deployments.updates.choose_settings import restart_policy
 from gary.core.deployments.updates.replacements import wanted_fingerprint
 from gary.core.deployments.updates.slot_updater import SlotUpdater, is_replacement, with_update_delay
-from gary.identity import Claim, DeploymentId, Generation, Slot, service_of
+from gary.identity import Claim, DeploymentId, Generation, NodeId, Slot, service_of
 from gary.runtime.base import Container, ContainerState, Health
 from gary.spec import Service
 
@@ -81,13 +82,19 @@ class SlotSupervisor:
     """
 
     def __init__(
-        self, id: DeploymentId, here: MemberNode, is_synced_with_all: Callable[[], bool], drains: Drains
+        self,
+        id: DeploymentId,
+        here: MemberNode,
+        is_synced_with_all: Callable[[], bool],
+        drains: Drains,
+        renumbering: Renumbering,
     ) -> None:
         self.restart_states: dict[Slot, RestartState] = {}
         self._id = id
         self._node = here
         self._is_synced_with_all = is_synced_with_all
         self._drains = drains
+        self._renumbering = renumbering
         self._operations = ContainerOperations(id, here)
         self._updater = SlotUpdater(id, here, self._operations, self.restart_states)
         self._outages = Outages(here, is_synced_with_all)
@@ -112,9 +119,16 @@ class SlotSupervisor:
     # Accepting slots
 
     def consider(
-        self, state: State, view: ClusterView, slot: Slot, room: AvailableResources, taken: int
+        self,
+        sender: NodeId,
+        state: State,
+        view: ClusterView,
+        slot: Slot,
+        room: AvailableResources,
+        taken: int,
+        now: float,
     ) -> tuple[str | None, AvailableResources]:
-        """Decide whether this node accepts an invitation to run ``slot``.
+        """Decide whether this node accepts the invitation of ``sender`` to run ``slot``.
 
         Return the reason to decline (None to accept) and the remaining free capacity. ``taken``: how many slots of the
         same invitation were already accepted.
@@ -132,7 +146,7 @@ class SlotSupervisor:
             return f"the replica already runs on {self._node.cluster.display_name(assignment.holder.node)}", room
         if assignment.places and self._node.node not in assignment.places:
             return DATA_ELSEWHERE, room
-        if objection := reason_to_decline(self._id, self._node, state, service, is_bound=bool(assignment.places)):
+        if objection := self._renumbering.answer(sender, state, view, assignment, service, now):
             return objection, room
         limit = per_node_max(service)
         local_replicas = [p for p in state.promises_of(self._node.node) if state.service(p.slot) is service]
@@ -364,6 +378,10 @@ class SlotSupervisor:
         if objection := reason_to_decline(self._id, self._node, state, service, is_bound=True):
             promise_state = PromiseState.STARTING if needs_start else stated.state
             return replace(stated, state=promise_state, yielding=True, reason=objection)
+        if needs_start and (obstacle := self._renumbering.obstacle(state, service)):
+            if obstacle != promise.reason:
+                self._node.events.tell("network", obstacle, deployment=state.name, slot=promise.slot)
+            return replace(stated, state=PromiseState.STARTING, yielding=True, reason=obstacle)
         missing_content = self._node.supply.lack(self._id, service) if needs_start else None
         if missing_content is not None and missing_content.is_failing:
             return replace(

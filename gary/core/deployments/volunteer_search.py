@@ -3,11 +3,15 @@
 Every member sees the same unassigned slots, and no leader is elected. A rendezvous hash ranks the members. The first
 one asks for volunteers. Each of the others waits according to its rank, and acts only if slots are still unassigned.
 The slots of an unreachable node first wait for the failover delay (see ``failover_delay``).
+
+If no node can take a slot, those that declined it are asked once more, as a last resort (see ``renumbering``).
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+import random
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from gary import formats
@@ -19,7 +23,6 @@ from gary.core.deployments.assignment import (
     staying_members,
     witnesses_needed,
 )
-from gary.core.deployments.attachments import reason_to_decline
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.document import Draft
 from gary.core.deployments.failover_delay import FailoverDelay, Timeouts
@@ -40,6 +43,7 @@ from gary.core.deployments.placement import (
     sample,
     unsuitable,
 )
+from gary.core.deployments.renumbering import Renumbering
 from gary.core.deployments.state import PromiseState, State
 from gary.core.messages import Acceptance, CallForVolunteers, ContactAnswer, Invitation, Offer
 from gary.identity import WITNESS, DeploymentId, Generation, NodeId, Slot, rendezvous, service_of
@@ -51,6 +55,10 @@ BACKOFF_S_MIN = 0.5
 BACKOFF_S_MAX = 300.0
 FAILED_S = 300.0
 """For this long after a service has failed permanently on a node, that node is the last choice for its replicas."""
+SILENT_SEARCHES_MAX = 3
+"""How many searches wait for a node that does not reply, before those that declined a slot are asked again."""
+WITNESS_DELAY_S = (5.0, 20.0)
+"""The bounds of the extra wait before a lost witness is replaced, so that lost containers are replaced first."""
 WITNESSES = "witness"
 TOO_OLD = "the node's Gary version is too old to read the deployment"
 
@@ -67,9 +75,16 @@ class Placement:
 
 
 class Recruitment:
-    """Finds nodes for the unassigned slots of one deployment, and tracks the pending offers and invitations."""
+    """Finds nodes for the unassigned slots of one deployment, and tracks the pending offers and invitations.
 
-    def __init__(self, deployment: DeploymentId, here: MemberNode) -> None:
+    ``is_awaited()``: whether a command waits for other members to store a change.
+    """
+
+    def __init__(
+        self, deployment: DeploymentId, here: MemberNode, renumbering: Renumbering, is_awaited: Callable[[], bool]
+    ) -> None:
+        self._renumbering = renumbering
+        self._is_awaited = is_awaited
         self._deployment = deployment
         self._node = here
         self._waits = Timeouts().at(here.pace)
@@ -85,15 +100,19 @@ class Recruitment:
         self._attempts = 0
         """How many times in a row all nodes were asked and a slot stayed unassigned. This sets the retry backoff."""
         self._not_before = 0.0
+        self._is_answered = True
+        """Whether all nodes in ``_asked`` that got a request have replied."""
+        self._last_resort: set[Slot] = set()
+        """The slots that no node could take in the previous search, and that are now offered a second time."""
 
         self._invited_until: dict[NodeId, float] = {}
         """The deadline for each invited node's reply."""
         self._slots_invited: dict[Slot, tuple[NodeId, float]] = {}
         """The node that is invited to run each slot, and the deadline for its reply."""
         self._declined_offers: dict[Slot, dict[NodeId, str]] = {}
-        """For each slot, the reason why each node was not chosen to run it."""
+        """For each slot, the latest reason why each node was not chosen to run it, or has declined it."""
         self._declined_invitations: dict[Slot, dict[NodeId, str]] = {}
-        """For each slot, the reason that each invited node gave for declining it."""
+        """For each slot, the reason that each invited node gave for declining it. The node is not invited again yet."""
         self._failed_at_s: dict[tuple[Generation, NodeId, Slot], float] = {}
 
     # Incoming messages
@@ -113,6 +132,7 @@ class Recruitment:
             if self._slots_invited.get(slot, ("", 0.0))[0] == sender:
                 del self._slots_invited[slot]
             self._declined_invitations.setdefault(slot, {})[sender] = reason
+            self._declined_offers.setdefault(slot, {})[sender] = reason
 
     def received_contact_answer(self, sender: NodeId, answer: ContactAnswer, now: float) -> None:
         self._failover.received_contact_answer(sender, answer, now)
@@ -154,7 +174,7 @@ class Recruitment:
         for missing in dict.fromkeys(missing for _, missing in due):
             if missing and len(live_members(state, view)) > 1:
                 draft.call(missing)
-        vacancies = tuple(self._vacancy(state, view, slot) for slot, _ in due)
+        vacancies = tuple(self._vacancy(state, view, assignments[slot]) for slot, _ in due)
         call = self._open_call(state, view, vacancies, short, now)
         if call.is_answered:
             return self._close_call(state, view, assignments, draft, now), now
@@ -220,6 +240,7 @@ class Recruitment:
         for memory in (self._declined_offers, self._declined_invitations):
             for slot in [slot for slot in memory if slot not in needed]:
                 del memory[slot]
+        self._last_resort &= needed
         if not needed and self._call is None:
             self._attempts = 0
 
@@ -268,7 +289,15 @@ class Recruitment:
             return 0
         absent = [node for node in state.holders if node not in view.alive]
         latest = max(absent, key=self._node.cluster.missing_since, default="")
-        at = self._vacant_since.setdefault(WITNESSES, now) + self._failover.rank_delay_s(state, view, latest)
+        rank_delay_s = self._failover.rank_delay_s(state, view, latest)
+        at = self._vacant_since.setdefault(WITNESSES, now) + rank_delay_s
+        if latest and self._can_wait_for_witness(state, view, latest):
+            # All members draw the same delay, so they still act in the order of their ranks.
+            delay_s = self._node.pace * random.Random(self._deployment).uniform(*WITNESS_DELAY_S)
+            not_before = self._node.cluster.missing_since(latest) + delay_s + rank_delay_s
+            if now < not_before:
+                wake_up.by(not_before)
+                return 0
         if latest:
             at = max(at, self._failover.due_at(state, view, latest, now, wake_up))
         if at > now:
@@ -276,15 +305,21 @@ class Recruitment:
             return 0
         return short
 
-    def _vacancy(self, state: State, view: ClusterView, slot: Slot) -> Vacancy:
+    def _can_wait_for_witness(self, state: State, view: ClusterView, lost: NodeId) -> bool:
+        """Whether ``lost`` was only a witness, the document survives another loss, and no command waits for a copy."""
+        return not state.runs_on(lost) and len(staying_members(state, view)) > 1 and not self._is_awaited()
+
+    def _vacancy(self, state: State, view: ClusterView, assignment: SlotAssignment) -> Vacancy:
+        slot = assignment.slot
         service = state.service(slot)
         assert service is not None
         yielding = [p.node for p in live_promises(state, view, slot)]
-        barred = frozenset(yielding) | state.failed_at(slot) | frozenset(self._declined_invitations.get(slot, ()))
+        barred = frozenset(yielding) | state.failed_at(slot)
         where = places(state, view, slot)
         lacking = self._node.networks.lacking(view.alive) if needs_network(service) else ()
-        objections = dict.fromkeys(lacking, NO_NETWORKS)
-        if own := reason_to_decline(self._deployment, self._node, state, service, is_bound=bool(where)):
+        objections = dict.fromkeys(lacking, NO_NETWORKS) | self._declined_invitations.get(slot, {})
+        is_last_resort = slot in self._last_resort
+        if own := self._renumbering.reason_to_decline(state, view, assignment, service, is_last_resort=is_last_resort):
             objections[view.node] = own
         return Vacancy(slot, service, barred - where, where, group_of(state, slot), objections)
 
@@ -349,8 +384,9 @@ class Recruitment:
         call = self._call
         assert call is not None
         self._call = None
+        self._is_answered &= call.is_answered
         vacancies = [
-            self._vacancy(state, view, vacancy.slot)
+            self._vacancy(state, view, assignments[vacancy.slot])
             for vacancy in call.vacancies
             if vacancy.slot in assignments and assignments[vacancy.slot].is_needed
         ]
@@ -375,7 +411,8 @@ class Recruitment:
                 draft.invite(node)
             self._invited_until[node] = now + self._waits.invitation_wait_s
             self._slots_invited.update(dict.fromkeys(slots, (node, now + self._waits.invitation_wait_s)))
-        self._schedule_next_round(view, bool(distribution.declined) or len(spare) < short, now)
+        unplaced = [vacancy for vacancy in vacancies if vacancy.slot in distribution.declined]
+        self._schedule_next_round(view, unplaced, len(spare) < short, now)
         return Placement(tuple(own), invited)
 
     def _slots_by_node(self, state: State, view: ClusterView) -> dict[NodeId, list[Slot]]:
@@ -401,18 +438,35 @@ class Recruitment:
         failing = [(promise.node, promise.slot) for promise in state.promises if promise.state is PromiseState.FAILING]
         return {(node, service_of(slot)) for node, slot in (*failed, *failing)}
 
-    def _schedule_next_round(self, view: ClusterView, is_unsatisfied: bool, now: float) -> None:
-        """Schedule the next placement round: at once if some nodes were not asked yet, otherwise after a backoff."""
+    def _schedule_next_round(
+        self, view: ClusterView, unplaced: Sequence[Vacancy], lacks_witnesses: bool, now: float
+    ) -> None:
+        """Schedule the next placement round: at once if some nodes are still to be asked, otherwise after a backoff."""
+        is_unsatisfied = bool(unplaced) or lacks_witnesses
         has_more = any(node != view.node and node not in self._asked for node in view.alive)
         if is_unsatisfied and has_more:
             return
+        is_complete = self._is_answered or self._attempts >= SILENT_SEARCHES_MAX
         self._asked.clear()
-        self._rounds = 0
-        self._declined_invitations.clear()
+        self._rounds, self._is_answered = 0, True
+        if is_complete and self._begin_last_resort(view, unplaced):
+            return
         if is_unsatisfied:
             backoff = min(BACKOFF_S_MAX, BACKOFF_S_MIN * 2**self._attempts)
             self._attempts = min(self._attempts + 1, 20)
             self._not_before = now + backoff * self._node.rng.uniform(0.75, 1.25)
+
+    def _begin_last_resort(self, view: ClusterView, unplaced: Sequence[Vacancy]) -> bool:
+        """Let the nodes that declined ``unplaced`` be invited again. Return whether a second search is due now."""
+        is_due = False
+        for vacancy in unplaced:
+            has_declined = bool(self._declined_invitations.pop(vacancy.slot, None)) or view.node in vacancy.unconnected
+            if vacancy.slot in self._last_resort:
+                self._last_resort.remove(vacancy.slot)
+            elif has_declined:
+                self._last_resort.add(vacancy.slot)
+                is_due = True
+        return is_due
 
     def invitations(
         self,
@@ -436,14 +490,12 @@ class Recruitment:
         return messages
 
     def missing_report(self, slots: Iterable[Slot]) -> dict[Slot, dict[str, int]]:
-        """Return, for each slot that could not be placed, how many nodes declined it for each reason."""
+        """Return, for each slot that could not be placed, how many live nodes declined it for each reason."""
         report: dict[Slot, dict[str, int]] = {}
         for slot in slots:
-            counts: dict[str, int] = {}
-            for reason in {**self._declined_offers.get(slot, {}), **self._declined_invitations.get(slot, {})}.values():
-                counts[reason] = counts.get(reason, 0) + 1
-            if counts:
-                report[slot] = counts
+            reasons = self._declined_offers.get(slot, {})
+            if counts := Counter(reason for node, reason in reasons.items() if node in self._node.cluster.alive):
+                report[slot] = dict(counts)
         return report
 
 

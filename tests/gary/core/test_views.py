@@ -13,7 +13,7 @@ from gary.core.deployments.state import DocumentMember, Home, PromiseState, Role
 from gary.identity import NodeId
 from gary.runtime.base import Container, ContainerState, Labels, PublishedPort
 from gary.spec import Mount, MountType, Partition, RuntimeName
-from tests.gary.facts import G1, G2, A, B, C, D, E, members, promise, service, spec, state, view
+from tests.gary.facts import G1, G2, NODES, A, B, C, D, E, members, promise, service, spec, state, view
 
 STARTING, FAILING, WITHDRAWN = PromiseState.STARTING, PromiseState.FAILING, PromiseState.WITHDRAWN
 TWO = {G1: spec(service(replicas=2))}
@@ -121,16 +121,17 @@ def test_a_status_shows_surplus_promises_and_unassigned_slots() -> None:
     ]
 
 
-def test_a_missing_slot_shows_how_many_nodes_declined_and_why() -> None:
+def test_a_missing_slot_shows_why_nodes_declined_and_counts_each_node_once() -> None:
     reports = {
-        A: report(A, declined={"web/1": {"not enough memory": 2, "no docker runtime": 1}}),
-        B: report(B, declined={"web/1": {"not enough memory": 3}}),
+        A: report(A, declined={"web/1": {"not enough memory": 3}}),
+        B: report(B, declined={"web/1": {"not enough memory": 2, "no docker runtime": 2}}),
+        C: report(C, declined={"web/1": {"counted by an older member, with a node that is gone": 5}}),
     }
-    (slot,) = status_json.status(state(), view(), "id1", names, reports)["missing"]
+    (slot,) = status_json.status(state(), view(A, NODES[:4]), "id1", names, reports)["missing"]
     assert slot == {
         "slot": "web/1",
         "asked": 4,
-        "declined": {"not enough memory": 3, "no docker runtime": 1},
+        "declined": {"not enough memory": 2, "no docker runtime": 2},
         "detail": "no node can run the replica",
     }
 
