@@ -2,22 +2,29 @@
 
 from __future__ import annotations
 
+import cProfile
 from collections import Counter
+from contextlib import contextmanager
 from dataclasses import replace
 
 import pytest
 
+from gary.core import shared_networks
 from gary.core.deployments.deployment import Deployment
 from gary.core.network_cache import NetworkCache, NetworkPart, combined_networks
 from gary.core.networking import Networking
-from gary.runtime.memory import DEFAULT_CAPACITY
-from gary.spec import Resources, Service, Spec
+from gary.core.outbox import Outbox
+from gary.runtime.memory import DEFAULT_CAPACITY, MemoryEngine
+from gary.spec import DEFAULT_NETWORK, Condition, Dependency, Network, Resources, Service, Spec
 from simulations.cluster import Cluster
 from simulations.run import Run
 from simulations.scenarios.library import Overrides, find
 from tests.simulations.support import app, cluster_of, per_host, runs, settled
 
 pytestmark = pytest.mark.long
+
+NETWORK = Spec("edge", (), networks=(Network(DEFAULT_NETWORK),))
+SHARED = (Network("proxy", external_name="edge"),)
 
 
 def cluster_with(*cpus):
@@ -56,44 +63,190 @@ def test_applications_deployed_on_one_host_spread_in_proportion_to_the_cpus():
     assert running(cluster.hosts, cluster) == [8, 8, 16]
 
 
-def healing_work(applications, monkeypatch):
-    """Return the evaluations and the computed network configurations per container that fails over."""
-    cluster = cluster_of(4, 1, has_private_networks=True)
-    for number in range(applications):
-        spec = Spec(f"app{number}", (Service("web", image="img"), Service("db", image="img")))
-        cluster.deploy(cluster.hosts[number % 4], spec)
-        cluster.run(0.3)
-    cluster.run(15.0)
-    *survivors, victim = cluster.hosts
-    (lost,), work = running([victim], cluster), Counter()
+# Counts of work
+
+COUNTED = {
+    "evaluations": (Deployment, "evaluate"),
+    "messages": (Outbox, "send"),
+    "networks": (NetworkPart, "__init__"),
+    "endpoint lists": (shared_networks, "guests"),
+    "starts": (MemoryEngine, "start"),
+    "stops": (MemoryEngine, "stop"),
+}
+GROWTH_MAX = 1.3
+
+
+@contextmanager
+def counting(work):
+    """Add the calls of each function in ``COUNTED`` to ``work``."""
 
     def counted(real, name):
-        return lambda *arguments: work.update([name]) or real(*arguments)
+        return lambda *arguments, **keywords: work.update([name]) or real(*arguments, **keywords)
 
-    with monkeypatch.context() as patch:
-        patch.setattr(Deployment, "evaluate", counted(Deployment.evaluate, "evaluations"))
-        patch.setattr(NetworkPart, "__init__", counted(NetworkPart.__init__, "networks"))
-        cluster.kill(victim)
-        assert cluster.run_until(lambda: sum(running(survivors, cluster)) == 2 * applications, 30.0, 0.5)
+    with pytest.MonkeyPatch.context() as patch:
+        for name, (owner, attribute) in COUNTED.items():
+            patch.setattr(owner, attribute, counted(getattr(owner, attribute), name))
+        yield
+
+
+def work_per_container(containers, action):
+    work = Counter()
+    with counting(work):
+        action()
+    return {name: work[name] / containers for name in COUNTED}
+
+
+def grown(few, many):
+    """Return the counts that are clearly higher at the larger size."""
+    return {name: (few[name], many[name]) for name in few if many[name] > GROWTH_MAX * few[name]}
+
+
+def wait_for(cluster, containers):
+    assert cluster.run_until(lambda: sum(running(cluster.hosts, cluster)) == containers, 30.0, 0.5)
+    cluster.run(5.0)
+    assert sum(running(cluster.hosts, cluster)) == containers
+
+
+def host_loss_work(cluster):
+    """Cut the power of one host, and return the work per container that fails over."""
+    counts = running(cluster.hosts, cluster)
+
+    def lose():
+        cluster.kill(cluster.hosts[-1])
+        wait_for(cluster, sum(counts))
+
+    return work_per_container(counts[-1], lose)
+
+
+def deploy_applications(cluster, count, shared=()):
+    """Deploy ``count`` applications with two containers each. One of the two is also in the ``shared`` networks."""
+    web = Service("web", image="img", networks=(DEFAULT_NETWORK, *(network.name for network in shared)))
+    for number in range(count):
+        spec = Spec(f"app{number}", (web, Service("db", image="img")), networks=shared)
+        assert cluster.deploy(cluster.hosts[number % 4], spec).error is None
+        cluster.run(0.3)
+    wait_for(cluster, 2 * count)
+
+
+def independent_work(applications):
+    """Return the work per container for each of several events in a cluster of independent applications."""
+    cluster, containers = cluster_of(4, 1, has_private_networks=True), 2 * applications
+
+    def restart_agent():
+        cluster.restart(cluster.hosts[1])
+        cluster.run(15.0)
+
+    def reboot():
+        for host in cluster.hosts:
+            cluster.kill(host)
         cluster.run(5.0)
-    return {name: count / lost for name, count in work.items()}
+        for host in cluster.hosts:
+            cluster.start(host)
+        wait_for(cluster, containers)
+
+    return {
+        "deploy": work_per_container(containers, lambda: deploy_applications(cluster, applications)),
+        "agent restart": work_per_container(containers, restart_agent),
+        "reboot": work_per_container(containers, reboot),
+        "host loss": host_loss_work(cluster),
+    }
 
 
-def test_the_work_per_healed_container_does_not_grow_with_the_number_of_applications(monkeypatch):
-    few, many = healing_work(8, monkeypatch), healing_work(40, monkeypatch)
-    assert many["evaluations"] < 1.3 * few["evaluations"]
-    assert many["networks"] < 1.3 * few["networks"]
+@pytest.fixture(scope="module")
+def independent():
+    return independent_work(4), independent_work(16)
 
 
-def test_cached_networks_always_equal_freshly_computed_ones(monkeypatch):
-    real, compared = Networking.networks, []
+@pytest.mark.parametrize("event", ["deploy", "agent restart", "reboot", "host loss"])
+def test_the_work_per_container_does_not_grow_with_the_number_of_applications(independent, event):
+    few, many = independent
+    assert grown(few[event], many[event]) == {}
+
+
+@pytest.mark.parametrize(("event", "starts"), [("deploy", 1), ("agent restart", 0), ("reboot", 1), ("host loss", 1)])
+def test_no_container_of_many_applications_is_stopped_or_started_twice(independent, event, starts):
+    _, many = independent
+    assert (many[event]["starts"], many[event]["stops"]) == (starts, 0)
+
+
+def cluster_with_shared_network():
+    cluster = cluster_of(4, 1, has_private_networks=True)
+    cluster.deploy(cluster.hosts[0], NETWORK)
+    cluster.run(2.0)
+    return cluster
+
+
+def shared_work(applications):
+    cluster = cluster_with_shared_network()
+    deploy = work_per_container(2 * applications, lambda: deploy_applications(cluster, applications, SHARED))
+    return deploy, host_loss_work(cluster)
+
+
+def test_the_work_per_container_does_not_grow_with_the_number_of_applications_in_a_shared_network():
+    assert list(map(grown, shared_work(4), shared_work(12))) == [{}, {}]
+
+
+def replica_work(replicas):
+    """Return the work of one application whose ``web`` replicas depend on as many ``db`` replicas.
+
+    An evaluation reads all slots once. So ``calls`` is the number of function calls per evaluation and replica.
+    """
+    cluster = cluster_of(4, 1, has_private_networks=True)
+    db = Service("db", image="img", replicas=replicas // 2)
+    web = replace(db, name="web", depends_on=(Dependency("db", Condition.HEALTHY),))
+
+    def deploy():
+        cluster.deploy(cluster.hosts[0], Spec("shop", (db, web)))
+        wait_for(cluster, replicas)
+
+    def update_two():
+        old = cluster.started().keys()
+        cluster.deploy(cluster.hosts[0], Spec("shop", (replace(db, image="img:2"), web)))
+        assert cluster.run_until(lambda: len(old - cluster.started().keys()) == 2, 30.0)
+
+    work = {"deploy": work_per_container(replicas, deploy), "host loss": host_loss_work(cluster)}
+    with cProfile.Profile() as profile:
+        update = work["update"] = work_per_container(2, update_two)
+    update["calls"] = sum(entry.callcount for entry in profile.getstats()) / (2 * update["evaluations"] * replicas)
+    return work
+
+
+def test_the_work_per_container_does_not_grow_with_the_number_of_replicas():
+    few, many = replica_work(24), replica_work(72)
+    assert {event: grown(few[event], many[event]) for event in few} == {event: {} for event in few}
+    assert many["update"]["calls"] < few["update"]["calls"]
+
+
+# Caches
+
+
+@pytest.fixture
+def compared(monkeypatch):
+    """Record each network configuration that an agent computes, together with one computed without caches."""
+    real, pairs = Networking.networks, []
 
     def networks(self):
         fresh = NetworkCache(self._swim.node, self._cluster, self._deployments, self._shared.of)
-        compared.append((real(self), combined_networks(fresh.parts().values())))
-        return compared[-1][0]
+        pairs.append((real(self), combined_networks(fresh.parts().values())))
+        return pairs[-1][0]
 
     monkeypatch.setattr(Networking, "networks", networks)
+    return pairs
+
+
+def test_cached_networks_always_equal_freshly_computed_ones(compared):
     assert Run(Overrides(seed=1).apply(find("bad-day"))).run_to_completion().findings == []
     assert sum(bool(cached) for cached, _ in compared) > 100
+    assert [cached for cached, fresh in compared if cached != fresh] == []
+
+
+def test_cached_shared_networks_always_equal_freshly_computed_ones(compared):
+    cluster = cluster_with_shared_network()
+    deploy_applications(cluster, 2, SHARED)
+    # This ``db`` takes a name that the other applications use in their own networks.
+    db = Service("db", image="img", networks=("proxy",), replicas=2)
+    cluster.deploy(cluster.hosts[0], Spec("other", (db,), networks=SHARED))
+    wait_for(cluster, 6)
+    host_loss_work(cluster)
+    assert sum(bool(cached) for cached, _ in compared) > 50
     assert [cached for cached, fresh in compared if cached != fresh] == []

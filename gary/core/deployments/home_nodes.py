@@ -100,6 +100,8 @@ def reserved_for(state: State, view: ClusterView, slot: Slot) -> frozenset[NodeI
 
 def places(state: State, view: ClusterView, slot: Slot) -> frozenset[NodeId]:
     """Return the only nodes, up or down, on which ``slot`` may start because of its data. Empty means any node."""
+    if not uses_data(state, slot):
+        return frozenset()
     if view.owners and _may_have_data(state, slot):
         return view.owners
     home = home_of(state, slot)
