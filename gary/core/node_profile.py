@@ -1,6 +1,7 @@
 """Encode and decode the profile that each node publishes to the cluster: its name, key and free capacity.
 
-Capacities are rounded so that the profile rarely changes. Placement gets exact values from offers.
+Memory and container counts are rounded so that the profile rarely changes. CPUs are exact, because only a service with
+a reservation changes them. Placement gets exact values from offers.
 """
 
 from __future__ import annotations
@@ -19,11 +20,23 @@ from gary.identity import DeploymentId
 
 MEMORY_STEP_BYTES = 256 * 1024 * 1024
 CPU_STEP = 0.5
+"""Gary 0.5 and earlier round their free CPUs down to a multiple of this."""
+CPU_DIGITS = 6
+"""Sums of CPUs are rounded to this many decimal places, which removes floating-point errors."""
 EXACT_CONTAINERS = 8
 PROTOCOL = 1
 _PROFILES_REMEMBERED_MAX = 2048
 _DEFAULTS: tuple[Any, ...] = (formats.FIRST, formats.FIRST, (), 0, 0)
 """Defaults for the fields that older Gary versions do not send."""
+
+
+@dataclass(frozen=True, slots=True)
+class Amounts:
+    """An amount of each resource that a node limits."""
+
+    containers: int = 0
+    cpus: float = 0.0
+    memory_bytes: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,6 +72,29 @@ class Profile:
     tunnel_port: int = 0
     host_epoch: int = 0
 
+    def total(self) -> Amounts:
+        return Amounts(self.containers_max, self.cpus, self.memory_bytes)
+
+    def used(self) -> Amounts:
+        """Return the node's containers, and the CPUs and memory that they reserve.
+
+        In a decoded profile, the containers may be too few, and the memory too high by less than ``MEMORY_STEP_BYTES``.
+        """
+        room = self.room
+        free_containers_max = room.free_containers + _count_step(room.free_containers) - 1
+        # While no engine responds, a node subtracts its reservations from a capacity of zero.
+        cpus, memory_bytes = (self.cpus, self.memory_bytes) if room.runtimes else (0.0, 0)
+        return Amounts(
+            max(self.containers, self.containers_max - free_containers_max),
+            max(0.0, round(cpus - room.free_cpus, CPU_DIGITS)),
+            max(0, memory_bytes - room.free_memory_bytes),
+        )
+
+    def used_at_least(self) -> Amounts:
+        """Return ``used`` of a decoded profile without the memory that rounding may have added."""
+        used = self.used()
+        return replace(used, memory_bytes=max(0, used.memory_bytes - MEMORY_STEP_BYTES))
+
 
 def encode_profile(profile: Profile) -> bytes:
     optional = [list(map(bytes.fromhex, profile.keeps)), profile.tunnel_port, profile.host_epoch]
@@ -69,7 +105,7 @@ def encode_profile(profile: Profile) -> bytes:
             profile.protocol,
             profile.name,
             profile.key,
-            encode_resources(_rounded(profile.room)),
+            encode_resources(_rounded(profile)),
             profile.cpus,
             profile.memory_bytes,
             _round_count(profile.containers),
@@ -123,11 +159,16 @@ def _port(value: int) -> int:
     return int(value)
 
 
-def _rounded(room: AvailableResources) -> AvailableResources:
+def _rounded(profile: Profile) -> AvailableResources:
+    """Return the free resources to publish. The reserved memory is rounded up, so round reservations stay exact."""
+    room, reserved = profile.room, profile.used().memory_bytes
+    added = -reserved % MEMORY_STEP_BYTES if reserved > MEMORY_STEP_BYTES else 0
+    if room.free_memory_bytes >= 0:
+        added = min(added, room.free_memory_bytes)
     return replace(
         room,
-        free_cpus=room.free_cpus // CPU_STEP * CPU_STEP,
-        free_memory_bytes=room.free_memory_bytes // MEMORY_STEP_BYTES * MEMORY_STEP_BYTES,
+        free_cpus=round(room.free_cpus, CPU_DIGITS),
+        free_memory_bytes=room.free_memory_bytes - added,
         free_containers=_round_count(room.free_containers),
         ports=frozenset(),
     )
@@ -135,7 +176,8 @@ def _rounded(room: AvailableResources) -> AvailableResources:
 
 def _round_count(count: int) -> int:
     """Round ``count`` down so that it rarely changes: exact while small, then in steps of up to a quarter."""
-    if count <= EXACT_CONTAINERS:
-        return count
-    step = 1 << (count.bit_length() - 3)
-    return count // step * step
+    return count - count % _count_step(count)
+
+
+def _count_step(count: int) -> int:
+    return 1 if count < EXACT_CONTAINERS else 1 << (count.bit_length() - 3)

@@ -148,8 +148,8 @@ def test_nodes_shows_the_platform_policy_and_gpus_of_each_node() -> None:
     answer = cluster.answer(cluster.hosts[0], "nodes")
     assert [node["platform"] for node in answer["nodes"]] == ["linux/amd64", "linux/amd64", "linux/arm64"]
     assert shown(nodes_table(answer)).splitlines()[-2:] == [
-        "n1: linux/amd64; declines bind-mounts outside /srv, privileged",
-        "n2: linux/arm64; has GPUs",
+        "n1: linux/amd64; declines bind-mounts outside /srv, privileged; no private networks",
+        "n2: linux/arm64; has GPUs; no private networks",
     ]
 
 

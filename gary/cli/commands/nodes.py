@@ -29,6 +29,17 @@ def nodes(context: typer.Context, as_json: AsJson = False) -> None:
       expelled  the node was removed with 'gary expel'
 
     'missed by N' means that N nodes report that they cannot reach the node.
+    'draining' means that the node accepts no new replicas.
+
+    A node declines a replica that would exceed one of its limits:
+
+      \b
+      CONTAINERS  its containers, and its containers_max setting
+      CPUS        the CPUs that its containers reserve, and the host's CPUs
+      MEMORY      the memory that its containers reserve, and the host's memory
+
+    A container without reservations counts as 32 MiB and no CPU. The containers and memory of other nodes are rounded.
+    Lines below the table show what else restricts a node.
     """
     answer = client(context).call("nodes")
     if as_json:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Sequence, Set
 from typing import TYPE_CHECKING
 
 from rich.console import Group, RenderableType
@@ -11,45 +11,78 @@ from rich.text import Text
 from gary.cli.output.cells import DIM, as_mapping, as_strings, cell, node_label, ratio, rows_of, short_id, styled_state
 from gary.cli.output.sizes import format_size
 from gary.cli.output.tables import TextTable
+from gary.core.commands.node_names import listed
 
 if TYPE_CHECKING:
     from gary.cli.client import Answer
 
 
+_GIB = 1024**3
+_LEGEND = "CPUS and MEMORY are reserved/total; a container reserves 32 MiB by default."
+
+
 def nodes_table(answer: Answer) -> RenderableType:
+    nodes = rows_of(answer, "nodes")
     table = TextTable(
         *("NAME", "STATUS", "ADDRESS", "CONTAINERS", "CPUS", "MEMORY", "RUNTIMES", "LABELS", "NODE"),
         prose=("LABELS",),
-        spare=("NODE", "RUNTIMES", "LABELS", "CPUS", "MEMORY", "CONTAINERS"),
+        spare=("NODE", "RUNTIMES", "LABELS", "ADDRESS", "CPUS", "MEMORY", "CONTAINERS"),
     )
-    for node in rows_of(answer, "nodes"):
-        status = styled_state(node.get("status"))
-        if node.get("status") == "alive" and node.get("accepting") is False:
-            status.append(", not accepting containers", DIM)
-        missed_by = len(list(as_strings(node.get("missed_by"))))
-        if missed_by:
-            status.append(f", missed by {missed_by}", DIM)
+    for node in nodes:
         table.add(
             node_label(node),
-            status,
+            _status(node),
             cell(node.get("address")),
             ratio(node.get("containers"), node.get("containers_max")),
-            cell(node.get("cpus")),
-            format_size(node.get("memory_bytes")),
+            ratio(node["cpus_reserved"], node.get("cpus")) if "cpus_reserved" in node else cell(node.get("cpus")),
+            _memory(node.get("memory_reserved_bytes"), node.get("memory_bytes")),
             ", ".join(as_strings(node.get("runtimes"))),
             ", ".join(f"{key}={value}" for key, value in sorted(as_mapping(node.get("labels")).items())),
             short_id(node.get("node")),
         )
-    lines = _capability_lines(rows_of(answer, "nodes"))
-    return Group(table, "", *map(Text, lines)) if lines else table
+    legend = [Text(_LEGEND, DIM)] if any("cpus_reserved" in node for node in nodes) else []
+    lines = _capability_lines(nodes)
+    return Group(table, *legend, *([""] if lines else []), *map(Text, lines))
+
+
+def _is_described(node: Answer) -> bool:
+    """Whether the node is live and its profile has arrived. Otherwise its fields are outdated or empty."""
+    return node.get("status") in ("alive", "suspect") and any(map(node.get, ("containers_max", "cpus", "accepting")))
+
+
+def _status(node: Answer) -> Text:
+    status = styled_state(node.get("status"))
+    if _is_described(node) and node.get("accepting") is False:
+        status.append(", draining", DIM)
+    if missed_by := len(list(as_strings(node.get("missed_by")))):
+        status.append(f", missed by {missed_by}", DIM)
+    return status
+
+
+def _memory(reserved: object, total: object) -> str:
+    """Format memory such as ``0.25/7.75 GiB``. Gary 0.5 and earlier report only the total."""
+    if not isinstance(reserved, int) or not isinstance(total, int):
+        return format_size(total)
+    return "/".join(f"{round(size / _GIB, 2 if size < 10 * _GIB else 1):g}" for size in (reserved, total)) + " GiB"
+
+
+def _obstacles(node: Answer, cluster_runtimes: Set[str]) -> list[str]:
+    """Return the reasons, apart from its limits and its policy, why a live node declines some replicas."""
+    runtimes, ports = set(as_strings(node.get("runtimes"))), list(as_strings(node.get("host_ports")))
+    found = (
+        [f"no {name} runtime" for name in sorted(cluster_runtimes - runtimes)] if runtimes else ["no engine responds"]
+    )
+    found += ["no private networks"] if node.get("private_networks") is False else []
+    return found + ([f"host ports in use: {listed(ports)}"] if ports else [])
 
 
 def _capability_lines(nodes: Sequence[Answer]) -> list[str]:
-    """Return the lines below the table that list each node's platform, emulation, GPUs and declined features.
+    """Return the lines below the table that list each node's platform, emulation, GPUs, and what it declines or lacks.
 
     Nodes with the same capabilities share a line. The platform is shown only if the cluster has several.
     """
     is_mixed = len({cell(node["platform"]) for node in nodes if node.get("platform")}) > 1
+    runtimes = {name for node in nodes for name in as_strings(node.get("runtimes"))}
     names_by_capabilities: dict[str, list[str]] = {}
     for node in nodes:
         directories = ", ".join(as_strings(node.get("bind_dirs")))
@@ -61,6 +94,7 @@ def _capability_lines(nodes: Sequence[Answer]) -> list[str]:
         capabilities += [f"emulates {platform}" for platform in as_strings(node.get("emulates"))]
         capabilities += ["has GPUs"] if node.get("gpus") else []
         capabilities += [f"declines {', '.join(declined)}"] if declined else []
+        capabilities += _obstacles(node, runtimes) if _is_described(node) else []
         if capabilities:
             names_by_capabilities.setdefault("; ".join(capabilities), []).append(cell(node.get("name")))
     return [f"{', '.join(names)}: {capabilities}" for capabilities, names in names_by_capabilities.items()]

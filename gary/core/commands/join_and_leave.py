@@ -13,7 +13,7 @@ from gary.core.commands.scatter_gather import gather
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.placement import AvailableResources
 from gary.core.deployments.state import Promise
-from gary.core.node_profile import PROTOCOL
+from gary.core.node_profile import PROTOCOL, Amounts
 from gary.core.rpc import Responder
 from gary.core.trust import tokens
 from gary.core.trust.tokens import BadToken, Token
@@ -59,6 +59,7 @@ class ClusterCommands:
         here = self._node
         profile = here.cluster.profile(member.node)
         room = None if profile is None else profile.room
+        used = Amounts() if profile is None else profile.used()
         advertisement = here.swim.advertisement(member.node)
         evidence = here.swim.evidence(member.node)
         missed_by = () if evidence is None else evidence.observers
@@ -74,8 +75,12 @@ class ClusterCommands:
             "runtimes": [] if room is None else list(room.runtimes),
             "cpus": 0.0 if profile is None else profile.cpus,
             "memory_bytes": 0 if profile is None else profile.memory_bytes,
-            "containers": 0 if profile is None else profile.containers,
+            "containers": used.containers,
             "containers_max": 0 if profile is None else profile.containers_max,
+            "cpus_reserved": used.cpus,
+            "memory_reserved_bytes": used.memory_bytes,
+            "private_networks": profile is not None and profile.tunnel_port > 0,
+            "host_ports": [] if room is None else [f"{port}/{protocol}" for port, protocol in sorted(room.ports)],
             "deployments": 0 if advertisement is None else len(advertisement.names),
             **_capabilities(room or AvailableResources(member.node)),
         }

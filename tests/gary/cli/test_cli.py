@@ -54,7 +54,8 @@ ANSWERS: dict[str, dict[str, object]] = {
         "nodes": [
             {"node": "a" * 32, "name": "node-a", "address": "10.0.0.1:7946", "status": "alive", "self": True}
             | {"accepting": True, "labels": {"zone": "z1"}, "runtimes": ["docker"], "cpus": 2.0}
-            | {"memory_bytes": 8 << 30, "containers": 3, "containers_max": 100, "deployments": 1},
+            | {"memory_bytes": 8 << 30, "containers": 3, "containers_max": 100, "deployments": 1}
+            | {"cpus_reserved": 0.5, "memory_reserved_bytes": 96 << 20, "private_networks": True, "host_ports": []},
         ]
     },
     "ps": {
@@ -175,7 +176,8 @@ def _rendered_lines(renderable: RenderableType, width: int) -> list[str]:
 
 
 def _node(name: str, **more: object) -> dict[str, object]:
-    capacity = {"containers": 3, "containers_max": 100, "cpus": 2.0, "memory_bytes": 8 << 30}
+    """Return a node as Gary 0.5 describes it, with the fields in ``more``."""
+    capacity = {"containers": 3, "containers_max": 100, "cpus": 2.0, "memory_bytes": 8 << 30, "runtimes": ["docker"]}
     return (
         {"node": "a" * 32, "name": name, "address": "10.0.0.1:7946", "status": "alive", "accepting": True}
         | capacity
@@ -183,17 +185,41 @@ def _node(name: str, **more: object) -> dict[str, object]:
     )
 
 
-def test_nodes_take_one_line_each_in_a_terminal_of_80_columns() -> None:
+def test_nodes_shows_why_a_node_may_decline_in_a_terminal_of_80_columns() -> None:
+    used = {"cpus_reserved": 0.25, "memory_reserved_bytes": 96 << 20, "private_networks": True}
+    nodes = [
+        _node("database-1", **used, self=True, host_ports=["80/tcp"]),
+        _node("database-2", **used, accepting=False, runtimes=["process"]),
+        _node("database-3", **used | {"private_networks": False}, runtimes=[]),
+        _node("database-4", **used, status="dead", runtimes=[], accepting=False),
+    ]
+    assert _rendered_lines(nodes_table({"nodes": nodes}), 80) == [
+        "NAME                     STATUS            CONTAINERS   CPUS     MEMORY",
+        "───────────────────────────────────────────────────────────────────────────",
+        "database-1 (this node)   alive             3/100        0.25/2   0.09/8 GiB",
+        "database-2               alive, draining   3/100        0.25/2   0.09/8 GiB",
+        "database-3               alive             3/100        0.25/2   0.09/8 GiB",
+        "database-4               dead              3/100        0.25/2   0.09/8 GiB",
+        "(terminal too narrow for ADDRESS, RUNTIMES, LABELS, NODE)",
+        "CPUS and MEMORY are reserved/total; a container reserves 32 MiB by default.",
+        "",
+        "database-1: no process runtime; host ports in use: 80/tcp",
+        "database-2: no docker runtime",
+        "database-3: no engine responds; no private networks",
+    ]
+
+
+def test_nodes_from_an_older_agent_take_one_line_each_in_a_terminal_of_80_columns() -> None:
     dead = _node("database-2", status="dead", address="192.168.100.102:7946", missed_by=["a", "b", "c"])
     expelled = {"node": "e" * 32, "name": "old", "status": "expelled"}
     answer = {"nodes": [_node("database-1", self=True), dead, expelled]}
     assert _rendered_lines(nodes_table(answer), 80) == [
-        "NAME                     STATUS              ADDRESS                CONTAINERS",
-        "──────────────────────────────────────────────────────────────────────────────",
-        "database-1 (this node)   alive               10.0.0.1:7946          3/100",
-        "database-2               dead, missed by 3   192.168.100.102:7946   3/100",
+        "NAME                     STATUS              CONTAINERS   CPUS   MEMORY   LABELS",
+        "────────────────────────────────────────────────────────────────────────────────",
+        "database-1 (this node)   alive               3/100        2      8 GiB",
+        "database-2               dead, missed by 3   3/100        2      8 GiB",
         "old                      expelled",
-        "(terminal too narrow for CPUS, MEMORY, RUNTIMES, LABELS, NODE)",
+        "(terminal too narrow for ADDRESS, RUNTIMES, NODE)",
     ]
     assert "NODE" in _rendered_lines(nodes_table(answer), 200)[0]
 

@@ -184,7 +184,7 @@ PROFILE = Profile("host-a", KEY, room(A, free_cpus=3.7, free_containers=99), 4.0
 def test_a_profile_is_read_back_with_rounded_resources() -> None:
     read_back = decode_profile(encode_profile(PROFILE))
     assert read_back is not None
-    assert (read_back.name, read_back.room.free_cpus, read_back.room.free_containers) == ("host-a", 3.5, 96)
+    assert (read_back.name, read_back.room.free_cpus, read_back.room.free_containers) == ("host-a", 3.7, 96)
     assert encode_profile(read_back) == encode_profile(PROFILE)
 
 
