@@ -11,6 +11,7 @@ import pytest
 from gary.core.commands.doctor.examination import DIALS_MAX
 from gary.core.effects import Effect, RequestIo
 from gary.core.io_requests import Dial
+from gary.spec import Port, Resources
 from gary.storage.base import Write
 from simulations.cluster import Cluster
 from simulations.host import Host
@@ -19,7 +20,7 @@ from tests.simulations.support import SEEDS, app, cluster_of, settled
 seeds = pytest.mark.parametrize("seed", SEEDS)
 CHECKS = (
     *("disk", "privacy", "clock", "versions", "upgrade", "certificate", "roots", "expulsions"),
-    *("address", "members", "health"),
+    *("address", "members", "capacity", "health"),
 )
 
 
@@ -74,6 +75,40 @@ def test_a_host_that_is_down_is_listed_and_one_that_left_is_not() -> None:
     cluster.run(10.0)
     verdict, message = verdicts(cluster, cluster.hosts[0])["members"]
     assert (verdict, "n2" in message, "n3" in message) == ("warning", True, False)
+
+
+def test_a_cluster_that_has_no_room_for_the_loss_of_a_host_gets_a_warning() -> None:
+    cluster = Cluster(0, seed=1)
+    first, second, third = (cluster.add(containers_max=4) for _ in range(3))
+    cluster.form()
+    settled(cluster, app(6, resources=Resources(reserve_cpus=0.1)))
+    shown: Any = cluster.answer(first, "nodes")["nodes"]
+    uses = [(node["containers"], node["cpus_reserved"], node["memory_reserved_bytes"]) for node in shown]
+    assert uses == [(2, 0.2, 64 << 20)] * 3
+    assert verdicts(cluster, first)["capacity"][0] == "ok"
+
+    cluster.kill(third)
+    cluster.run(20.0)
+    lack = "if n0 is lost, the other nodes need room for at least 2 more containers"
+    for host in (first, second):
+        assert verdicts(cluster, host)["capacity"] == ("warning", f"{lack}; the loss of n1 would not fit either")
+
+
+@pytest.mark.parametrize("cause", ["draining", "engine down"])
+def test_a_node_that_accepts_no_replicas_offers_no_room(cause: str) -> None:
+    cluster = settled(cluster_of(2, seed=1), app(2, ports=(Port(80, host=8080),)))
+    first, second = cluster.hosts
+    assert verdicts(cluster, first)["capacity"][0] == "ok"
+    if cause == "draining":
+        cluster.post(second, "leave", {"timeout_s": 60.0})  # The fixed port keeps its replica from moving.
+    else:
+        second.engine.go_down("it burns")
+    cluster.run(5.0)
+    findings: Any = cluster.answer(first, "doctor")["findings"]
+    lacks = [finding["what"] for finding in findings if finding["check"] == "capacity"]
+    assert lacks[0] == "if n0 is lost, the other nodes need room for at least 1 more container"
+    shown: Any = cluster.answer(first, "nodes")["nodes"]
+    assert [node["host_ports"] for node in shown] == [["8080/tcp"], []]
 
 
 def test_an_engine_and_a_disk_that_fail_are_problems_with_their_reasons() -> None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from gary.core.commands.doctor import certificates, deployments, host, networks, peers, versions
+from gary.core.commands.doctor import capacity, certificates, deployments, host, networks, peers, versions
 from gary.core.commands.doctor.facts import HostFacts
 from gary.core.commands.doctor.findings import Finding
 
@@ -29,6 +29,7 @@ CHECKS: tuple[Check, ...] = (
     certificates.expulsions,
     peers.address,
     peers.members,
+    capacity.capacity,
     deployments.data,
     peers.names,
     peers.health,

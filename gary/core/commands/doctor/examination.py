@@ -13,6 +13,7 @@ from gary.core.certificate_requests import YEARS
 from gary.core.commands.command import Command
 from gary.core.commands.doctor.checks import examine
 from gary.core.commands.doctor.facts import (
+    CapacityFacts,
     ClockFacts,
     DialFacts,
     HealthFacts,
@@ -241,7 +242,16 @@ class _Examination:
             transfer_ports=tuple(sorted(self._transfer_ports.values())),
             failed_downloads=tuple(sorted(set(self._failed_downloads()))),
             held=tuple(sorted(self._slots_waiting_for_data(), key=lambda held: held.slot)),
+            capacities=tuple(self._capacities()),
         )
+
+    def _capacities(self) -> Iterator[CapacityFacts]:
+        cluster = self._node.cluster
+        for node in sorted(cluster.alive):
+            if profile := cluster.profile(node):
+                used = profile.used() if node == self._node.node else profile.used_at_least()
+                is_accepting = profile.room.accepting and bool(profile.room.runtimes)
+                yield CapacityFacts(cluster.display_name(node), profile.total(), used, is_accepting)
 
     def _slots_waiting_for_data(self) -> Iterator[SlotWaitingForData]:
         for deployment in self._node.deployments.values():

@@ -7,6 +7,7 @@ from ipaddress import IPv4Network
 
 from gary.core.engines import EngineFacts
 from gary.core.io_requests import DiskFacts
+from gary.core.node_profile import Amounts
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,6 +55,19 @@ class NameFacts:
     name: str
     node: str
     address: str
+
+
+@dataclass(frozen=True, slots=True)
+class CapacityFacts:
+    """The limits of a live node, and how much of them it uses at least.
+
+    ``is_accepting``: the node is not draining, and one of its engines responds.
+    """
+
+    name: str
+    total: Amounts
+    used: Amounts
+    is_accepting: bool = True
 
 
 @dataclass(frozen=True, slots=True)
@@ -208,3 +222,4 @@ class HostFacts:
     """The peers whose transfer port was probed, each with the error or an empty string."""
     held: tuple[SlotWaitingForData, ...] = ()
     """Covers only the deployments that this node is a member of."""
+    capacities: tuple[CapacityFacts, ...] = ()

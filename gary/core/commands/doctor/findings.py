@@ -62,3 +62,8 @@ def format_duration(seconds: float) -> str:
         if seconds >= 2 * length:
             return f"{seconds / length:.0f} {unit}"
     return f"{seconds:.0f} s"
+
+
+def format_bytes(amount: float) -> str:
+    """Format a number of bytes in GiB, or in MiB if it is less than 1 GiB."""
+    return f"{amount / 1024**3:.1f} GiB" if amount >= 1024**3 else f"{amount / 1024**2:.0f} MiB"

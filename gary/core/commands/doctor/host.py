@@ -6,7 +6,7 @@ import shlex
 from collections.abc import Iterable
 
 from gary.core.commands.doctor.facts import HostFacts
-from gary.core.commands.doctor.findings import Finding, Severity, severity_of, worst
+from gary.core.commands.doctor.findings import Finding, Severity, format_bytes, severity_of, worst
 from gary.core.commands.node_names import listed
 from gary.core.engines import START_ENGINE
 
@@ -53,7 +53,7 @@ def disk(facts: HostFacts) -> Iterable[Finding]:
         yield Finding("disk", Severity.PROBLEM, f"cannot read {state_dir.path}: {state_dir.failure}", why, remedy)
         return
     files = "" if state_dir.free_files is None else f" and {state_dir.free_files} inodes"
-    what = f"{state_dir.path} has {_size(state_dir.free_bytes)}{files} free"
+    what = f"{state_dir.path} has {format_bytes(state_dir.free_bytes)}{files} free"
     by_bytes = severity_of(state_dir.free_bytes, FREE_BYTES_LOW, FREE_BYTES_MIN)
     by_inodes = (
         Severity.OK
@@ -102,7 +102,3 @@ def engines(facts: HostFacts) -> Iterable[Finding]:
         else:
             why = "replicas that use this engine are moved to other nodes after 30 s"
             yield Finding(check, Severity.PROBLEM, f"the engine is not responding{reason}", why, START_ENGINE)
-
-
-def _size(amount: int) -> str:
-    return f"{amount / 1024**3:.1f} GiB" if amount >= 1024**3 else f"{amount / 1024**2:.0f} MiB"
