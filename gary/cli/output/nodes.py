@@ -23,10 +23,11 @@ _LEGEND = "CPUS and MEMORY are reserved/total; a container reserves 32 MiB by de
 
 def nodes_table(answer: Answer) -> RenderableType:
     nodes = rows_of(answer, "nodes")
+    labels = ["LABELS"] if any(as_mapping(node.get("labels")) for node in nodes) else []
     table = TextTable(
-        *("NAME", "STATUS", "ADDRESS", "CONTAINERS", "CPUS", "MEMORY", "RUNTIMES", "LABELS", "NODE"),
-        prose=("LABELS",),
-        spare=("NODE", "RUNTIMES", "LABELS", "ADDRESS", "CPUS", "MEMORY", "CONTAINERS"),
+        *("NAME", "STATUS", "ADDRESS", "CONTAINERS", "CPUS", "MEMORY", "RUNTIMES", *labels, "NODE"),
+        prose=labels,
+        spare=("NODE", "RUNTIMES", *labels, "ADDRESS", "CPUS", "MEMORY", "CONTAINERS"),
     )
     for node in nodes:
         table.add(
@@ -37,7 +38,7 @@ def nodes_table(answer: Answer) -> RenderableType:
             ratio(node["cpus_reserved"], node.get("cpus")) if "cpus_reserved" in node else cell(node.get("cpus")),
             _memory(node.get("memory_reserved_bytes"), node.get("memory_bytes")),
             ", ".join(as_strings(node.get("runtimes"))),
-            ", ".join(f"{key}={value}" for key, value in sorted(as_mapping(node.get("labels")).items())),
+            *([_labels(node)] if labels else []),
             short_id(node.get("node")),
         )
     legend = [Text(_LEGEND, DIM)] if any("cpus_reserved" in node for node in nodes) else []
@@ -57,6 +58,10 @@ def _status(node: Answer) -> Text:
     if missed_by := len(list(as_strings(node.get("missed_by")))):
         status.append(f", missed by {missed_by}", DIM)
     return status
+
+
+def _labels(node: Answer) -> str:
+    return ", ".join(f"{key}={value}" for key, value in sorted(as_mapping(node.get("labels")).items()))
 
 
 def _memory(reserved: object, total: object) -> str:

@@ -188,7 +188,7 @@ def _node(name: str, **more: object) -> dict[str, object]:
 def test_nodes_shows_why_a_node_may_decline_in_a_terminal_of_80_columns() -> None:
     used = {"cpus_reserved": 0.25, "memory_reserved_bytes": 96 << 20, "private_networks": True}
     nodes = [
-        _node("database-1", **used, self=True, host_ports=["80/tcp"]),
+        _node("database-1", **used, self=True, host_ports=["80/tcp"], labels={"zone": "a"}),
         _node("database-2", **used, accepting=False, runtimes=["process"]),
         _node("database-3", **used | {"private_networks": False}, runtimes=[]),
         _node("database-4", **used, status="dead", runtimes=[], accepting=False),
@@ -214,8 +214,8 @@ def test_nodes_from_an_older_agent_take_one_line_each_in_a_terminal_of_80_column
     expelled = {"node": "e" * 32, "name": "old", "status": "expelled"}
     answer = {"nodes": [_node("database-1", self=True), dead, expelled]}
     assert _rendered_lines(nodes_table(answer), 80) == [
-        "NAME                     STATUS              CONTAINERS   CPUS   MEMORY   LABELS",
-        "────────────────────────────────────────────────────────────────────────────────",
+        "NAME                     STATUS              CONTAINERS   CPUS   MEMORY",
+        "───────────────────────────────────────────────────────────────────────",
         "database-1 (this node)   alive               3/100        2      8 GiB",
         "database-2               dead, missed by 3   3/100        2      8 GiB",
         "old                      expelled",
