@@ -154,7 +154,7 @@ def independent_work(applications):
 
 @pytest.fixture(scope="module")
 def independent():
-    return independent_work(4), independent_work(16)
+    return independent_work(4), independent_work(24)
 
 
 @pytest.mark.parametrize("event", ["deploy", "agent restart", "reboot", "host loss"])
