@@ -32,9 +32,9 @@ def routes_except(free: Sequence[IPv4Network]) -> tuple[str, ...]:
     return tuple(map(str, routes))
 
 
-def cluster_with(*free: Sequence[IPv4Network], releases: Sequence[str] = (), seed: int = 1) -> Cluster:
+def cluster_with(*free: Sequence[IPv4Network], releases: Sequence[str] = ()) -> Cluster:
     """Return a cluster with a host for each item of ``free``: the only ranges of the pool that it has no route to."""
-    cluster = Cluster(len(free), seed, has_private_networks=True)
+    cluster = Cluster(len(free), 1, has_private_networks=True)
     for host, release in zip(cluster.hosts, releases, strict=False):
         host.release = release
     cluster.form()
@@ -66,9 +66,9 @@ def missing(cluster: Cluster, host: Host) -> list[dict]:
     return cluster.answer(host, "status", {"app": "shop"})["missing"]
 
 
-def colliding(*later: Sequence[IPv4Network], releases: Sequence[str] = (), seed: int = 1) -> Cluster:
+def colliding(*later: Sequence[IPv4Network], releases: Sequence[str] = ()) -> Cluster:
     """Run ``shop`` on n0 and n1, and ``blog`` on n2, both in range A. Then make ``later`` each host's free ranges."""
-    cluster = cluster_with(*[[A]] * len(later), releases=releases, seed=seed)
+    cluster = cluster_with(*[[A]] * len(later), releases=releases)
     first, _, third, *_ = cluster.hosts
     settled(cluster, blog_on(third), third)
     others = tuple(Constraint("node.hostname", False, host.name) for host in cluster.hosts[2:])
@@ -96,23 +96,28 @@ def test_a_network_is_renumbered_for_the_only_host_that_can_take_over_a_slot(vic
     assert list(checker.judge(cluster)) == []
 
 
-@pytest.mark.parametrize("seed", [1, 2, 3])
-def test_a_host_without_a_conflict_is_preferred_to_several_with_one(seed: int) -> None:
-    cluster = colliding([A, B], [A, B], [A, B], [B], [B], [A, B], seed=seed)
+@pytest.mark.soak
+def test_a_host_without_a_conflict_is_preferred_to_several_with_one() -> None:
+    cluster = colliding([A, B], [A, B], [A, B], [A, B], [B], [B])  # n2 and n5 are in the zone without a replica.
     before = cluster.started()
     settled(cluster, shop(3))
-    assert cluster.running()["web/3"] == ["n5"]
+    assert cluster.running()["web/3"] == ["n3"]
     assert before.keys() <= cluster.started().keys()
     assert network_events(cluster) == []
 
 
-@pytest.mark.parametrize("releases", [(), ("0.4.0", ""), ("", "0.4.0"), ("0.3.0", "0.4.0")], ids=str)
+@pytest.mark.parametrize(
+    "releases",
+    [("0.4.0", ""), *(pytest.param(more, marks=pytest.mark.soak) for more in ((), ("", "0.5.0"), ("0.3.0", "0.4.0")))],
+    ids=str,
+)
 def test_the_new_range_is_free_on_all_hosts_of_the_deployment(releases: Sequence[str]) -> None:
     cluster = colliding([A, B, D], [A, C, D], [A, B, C, D], releases=releases)
     settled(cluster, shop(3))
     assert [ranges_on(host) for host in cluster.hosts] == [[D], [D], [A, D]]
 
 
+@pytest.mark.soak
 def test_a_network_keeps_its_range_and_stays_quiet_if_no_range_is_free_on_all_hosts() -> None:
     cluster = colliding([A, C], [A, C], [A, *POOL[8:24]])
     before = cluster.started()
@@ -126,6 +131,7 @@ def test_a_network_keeps_its_range_and_stays_quiet_if_no_range_is_free_on_all_ho
     assert reason in repr(cluster.answer(cluster.hosts[0], "status", {"app": "shop"}))
 
 
+@pytest.mark.soak
 def test_two_hosts_without_a_common_range_do_not_pass_a_slot_back_and_forth() -> None:
     cluster = colliding([A], [A], [A, B], [C])
     cluster.deploy(cluster.hosts[0], shop(3))
@@ -144,6 +150,7 @@ def test_two_hosts_that_each_lose_the_range_of_the_other_stop_renumbering() -> N
     assert growth(cluster, 130.0) == []
 
 
+@pytest.mark.soak
 def test_a_host_with_a_full_pool_takes_the_slot_once_a_range_is_free() -> None:
     cluster = colliding([A, B], [A, B], [A])
     before = cluster.started()

@@ -219,7 +219,10 @@ def _turn(state: State, network: str) -> int:
 
 
 def _free_ranges(seed: str, space: IPv4Network, taken: Iterable[IPv4Network]) -> Iterator[IPv4Network]:
-    """Yield the ranges in ``space`` that overlap none of ``taken``, starting at a position derived from ``seed``."""
+    """Yield the ranges in ``space`` that overlap none of ``taken``, in an order derived from ``seed``.
+
+    The step depends on the seed too. Otherwise all searches that start in a large route would end at the same range.
+    """
     size = 1 << (space.max_prefixlen - RANGE_PREFIX)
 
     def numbers(addresses: IPv4Network) -> range:
@@ -227,8 +230,9 @@ def _free_ranges(seed: str, space: IPv4Network, taken: Iterable[IPv4Network]) ->
 
     pool = numbers(space)
     blocked = {number for other in taken if other.overlaps(space) for number in min(numbers(other), pool, key=len)}
-    free = (number for number in _rotated(_hash(seed), pool) if number not in blocked)
-    return (IPv4Network((number * size, RANGE_PREFIX)) for number in free)
+    start, step = _hash(seed), _hash(f"{seed}/step") | 1  # An odd step visits all of 2**n positions.
+    order = (pool[(start + index * step) % len(pool)] for index in range(len(pool)))
+    return (IPv4Network((number * size, RANGE_PREFIX)) for number in order if number not in blocked)
 
 
 # Subnets

@@ -13,11 +13,14 @@ from hypothesis import strategies as st
 
 from gary.core.deployments.address_allocation import is_occupied
 from gary.core.deployments.address_claims import (
+    ATTEMPTS_MAX,
     NETWORKS_SINCE,
     Claims,
+    RangeHistory,
     claims,
+    next_range,
 )
-from gary.core.deployments.addresses import MEMBER_SUBNETS, Layout, RangeClaim, SubnetClaim, VirtualClaim
+from gary.core.deployments.addresses import MEMBER_SUBNETS, SPACE, Layout, RangeClaim, SubnetClaim, VirtualClaim
 from gary.core.deployments.host_networks import private_networks
 from gary.core.deployments.state import PromiseState, Role, State
 from gary.core.messages import Acceptance, Invitation
@@ -150,6 +153,25 @@ def test_a_host_with_a_conflicting_range_claims_another_one_once_it_runs_a_slot(
     network = one.state.allocation.ranges.get(NET)
     assert network is not None
     assert not is_occupied(network, other.occupied)
+
+
+def test_new_ranges_are_spread_over_the_part_of_the_pool_that_a_large_route_leaves_free() -> None:
+    (host,) = application([A])
+    route, _ = SPACE.subnets()
+    drawn = {next_range(host.state, f"network-{number}", [route], SPACE, RangeHistory()) for number in range(40)}
+    assert len(drawn) >= 38
+    assert not any(found is None or found.overlaps(route) for found in drawn)
+
+
+def test_a_host_tries_a_limited_number_of_ranges_and_none_twice() -> None:
+    (host,) = application([A])
+    history = RangeHistory()
+    for _ in range(ATTEMPTS_MAX):
+        found = next_range(host.state, NET, (), SPACE, history)
+        assert found is not None
+        assert found not in history.tried
+        history = RangeHistory(tried=(*history.tried, found))
+    assert next_range(host.state, NET, (), SPACE, history) is None
 
 
 def test_of_two_networks_that_claim_one_range_the_earlier_claim_wins() -> None:
