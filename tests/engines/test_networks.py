@@ -158,7 +158,7 @@ def test_each_member_answers_at_an_ingress_port_also_after_the_host_of_the_repli
     assert hosts.eventually(answer_of_all, DEPLOY_TIMEOUT_S, "the others forward to the new replica") != before
 
 
-def test_a_host_with_a_route_to_the_range_declines_and_another_takes_the_slot(
+def test_a_host_with_a_route_to_the_range_takes_a_slot_only_if_no_other_can_and_renumbers(
     hosts: Cluster, request: pytest.FixtureRequest
 ) -> None:
     first, routed, third = hosts.start_agents(3)
@@ -171,17 +171,18 @@ def test_a_host_with_a_route_to_the_range_declines_and_another_takes_the_slot(
     routed.agent.start()
     hosts.eventually(lambda: hosts.sees(routed, [first, routed, third]), DEPLOY_TIMEOUT_S, "the agent is back")
 
+    before = web.range
     services["db"] = anywhere(*answering("echo db"), constraints=(f"node.hostname != {first.name}",), replicas=2)
-    services["db"]["deploy"]["placement"]["max_replicas_per_node"] = 1
-    hosts.deploy(first, {"name": "shop", "services": services}, "--detach")
-    reason = f"address range {web.range} is already in use on this host".encode()
-    hosts.eventually(
-        lambda: reason in routed.agent.read("/v1/deployments/shop"), DEPLOY_TIMEOUT_S, "the reason is shown"
-    )
-
-    services["db"]["deploy"]["placement"]["max_replicas_per_node"] = 2
-    hosts.deploy(first, {"name": "shop", "services": services}, "--detach")
+    hosts.deploy(first, {"name": "shop", "services": services})
     hosts.eventually_each_once(["db/1", "db/2"], DEPLOY_TIMEOUT_S, "the other host runs both", on=[third])
+    assert web.range == before
+
+    services["cache"] = anywhere(*answering("echo cache"), constraints=(f"node.hostname != {first.name}",), replicas=2)
+    services["cache"]["deploy"]["placement"]["max_replicas_per_node"] = 1
+    hosts.deploy(first, {"name": "shop", "services": services})
+    slots = ["cache/1", "cache/2", "db/1", "db/2", "web/1"]
+    hosts.eventually_each_once(slots, DEPLOY_TIMEOUT_S, "the host with the route runs a replica")
+    hosts.eventually(lambda: web.range != before, DEPLOY_TIMEOUT_S, "the network has another range")
     reaches(hosts, web, "db", "db")
 
 
