@@ -144,11 +144,15 @@ def independent_work(applications):
             cluster.start(host)
         wait_for(cluster, containers)
 
+    # The loss of a host gets its own cluster, because its counts right after a reboot do not show growth reliably.
+    other = cluster_of(4, 1, has_private_networks=True)
+    deploy_applications(other, applications)
+    other.run(10.0)
     return {
         "deploy": work_per_container(containers, lambda: deploy_applications(cluster, applications)),
         "agent restart": work_per_container(containers, restart_agent),
         "reboot": work_per_container(containers, reboot),
-        "host loss": host_loss_work(cluster),
+        "host loss": host_loss_work(other),
     }
 
 
