@@ -151,6 +151,10 @@ class Exchange:
         """Whether the peer ``fellow`` has reported its latest changes and this replica has all of them."""
         return fellow in self._acknowledged and self.replica.contains(self._acknowledged[fellow])
 
+    def is_confirmed_by(self, fellows: Iterable[str]) -> bool:
+        """Whether each of the peers ``fellows`` has acknowledged all changes of this replica."""
+        return all(map(self._holds_all, fellows))
+
     def forget(self, fellow: str) -> None:
         """Discard the acknowledgements of the peer ``fellow``, because it may have lost its stored data."""
         self._acknowledged.pop(fellow, None)

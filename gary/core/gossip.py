@@ -145,13 +145,14 @@ class Gossip:
             return
         advertisement = here.swim.advertisement(node)
         profile = None if advertisement is None else decode_profile(advertisement.body)
-        if profile is None or profile.room.node != node or node_id_of(profile.key) != node:
+        if advertisement is None or profile is None or profile.room.node != node or node_id_of(profile.key) != node:
             here.counters["advertisements_malformed"] += 1
         else:
             if (change := here.cluster.update_profile(node, profile)) is not NodeChange.NONE:
                 here.members_changed(node, change)
             if node in here.enrolment.peers and profile.name != here.enrolment.name_of(node):
                 self.have_peers_changed = True
+            here.peer_advertised(node, advertisement.names)
             here.record_peer_data(node, profile.keeps)
             here.settle(profile.settled)
             self._notify_of_removals(node)

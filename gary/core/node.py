@@ -61,6 +61,8 @@ from gossip import Effect as SwimEffect
 ABANDONED_GRACE_S = 10.0
 PARTED_MAX = 1024
 """How many deployments this node remembers having left."""
+IDLE_DEPLOYMENTS = 10
+"""A node with more deployments checks each of them less often, so that its idle work stays that of this many."""
 TOO_OLD_AGAIN_S = 600.0
 GOODBYE_S = 0.5
 """How long the agent keeps running after it leaves the cluster, so that peers learn of it."""
@@ -410,6 +412,10 @@ class Node:
 
     # Deployments on this node
 
+    @property
+    def idle_factor(self) -> float:
+        return max(1.0, len(self.deployments) / IDLE_DEPLOYMENTS)
+
     def blank_document(self) -> Document:
         return Document(Replica(self._actor(), MAPS), self.node)
 
@@ -553,6 +559,16 @@ class Node:
                 self.secrets.consider()
                 self.supply.consider()
         self.networks.consider()
+
+    def peer_advertised(self, node: NodeId, advertised: Collection[DeploymentId]) -> None:
+        """Reconcile the deployments for which ``node`` is a member but not an advertiser, or the reverse.
+
+        This node may have missed their removal or a change of their members, so it must not postpone its next sync.
+        """
+        ids = frozenset(advertised)
+        for id, deployment in self.deployments.items():
+            if (id in ids) is not (node in deployment.state.holders):
+                self.evaluate(id)
 
     def members_changed(self, node: NodeId, change: NodeChange) -> None:
         """Notify each deployment that a peer has changed, and reconcile only the deployments that are affected."""

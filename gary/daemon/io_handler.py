@@ -56,6 +56,8 @@ class IoHandler:
         self._runtimes = runtimes
         self._network = network
         self._endpoints = Endpoints()
+        self._cleaned_for: Wanted | None = None
+        """The last applied network configuration, unless the engines still have networks to remove for it."""
 
     async def answer(self, request: IoRequest[Any]) -> object:
         """Execute an IO request, and return its result or an ``IoFailure`` for ``Agent.answered``."""
@@ -119,11 +121,26 @@ class IoHandler:
             await self._network.apply(replace(wanted, peers=self._endpoints.of(wanted.peers)))
         except NetworkFailed as error:
             failures.append(str(error))
+        failures += await self._remove_unused_networks(wanted)
+        if failures:
+            raise NetworkFailed("; ".join(failures))
+
+    async def _remove_unused_networks(self, wanted: Wanted) -> list[str]:
+        """Remove the engines' networks that ``wanted`` lacks, and return the error messages.
+
+        A change that drops no network skips this, because new containers would wait for a busy engine. A repeated
+        configuration is a repair, which does not skip it.
+        """
+        before, self._cleaned_for = self._cleaned_for, wanted
+        ids = [network.id for network in wanted.networks]
+        if before is not None and before != wanted and {network.id for network in before.networks} <= set(ids):
+            return []
+        failures = []
         for runtime in self._runtimes.values():
             if isinstance(runtime, NetworkRuntime):
                 try:
-                    await runtime.keep_networks([network.id for network in wanted.networks])
+                    await runtime.keep_networks(ids)
                 except RuntimeFailure as error:
+                    self._cleaned_for = None
                     failures.append(str(error))
-        if failures:
-            raise NetworkFailed("; ".join(failures))
+        return failures

@@ -90,7 +90,7 @@ NOT_IN_CONTAINER: Final = frozenset(
 """Service fields that do not affect the container itself, such as placement, replica counts and update policy."""
 
 _FINGERPRINT_CHARACTERS = 16
-_FINGERPRINT_CACHE_SIZE = 128
+_FINGERPRINT_CACHE_SIZE = 512
 
 
 def encode(spec: Spec) -> bytes:

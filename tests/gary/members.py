@@ -72,6 +72,7 @@ class Member:
     changes_per_epoch: int = EPOCH_CHANGES
     boot_epoch: int = 1
     pace: float = 1.0
+    idle_factor: float = 1.0
     is_draining: bool = False
     is_isolated: bool = False
     is_expelled: bool = False

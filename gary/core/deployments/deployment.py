@@ -61,7 +61,7 @@ from gary.runtime.base import Container
 IDLE_MEMBER_S = 30.0
 """How long a node that is no longer needed stays a member of a deployment, in case it is needed again."""
 EVALUATION_INTERVAL_S = 60.0
-"""A deployment is evaluated after every change, and at least this often."""
+"""A deployment is evaluated after every change, and at least this often, times the node's ``idle_factor``."""
 FORGET_AFTER_S = 7 * 24 * 3600.0
 RESEND_INTERVAL_S = 5.0
 """The minimum interval between resending the document to a member that has lost it."""
@@ -363,7 +363,7 @@ class Deployment:
         """Reconcile the deployment: read its whole state again, and do all the work that is due."""
         if self._is_dropped:
             return
-        wake_up = WakeUp(now + EVALUATION_INTERVAL_S)
+        wake_up = WakeUp(now + EVALUATION_INTERVAL_S * self._node.idle_factor)
         state = self.state
         self._notices.consider(self.document)
         if not state.is_removed:

@@ -38,6 +38,7 @@ ASK_PEERS_S = 0.5
 ASK_AGAIN_S = 2.0
 """How soon to request the compacted document again from a member that is in a later epoch."""
 COMPARE_S = 20.0
+"""The sync interval. It is multiplied by the node's ``idle_factor`` while all members are known to agree."""
 AWAITED_COMPARE_S = 1.0
 """The sync interval while a caller waits for other members to store a change.
 
@@ -398,11 +399,20 @@ class Replication:
         """Run the periodic sync with other members if it is due. Return the time of the next one."""
         if self.is_awaited:
             self._compare_at = min(self._compare_at, now + AWAITED_COMPARE_S)
+        elif self._compare_at > now + 1.25 * COMPARE_S and not self._is_agreed():
+            self._compare_at = now + COMPARE_S * self._node.rng.uniform(0.75, 1.25)
         if now >= self._compare_at:
-            pause_s = AWAITED_COMPARE_S if self.is_leaving or self.is_awaited else COMPARE_S
+            factor = self._node.idle_factor if self._is_agreed() else 1.0
+            pause_s = AWAITED_COMPARE_S if self.is_leaving or self.is_awaited else COMPARE_S * factor
             self._compare_at = now + pause_s * self._node.rng.uniform(0.75, 1.25)
             self.compare(now)
         return self._compare_at
+
+    def _is_agreed(self) -> bool:
+        """Whether the live members have acknowledged all changes, and exactly they advertise the deployment."""
+        here, peers = self._node, self.live_peers()
+        advertising = (node for node in here.cluster.responsible(self._id) if node in here.cluster.alive)
+        return peers == [node for node in advertising if node != here.node] and self._exchange.is_confirmed_by(peers)
 
     def check_synced(self, now: float, wake_up: WakeUp) -> None:
         """Set ``is_synced`` if no member has replied within the timeout, which is longer while other members are up."""

@@ -136,6 +136,10 @@ class MemberNode(Protocol):
     retained_data: RetainedData
 
     @property
+    def idle_factor(self) -> float:
+        """The factor for the intervals of a deployment's periodic checks. At least 1."""
+
+    @property
     def is_expelled(self) -> bool:
         """Whether this node was expelled from the cluster. It keeps its containers, but accepts no new slots."""
 
