@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from ipaddress import IPv4Network
-from typing import Protocol
 
 from gary import formats
 from gary.core.capabilities import Capabilities, capabilities_of
 from gary.core.deployments.addresses import SPACE
 from gary.core.deployments.document_compaction import CHANGES_PER_EPOCH
-from gary.core.deployments.placement import AvailableResources, Requirement, objection, requirement, supports
+from gary.core.deployments.placement import AvailableResources, objection, requirement, supports
 from gary.core.effects import Alarm, SetAlarm
 from gary.core.engines import Engines
 from gary.core.host_policy import Policy
 from gary.core.node_profile import Profile, encode_profile
+from gary.core.reservations import HeldDeployment, Reservations
 from gary.core.retained_data import RetainedData
 from gary.core.trust.state import TrustState
 from gary.core.upgrade import Upgrade
@@ -63,13 +63,6 @@ class Settings:
     content_port: int = 0
 
 
-class HeldDeployment(Protocol):
-    """A deployment that may have replicas on this node."""
-
-    def requirements(self) -> Iterable[Requirement]:
-        """Return the resources that each replica on this node needs."""
-
-
 class Advertising:
     """The publisher of this node's advertisement: its profile and the ids of its deployments.
 
@@ -94,6 +87,7 @@ class Advertising:
         self.name = settings.name
         self.host_epoch = host_epoch
         self.is_draining = False
+        self.reservations = Reservations(deployments)
         self._upgrade = upgrade
         self._retained_data = retained_data
         self._node = node
@@ -113,23 +107,16 @@ class Advertising:
         """Return this node's free CPUs, memory and container count, with its labels and the ports in use."""
         answering = self._engines.answering()
         cpus, memory = self._engines.capacity(answering)
-        ports: set[tuple[int, str]] = set()
-        count = 0
-        for deployment in self._deployments.values():
-            for needed in deployment.requirements():
-                cpus -= needed.cpus
-                memory -= needed.memory_bytes
-                ports.update(needed.ports)
-                count += 1
+        reserved = self.reservations.total()
         return AvailableResources(
             node=self._node,
             name=self._settings.name,
             labels=self._settings.labels,
             runtimes=tuple(answering),
-            free_cpus=cpus,
-            free_memory_bytes=memory,
-            free_containers=self._settings.containers_max - count,
-            ports=frozenset(ports),
+            free_cpus=cpus - reserved.cpus,
+            free_memory_bytes=memory - reserved.memory_bytes,
+            free_containers=self._settings.containers_max - reserved.containers,
+            ports=reserved.ports,
             accepting=not self.is_draining,
             abilities=self.abilities(),
             policy=self._settings.policy,

@@ -210,6 +210,10 @@ class Engines:
         """Return the ids of the deployments that had containers on this host when it was last checked."""
         return sorted({id for engine in self._engines.values() for id in engine.by_deployment})
 
+    def has_seen(self, deployment: DeploymentId) -> bool:
+        """Whether ``deployment`` is one of ``deployments()``."""
+        return any(deployment in engine.by_deployment for engine in self._engines.values())
+
     def answering(self) -> list[str]:
         return [name for name, engine in self._engines.items() if engine.away_since is None]
 

@@ -122,8 +122,8 @@ class Inbox:
             case Dismissed():
                 deployment.received_dismissed(sender, message, now)
             case Offer():
-                deployment.recruitment.received_offer(sender, message)
-                self._here.evaluate(id)
+                if deployment.recruitment.received_offer(sender, message):
+                    self._here.evaluate(id)
             case Acceptance():
                 deployment.received_acceptance(sender, message, now)
             case OrphanQuery():

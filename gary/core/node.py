@@ -63,6 +63,10 @@ PARTED_MAX = 1024
 """How many deployments this node remembers having left."""
 IDLE_DEPLOYMENTS = 10
 """A node with more deployments checks each of them less often, so that its idle work stays that of this many."""
+BURST_DEPLOYMENTS = 10
+"""The timeouts of placement allow for peers that handle this many deployments at once."""
+BURST_S = 60.0
+"""How long those timeouts stay extended after an event that affected more deployments."""
 TOO_OLD_AGAIN_S = 600.0
 GOODBYE_S = 0.5
 """How long the agent keeps running after it leaves the cluster, so that peers learn of it."""
@@ -104,6 +108,8 @@ class Node:
         # Peers remember request ids and would treat those from before a restart as duplicates.
         self._number = boot.epoch % 2**24 << 32
         self._touched: dict[DeploymentId, None] = {}
+        self._burst = (1.0, 0.0)
+        """The ``burst_factor`` of the latest burst, and the time at which it ends."""
         self.clock = Clock(self.emit, self.next_number)
         self.events = EventLog(self.clock, self.emit)
         self.write_queue = WriteQueue(self.next_number, self.emit)
@@ -416,6 +422,11 @@ class Node:
     def idle_factor(self) -> float:
         return max(1.0, len(self.deployments) / IDLE_DEPLOYMENTS)
 
+    @property
+    def burst_factor(self) -> float:
+        factor, until = self._burst
+        return factor if self.clock.now < until else 1.0
+
     def blank_document(self) -> Document:
         return Document(Replica(self._actor(), MAPS), self.node)
 
@@ -450,6 +461,7 @@ class Node:
         deployment = self.deployments[id] = Deployment(
             id, document, self, self.clock.now, is_restored=True, pending_deploy=pending_deploy
         )
+        self.advertising.reservations.invalidate(id)
         if disk_error:
             deployment.replication.hold_back(disk_error)
         if is_damaged:
@@ -471,6 +483,7 @@ class Node:
         # A queued deletion of an earlier copy would delete this document.
         self.write_queue.cancel(DropDocument(id))
         deployment = self.deployments[id] = Deployment(id, document, self, self.clock.now, is_restored=False)
+        self.advertising.reservations.invalidate(id)
         for node in document.state.holders:
             if node not in self.cluster.alive:
                 self.restart_grace.consider(node)
@@ -508,6 +521,7 @@ class Node:
 
     def _drop(self, deployment: DeploymentId, *writes: Write) -> None:
         dropped = self.deployments.pop(deployment)
+        self.advertising.reservations.invalidate(deployment)
         self.failures.keep_only(self.deployments)
         self.supply.drop(deployment)
         self.secrets.look_soon(deployment)
@@ -548,11 +562,15 @@ class Node:
         if not self._touched:
             self.secrets.consider()
             self.supply.consider()
+        elif len(self._touched) > BURST_DEPLOYMENTS * self.burst_factor:
+            self._burst = len(self._touched) / BURST_DEPLOYMENTS, self.clock.now + BURST_S
         while self._touched:
             id = next(iter(self._touched))
             deployment = self.deployments.get(id)
             del self._touched[id]
-            if deployment is not None:
+            if deployment is None:
+                self.supply.look_soon(id)
+            else:
                 deployment.evaluate(self.clock.now)
             if not self._touched:
                 self.shared_networks.consider()

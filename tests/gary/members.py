@@ -37,6 +37,7 @@ from gary.core.messages import (
     decode,
     encode,
 )
+from gary.core.reservations import Reservations
 from gary.core.retained_data import RetainedData
 from gary.identity import DeploymentId, NodeId, Slot
 from gary.runtime.base import Container, StartRequest
@@ -73,6 +74,7 @@ class Member:
     boot_epoch: int = 1
     pace: float = 1.0
     idle_factor: float = 1.0
+    burst_factor: float = 1.0
     is_draining: bool = False
     is_isolated: bool = False
     is_expelled: bool = False
@@ -347,6 +349,7 @@ class _Clock(_Collaborator):
 
 
 class _Advertising(_Collaborator):
+    reservations = Reservations({})
     publish_soon = staticmethod(lambda: None)
     objection = staticmethod(lambda service: "")
 

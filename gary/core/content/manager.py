@@ -127,8 +127,10 @@ class ContentManager:
             return
         stocks = [self.content_of(id) for id in self._touched if id in self._node.deployments]
         self._preparing.consider(self._touched, is_sweep=is_sweep)
+        self._staged.forget_deployed()
+        has_changed = any(self._needed_by(id) != self._kept.get(id, ()) for id in self._touched)
         self._touched.clear()
-        if is_sweep or self._kept or any(content.items for content in stocks):
+        if is_sweep or has_changed:
             self._collect_garbage(is_sweep=is_sweep)
         for content in stocks:
             content.consider()
@@ -146,15 +148,21 @@ class ContentManager:
             )
 
     def _needed(self) -> Needed:
-        """Return the images and files to keep, by deployment. None means keep all, because the needs are unknown.
+        here = self._node
+        ids = dict.fromkeys(
+            (*self._lost, *here.engines.deployments(), *here.deployments, *(id for id, _ in self._staged))
+        )
+        return {id: contents for id in ids if (contents := self._needed_by(id)) != ()}
+
+    def _needed_by(self, id: DeploymentId) -> tuple[Content, ...] | None:
+        """Return the images and files to keep for a deployment. None means keep all, because its needs are unknown.
 
         That includes containers whose deployment has no document here: missing information never causes deletion (rule
         5).
         """
-        needed: Needed = dict.fromkeys((*self._lost, *self._node.engines.deployments()))
-        for id, deployment in self._node.deployments.items():
-            needed[id] = self.content_of(id).contents if is_all_known(deployment.state) else None
-        for id, content in self._staged:
-            if (known := needed.get(id, ())) is not None:
-                needed[id] = (*known, content)
-        return {id: contents for id, contents in needed.items() if contents != ()}
+        deployment = self._node.deployments.get(id)
+        if deployment is None:
+            known = None if id in self._lost or self._node.engines.has_seen(id) else ()
+        else:
+            known = self.content_of(id).contents if is_all_known(deployment.state) else None
+        return None if known is None else (*known, *(content for of, content in self._staged if of == id))

@@ -127,9 +127,9 @@ class MountPreparer:
             self._guard(id)
         if not (self._is_in_use or is_sweep) or here.engines.away():
             return
-        needed = self._needed()
-        if is_sweep or needed != self._kept:
-            self._kept = needed
+        kept = self._kept
+        if is_sweep or kept is None or any(self._needed_by(id) != kept.get(id, frozenset()) for id in touched):
+            needed = self._kept = self._needed()
             here.questions.ask(KeepFiles(needed), lambda _: None, self._failed)
 
     def _guard(self, id: DeploymentId) -> None:
@@ -162,14 +162,16 @@ class MountPreparer:
             self._node.clock.after(RETRY_S, again)
 
     def _needed(self) -> _Needed:
-        held = self._node.deployments
-        self._launched = {
-            id: launched for id, launched in self._launched.items() if id in held and held[id].slot_supervisor.is_busy
-        }
-        needed = {id: self._promised(id).union(self._launched.get(id, ())) for id in held}
-        for container in self._node.engines.containers():
-            needed.setdefault(container.labels.deployment, set()).add(container.labels.fingerprint)
-        return {id: frozenset(fingerprints) for id, fingerprints in needed.items() if fingerprints}
+        ids = dict.fromkeys((*self._node.deployments, *self._node.engines.deployments(), *self._launched))
+        return {id: fingerprints for id in ids if (fingerprints := self._needed_by(id))}
+
+    def _needed_by(self, id: DeploymentId) -> frozenset[str]:
+        """Return the fingerprints of a deployment's containers that exist, are promised or are being started."""
+        deployment = self._node.deployments.get(id)
+        if deployment is None or not deployment.slot_supervisor.is_busy:
+            self._launched.pop(id, None)
+        present = (container.labels.fingerprint for container in self._node.engines.containers(id))
+        return frozenset((*self._promised(id), *self._launched.get(id, ()), *present))
 
     def _promised(self, id: DeploymentId) -> set[str]:
         """Return the configuration fingerprints of this node's replicas of a deployment, and of their replacements."""

@@ -99,7 +99,6 @@ class Deployment:
         self._notices = DeployNotices(here, document.state)
         self._propagation = SecretPropagation(here)
         self._network_state = NetworkState()
-        self._requirements: tuple[State | None, list[Requirement]] = None, []
         self._removed_at: float | None = None
         """When this agent learned that the deployment was removed."""
         self._alarm_at = 0.0
@@ -337,14 +336,13 @@ class Deployment:
 
         A member that joins or comes back is asked for its changes.
         """
-        state = self.state
         if change is NodeChange.CAME:
             self.replication.node_came(node, now)
-        may_help = change is not NodeChange.WENT and self.recruitment.is_looking
-        if may_help:
-            self.recruitment.retry_soon()
+        may_help = change is not NodeChange.WENT and self.recruitment.end_backoff()
         if change is NodeChange.CAPACITY:
             return may_help
+        may_help = may_help or (change is not NodeChange.WENT and self.recruitment.is_looking)
+        state = self.state
         is_known = node in state.members or node in self._node.cluster.owners(self.id)
         return may_help or is_known or depends_on_all_nodes(state, self._node.cluster.alive)
 
@@ -757,12 +755,9 @@ class Deployment:
     # Queries
 
     def requirements(self) -> list[Requirement]:
-        """Return the resources that each of this node's slots needs. Cached, since every offer sums all deployments."""
-        state = self.state
-        if self._requirements[0] is not state:
-            services = (state.promised(promise) for promise in state.promises_of(self._node.node))
-            self._requirements = state, [requirement(service) for service in services if service is not None]
-        return self._requirements[1]
+        """Return the resources that each of this node's slots needs."""
+        services = map(self.state.promised, self.state.promises_of(self._node.node))
+        return [requirement(service) for service in services if service is not None]
 
     def situation(self) -> dict[Slot, SlotAssignment]:
         return current_assignments(self.state, self.view())

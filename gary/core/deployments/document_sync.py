@@ -210,6 +210,8 @@ class Replication:
                 after(at)
 
         self._appended += len(writes)
+        if writes:
+            self._node.advertising.reservations.invalidate(self._id)
         self.durable_promises &= self._promised()
         self.durable_homes &= self._homes()
         needs = self._node.upgrade.needs(self.state.format) if writes else ()

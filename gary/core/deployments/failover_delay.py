@@ -72,7 +72,10 @@ def failover_delay_s(vanished: int, others: int) -> float:
 
 @dataclass(frozen=True, slots=True)
 class Timeouts:
-    """The timeouts of failover and placement, in seconds, for a network with a latency of a few milliseconds."""
+    """The timeouts of failover and placement, in seconds, for a network with a latency of a few milliseconds.
+
+    The first three wait for work on another node, so they are also multiplied by the node's ``burst_factor``.
+    """
 
     answers_wait_s: float = 0.4
     """How long to collect offers after asking nodes to volunteer for unassigned slots."""
@@ -120,6 +123,10 @@ class FailoverDelay:
         self._waits = waits
         self._absences: dict[NodeId, _Absence] = {}
 
+    @property
+    def _step_in_s(self) -> float:
+        return self._waits.step_in_s * self._node.burst_factor
+
     def received_contact_answer(self, sender: NodeId, answer: ContactAnswer, now: float) -> None:
         """Record when ``sender`` last had contact with an unreachable node, and whether it considers that node down."""
         absence = self._absences.get(answer.node)
@@ -138,7 +145,7 @@ class FailoverDelay:
         """Return how long this member waits so that members ranked before it can replace ``missing`` first."""
         order = failover_order(state, view, missing)
         rank = order.index(view.node) if view.node in order else len(order)
-        return rank * self._waits.step_in_s
+        return rank * self._step_in_s
 
     def due_at(self, state: State, view: ClusterView, missing: NodeId, now: float, wake_up: WakeUp) -> float:
         """Return when this member may replace the containers of the unreachable node ``missing``.
@@ -161,7 +168,7 @@ class FailoverDelay:
             # Another member is already looking for replacements, so give it time to finish.
             if absence.caller != caller:
                 absence.caller, absence.caller_seen = caller, now
-            at = max(at, absence.caller_seen + 2 * self._waits.step_in_s)
+            at = max(at, absence.caller_seen + 2 * self._step_in_s)
         if missing not in view.left:
             at = self._due_with_evidence_at(view, state, missing, absence, at, now, wake_up)
         return at

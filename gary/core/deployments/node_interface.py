@@ -140,6 +140,10 @@ class MemberNode(Protocol):
         """The factor for the intervals of a deployment's periodic checks. At least 1."""
 
     @property
+    def burst_factor(self) -> float:
+        """The factor for timeouts that wait for peers, which are slow after an event that affects many deployments."""
+
+    @property
     def is_expelled(self) -> bool:
         """Whether this node was expelled from the cluster. It keeps its containers, but accepts no new slots."""
 

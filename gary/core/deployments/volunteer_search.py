@@ -117,9 +117,12 @@ class Recruitment:
 
     # Incoming messages
 
-    def received_offer(self, sender: NodeId, offer: Offer) -> None:
-        if self._call is not None and self._call.id == offer.id and offer.room.node == sender:
-            self._call.offer(offer.room)
+    def received_offer(self, sender: NodeId, offer: Offer) -> bool:
+        """Record a node's offer. Return whether all nodes that were asked have now replied."""
+        if self._call is None or self._call.id != offer.id or offer.room.node != sender:
+            return False
+        self._call.offer(offer.room)
+        return self._call.is_answered
 
     def received_acceptance(self, sender: NodeId, answer: Acceptance) -> None:
         """Handle a node's reply to an invitation. The slots that it declined become unassigned again.
@@ -142,14 +145,16 @@ class Recruitment:
         """Whether this member is looking for nodes to run unassigned slots, or is waiting to do so."""
         return self._call is not None or bool(self._vacant_since)
 
-    def retry_soon(self) -> None:
-        """Reset the placement backoff, because a node has joined or changed and may accept an unassigned slot."""
-        if self._call is None:
-            if self._attempts:
-                # All members are backing off and learn of the node at once. Restart their rank delays to stagger them.
-                self._vacant_since.clear()
-            self._not_before = 0.0
-            self._attempts = 0
+    def end_backoff(self) -> bool:
+        """End the placement backoff, because a node may now accept an unassigned slot. Return whether there was one."""
+        if self._call is not None or not self._vacant_since or not (self._attempts or self._not_before):
+            return False
+        if self._attempts:
+            # All members are backing off and learn of the node at once. Restart their rank delays to stagger them.
+            self._vacant_since.clear()
+        self._not_before = 0.0
+        self._attempts = 0
+        return True
 
     # Placement
 
@@ -221,8 +226,11 @@ class Recruitment:
         self, invited: Sequence[NodeId], due: Sequence[NodeId], now: float
     ) -> tuple[Mapping[NodeId, tuple[Slot, ...]], float]:
         for node in invited:
-            self._invited_until[node] = now + self._waits.invitation_wait_s
+            self._invited_until[node] = self._deadline(self._waits.invitation_wait_s, now)
         return dict.fromkeys(invited, ()), min((self._invited_until[node] for node in due), default=now + NOTHING_DUE_S)
+
+    def _deadline(self, wait_s: float, now: float) -> float:
+        return now + wait_s * self._node.burst_factor
 
     def _forget_expired(self, view: ClusterView, assignments: Mapping[Slot, SlotAssignment], now: float) -> None:
         self._failover.forget_returned(view)
@@ -338,7 +346,7 @@ class Recruitment:
         self._rounds += 1
         self._asked.update(asked)
         call = self._call = Call(self._node.next_number(), vacancies, witnesses, tuple(asked))
-        self._call_until = now + self._waits.answers_wait_s
+        self._call_until = self._deadline(self._waits.answers_wait_s, now)
         for node in asked:
             self._node.outbox.send(node, CallForVolunteers(call.id, self._deployment, requirements))
         return call
@@ -409,8 +417,8 @@ class Recruitment:
         for node, slots in invited.items():
             if node not in state.holders:
                 draft.invite(node)
-            self._invited_until[node] = now + self._waits.invitation_wait_s
-            self._slots_invited.update(dict.fromkeys(slots, (node, now + self._waits.invitation_wait_s)))
+            self._invited_until[node] = self._deadline(self._waits.invitation_wait_s, now)
+            self._slots_invited.update(dict.fromkeys(slots, (node, self._deadline(self._waits.invitation_wait_s, now))))
         unplaced = [vacancy for vacancy in vacancies if vacancy.slot in distribution.declined]
         self._schedule_next_round(view, unplaced, len(spare) < short, now)
         return Placement(tuple(own), invited)
