@@ -90,6 +90,7 @@ class Gossip:
                 case Forgotten(node):
                     self.have_peers_changed = True
                     here.cluster.forget(node)
+                    del here.invited_slots[node]
                     here.record_peer_data(node, ())
 
     def _member_changed(self, member: Member, before: Status | None) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import cached_property
 from ipaddress import IPv4Network
 
@@ -12,6 +12,7 @@ from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.host_networks import clients, private_networks
 from gary.core.deployments.network_shares import Shared, Shares, shares_of
+from gary.core.deployments.range_set import RangeSet
 from gary.core.deployments.state import State
 from gary.identity import DeploymentId, NodeId
 from gary.network.base import Client, PrivateNetwork
@@ -55,6 +56,17 @@ class NetworkPart:
         """The deployment's networks, with only its own containers as clients."""
         return private_networks(self.state, self.view, self._id, self.clients)
 
+    def configures_same(self, other: NetworkPart) -> bool:
+        return (self.networks, self.clients, self.subnets) == (other.networks, other.clients, other.subnets)
+
+
+@dataclass(frozen=True, slots=True)
+class Combined:
+    """The private networks on this host, and each node's subnets in them, sorted by node id."""
+
+    networks: tuple[PrivateNetwork, ...]
+    subnets: Mapping[NodeId, Sequence[str]]
+
 
 class NetworkCache:
     """The ``NetworkPart`` of each of ``deployments``, which is a live view.
@@ -78,17 +90,42 @@ class NetworkCache:
         self._parts: dict[DeploymentId, NetworkPart] = {}
         self._invalid: set[DeploymentId] = set()
         self._revision = cluster.revision
+        self._ranges: RangeSet | None = None
+        self._combined: Combined | None = None
+        self._replaced: dict[DeploymentId, NetworkPart] = {}
+        """The outdated parts from which ``_combined`` was computed."""
 
     def invalidate(self, deployment: DeploymentId) -> None:
         self._invalid.add(deployment)
+
+    def ranges(self) -> RangeSet:
+        """Return the IP ranges of the networks on this host, each owned by its deployment."""
+        parts = self.parts()
+        if self._ranges is None:
+            self._ranges = RangeSet.owned((range, id) for id, part in parts.items() for range in part.ranges)
+        return self._ranges
+
+    def combined(self) -> Combined:
+        """Return what all deployments configure on this host. It is computed again only if that differs for one."""
+        parts = self.parts()
+        replaced, self._replaced = self._replaced, {}
+        if self._combined is None or not all(parts[id].configures_same(old) for id, old in replaced.items()):
+            subnets: dict[NodeId, list[str]] = {}
+            for part in parts.values():
+                for node, own in part.subnets.items():
+                    subnets.setdefault(node, []).extend(own)
+            self._combined = Combined(combined_networks(parts.values()), dict(sorted(subnets.items())))
+        return self._combined
 
     def parts(self) -> Mapping[DeploymentId, NetworkPart]:
         """Return the current part of each deployment, sorted by id."""
         invalid, self._invalid = self._invalid, set()
         if self._revision != self._cluster.revision:
             self._revision, self._parts = self._cluster.revision, {}
+            self._ranges = self._combined = None
         if self._parts.keys() != self._deployments.keys():
             invalid |= self._parts.keys() ^ self._deployments.keys()
+            self._ranges = self._combined = None
         guests = (
             [id for id, part in self._parts.items() if part.state.shared]
             if any(map(self._has_network_changed, invalid))
@@ -110,7 +147,10 @@ class NetworkCache:
     def _update(self, id: DeploymentId, state: State, view: ClusterView) -> None:
         part, shares = self._parts.get(id), shares_of(id, state, self._shared_of(state))
         if part is None or part.state is not state or part.shares != shares or part.view != view:
-            self._parts[id] = NetworkPart(self._node, id, state, shares, view)
+            new = self._parts[id] = NetworkPart(self._node, id, state, shares, view)
+            if part is not None:
+                self._replaced.setdefault(id, part)
+                self._ranges = self._ranges if new.ranges == part.ranges else None
 
     def compute(self, deployment: Deployment, view: Callable[[], ClusterView]) -> NetworkPart:
         """Return the deployment's part for the given view of the cluster, without caching it."""

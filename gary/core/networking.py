@@ -13,13 +13,13 @@ from ipaddress import IPv4Network
 from gary.core.advertising import Settings
 from gary.core.clock import Clock
 from gary.core.cluster import Cluster
-from gary.core.deployments.address_allocation import is_occupied
 from gary.core.deployments.addresses import SharedEndpoint
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.connection_draining import Wait
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.host_networks import network_id
 from gary.core.deployments.network_shares import Shared
+from gary.core.deployments.range_set import RangeSet
 from gary.core.deployments.state import State
 from gary.core.engines import Engines
 from gary.core.events import EventLog
@@ -78,6 +78,8 @@ class Networking:
         self._is_watching = False
         self._taken: Sequence[Taken] = ()
         """The private IP ranges in use on this host. Other hosts and Compose files may choose any private range."""
+        self._routes = RangeSet()
+        """The same ranges, each owned by the id of its network."""
         self._inspect_error = ""
         """The error from the last attempt to list this host's routes, or empty."""
         self._applied: Wanted | None = Wanted()
@@ -86,6 +88,8 @@ class Networking:
         """The networks for which DNS was set up during startup, before the full configuration was known."""
         self._deployments_with_networks: set[DeploymentId] = set()
         """The deployments that may have network resources on this host."""
+        self._changed: set[DeploymentId] = set()
+        """The deployments that may have claimed a subnet since they were last checked."""
         self._connected: set[tuple[str, str]] = set()
         """The network and address of each container in the last applied configuration."""
         self._unconnected: set[DeploymentId] = set()
@@ -100,9 +104,8 @@ class Networking:
         """True while a request is in progress, or while waiting for the profiles of peers."""
 
     def occupied(self, deployment: DeploymentId) -> Collection[IPv4Network]:
-        ranges = [range for id, part in self._cache.parts().items() if id != deployment for range in part.ranges]
-        own = {network_id(deployment, network) for network in self._deployments[deployment].network_state.networks}
-        return [*ranges, *(taken.addresses for taken in self._taken if taken.network not in own)]
+        own = (network_id(deployment, network) for network in self._deployments[deployment].network_state.networks)
+        return self._cache.ranges().plus(self._routes).without((deployment, *own))
 
     def _list_routes(self, now: float) -> None:
         self._questions.ask(ListRoutes(), self._on_routes, self._on_routes_error)
@@ -111,18 +114,19 @@ class Networking:
         self._clock.after(REPAIR_S, self._list_routes)
         taken, self._inspect_error = [route for route in all_taken if any(map(route.addresses.overlaps, PRIVATE))], ""
         changed, self._taken = set(taken) ^ set(self._taken), taken
+        self._routes = RangeSet.owned((route.addresses, route.network) for route in taken)
+        changed_routes = RangeSet.owned((route.addresses, route.network) for route in changed)
         for id in self._deployments if changed else ():
-            if self._depends_on_routes(id, changed):
+            if self._depends_on_routes(id, changed_routes):
                 self._evaluate(id)
 
-    def _depends_on_routes(self, id: DeploymentId, routes: Collection[Taken]) -> bool:
+    def _depends_on_routes(self, id: DeploymentId, routes: RangeSet) -> bool:
         """Whether ``routes`` overlap the deployment's networks without being theirs, or a network has no range yet."""
         state = self._deployments[id].network_state
         ranges, own = state.allocation.ranges, {network_id(id, network) for network in state.networks}
         if state.shared or any(network not in ranges for network in state.networks):
             return True
-        foreign = [route.addresses for route in routes if route.network not in own]
-        return any(is_occupied(range, foreign) for range in ranges.values())
+        return any(map(routes.without(own).overlaps, ranges.values()))
 
     def _on_routes_error(self, failure: str) -> None:
         self._clock.after(REPAIR_S, self._list_routes)
@@ -165,6 +169,8 @@ class Networking:
     def look_soon(self, deployment: DeploymentId) -> None:
         """Mark the network configuration to be computed again, because ``deployment`` or its peers may have changed."""
         self._cache.invalidate(deployment)
+        if self.are_on:
+            self._changed.add(deployment)
         self._shared.look_soon(deployment)
         self._is_due = True
 
@@ -196,18 +202,16 @@ class Networking:
 
         An engine removes a network only after its last container, which may outlast the deployment's document.
         """
-        gone = {
-            id
-            for id in self._deployments_with_networks
-            if id not in self._deployments and not self._engines.containers(id)
-        }
+        dropped = self._deployments_with_networks - self._deployments.keys()
+        gone = {id for id in dropped if not self._engines.containers(id)}
         if gone and not self._engines.away():  # An unreachable engine may still have such a container.
             self._deployments_with_networks -= gone
             self._applied, self._is_due = None, True
-        if self._is_due:
-            for id in self._deployments.keys() - self._deployments_with_networks:
-                if any(claim.node == self._swim.node for claim in self._deployments[id].state.subnets):
-                    self._deployments_with_networks.add(id)
+        changed, self._changed = self._changed, set()
+        for id in changed - self._deployments_with_networks:
+            held = self._deployments.get(id)
+            if held is not None and any(claim.node == self._swim.node for claim in held.state.subnets):
+                self._deployments_with_networks.add(id)
 
     def _is_starting_up(self) -> bool:
         """Whether the agent has just started and still lacks the peer data to configure networks.
@@ -296,7 +300,7 @@ class Networking:
 
     def networks(self) -> tuple[PrivateNetwork, ...]:
         """Return the private networks that this host should have."""
-        return combined_networks(self._cache.parts().values())
+        return self._cache.combined().networks
 
     def peers(self) -> Mapping[NodeId, Peer]:
         """Return the WireGuard peers: the other nodes that share a private network with this host, sorted by id."""
@@ -304,12 +308,7 @@ class Networking:
         return {node: peer for node, peer in peers.items() if peer is not None}
 
     def _subnets(self) -> Mapping[NodeId, Sequence[str]]:
-        """Return each node's subnets in the private networks on this host, sorted by node id."""
-        subnets: dict[NodeId, list[str]] = {}
-        for part in self._cache.parts().values():
-            for node, own in part.subnets.items():
-                subnets.setdefault(node, []).extend(own)
-        return dict(sorted(subnets.items()))
+        return self._cache.combined().subnets
 
     def _peer(self, node: NodeId, subnets: Collection[str]) -> Peer | None:
         """Return the WireGuard peer for ``node``, or None if it is this node or its tunnel endpoint is unknown."""

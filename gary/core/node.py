@@ -101,6 +101,7 @@ class Node:
         self.pace = swim_config.probe_interval_s / PROFILES["lan"].probe_interval_s
         self.deployments: dict[DeploymentId, Deployment] = {}
         self.counters: Counter[str] = Counter()
+        self.invited_slots: Counter[NodeId] = Counter()
         self.left_deployments: dict[DeploymentId, None] = {}
         self.perform_swim = perform_swim
         self._entropy = entropy
@@ -579,14 +580,14 @@ class Node:
         self.networks.consider()
 
     def peer_advertised(self, node: NodeId, advertised: Collection[DeploymentId]) -> None:
-        """Reconcile the deployments for which ``node`` is a member but not an advertiser, or the reverse.
+        """Sync soon each deployment that ``node`` is a member of but does not advertise, or the reverse.
 
-        This node may have missed their removal or a change of their members, so it must not postpone its next sync.
+        This node may have missed its removal or a change of its members.
         """
         ids = frozenset(advertised)
         for id, deployment in self.deployments.items():
             if (id in ids) is not (node in deployment.state.holders):
-                self.evaluate(id)
+                deployment.schedule_sync(self.clock.now)
 
     def members_changed(self, node: NodeId, change: NodeChange) -> None:
         """Notify each deployment that a peer has changed, and reconcile only the deployments that are affected."""

@@ -15,7 +15,7 @@ import random
 import signal
 import sys
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import aclosing, suppress
@@ -55,6 +55,7 @@ from gary.daemon.certificate_issuer import CertificateIssuer
 from gary.daemon.content import ContentRequest, HostContent
 from gary.daemon.host_access import check_links, has_gpus, policy_of
 from gary.daemon.io_handler import IoHandler
+from gary.daemon.listings import Listings
 from gary.daemon.log_format import configure_logging
 from gary.daemon.mounts import Files, FilesRequest
 from gary.errors import GaryError, StorageFailed, error_in
@@ -119,6 +120,7 @@ class Daemon:
         self._refresh_needed: dict[str, asyncio.Event] = {}
         self._engine_down: dict[str, asyncio.Event] = {}
         self._operations_running: Counter[str] = Counter()
+        self._listings: defaultdict[str, Listings] = defaultdict(Listings)
         self._nodes: tuple[NodeId, ...] = ()
         self._command = 0
         self._metrics = Metrics()
@@ -452,10 +454,13 @@ class Daemon:
                     container = await runtime.start(request)
                 case StopContainer(container_id=container_id, grace_s=grace_s):
                     await runtime.stop(container_id, grace_s)
+                    self._listings[effect.runtime].record(container_id, None)
         except RuntimeFailure as error:
             reason = str(error)
         finally:
             self._operations_running[effect.runtime] -= 1
+        if container is not None:
+            self._listings[effect.runtime].record(container.id, container)
         self._perform(agent.operated(effect.operation, container, reason, self._loop.time()))
 
     async def _read_logs(self, effect: ReadLogs) -> None:
@@ -531,8 +536,9 @@ class Daemon:
         raise EngineUnavailable(name, "the event stream closed")
 
     async def _list_containers(self, name: str, capacity: Capacity | None) -> None:
-        found = [c for node in self._nodes for c in await self._runtimes[name].containers(node)]
-        self._report_containers(name, found, capacity, "")
+        with self._listings[name].during() as corrected:
+            found = [c for node in self._nodes for c in await self._runtimes[name].containers(node)]
+        self._report_containers(name, corrected(found), capacity, "")
 
     async def _debounce(self, name: str) -> None:
         """Wait briefly for running container operations to finish, so that one listing covers a burst of events.

@@ -89,6 +89,7 @@ class Member:
     settled: int = formats.FIRST
     occupied: tuple[IPv4Network, ...] = ()
     now: float = 100.0
+    invited_slots: Counter[NodeId] = field(default_factory=Counter)
     counted: Counter[str] = field(default_factory=Counter)
     sent: list[tuple[NodeId, Message]] = field(default_factory=list)
     disk: list[AppendChanges | PutSnapshot] = field(default_factory=list)

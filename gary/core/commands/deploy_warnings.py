@@ -8,6 +8,9 @@ from dataclasses import replace
 from gary import spec as specs
 from gary.core.commands.node_names import listed
 from gary.core.deployments.placement import (
+    CONTAINER_LIMIT,
+    NO_CPU,
+    NO_MEMORY,
     AvailableResources,
     case_mismatches,
     is_suitable,
@@ -82,11 +85,11 @@ def _limit(service: Service, room: AvailableResources) -> tuple[int, str]:
     if reason := refusal(needed, room):
         return 0, reason
     limits = [
-        (room.free_containers, "container limit reached"),
-        (room.free_memory_bytes // needed.memory_bytes, "not enough memory"),
+        (room.free_containers, CONTAINER_LIMIT),
+        (room.free_memory_bytes // needed.memory_bytes, NO_MEMORY),
     ]
     if needed.cpus:
-        limits.append((int(min(room.free_containers + 1, (room.free_cpus + 1e-9) / needed.cpus)), "not enough CPU"))
+        limits.append((int(min(room.free_containers + 1, (room.free_cpus + 1e-9) / needed.cpus)), NO_CPU))
     if needed.ports:
         limits.append((1, f"only one replica per host can publish port {needed.ports[0][0]}"))
     if service.replicas_per_node_max:

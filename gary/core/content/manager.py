@@ -148,10 +148,8 @@ class ContentManager:
             )
 
     def _needed(self) -> Needed:
-        here = self._node
-        ids = dict.fromkeys(
-            (*self._lost, *here.engines.deployments(), *here.deployments, *(id for id, _ in self._staged))
-        )
+        here, staged = self._node, (id for id, _ in self._staged)
+        ids = dict.fromkeys((*self._lost, *here.engines.deployments(), *here.deployments, *staged))
         return {id: contents for id in ids if (contents := self._needed_by(id)) != ()}
 
     def _needed_by(self, id: DeploymentId) -> tuple[Content, ...] | None:

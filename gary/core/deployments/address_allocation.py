@@ -21,13 +21,13 @@ from gary.core.deployments.addresses import (
     subnet_at,
     subnet_of,
 )
+from gary.core.deployments.range_set import RangeSet
 from gary.identity import NodeId, Slot
 
 
 def is_occupied(network: IPv4Network, occupied: Iterable[IPv4Network]) -> bool:
     """Whether ``network`` overlaps any of the ``occupied`` IP ranges."""
-    first, last = int(network.network_address), int(network.broadcast_address)  # ``overlaps`` is slow.
-    return any(int(other.network_address) <= last and first <= int(other.broadcast_address) for other in occupied)
+    return RangeSet.of(occupied).overlaps(network)
 
 
 @dataclass(frozen=True)

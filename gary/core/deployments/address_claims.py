@@ -42,6 +42,7 @@ from gary.core.deployments.addresses import (
 from gary.core.deployments.assignment import failover_order
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.document import Draft
+from gary.core.deployments.range_set import RangeSet
 from gary.core.deployments.state import State
 from gary.identity import NodeId, Slot, service_of, slot_order
 from gary.spec import Service
@@ -188,11 +189,9 @@ def is_movable(state: State, network: str) -> bool:
     return not state.is_network and state.allocation.layouts[network].chosen is None
 
 
-def taken_ranges(
-    ranges: Mapping[str, IPv4Network], network: str, occupied: Collection[IPv4Network]
-) -> tuple[IPv4Network, ...]:
+def taken_ranges(ranges: Mapping[str, IPv4Network], network: str, occupied: Collection[IPv4Network]) -> RangeSet:
     """Return what ``network`` must not overlap on this host: ``occupied``, and the deployment's other ``ranges``."""
-    return (*occupied, *(addresses for name, addresses in ranges.items() if name != network))
+    return RangeSet.of(occupied).plus(RangeSet.of(each for name, each in ranges.items() if name != network))
 
 
 def next_range(

@@ -351,9 +351,13 @@ class Deployment:
             return
         self._alarm_at = 0.0
         if now < self._evaluate_at:
-            self._set_alarm(min(self.replication.compare_if_due(now), self._evaluate_at), now)
+            self.schedule_sync(now)
         else:
             self.evaluate(now)
+
+    def schedule_sync(self, now: float) -> None:
+        """Sync with other members if that is due, and set the alarm for the next sync or evaluation."""
+        self._set_alarm(min(self.replication.compare_if_due(now), self._evaluate_at), now)
 
     # Deciding
 

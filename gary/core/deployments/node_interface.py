@@ -124,6 +124,8 @@ class MemberNode(Protocol):
     settings: Settings
     rng: random.Random
     counters: Counter[str]
+    invited_slots: Counter[NodeId]
+    """How many slots of any deployment this node has given to each node since the agent started."""
     clock: Clock
     cluster: Cluster
     engines: Engines

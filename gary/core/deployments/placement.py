@@ -22,6 +22,9 @@ DEFAULT_MEMORY_BYTES = 32 * 1024 * 1024
 """The memory counted for a container without a reservation, so that a node cannot accept unlimited containers."""
 CONTAINERS_PER_LOAD_LEVEL = 4
 """Per CPU. Within one level of load, a node that is already a member is preferred to a less loaded one."""
+CONTAINER_LIMIT = "no room for another container: containers_max is reached"
+NO_CPU = "not enough CPU"
+NO_MEMORY = "not enough memory"
 ZONE = "zone"
 """The node label for a failure domain: nodes that may fail together, such as a rack or an availability zone."""
 
@@ -98,14 +101,15 @@ class AvailableResources:
 
 @dataclass(frozen=True, slots=True)
 class NodeSize:
-    """A node's total CPUs and its limit of containers."""
+    """A node's total CPUs and its limit of containers. ``arriving``: containers that its offer does not count yet."""
 
     cpus: float
     containers_max: int
+    arriving: int = 0
 
     def load_level(self, available: AvailableResources) -> int:
         """Return the node's containers per CPU, in steps of ``CONTAINERS_PER_LOAD_LEVEL``."""
-        containers = max(0, self.containers_max - available.free_containers)
+        containers = max(0, self.containers_max - available.free_containers) + self.arriving
         return int(containers / (CONTAINERS_PER_LOAD_LEVEL * (self.cpus if self.cpus > 0 else 1.0)))
 
 
@@ -210,11 +214,11 @@ def refusal(needed: Requirement, available: AvailableResources) -> str | None:
     if unmet:
         return unmet
     if available.free_containers < 1:
-        return "no room for another container"
+        return CONTAINER_LIMIT
     if needed.cpus and needed.cpus > available.free_cpus + 1e-9:
-        return "not enough CPU"
+        return NO_CPU
     if needed.memory_bytes > available.free_memory_bytes:
-        return "not enough memory"
+        return NO_MEMORY
     for port in needed.ports:
         if port in available.ports:
             return f"host port {port[0]}/{port[1]} is already in use"

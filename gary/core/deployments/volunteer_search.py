@@ -12,7 +12,7 @@ from __future__ import annotations
 import random
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from gary import formats
 from gary.core.deployments.assignment import (
@@ -46,6 +46,7 @@ from gary.core.deployments.placement import (
 from gary.core.deployments.renumbering import Renumbering
 from gary.core.deployments.state import PromiseState, State
 from gary.core.messages import Acceptance, CallForVolunteers, ContactAnswer, Invitation, Offer
+from gary.core.node_profile import MEMORY_STEP_BYTES
 from gary.identity import WITNESS, DeploymentId, Generation, NodeId, Slot, rendezvous, service_of
 from gary.spec import needs_network
 
@@ -93,6 +94,8 @@ class Recruitment:
 
         self._call: Call | None = None
         self._call_until = 0.0
+        self._invited_before: dict[NodeId, int] = {}
+        """The ``invited_slots`` of each node in the current request for volunteers, when it was sent."""
         self._asked: set[NodeId] = set()
         """Nodes to skip in the next request for volunteers: they were already asked, or are known to be unsuitable."""
         self._rounds = 0
@@ -345,6 +348,7 @@ class Recruitment:
         asked += [node for node in weights if node in wanted and node not in asked]
         self._rounds += 1
         self._asked.update(asked)
+        self._invited_before = {node: self._node.invited_slots[node] for node in asked}
         call = self._call = Call(self._node.next_number(), vacancies, witnesses, tuple(asked))
         self._call_until = self._deadline(self._waits.answers_wait_s, now)
         for node in asked:
@@ -402,8 +406,7 @@ class Recruitment:
         rooms = [self._node.advertising.room(), *offers]
         kept = self._slots_by_node(state, view)
         zones = self._zones({*live_members(state, view), *kept})
-        profiles = {room.node: self._node.cluster.profile(room.node) for room in rooms}
-        sizes = {node: NodeSize(profile.cpus, profile.containers_max) for node, profile in profiles.items() if profile}
+        sizes = self._sizes((room.node for room in rooms), len(live_members(state, view)))
         failing = self._failing(state, now)
         distribution = distribute(vacancies, rooms, kept, zones, failing, self._resources(kept), sizes)
         invited = dict(distribution.invited)
@@ -418,10 +421,25 @@ class Recruitment:
             if node not in state.holders:
                 draft.invite(node)
             self._invited_until[node] = self._deadline(self._waits.invitation_wait_s, now)
+            self._node.invited_slots[node] += len(slots)
             self._slots_invited.update(dict.fromkeys(slots, (node, self._deadline(self._waits.invitation_wait_s, now))))
         unplaced = [vacancy for vacancy in vacancies if vacancy.slot in distribution.declined]
         self._schedule_next_round(view, unplaced, len(spare) < short, now)
         return Placement(tuple(own), invited)
+
+    def _sizes(self, nodes: Iterable[NodeId], members: int) -> dict[NodeId, NodeSize]:
+        """Return the size of each node, with the containers that it has probably been given since its offer.
+
+        After a host's loss, many deployments get the same offers at once, and would all choose the same node. Each of
+        the ``members`` is assumed to have chosen like this node.
+        """
+        sizes = {}
+        for node in nodes:
+            invited = self._node.invited_slots[node]
+            arriving = members * max(0, invited - self._invited_before.get(node, invited))
+            if (profile := self._node.cluster.profile(node)) is not None:
+                sizes[node] = NodeSize(profile.cpus, profile.containers_max, arriving)
+        return sizes
 
     def _slots_by_node(self, state: State, view: ClusterView) -> dict[NodeId, list[Slot]]:
         """Return the slots that each live node runs or is invited to run."""
@@ -509,4 +527,7 @@ class Recruitment:
 
 def _unfit(vacancy: Vacancy, needed: Requirement, node: NodeId, room: AvailableResources | None) -> str | None:
     reason = unsuitable(vacancy, node, is_accepting=room is None or room.accepting)
-    return reason if reason or room is None else refusal(needed, room)
+    if reason or room is None:
+        return reason
+    # Advertised free memory is rounded down, so only the node's offer can tell whether a close case fits.
+    return refusal(needed, replace(room, free_memory_bytes=room.free_memory_bytes + MEMORY_STEP_BYTES))

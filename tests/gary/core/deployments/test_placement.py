@@ -97,7 +97,7 @@ def test_a_node_with_exactly_enough_capacity_accepts() -> None:
         ({"runtimes": ("process",)}, "the docker runtime is not available"),
         ({"labels": {"disk": "hdd"}}, "constraint node.labels.disk == ssd is not satisfied"),
         ({"labels": {}}, "constraint node.labels.disk == ssd is not satisfied"),
-        ({"free_containers": 0}, "no room for another container"),
+        ({"free_containers": 0}, "no room for another container: containers_max is reached"),
         ({"free_cpus": 0.99}, "not enough CPU"),
         ({"free_memory_bytes": 99}, "not enough memory"),
         ({"ports": frozenset({(80, "tcp")})}, "host port 80/tcp is already in use"),
