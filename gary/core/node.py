@@ -67,6 +67,7 @@ BURST_DEPLOYMENTS = 10
 """The timeouts of placement allow for peers that handle this many deployments at once."""
 BURST_S = 60.0
 """How long those timeouts stay extended after an event that affected more deployments."""
+EVALUATIONS_PER_INPUT = 16
 TOO_OLD_AGAIN_S = 600.0
 GOODBYE_S = 0.5
 """How long the agent keeps running after it leaves the cluster, so that peers learn of it."""
@@ -109,6 +110,7 @@ class Node:
         # Peers remember request ids and would treat those from before a restart as duplicates.
         self._number = boot.epoch % 2**24 << 32
         self._touched: dict[DeploymentId, None] = {}
+        self._is_continuing = False
         self._burst = (1.0, 0.0)
         """The ``burst_factor`` of the latest burst, and the time at which it ends."""
         self.clock = Clock(self.emit, self.next_number)
@@ -552,20 +554,25 @@ class Node:
         return [*own, *others]
 
     def evaluate(self, deployment: DeploymentId) -> None:
-        """Schedule the deployment to be reconciled before the agent finishes handling the current input."""
+        """Schedule the deployment to be reconciled at the end of the current input, or soon after if many are."""
         self._touched[deployment] = None
 
     def evaluate_all(self) -> None:
         self._touched.update(dict.fromkeys(self.deployments))
 
     def evaluate_touched(self) -> None:
-        """Reconcile the deployments scheduled by ``evaluate``, then shared networks, secrets, images and networking."""
+        """Reconcile the deployments scheduled by ``evaluate``, then shared networks, secrets, images and networking.
+
+        If there are many, the rest follow with the next inputs, so that this node keeps answering probes.
+        """
         if not self._touched:
             self.secrets.consider()
             self.supply.consider()
         elif len(self._touched) > BURST_DEPLOYMENTS * self.burst_factor:
             self._burst = len(self._touched) / BURST_DEPLOYMENTS, self.clock.now + BURST_S
-        while self._touched:
+        for remaining in reversed(range(EVALUATIONS_PER_INPUT)):
+            if not self._touched:
+                break
             id = next(iter(self._touched))
             deployment = self.deployments.get(id)
             del self._touched[id]
@@ -573,11 +580,18 @@ class Node:
                 self.supply.look_soon(id)
             else:
                 deployment.evaluate(self.clock.now)
-            if not self._touched:
+            if not self._touched or not remaining:
                 self.shared_networks.consider()
                 self.secrets.consider()
                 self.supply.consider()
-        self.networks.consider()
+        if not self._touched:
+            self.networks.consider()
+        elif not self._is_continuing:
+            self._is_continuing = True
+            self.clock.after(0.0, self._continue_evaluating)
+
+    def _continue_evaluating(self, now: float) -> None:
+        self._is_continuing = False
 
     def peer_advertised(self, node: NodeId, advertised: Collection[DeploymentId]) -> None:
         """Sync soon each deployment that ``node`` is a member of but does not advertise, or the reverse.

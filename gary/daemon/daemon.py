@@ -16,13 +16,14 @@ import signal
 import sys
 import time
 from collections import Counter, defaultdict
-from collections.abc import AsyncGenerator, Mapping, Sequence
+from collections.abc import AsyncGenerator, Callable, Collection, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import aclosing, suppress
 from dataclasses import replace
+from functools import partial
 from ipaddress import IPv4Network
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from gary import __version__
 from gary.api.metrics import Metrics
@@ -54,6 +55,7 @@ from gary.core.trust.state import TrustState, found, founding_writes
 from gary.daemon.certificate_issuer import CertificateIssuer
 from gary.daemon.content import ContentRequest, HostContent
 from gary.daemon.host_access import check_links, has_gpus, policy_of
+from gary.daemon.input_queue import InputQueue
 from gary.daemon.io_handler import IoHandler
 from gary.daemon.listings import Listings
 from gary.daemon.log_format import configure_logging
@@ -93,7 +95,8 @@ LOG_FRAME_S = 0.0002
 _DEFAULT_RUNTIMES = ("docker", "process")
 
 _log = logging.getLogger("gary")
-T = TypeVar("T")
+Input = Callable[[Agent, float], list[Effect]]
+"""A function that passes one input to the agent at the given time, and returns the effects."""
 
 
 class Daemon:
@@ -109,6 +112,7 @@ class Daemon:
         self._runtimes: dict[str, ContainerRuntime] = {}
         self._files = Files(config, self._runtimes, self._policy)
         self._disk = ThreadPoolExecutor(1, thread_name_prefix="disk")
+        self._inputs = InputQueue(self._loop)
         self._writes: list[Persist] = []
         self._is_writing = False
         self._tasks: set[asyncio.Task[None]] = set()
@@ -241,6 +245,7 @@ class Daemon:
         for task in [*self._tasks, *self._logs.values()]:
             task.cancel()
         await asyncio.gather(*self._tasks, *self._logs.values(), return_exceptions=True)
+        self._inputs.close()
         await self._transport.close()
         await self._issuer.close()
         await self._content.close()
@@ -258,15 +263,20 @@ class Daemon:
     # Transport callbacks (``gossip.Receiver``)
 
     def received(self, sender: str, lane: Lane, frame: bytes) -> None:
-        if self._agent is not None:
-            self._agent.clock(time.time() - self._loop.time())
-            self._perform(self._agent.received(sender, lane, frame, self._loop.time()))
+        def take(agent: Agent, now: float) -> list[Effect]:
             self._reader_progressed.set()
+            return agent.received(sender, lane, frame, now)
+
+        if self._agent is None:
+            return
+        if lane is Lane.BULK:
+            self._enqueue(take, len(frame))
+        else:
+            self._input(take)
 
     def unreachable(self, peer: Peer, reason: str) -> None:
         if self._agent is not None:
-            self._agent.clock(time.time() - self._loop.time())
-            self._perform(self._agent.unreachable(peer, reason, self._loop.time()))
+            self._input(lambda agent, now: agent.unreachable(peer, reason, now))
 
     def _farewell(self, node: str) -> bytes:
         """Return the message that the transport sends to an expelled node when that node reconnects."""
@@ -287,8 +297,7 @@ class Daemon:
         number = self._command
         replies = self._replies[number] = Replies(number)
         try:
-            self._agent.clock(time.time() - self._loop.time())
-            self._perform(self._agent.command(number, op, args, self._loop.time()))
+            self._input(lambda agent, now: agent.command(number, op, args, now))
             while True:
                 reply = await replies.get()
                 if number in self._lagging and not replies.is_full:
@@ -321,7 +330,7 @@ class Daemon:
         """Register the counters and gauges of every subsystem as Prometheus metrics."""
         agent = self._agent
         assert agent is not None
-        self._metrics.add_counters("agent", lambda: agent.counters)
+        self._metrics.add_counters("agent", lambda: {**agent.counters, "inputs_overflowed": self._inputs.overflows})
         self._metrics.add_counters("gossip", agent.swim.counters)
         self._metrics.add_counters("transport", self._transport.counters)
         self._metrics.add_gauges("node", agent.gauges)
@@ -329,6 +338,18 @@ class Daemon:
         self._metrics.add_gauges("content", self._content.gauges)
         if (network := self._network) is not None:
             self._metrics.add_counters("names", lambda: network.questions)
+
+    # Inputs
+
+    def _input(self, take: Input) -> None:
+        """Pass an input to the agent now, and perform its effects."""
+        assert self._agent is not None
+        self._agent.clock(time.time() - self._loop.time())
+        self._perform(take(self._agent, self._loop.time()))
+
+    def _enqueue(self, take: Input, size_bytes: int = 0) -> None:
+        """Pass an input to the agent after those that are already waiting. Failure detection does not wait for it."""
+        self._inputs.put(partial(self._input, take), size_bytes)
 
     # Effects
 
@@ -388,9 +409,7 @@ class Daemon:
         self._perform(self._agent.timer(timer, self._loop.time()))
 
     def _alarm(self, alarm: Alarm) -> None:
-        assert self._agent is not None
-        self._agent.clock(time.time() - self._loop.time())
-        self._perform(self._agent.alarm(alarm, self._loop.time()))
+        self._enqueue(lambda agent, now: agent.alarm(alarm, now))
 
     def _spawn(self, work: Any) -> None:
         task = self._loop.create_task(work)
@@ -414,14 +433,13 @@ class Daemon:
                 except StorageFailed as error:
                     reason = str(error)
             for persist in batch:
-                # Use one callback per write, so that a bug in handling one result does not stop this loop.
-                self._loop.call_soon(self._on_write_done, persist.token, reason)
+                self._on_write_done(persist.token, reason)
         self._is_writing = False
 
     def _on_write_done(self, token: int, reason: str) -> None:
-        agent, now = self._agent, self._loop.time()
-        assert agent is not None
-        self._perform(agent.persist_failed(token, reason, now) if reason else agent.persisted(token, now))
+        self._enqueue(
+            lambda agent, now: agent.persist_failed(token, reason, now) if reason else agent.persisted(token, now)
+        )
 
     async def _handle_io_request(self, effect: RequestIo) -> None:
         if isinstance(effect.question, InstallCredentials):
@@ -432,12 +450,10 @@ class Daemon:
             answer = await self._files.answer(effect.question)
         else:
             answer = await self._io.answer(effect.question)
-        assert self._agent is not None
-        self._perform(self._agent.answered(effect.number, answer, self._loop.time()))
+        self._enqueue(lambda agent, now: agent.answered(effect.number, answer, now))
 
     async def _operate(self, effect: CreateContainer | StartContainer | StopContainer) -> None:
-        agent, runtime = self._agent, self._runtimes[effect.runtime]
-        assert agent is not None
+        runtime = self._runtimes[effect.runtime]
         container, reason = None, ""
         self._operations_running[effect.runtime] += 1
         try:
@@ -461,7 +477,7 @@ class Daemon:
             self._operations_running[effect.runtime] -= 1
         if container is not None:
             self._listings[effect.runtime].record(container.id, container)
-        self._perform(agent.operated(effect.operation, container, reason, self._loop.time()))
+        self._enqueue(lambda agent, now: agent.operated(effect.operation, container, reason, now))
 
     async def _read_logs(self, effect: ReadLogs) -> None:
         agent = self._agent
@@ -508,11 +524,13 @@ class Daemon:
 
     async def _watch_programs(self, name: str, runtime: ProgramRuntime) -> None:
         """While the engine is down, periodically report to the agent which containers still have a running process."""
-        assert self._agent is not None
         while True:
             await self._engine_down[name].wait()
-            self._perform(self._agent.programs_seen(name, await runtime.living(), self._loop.time()))
+            self._report_programs(name, await runtime.living())
             await asyncio.sleep(PROGRAMS_PAUSE_S)
+
+    def _report_programs(self, name: str, living: Collection[str]) -> None:
+        self._enqueue(lambda agent, now: agent.programs_seen(name, living, now))
 
     async def _follow_events(self, name: str, runtime: ContainerRuntime) -> None:
         capacity: Capacity | None = await runtime.capacity()
@@ -551,12 +569,11 @@ class Daemon:
                 return
 
     def _report_containers(self, name: str, containers: Any, capacity: Any, reason: str) -> None:
-        assert self._agent is not None
         if containers is None:
             self._engine_down[name].set()
         else:
             self._engine_down[name].clear()
-        self._perform(self._agent.observed(name, containers, capacity, self._loop.time(), reason))
+        self._enqueue(lambda agent, now: agent.observed(name, containers, capacity, now, reason))
 
 
 async def _set_on_each(changes: AsyncGenerator[None, None], event: asyncio.Event) -> None:

@@ -81,8 +81,9 @@ class DeploymentContent:
         engines = self._node.engines
         if not self.items or engines.away_since(runtime := engines.runtime_for(service)) is not None:
             return []
-        outer = replace(service, mounts=self._enclosing(service), files=())
-        needed: list[Content] = [*blobs_of(service, self._seedable(service)), *blobs_of(outer)]
+        needed: list[Content] = [*blobs_of(service, self._seedable(service))]
+        if enclosing := self._enclosing(service):
+            needed += blobs_of(replace(service, mounts=enclosing, files=()))
         if runtime == RuntimeName.DOCKER:
             needed += needed_to_run(service, self._node.advertising.abilities())
         return [self.items[key] for key in map(key_of, needed) if key in self.items]

@@ -10,7 +10,7 @@ import random
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from functools import partial
+from functools import lru_cache, partial
 
 from gary.core.capabilities import Capabilities, needs_gpus
 from gary.core.host_policy import HostUse, Policy, host_use
@@ -25,6 +25,7 @@ CONTAINERS_PER_LOAD_LEVEL = 4
 CONTAINER_LIMIT = "no room for another container: containers_max is reached"
 NO_CPU = "not enough CPU"
 NO_MEMORY = "not enough memory"
+_REQUIREMENTS_REMEMBERED_MAX = 512
 ZONE = "zone"
 """The node label for a failure domain: nodes that may fail together, such as a rack or an availability zone."""
 
@@ -113,6 +114,7 @@ class NodeSize:
         return int(containers / (CONTAINERS_PER_LOAD_LEVEL * (self.cpus if self.cpus > 0 else 1.0)))
 
 
+@lru_cache(_REQUIREMENTS_REMEMBERED_MAX)
 def requirement(service: Service) -> Requirement:
     """Return what one replica of ``service`` needs, with a default for memory but not for CPUs."""
     resources = service.resources
