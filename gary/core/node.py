@@ -65,8 +65,11 @@ IDLE_DEPLOYMENTS = 10
 """A node with more deployments checks each of them less often, so that its idle work stays that of this many."""
 BURST_DEPLOYMENTS = 10
 """The timeouts of placement allow for peers that handle this many deployments at once."""
-BURST_S = 60.0
-"""How long those timeouts stay extended after an event that affected more deployments."""
+BURST_STEP = 3
+"""After an event that affects more deployments, the timeouts grow by their base value for every so many more."""
+BURST_FACTOR_MAX = 20.0
+BURST_S = 120.0
+"""How long the timeouts stay extended."""
 EVALUATIONS_PER_INPUT = 16
 TOO_OLD_AGAIN_S = 600.0
 GOODBYE_S = 0.5
@@ -568,8 +571,10 @@ class Node:
         if not self._touched:
             self.secrets.consider()
             self.supply.consider()
-        elif len(self._touched) > BURST_DEPLOYMENTS * self.burst_factor:
-            self._burst = len(self._touched) / BURST_DEPLOYMENTS, self.clock.now + BURST_S
+        elif len(self._touched) > BURST_DEPLOYMENTS:
+            factor = min(BURST_FACTOR_MAX, 1 + (len(self._touched) - BURST_DEPLOYMENTS) / BURST_STEP)
+            if factor >= self.burst_factor:
+                self._burst = factor, self.clock.now + BURST_S
         for remaining in reversed(range(EVALUATIONS_PER_INPUT)):
             if not self._touched:
                 break

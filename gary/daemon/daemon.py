@@ -437,9 +437,10 @@ class Daemon:
         self._is_writing = False
 
     def _on_write_done(self, token: int, reason: str) -> None:
-        self._enqueue(
-            lambda agent, now: agent.persist_failed(token, reason, now) if reason else agent.persisted(token, now)
-        )
+        if reason:
+            self._enqueue(lambda agent, now: agent.persist_failed(token, reason, now))
+        else:
+            self._enqueue(lambda agent, now: agent.persisted(token, now))
 
     async def _handle_io_request(self, effect: RequestIo) -> None:
         if isinstance(effect.question, InstallCredentials):

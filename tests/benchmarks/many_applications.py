@@ -1,8 +1,8 @@
 """The orchestrators benchmark's large case: 100 applications on four hosts, one of which loses power.
 
 Each application has two idle services and its own network. Gary and Swarm get the same Compose files, through
-``gary deploy`` and ``docker stack deploy``, with default settings. A cluster with 12 applications is the reference for
-the CPU time of a failover.
+``gary deploy`` and ``docker stack deploy``, with default settings. Gary also runs with 10 and 12 applications, to
+show how its costs grow.
 """
 
 from __future__ import annotations
@@ -32,8 +32,12 @@ DEPLOY_TIMEOUT_S = 120.0
 FAILOVER_TIMEOUT_S = 300.0
 SETTLE_S = 40.0
 """The pause before a measurement. Gary's members that are no longer needed leave a deployment after 30 s."""
+FAILOVER_S_MIN = 100.0
 AFTERMATH_S = 20.0
-"""For this long after all containers run again, CPU time and container starts still count for the failover."""
+"""CPU time and container starts count for ``FAILOVER_S_MIN``, and for this long after all containers run again.
+
+That includes Gary's replacement of witnesses. The idle CPU time of as many seconds is subtracted.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,6 +63,8 @@ class ManyApplications:
         self._orchestrator = orchestrator
         self._rest_s = rest_s
         self._deploys_s: list[float] = []
+        self._idle_share = 0.0
+        """The share of one core that an idle node used when it was last measured."""
 
     def with_few(self) -> Iterator[Result]:
         with watching(self._hosts.hosts) as watch:
@@ -93,7 +99,7 @@ class ManyApplications:
             hosts = self._hosts.hosts
             before_s, begin = self._cpu_s(hosts), time.monotonic()
             time.sleep(self._rest_s)  # the measurement itself
-            share = (self._cpu_s(hosts) - before_s) / len(hosts) / (time.monotonic() - begin)
+            share = self._idle_share = (self._cpu_s(hosts) - before_s) / len(hosts) / (time.monotonic() - begin)
             memory = statistics.mean(sum(map(resident_mb, daemons(host, self._orchestrator))) for host in hosts)
             yield self._result("idle memory per node", "MB", memory)
             yield self._result("idle CPU per node", "%", 100 * share)
@@ -112,8 +118,9 @@ class ManyApplications:
         before_s, begin = self._cpu_s(survivors), time.monotonic()
         victim.power_off()
         end = watch.wait_until(all_run, FAILOVER_TIMEOUT_S)
-        time.sleep(AFTERMATH_S)
-        used_s = self._cpu_s(survivors) - before_s
+        time.sleep(max(AFTERMATH_S, begin + FAILOVER_S_MIN - time.monotonic()))
+        idle_s = self._idle_share * len(survivors) * (time.monotonic() - begin)
+        used_s = self._cpu_s(survivors) - before_s - idle_s
         starts = Counter(event.replica for event in watch.history()[len(before) :] if event.runs)
         yield self._result("containers on the lost host", "", len(lost))
         yield self._result("all run again", "s", None if end is None else end - begin)

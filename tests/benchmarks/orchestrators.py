@@ -18,7 +18,6 @@ import sys
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass
-from itertools import product
 from pathlib import Path
 
 from rich.console import Console
@@ -203,9 +202,9 @@ def measure(benchmark: Benchmark, contestants: Sequence[Contestant], repeats: in
 def measure_many(contestants: Sequence[Contestant], repeats: int, rest_s: float, console: Console) -> list[Figures]:
     """Measure the large case. Each trial gets new engines, which is faster than removing 200 containers."""
     values: dict[tuple[str, str, str], list[float | None]] = {}
-    orchestrators = [each for each in contestants if isinstance(each, Gary | Swarm)]
-    sizes = ManyApplications.with_few, ManyApplications.with_many
-    for _, trial, orchestrator in product(range(repeats), sizes, orchestrators):
+    trials = [(ManyApplications.with_many, each) for each in contestants if isinstance(each, Gary | Swarm)]
+    trials += [(ManyApplications.with_few, each) for each in contestants if isinstance(each, Gary)]
+    for trial, orchestrator in trials * repeats:
         with cluster(many_applications.HOSTS) as hosts:
             orchestrator.prepare(hosts)
             for result in trial(ManyApplications(hosts, orchestrator, rest_s)):

@@ -60,6 +60,8 @@ SILENT_SEARCHES_MAX = 3
 """How many searches wait for a node that does not reply, before those that declined a slot are asked again."""
 WITNESS_DELAY_S = (5.0, 20.0)
 """The bounds of the extra wait before a lost witness is replaced, so that lost containers are replaced first."""
+WITNESS_DELAY_FACTOR_MAX = 4.0
+"""That wait grows with the node's ``burst_factor``, up to this factor."""
 WITNESSES = "witness"
 TOO_OLD = "the node's Gary version is too old to read the deployment"
 
@@ -169,7 +171,8 @@ class Recruitment:
         self._failed_at_s = {verdict: self._failed_at_s.get(verdict, now) for verdict in state.verdicts}
         self._forget_expired(view, assignments, now)
         if self._call is not None:
-            if not self._call.is_answered and now < self._call_until:
+            is_waiting = any(node in view.alive and node not in self._call.offers for node in self._call.asked)
+            if is_waiting and now < self._call_until:
                 return Placement(), self._call_until
             return self._close_call(state, view, assignments, draft, now), now
         due = self._due(state, view, assignments, now, wake_up)
@@ -304,7 +307,8 @@ class Recruitment:
         at = self._vacant_since.setdefault(WITNESSES, now) + rank_delay_s
         if latest and self._can_wait_for_witness(state, view, latest):
             # All members draw the same delay, so they still act in the order of their ranks.
-            delay_s = self._node.pace * random.Random(self._deployment).uniform(*WITNESS_DELAY_S)
+            factor = self._node.pace * min(self._node.burst_factor, WITNESS_DELAY_FACTOR_MAX)
+            delay_s = factor * random.Random(self._deployment).uniform(*WITNESS_DELAY_S)
             not_before = self._node.cluster.missing_since(latest) + delay_s + rank_delay_s
             if now < not_before:
                 wake_up.by(not_before)
