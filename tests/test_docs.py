@@ -268,7 +268,7 @@ def test_metrics_in_the_reference_are_counted_somewhere() -> None:
     sources = {
         "gossip": ("gossip/*.py",),
         "transport": ("gossip/nng.py", "gossip/traffic.py"),
-        "agent": ("gary/core/**/*.py",),
+        "agent": ("gary/core/**/*.py", "gary/daemon/daemon.py"),
         "node": ("gary/core/agent.py",),
         "content": ("gary/transfer/*.py", "gary/daemon/*.py"),
         "names": ("gary/network/dns/server.py",),

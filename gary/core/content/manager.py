@@ -159,6 +159,7 @@ class ContentManager:
         5).
         """
         deployment = self._node.deployments.get(id)
+        known: tuple[Content, ...] | None
         if deployment is None:
             known = None if id in self._lost or self._node.engines.has_seen(id) else ()
         else:
