@@ -345,6 +345,10 @@ class _Events(_Collaborator):
 
 
 class _Clock(_Collaborator):
+    @property
+    def now(self) -> float:
+        return self._member.now
+
     def wall_s(self) -> float:
         return self._member.now
 

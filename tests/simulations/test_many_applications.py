@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import cProfile
-from collections import Counter
+from collections import Counter, defaultdict, deque
 from contextlib import contextmanager
 from dataclasses import replace
 
@@ -13,9 +13,12 @@ from gary.core import shared_networks
 from gary.core.deployments.deployment import Deployment
 from gary.core.network_cache import NetworkCache, NetworkPart, combined_networks
 from gary.core.networking import Networking
+from gary.core.node import EVALUATIONS_PER_INPUT
 from gary.core.outbox import Outbox
 from gary.runtime.memory import DEFAULT_CAPACITY, MemoryEngine
 from gary.spec import DEFAULT_NETWORK, Condition, Dependency, Network, Resources, Service, Spec
+from gossip import Lane
+from simulations import driver
 from simulations.cluster import Cluster
 from simulations.run import Run
 from simulations.scenarios.library import Overrides, find
@@ -171,6 +174,84 @@ def test_the_work_per_container_does_not_grow_with_the_number_of_applications(in
 def test_no_container_of_many_applications_is_stopped_or_started_twice(independent, event, starts):
     _, many = independent
     assert (many[event]["starts"], many[event]["stops"]) == (starts, 0)
+
+
+def test_an_idle_node_does_no_more_work_with_twice_as_many_applications():
+    def idle_work(applications):
+        cluster = cluster_of(4, 1, has_private_networks=True)
+        deploy_applications(cluster, applications)
+        cluster.run(200.0)
+        return work_per_container(1, lambda: cluster.run(360.0))
+
+    assert grown(idle_work(14), idle_work(28)) == {}
+
+
+def test_a_node_with_many_applications_soon_learns_of_a_removal_that_it_missed(monkeypatch):
+    monkeypatch.setattr("gary.core.node.IDLE_DEPLOYMENTS", 0.01)
+    cluster = settled(cluster_of(3, 1), app(3))
+    cluster.run(90.0)
+    deaf, send = cluster.hosts[2], Outbox.send
+    with monkeypatch.context() as patch:
+        patch.setattr(Outbox, "send", lambda self, node, message: node == deaf.node or send(self, node, message))
+        cluster.post(cluster.hosts[0], "remove", {"app": "shop"})
+        cluster.run(5.0)
+    assert running(cluster.hosts, cluster) == [0, 0, 1]
+    assert cluster.run_until(lambda: running([deaf], cluster) == [0], 30.0, 1.0)
+
+
+def slow_down(monkeypatch, cluster, evaluation_s):
+    """Make each evaluation take virtual time. As in the daemon, only failure detection overtakes waiting inputs.
+
+    Return a list that collects the number of evaluations of each input.
+    """
+    waiting, handle, evaluate, counts = defaultdict(deque), driver.Driver._handle, Deployment.evaluate, [0]
+
+    def counted(deployment, now):
+        counts[-1] += 1
+        evaluate(deployment, now)
+
+    def run(self, host, *arguments):
+        counts.append(0)
+        handle(self, host, *arguments)
+
+    def run_first(self, host):
+        run(self, host, *waiting[host.name][0])
+        cluster.clock.after(counts[-1] * evaluation_s, run_next, self, host)
+
+    def run_next(self, host):
+        waiting[host.name].popleft()
+        if waiting[host.name]:
+            run_first(self, host)
+
+    def queued(self, host, life, take, given):
+        if take is driver._timer or (take is driver._receive and given[1] is Lane.PROBE):
+            run(self, host, life, take, given)
+            return
+        waiting[host.name].append((life, take, given))
+        if len(waiting[host.name]) == 1:
+            run_first(self, host)
+
+    monkeypatch.setattr(Deployment, "evaluate", counted)
+    monkeypatch.setattr(driver.Driver, "_handle", queued)
+    return counts
+
+
+def test_slow_agents_replace_a_host_of_many_applications_evenly_and_start_no_slot_twice(monkeypatch):
+    cluster = cluster_with(1.0, 1.0, 1.0, 1.0)
+    for number in range(40):
+        cluster.deploy(cluster.hosts[0], app(2, name=f"app{number}"))
+        cluster.run(0.3)
+    wait_for(cluster, 80)
+    *survivors, victim = cluster.hosts
+    (lost,), work, evaluations = running([victim], cluster), Counter(), slow_down(monkeypatch, cluster, 0.1)
+    cluster.kill(victim)
+    with counting(work):
+        cluster.run(60.0)
+    counts = running(survivors, cluster)
+    assert (sum(counts), work["stops"]) == (80, 0)
+    assert max(counts) - min(counts) <= 8
+    assert work["evaluations"] < 40 * lost
+    assert max(evaluations) <= EVALUATIONS_PER_INPUT + 1
 
 
 def cluster_with_shared_network():

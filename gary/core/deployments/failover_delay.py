@@ -103,7 +103,7 @@ class _Absence:
 
     ``asked``: the peers that were last queried, at ``asked_at``. ``answers``: whether each of them also considers the
     node down. ``contact_at``: the latest contact that any of them had with it. ``caller``: the member that has begun to
-    look for replacements, which this member learned at ``caller_seen``.
+    look for replacements, which this member learned at ``caller_seen``. ``has_called``: this member has begun.
     """
 
     first_seen: float
@@ -113,6 +113,7 @@ class _Absence:
     contact_at: float = -1e9
     caller: NodeId = ""
     caller_seen: float = -1e9
+    has_called: bool = False
 
 
 class FailoverDelay:
@@ -121,6 +122,7 @@ class FailoverDelay:
     def __init__(self, here: MemberNode, waits: Timeouts) -> None:
         self._node = here
         self._waits = waits
+        self._member_since = here.clock.now
         self._absences: dict[NodeId, _Absence] = {}
 
     @property
@@ -141,8 +143,14 @@ class FailoverDelay:
         for node in [node for node in self._absences if node in view.alive]:
             del self._absences[node]
 
+    def record_call(self, missing: NodeId) -> None:
+        """Note that this member has begun to replace ``missing``. It keeps its turn if a new member ranks first."""
+        self._absences[missing].has_called = True
+
     def rank_delay_s(self, state: State, view: ClusterView, missing: NodeId) -> float:
         """Return how long this member waits so that members ranked before it can replace ``missing`` first."""
+        if missing in self._absences and self._absences[missing].has_called:
+            return 0.0
         order = failover_order(state, view, missing)
         rank = order.index(view.node) if view.node in order else len(order)
         return rank * self._step_in_s
@@ -152,8 +160,11 @@ class FailoverDelay:
 
         The time depends on the failover delay, on this member's rank, and on what the other members report.
         """
-        # A caller that is already recorded belongs to an earlier outage of this node, so it causes no wait.
-        absence = self._absences.setdefault(missing, _Absence(now, caller=state.calling.get(missing, "")))
+        # A caller that is already recorded belongs to an earlier outage, so it causes no wait. That does not hold for
+        # a member that joined during this outage: the caller has invited it, and may be placing other slots.
+        is_newcomer = self._node.cluster.missing_since(missing) < self._member_since
+        earlier_caller = "" if is_newcomer else state.calling.get(missing, "")
+        absence = self._absences.setdefault(missing, _Absence(now, caller=earlier_caller))
         rank_delay_s = self.rank_delay_s(state, view, missing)
         if missing in view.left:
             at = absence.first_seen + rank_delay_s

@@ -177,14 +177,15 @@ class Recruitment:
             return self._close_call(state, view, assignments, draft, now), now
         due = self._due(state, view, assignments, now, wake_up)
         short = self._witnesses_due(state, view, now, wake_up)
-        if not due and not short:
+        # Witnesses wait for slots that are not due yet. A new witness could rank first, and place the slots again.
+        if not due and (not short or self._vacant_since.keys() - {WITNESSES}):
             return Placement(), wake_up.at
         if now < self._not_before:
             wake_up.by(self._not_before)
             return Placement(), wake_up.at
-        for missing in dict.fromkeys(missing for _, missing in due):
-            if missing and len(live_members(state, view)) > 1:
-                draft.call(missing)
+        for missing in dict.fromkeys(missing for _, missing in due if missing):
+            self._failover.record_call(missing)
+            draft.call(missing)
         vacancies = tuple(self._vacancy(state, view, assignments[slot]) for slot, _ in due)
         call = self._open_call(state, view, vacancies, short, now)
         if call.is_answered:

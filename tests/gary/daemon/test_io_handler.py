@@ -39,3 +39,14 @@ async def test_a_peer_keeps_its_address_while_dns_fails_or_does_not_respond() ->
             answers.put_nowait(answer)
         await endpoints.refresh(peers)
         assert endpoints.of(peers) == (peer(f"192.0.2.{expected}:1"),)
+
+
+async def test_the_engine_is_asked_to_remove_networks_only_if_one_was_dropped_or_for_a_repair(tmp_path: Path) -> None:
+    engine, shop = Mock(DockerRuntime), network(SHOP, 1)
+    handler = IoHandler(tmp_path, Mock(), Mock(), Mock(), {"docker": engine}, MemoryNetwork(b"", MemoryWire()))
+    asked = []
+    for wanted in (Wanted(), Wanted((shop,)), Wanted((shop,)), Wanted()):
+        engine.keep_networks.reset_mock()
+        assert await handler.answer(ApplyNetwork(wanted)) is None
+        asked.append(engine.keep_networks.await_count)
+    assert asked == [1, 0, 1, 1]

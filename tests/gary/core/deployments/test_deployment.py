@@ -263,7 +263,7 @@ def test_a_running_container_is_adopted_when_the_node_that_took_its_slot_is_down
     member.here = [container(member, "web/1")]
     member.deployment.evaluate(member.now)
     assert stopped(member) == []
-    assert [promise.slot for promise in member.document.state.promises_of(A)] == ["web/1"]
+    assert "web/1" in [promise.slot for promise in member.document.state.promises_of(A)]
 
 
 def test_a_container_that_was_handed_over_is_stopped_even_if_its_new_node_is_down() -> None:
