@@ -357,8 +357,8 @@ MUTATIONS = (
         check="content scope",
         bug="the files of a removed deployment stay on disk",
         file="gary/core/content/manager.py",
-        old="is_sweep or self._kept or ",
-        new="is_sweep or ",
+        old="is_sweep or has_changed",
+        new="is_sweep or (has_changed and stocks)",
         scenario="files-removed",
     ),
     Mutation(

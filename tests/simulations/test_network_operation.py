@@ -105,7 +105,7 @@ def test_private_routes_of_a_host_are_avoided_even_outside_its_network_range() -
     cluster.run(61.0)
     assert isinstance(host.agent, Agent)
     (deployment,) = host.agent.deployments.values()
-    assert deployment._node.networks.occupied(deployment.id) == [IPv4Network("192.168.7.0/24")]
+    assert list(deployment._node.networks.occupied(deployment.id)) == [IPv4Network("192.168.7.0/24")]
 
 
 def findings(cluster: Cluster, host: Host, check: str) -> list[tuple[str, str]]:
