@@ -102,6 +102,7 @@ class Advertising:
         self._is_due = False
         self._engine: Capacity | None = None
         self._known_capabilities = Capabilities()
+        self._objection: tuple[object, str] = None, ""
 
     def room(self) -> AvailableResources:
         """Return this node's free CPUs, memory and container count, with its labels and the ports in use."""
@@ -124,14 +125,14 @@ class Advertising:
 
     def objection(self, service: Service) -> str:
         """Return why this node cannot run ``service`` regardless of free capacity, or an empty string if it can."""
-        runtimes, policy = tuple(self._engines.answering()), self._settings.policy
-        needed, room = (
-            requirement(service),
-            AvailableResources(self._node, runtimes=runtimes, abilities=self.abilities(), policy=policy),
-        )
-        if not supports(needed.runtime, room):
-            return policy.objection(needed.use) or ""  # The engine's capabilities are unknown until it responds.
-        return objection(needed, room) or ""
+        runtimes, abilities, policy = tuple(self._engines.answering()), self.abilities(), self._settings.policy
+        if (service, runtimes, abilities) != self._objection[0]:  # Each replica of a service asks several times.
+            needed = requirement(service)
+            room = AvailableResources(self._node, runtimes=runtimes, abilities=abilities, policy=policy)
+            # The engine's capabilities are unknown until it responds.
+            reason = objection(needed, room) if supports(needed.runtime, room) else policy.objection(needed.use)
+            self._objection = (service, runtimes, abilities), reason or ""
+        return self._objection[1]
 
     def abilities(self) -> Capabilities:
         engine = self._engines.main_engine()

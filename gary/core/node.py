@@ -584,7 +584,7 @@ class Node:
             if deployment is None:
                 self.supply.look_soon(id)
             else:
-                deployment.evaluate(self.clock.now)
+                deployment.evaluate_soon(self.clock.now)
             if not self._touched or not remaining:
                 self.shared_networks.consider()
                 self.secrets.consider()

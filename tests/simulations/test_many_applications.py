@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import cProfile
+import random
 from collections import Counter, defaultdict, deque
 from contextlib import contextmanager
 from dataclasses import replace
@@ -252,6 +253,18 @@ def test_slow_agents_replace_a_host_of_many_applications_evenly_and_start_no_slo
     assert max(counts) - min(counts) <= 8
     assert work["evaluations"] < 40 * lost
     assert max(evaluations) <= EVALUATIONS_PER_INPUT + 1
+
+
+def test_slow_agents_deploy_many_replicas_with_few_evaluations_and_start_no_slot_twice(monkeypatch):
+    cluster, work = cluster_of(4, 1), Counter()
+    for host in cluster.hosts:
+        monkeypatch.setattr(host.timing, "start", lambda image, rng=random.Random(host.name): rng.uniform(0.1, 5.0))
+    slow_down(monkeypatch, cluster, 0.1)
+    with counting(work):
+        cluster.deploy(cluster.hosts[0], app(120))
+        wait_for(cluster, 120)
+    assert work["stops"] == 0
+    assert work["evaluations"] < 2 * 120
 
 
 def cluster_with_shared_network():

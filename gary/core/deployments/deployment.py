@@ -62,6 +62,9 @@ IDLE_MEMBER_S = 30.0
 """How long a node that is no longer needed stays a member of a deployment, in case it is needed again."""
 EVALUATION_INTERVAL_S = 60.0
 """A deployment is evaluated after every change, and at least this often, times the node's ``idle_factor``."""
+LARGE_PROMISES = 64
+PAUSE_PER_PROMISE_S = 0.0015
+"""A deployment with more than ``LARGE_PROMISES`` pauses this long per promise between routine evaluations."""
 FORGET_AFTER_S = 7 * 24 * 3600.0
 RESEND_INTERVAL_S = 5.0
 """The minimum interval between resending the document to a member that has lost it."""
@@ -104,6 +107,7 @@ class Deployment:
         self._alarm_at = 0.0
         self._alarm_token = 0
         self._evaluate_at = now
+        self._paused_until = now
         self._idle_since: float | None = None
         self._is_reporting_data = False
         self._resent_at: dict[NodeId, float] = {}
@@ -160,7 +164,7 @@ class Deployment:
 
     def received_sync(self, sender: NodeId, sync: Sync, now: float) -> None:
         if self.replication.received_sync(sender, sync, now):
-            self.evaluate(now)
+            self.evaluate_soon(now)
 
     def received_snapshot(self, sender: NodeId, message: Snapshot, now: float) -> None:
         if self.replication.received_snapshot(sender, message, now):
@@ -324,12 +328,12 @@ class Deployment:
     def operated(self, slot: Slot, container: Container | None, error: str, now: float) -> None:
         """Handle the result of starting or stopping the container of ``slot``. ``error`` is empty on success."""
         self.slot_supervisor.operated(self.state, slot, error, now)
-        self.evaluate(now)
+        self.evaluate_soon(now)
 
     def created(self, slot: Slot, error: str, now: float) -> None:
         """Handle the result of creating a container for ``slot`` without starting it. ``error`` is empty on success."""
         self.slot_supervisor.created(self.state, slot, error, now)
-        self.evaluate(now)
+        self.evaluate_soon(now)
 
     def members_changed(self, node: NodeId, change: NodeChange, now: float) -> bool:
         """Handle a node joining, leaving or changing. Return whether the deployment must be evaluated.
@@ -353,13 +357,26 @@ class Deployment:
         if now < self._evaluate_at:
             self.schedule_sync(now)
         else:
-            self.evaluate(now)
+            self.evaluate_soon(now)
 
     def schedule_sync(self, now: float) -> None:
         """Sync with other members if that is due, and set the alarm for the next sync or evaluation."""
         self._set_alarm(min(self.replication.compare_if_due(now), self._evaluate_at), now)
 
     # Deciding
+
+    def evaluate_soon(self, now: float) -> None:
+        """Evaluate now, unless the deployment is large and has just been evaluated.
+
+        An evaluation reads all promises, and each container start causes several on every member. Inputs that arrive
+        during the pause share one evaluation, so that the work does not grow with the square of the replicas.
+        """
+        if now >= self._paused_until:
+            self.evaluate(now)
+            return
+        self._evaluate_at = self._paused_until
+        self._set_alarm(self._evaluate_at, now)
+        self._node.networks.look_soon(self.id)  # Traffic to a container that is about to stop must end at once.
 
     def evaluate(self, now: float) -> None:
         """Reconcile the deployment: read its whole state again, and do all the work that is due."""
@@ -386,6 +403,8 @@ class Deployment:
                 wake_up.by(now)
             self.replication.consider_next_epoch(live_members(state, self.view()), now)
         self.replication.check_waiting()
+        promises = len(self.state.promises)
+        self._paused_until = now + promises * PAUSE_PER_PROMISE_S if promises > LARGE_PROMISES else now
         self._evaluate_at = wake_up.at
         self._set_alarm(min(self._evaluate_at, compare_at), now)
         self._node.networks.look_soon(self.id)
