@@ -60,6 +60,7 @@ from gary.daemon.io_handler import IoHandler
 from gary.daemon.listings import Listings
 from gary.daemon.log_format import configure_logging
 from gary.daemon.mounts import Files, FilesRequest
+from gary.daemon.start_limiter import StartLimiter
 from gary.errors import GaryError, StorageFailed, error_in
 from gary.identity import NodeId
 from gary.network.base import HostNetwork, NetworkFailed, NetworkSettings, load_network
@@ -125,6 +126,7 @@ class Daemon:
         self._engine_down: dict[str, asyncio.Event] = {}
         self._operations_running: Counter[str] = Counter()
         self._listings: defaultdict[str, Listings] = defaultdict(Listings)
+        self._start_limiter = StartLimiter()
         self._nodes: tuple[NodeId, ...] = ()
         self._command = 0
         self._metrics = Metrics()
@@ -468,7 +470,8 @@ class Daemon:
                         # which containers now use its ports.
                         await self._list_containers(effect.runtime, await runtime.capacity())
                 case StartContainer(request=request):
-                    container = await runtime.start(request)
+                    async with self._start_limiter.turn():
+                        container = await runtime.start(request)
                 case StopContainer(container_id=container_id, grace_s=grace_s):
                     await runtime.stop(container_id, grace_s)
                     self._listings[effect.runtime].record(container_id, None)

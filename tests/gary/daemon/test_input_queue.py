@@ -1,4 +1,4 @@
-"""The daemon handles a backlog of inputs in turns, and corrects container lists that are out of date."""
+"""The daemon handles a backlog of inputs and of starts in turns, and corrects outdated container lists."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from types import SimpleNamespace
 
 from gary.daemon.input_queue import INPUTS_MAX, SIZE_BYTES_MAX, TURN_S, InputQueue
 from gary.daemon.listings import Listings
+from gary.daemon.start_limiter import StartLimiter
 
 
 async def drained(queue):
@@ -59,3 +60,23 @@ def test_a_listing_includes_only_the_operations_that_finished_while_it_ran():
         listings.record("stopped", None)
         listings.record("new", started)
     assert corrected([kept, stopped, created]) == [kept, started]
+
+
+async def test_a_start_waits_for_an_earlier_one_to_end():
+    limiter, seen = StartLimiter(1), []
+
+    async def start(name):
+        async with limiter.turn():
+            seen.append(f"{name} begins")
+            await asyncio.sleep(0)
+            seen.append(f"{name} ends")
+
+    await asyncio.gather(start("a"), start("b"))
+    assert seen == ["a begins", "a ends", "b begins", "b ends"]
+
+
+async def test_a_start_that_hangs_does_not_block_the_next():
+    limiter, started = StartLimiter(1, slow_start_s=0.01), False
+    async with asyncio.timeout(10), limiter.turn(), limiter.turn():
+        started = True
+    assert started
