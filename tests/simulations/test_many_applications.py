@@ -257,8 +257,7 @@ def test_slow_agents_replace_a_host_of_many_applications_evenly_and_start_no_slo
 
 def test_slow_agents_deploy_many_replicas_with_few_evaluations_and_start_no_slot_twice(monkeypatch):
     cluster, work, rng = cluster_of(4, 1), Counter(), random.Random(1)
-    for host in cluster.hosts:
-        monkeypatch.setattr(host.timing, "start", lambda image: rng.uniform(0.1, 5.0))
+    monkeypatch.setattr(type(cluster.hosts[0].timing), "start", lambda timing, image: rng.uniform(0.1, 5.0))
     slow_down(monkeypatch, cluster, 0.1)
     with counting(work):
         cluster.deploy(cluster.hosts[0], app(120))

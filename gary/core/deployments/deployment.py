@@ -63,8 +63,10 @@ IDLE_MEMBER_S = 30.0
 EVALUATION_INTERVAL_S = 60.0
 """A deployment is evaluated after every change, and at least this often, times the node's ``idle_factor``."""
 LARGE_PROMISES = 64
-PAUSE_PER_PROMISE_S = 0.0015
+PAUSE_PER_PROMISE_S = 0.003
 """A deployment with more than ``LARGE_PROMISES`` pauses this long per promise between routine evaluations."""
+PAUSE_S_MAX = 1.0
+"""Shorter than ``DRAIN_S``, so that all members take a container out of service before it stops."""
 FORGET_AFTER_S = 7 * 24 * 3600.0
 RESEND_INTERVAL_S = 5.0
 """The minimum interval between resending the document to a member that has lost it."""
@@ -376,7 +378,6 @@ class Deployment:
             return
         self._evaluate_at = self._paused_until
         self._set_alarm(self._evaluate_at, now)
-        self._node.networks.look_soon(self.id)  # Traffic to a container that is about to stop must end at once.
 
     def evaluate(self, now: float) -> None:
         """Reconcile the deployment: read its whole state again, and do all the work that is due."""
@@ -404,7 +405,8 @@ class Deployment:
             self.replication.consider_next_epoch(live_members(state, self.view()), now)
         self.replication.check_waiting()
         promises = len(self.state.promises)
-        self._paused_until = now + promises * PAUSE_PER_PROMISE_S if promises > LARGE_PROMISES else now
+        pause_s = min(PAUSE_S_MAX, promises * PAUSE_PER_PROMISE_S) if promises > LARGE_PROMISES else 0.0
+        self._paused_until = now + pause_s
         self._evaluate_at = wake_up.at
         self._set_alarm(min(self._evaluate_at, compare_at), now)
         self._node.networks.look_soon(self.id)
