@@ -31,7 +31,8 @@ from tests.gossip.sockets import TIMEOUT_S, ClockAhead, client_context, eventual
 pynng: Any = untyped_pynng
 TCP_CLOSE = b"\x07"
 """From net/tcp_states.h."""
-NEVER_AGAIN = {"reconnect_time_min": 60_000, "reconnect_time_max": 60_000}
+NEVER_AGAIN = {"reconnect_time_min": 10**9, "reconnect_time_max": 10**9}
+"""nng reconnects after a random time of up to this many milliseconds."""
 ALICE, BOB, EVE = node_id(1), node_id(2), node_id(3)
 
 

@@ -582,7 +582,9 @@ def take(nodes: list[Node], step: str, index: int, other: int, slot: str, number
         return
     match step:
         case "promise":
-            given = promise(me, slot, lamport=number)
+            # A node cannot promise a generation whose spec it has dropped.
+            state = node.copy.state
+            given = promise(me, slot, lamport=number, generation=G1 if G1 in state.specs else state.effective)
             node.slots[slot] = given
             node.write(lambda draft: draft.promise(given))
         case "withdraw" if slot in node.slots:
