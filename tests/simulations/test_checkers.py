@@ -217,7 +217,7 @@ def test_safety_detects_changes_sent_before_being_saved() -> None:
     late = Safely()
     cluster.watch(late)  # This checker missed all earlier writes, so it treats them as not on disk.
     cluster.kill(next(host for host in cluster.hosts[1:] if host.storage.load().documents))
-    cluster.run(15.0)
+    cluster.run(30.0)  # A lost witness is replaced after up to 20 s.
     assert any("before writing them to disk" in violation for violation in late.violations)
 
 

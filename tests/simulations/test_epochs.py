@@ -237,10 +237,10 @@ def test_the_cluster_recovers_from_random_faults_with_frequent_epochs(seed: int)
         ),
     )
     run = Run(scenario)
-    for _ in run.steps():
-        pass
+    # A fault may remove the deployment and deploy it again, which begins at epoch 0.
+    highest = max(max(epochs(run.cluster), default=0) for _ in run.steps())
     assert [finding.said for finding in run.report().findings] == []
-    assert epochs(run.cluster)[-1] >= 3
+    assert highest >= 3
 
 
 def web_runs(cluster: Cluster, replicas: int) -> bool:
