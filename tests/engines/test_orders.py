@@ -69,7 +69,9 @@ def test_the_application_is_built_updated_and_rolled_back_and_survives_each_host
 
     def deploy(source: str) -> CommandResult:
         (checkout / "orders.py").write_text(source)
-        return first.agent.run("deploy", "-f", str(orders.file), "-f", str(directory / "more.yaml"))
+        files = "-f", str(orders.file), "-f", str(directory / "more.yaml")
+        # On a slow machine, the build and the image transfers alone take a minute and a half.
+        return first.agent.run("deploy", *files, "--timeout", "300", timeout_s=420)
 
     def assert_doctor_passes() -> None:
         def problems(host: Host) -> list[object]:
