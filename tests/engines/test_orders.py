@@ -71,7 +71,7 @@ def test_the_application_is_built_updated_and_rolled_back_and_survives_each_host
         (checkout / "orders.py").write_text(source)
         files = "-f", str(orders.file), "-f", str(directory / "more.yaml")
         # On a slow machine, the build and the image transfers alone take a minute and a half.
-        return first.agent.run("deploy", *files, "--timeout", "300", timeout_s=420)
+        return first.agent.run("deploy", *files, timeout_s=420)
 
     def assert_doctor_passes() -> None:
         def problems(host: Host) -> list[object]:
