@@ -13,7 +13,7 @@ Inputs are dispatched as follows:
 - ``logged``, if no command requested the logs: to ``Failures``.
 - ``answered``: to the callback registered with ``IoRequests``.
 
-After each input, every affected deployment is reconciled.
+After each input, the affected deployments are reconciled. Many of them, or a large one, may wait for a later input.
 """
 
 from __future__ import annotations
