@@ -30,7 +30,7 @@ def scenes() -> Iterator[str]:
 
 def _gary(orders: Orders, *words: str) -> str:
     host = orders.live[0]
-    command = shlex.join(PRESENT.command("--socket", str(host.agent.directory / "agent.sock"), *words))
+    command = shlex.join(["env", f"GARY_SOCKET={host.agent.directory / 'agent.sock'}", *PRESENT.command(*words)])
     output = host.machine.run(["sh", "-c", f"PYTHONUNBUFFERED=1 {command} 2>&1"], timeout_s=PATIENCE_S)
     text = f"{host}$ gary {' '.join(words)}\n{output}".replace(f"{orders.file.parent}/", "")
     return re.sub(r" +$", "", text, flags=re.MULTILINE).rstrip()

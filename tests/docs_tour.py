@@ -200,8 +200,13 @@ class Tour:
         typed, _, target = arguments.partition(" > ")
         words = [self._real(word) for word in shlex.split(typed)]
         output, exit_code = self._shell(
-            ["--socket", self._socket(node), *words],
-            {"PORT": str(self._web_port), "NO_COLOR": "1", VARIABLE: str(self._agents[node].key_file)},
+            words,
+            {
+                "PORT": str(self._web_port),
+                "NO_COLOR": "1",
+                VARIABLE: str(self._agents[node].key_file),
+                "GARY_SOCKET": self._socket(node),
+            },
             self._directory / target if target else None,
         )
         if arguments.startswith("join"):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 from typing import Annotated
 
@@ -40,6 +41,8 @@ from gary.cli.commands import (
     volumes,
 )
 from gary.cli.suggestions import Commands
+from gary.cli.terminal import print_stdout, suggesting_socket
+from gary.config import default_socket
 
 app = typer.Typer(
     name="gary",
@@ -60,7 +63,7 @@ app = typer.Typer(
 
 def _print_version(is_requested: bool) -> None:
     if is_requested:
-        typer.echo(f"gary {__version__}")
+        print_stdout(f"gary {__version__}")
         raise typer.Exit
 
 
@@ -82,6 +85,8 @@ def gary(
     ] = False,
 ) -> None:
     context.obj = socket
+    if socket is not None and socket != default_socket(os.environ):
+        context.with_resource(suggesting_socket(socket))
 
 
 agent.add_to(app)

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from gary.cli.client import Answer, Client, brief_status
 from gary.cli.exit_codes import BadInput
 from gary.core.commands.node_names import listed
 from gary.errors import CommandError, ErrorCode
+from gary.shell_commands import shell_command
 
 SEARCHED_MAX = 20
 """With more applications than this, the CLI does not search them for a service name, as each takes a request."""
@@ -38,10 +39,10 @@ def applications_with_service(agent: Client, service: str) -> list[str]:
 
 
 @contextlib.contextmanager
-def hint_if_service_name(agent: Client, name: str, command: str) -> Iterator[None]:
+def hint_if_service_name(agent: Client, name: str, command: Callable[[str], str]) -> Iterator[None]:
     """Add a hint to a "not found" error in the ``with`` block if ``name`` is a service rather than an application.
 
-    The hint suggests ``command``, with APP replaced by the application that has the service.
+    The hint suggests ``command(app)``, where ``app`` is the application that has the service.
     """
     try:
         yield
@@ -54,7 +55,7 @@ def hint_if_service_name(agent: Client, name: str, command: str) -> Iterator[Non
             raise error from other
         if not found:
             raise
-        hint = f"{name} is a service of {listed(found)}; try: {command.replace('APP', found[0])}"
+        hint = f"{name} is a service of {listed(found)}; try: {command(found[0])}"
         raise CommandError(error.code, error.message, hint) from error
 
 
@@ -65,5 +66,5 @@ def applications(agent: Client) -> list[str]:
 
 def query_application(agent: Client, operation: str, app: str | None) -> Answer:
     name = application(agent, app)
-    with hint_if_service_name(agent, name, f"gary {operation} APP"):
+    with hint_if_service_name(agent, name, lambda found: shell_command("gary {} {}", operation, found)):
         return agent.call(operation, app=name)

@@ -10,7 +10,6 @@ import http.client
 import json
 import os
 import re
-import shlex
 import socket
 import stat
 import time
@@ -26,6 +25,7 @@ from gary.cli.key_file import load_key
 from gary.config import SHARED_SOCKET, SOCKET_NAME
 from gary.core.client.operator import Operator
 from gary.errors import CommandError, ErrorCode, error_in
+from gary.shell_commands import shell_command
 
 if TYPE_CHECKING:
     from gary.core.client.local_artifacts import LocalArtifacts
@@ -155,12 +155,12 @@ def _unreachable(path: Path, error: OSError) -> AgentUnreachable:
     """Return the error for a failed connection to the agent's socket, with a hint on how to start or find the agent."""
     start = "start the agent whose 'socket' setting is this path, or choose another socket with --socket"
     if path.name == SOCKET_NAME:  # Only a socket with the default name can be in a state directory.
-        directory = shlex.quote(str(path.absolute().parent))
-        start = f"start one with: gary agent --state-dir {directory}  (or choose another socket with --socket)"
+        command = shell_command("gary agent --state-dir {}", path.absolute().parent)
+        start = f"start one with: {command}  (or choose another socket with --socket)"
     if path == SHARED_SOCKET:
         start = "if the agent is installed as a systemd service, run: sudo systemctl start gary"
     elif os.access(SHARED_SOCKET, os.F_OK):
-        start = f"this host has another agent socket: gary --socket {SHARED_SOCKET}; or {start}"
+        start = f"this host has another agent socket: {shell_command('gary --socket {}', SHARED_SOCKET)}; or {start}"
     if isinstance(error, FileNotFoundError):
         return AgentUnreachable(f"cannot connect to the agent: socket {path} does not exist", start)
     if isinstance(error, ConnectionRefusedError):
@@ -183,7 +183,7 @@ def _permission_denied(path: Path) -> AgentUnreachable:
         owner, group = f"user {info.st_uid}", str(info.st_gid)
     fix = "give your user access with the agent settings 'socket' and 'socket_group'"
     if info.st_gid and info.st_mode & (stat.S_IWGRP if visible == path else stat.S_IXGRP):
-        fix = f"join the socket's group and log in again: sudo usermod -aG {group} $USER"
+        fix = f"join the socket's group and log in again: {shell_command('sudo usermod -aG {} $USER', group)}"
     hint = f"use sudo, or {fix} (access to the socket gives all privileges of the agent, which may be root)"
     return AgentUnreachable(
         f"cannot connect to the agent: permission denied for {path}, which belongs to {owner}", hint

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -18,6 +18,7 @@ from gary.compose import Application, ComposeError, ComposeErrors, Source, read
 from gary.compose.errors import Problems
 from gary.compose.interpolation import Lookup
 from gary.compose.sources import DEFAULT_FILES, default_env_files, default_files, variables
+from gary.shell_commands import shell_command
 from gary.spec import Spec, to_json
 from gary.spec.limits import SIZE_BYTES_MAX
 
@@ -33,17 +34,11 @@ class ComposeSelection:
     profiles: Sequence[str]
     name: str | None
 
-    def arguments(self) -> list[str]:
-        """Return the command-line arguments that select the same application in another ``gary deploy``."""
-        is_single = len(self.files) == 1
-        flags: dict[str, Sequence[object]] = {
-            "-f": () if is_single else self.files,
-            "--env-file": self.env_files,
-            "--profile": self.profiles,
-            "--name": [self.name] if self.name else (),
-        }
-        arguments = [word for flag, values in flags.items() for value in values for word in (flag, str(value))]
-        return [str(self.files[0]), *arguments] if is_single else arguments
+    def deploy_command(self, flags: Mapping[str, object]) -> str:
+        """Return the shell command that deploys the same application again, with the additional ``flags``."""
+        argument, merged = (self.files, ()) if len(self.files) == 1 else ((), self.files)
+        options = {"-f": merged, "--env-file": self.env_files, "--profile": self.profiles, "--name": self.name}
+        return shell_command("gary deploy {} {}", argument, {**options, **flags})
 
 
 def read_application(choice: ComposeSelection, agent: Client) -> Application:

@@ -11,8 +11,9 @@ import typer
 
 from gary.cli.client import Client
 from gary.cli.exit_codes import AgentUnreachable
-from gary.cli.terminal import print_json, print_stderr, wrap_line
+from gary.cli.terminal import print_json, print_stderr, print_stdout, wrapped
 from gary.errors import CommandError
+from gary.shell_commands import shell_command
 
 if TYPE_CHECKING:
     from gary.cli.client import Answer
@@ -40,15 +41,15 @@ def print_changes(answer: Answer, as_json: bool, *, dry_run: bool) -> None:
     name = answer.get("name")
     verb = "would be " if dry_run else ""
     outcome = f"{verb}{'created' if answer.get('created') else 'changed'}"
-    print(f"{name}: {outcome if lines else 'nothing to change'}")
+    print_stdout(f"{name}: {outcome if lines else 'nothing to change'}")
     for line in lines:
-        print(f"  {line}")
+        print_stdout(f"  {line}")
     for note in answer.get("notes", ()):
-        print_stderr(wrap_line(f"note: {note}"))
+        print_stderr(*wrapped(f"note: {note}"))
     if not lines:
         return
     for warning in warning_lines(answer):
-        print_stderr(wrap_line(warning))
+        print_stderr(*wrapped(warning))
     if not dry_run and (durable_on := answer.get("durable_on")):
         print_stderr(f"saved on {', '.join(map(str, durable_on))}")
 
@@ -66,7 +67,7 @@ def explain_ctrl_c(message: str, app: str) -> Iterator[None]:
     try:
         yield
     except KeyboardInterrupt:
-        print_stderr(f"{message}; check with: gary status {app}")
+        print_stderr(f"{message}; check with: {shell_command('gary status {}', app)}")
         raise
 
 
@@ -92,7 +93,7 @@ def wait_and_report(client: Client, answer: Answer, timeout_s: float, as_json: b
     completed = sum(slot.get("job") == "completed" for slot in status.get("slots", ()))
     counts = f"{healthy - completed} healthy" + (f", {completed} completed" if completed else "")
     if not as_json:
-        print(f"{name}: whole, {counts} after {time.monotonic() - started:.1f} s")
+        print_stdout(f"{name}: whole, {counts} after {time.monotonic() - started:.1f} s")
         _print_addresses(client, name, status)
 
 
@@ -103,7 +104,8 @@ def _print_addresses(client: Client, app: str, status: Answer) -> None:
     try:
         found = client.call("endpoints", app=app) if has_ports else {}
     except (CommandError, AgentUnreachable) as error:
-        print_stderr(f"cannot list the published ports ({error.message}); try: gary endpoints {app}")
+        command = shell_command("gary endpoints {}", app)
+        print_stderr(f"cannot list the published ports ({error.message}); try: {command}")
         return
     for line in address_lines(status, found):
-        print(f"  {line}")
+        print_stdout(f"  {line}")

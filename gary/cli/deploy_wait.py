@@ -18,9 +18,10 @@ from gary.cli.output.cells import reason_cell
 from gary.cli.output.deploy_progress import progress_page, service_summaries
 from gary.cli.output.networks import network_warnings
 from gary.cli.output.replica_table import REASON_LENGTH_MAX, problem_lines, reason_code, slot_line
-from gary.cli.terminal import print_stderr, stderr_console, stderr_is_terminal, wrap_line
+from gary.cli.terminal import print_stderr, stderr_console, stderr_is_terminal, wrapped
 from gary.errors import CommandError, ErrorCode, GaryError
 from gary.reasons import ReasonCode
+from gary.shell_commands import shell_command
 
 if TYPE_CHECKING:
     from rich.console import Console
@@ -216,19 +217,19 @@ def wait_until_converged(
         raise status_unavailable_error(app, answer, unchanged_s)
     if rolling_update_status.was_rolled_back(answer, stamp):
         raise NotConverged(
-            rolling_update_status.rollback_message(app, answer, failed_container_logs.evidence(client, app, answer))
+            *rolling_update_status.rollback_message(app, answer, failed_container_logs.evidence(client, app, answer))
         )
     if not watch.is_awaited(answer):
-        raise NotConverged(_superseded_message(app, generation, answer, progress))
+        raise NotConverged(*_superseded_message(app, generation, answer, progress))
     waited_s, evidence = clock() - started, failed_container_logs.evidence(client, app, answer)
     raise _not_converged_error(answer, _not_converged_message(app, answer, progress, waited_s, rollback_plan, evidence))
 
 
-def _not_converged_error(status: Answer, message: str) -> NotConverged:
+def _not_converged_error(status: Answer, lines: Sequence[str]) -> NotConverged:
     for job in (*_jobs(status, "failed"), *_jobs(status, "failing")):
         if job.get("exit_code") in range(1, 256):
-            return JobFailed(message, str(job.get("slot")), int(job["exit_code"]))
-    return NotConverged(message)
+            return JobFailed(lines, str(job.get("slot")), int(job["exit_code"]))
+    return NotConverged(*lines)
 
 
 def status_or_error(client: Client, app: str) -> Answer | AgentUnreachable | CommandError:
@@ -246,7 +247,8 @@ def status_or_error(client: Client, app: str) -> Answer | AgentUnreachable | Com
 def status_unavailable_error(app: str, error: GaryError, silent_s: float) -> GaryError:
     """Return the error to report when a deployment's status has been unavailable for ``silent_s`` seconds."""
     if isinstance(error, AgentUnreachable):
-        hint = f"the deploy continues without this agent; run 'gary status {app}' on another node"
+        command = shell_command("gary status {}", app)
+        hint = f"the deploy continues without this agent; run '{command}' on another node"
         return AgentUnreachable("the agent on this host stopped responding", hint)
     if isinstance(error, CommandError) and error.code is ErrorCode.NOT_FOUND:
         return error
@@ -255,31 +257,32 @@ def status_unavailable_error(app: str, error: GaryError, silent_s: float) -> Gar
     )
 
 
-def _superseded_message(app: str, generation: object, status: Answer, progress: Progress) -> str:
+def _superseded_message(app: str, generation: object, status: Answer, progress: Progress) -> list[str]:
     outcome = "was replaced by a later change" if progress is Progress.REPLACED else "is not in effect"
-    return (
-        f"{app}: this deploy (generation {generation}) {outcome}.\n"
+    return [
+        f"{app}: this deploy (generation {generation}) {outcome}.",
         f"The current generation {status.get('generation')} is "
-        f"'{status.get('state')}'; to see where it came from, run: gary events {app}"
-    )
+        f"'{status.get('state')}'; to see where it came from, run: {shell_command('gary events {}', app)}",
+    ]
 
 
 def _not_converged_message(
     app: str, status: Answer, progress: Progress, waited_s: float, rollback_plan: str, evidence: Sequence[str]
-) -> str:
+) -> list[str]:
     is_stuck = progress is Progress.STUCK
     why = f"nothing has changed for {STALL_TIMEOUT_S:.0f} s" if is_stuck else f"timed out after {waited_s:.0f} s"
     if progress is Progress.JOB_FAILED:
         why = f"job {_jobs(status, 'failed')[0].get('slot')} failed"
     details = [f"  {line}" for line in (*rolling_update_status.lines(status), *problem_lines(status))]
     details += ["Running replicas:", *(f"  {line}" for line in service_summaries(status)), *network_warnings(status)]
-    lines = [f"{app} did not converge: {why}.", *map(wrap_line, details), *evidence]
+    lines = [f"{app} did not converge: {why}.", *(part for line in details for part in wrapped(line)), *evidence]
     failing = [
         slot.get("slot")
         for slot in status.get("slots", ())
         if slot.get("state") == "failing" and not slot.get("paused")
     ]
     if failing and not evidence:
-        lines.append(f"To see the container's logs, if it started: gary logs {app}/{failing[0]}")
-    lines.append(f"The application stays deployed. To follow it: gary status {app} --watch")
-    return "\n".join([*lines, rollback_plan] if rollback_plan else lines)
+        command = shell_command("gary logs {}/{}", app, failing[0])
+        lines.append(f"To see the container's logs, if it started: {command}")
+    lines.append(f"The application stays deployed. To follow it: {shell_command('gary status {} --watch', app)}")
+    return [*lines, rollback_plan] if rollback_plan else lines

@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 import functools
-import os
 import signal
-import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import NoReturn, ParamSpec
 
 import typer
 
-from gary.cli.terminal import print_json, print_stderr
+from gary.cli.terminal import discard_stdout, print_json, print_stderr, with_global_options
 from gary.errors import CommandError, ConfigError, ErrorCode, GaryError
 from gary.reasons import describe
 
@@ -50,15 +48,23 @@ class AgentUnreachable(GaryError):
         self.hint = hint
 
 
-class NotConverged(GaryError):
+class LongError(GaryError):
+    """An error whose message has several ``lines``. In any other error, a newline is shown as an escape."""
+
+    def __init__(self, *lines: str) -> None:
+        super().__init__("\n".join(lines))
+        self.lines = lines
+
+
+class NotConverged(LongError):
     """A deployment did not reach its desired state. The message lists the replicas or files that are missing."""
 
 
 class JobFailed(NotConverged):
     """A job's container exited with an error. The CLI exits with the same ``exit_code``."""
 
-    def __init__(self, message: str, slot: str, exit_code: int) -> None:
-        super().__init__(message)
+    def __init__(self, lines: Sequence[str], slot: str, exit_code: int) -> None:
+        super().__init__(*lines)
         self.slot = slot
         self.exit_code = exit_code
 
@@ -85,22 +91,21 @@ def reports_errors(command: Callable[P, None]) -> Callable[P, None]:
     def run(*args: P.args, **kwargs: P.kwargs) -> None:
         try:
             command(*args, **kwargs)
-            sys.stdout.flush()
         except GaryError as error:
             code, reported = _exit_code_and_error(error)
             if kwargs.get("as_json"):
-                print_json(reported.to_json())
+                hint = with_global_options(reported.hint)
+                print_json(CommandError(reported.code, reported.message, hint, reported.details).to_json())
             if isinstance(error, BadInput | ConfigError):
                 for problem in error.problems:
                     print_stderr(str(problem))
             # An agent's error may quote a stored reason. The CLI's own errors may quote logs, which must stay intact.
             message = describe(reported.message) if isinstance(error, CommandError) else reported.message
-            fail(code, message, reported.hint)
+            fail(code, error.lines if isinstance(error, LongError) else [message], reported.hint)
         except KeyboardInterrupt:
             raise typer.Exit(INTERRUPTED) from None
         except BrokenPipeError:
-            # The reader closed the pipe. Redirect stdout, or Python's flush at exit would fail again.
-            os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+            discard_stdout()
             raise typer.Exit(BROKEN_PIPE) from None
 
     return run
@@ -127,8 +132,8 @@ def _exit_code_and_error(error: GaryError) -> tuple[int, CommandError]:
     return FAILED, CommandError(ErrorCode.UNAVAILABLE, str(error))
 
 
-def fail(code: int, message: str, hint: str = "") -> NoReturn:
-    print_stderr(f"gary: {message}")
+def fail(code: int, lines: Sequence[str], hint: str = "") -> NoReturn:
+    print_stderr(f"gary: {lines[0]}", *lines[1:])
     if hint:
         print_stderr(f"      {hint}")
     raise typer.Exit(code)

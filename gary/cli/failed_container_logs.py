@@ -1,4 +1,4 @@
-"""Fetch and format the logs of failed containers and the output of failed health checks, escaped for the terminal."""
+"""Fetch and format the logs of failed containers and the output of failed health checks."""
 
 from __future__ import annotations
 
@@ -9,7 +9,9 @@ from typing import TYPE_CHECKING
 
 from gary.cli.exit_codes import AgentUnreachable
 from gary.errors import CommandError, ErrorCode
+from gary.printable import printable
 from gary.reasons import describe
+from gary.shell_commands import shell_command
 
 if TYPE_CHECKING:
     from gary.cli.client import Answer, Client
@@ -21,10 +23,9 @@ CHECK_STREAM = "healthcheck"
 _COLOUR = re.compile(r"\x1b\[[0-9;]*m")
 
 
-def printable(text: object) -> str:
-    r"""Return ``text`` as one line without colour codes. Other control characters become escapes such as ``\x1b``."""
-    plain = _COLOUR.sub("", str(text)).expandtabs()
-    return "".join(char if char.isprintable() else char.encode("unicode_escape").decode() for char in plain)
+def plain(line: object) -> str:
+    """Return a line of a container's output without its colour codes and tabs, and with other controls escaped."""
+    return printable(_COLOUR.sub("", str(line)).expandtabs())
 
 
 def heading(failure: Answer) -> str:
@@ -33,7 +34,7 @@ def heading(failure: Answer) -> str:
     at = failure.get("at")
     when = f" at {datetime.fromtimestamp(at):%Y-%m-%d %H:%M:%S}" if isinstance(at, float) and 0 < at < 2**35 else ""
     reason = describe(str(failure.get("reason")))
-    return printable(f"{failure.get('slot')}{generation} failed on {failure.get('node_name')}{when}: {reason}")
+    return f"{failure.get('slot')}{generation} failed on {failure.get('node_name')}{when}: {reason}"
 
 
 def lines(failure: Answer) -> Iterator[Answer]:
@@ -48,7 +49,7 @@ def lines(failure: Answer) -> Iterator[Answer]:
 
 
 def text(line: Answer) -> str:
-    return ("health check: " if line.get("stream") == CHECK_STREAM else "") + printable(line.get("line", ""))
+    return ("health check: " if line.get("stream") == CHECK_STREAM else "") + plain(line.get("line", ""))
 
 
 def previous(items: Iterable[Answer], source: str, warn: Callable[[str], None]) -> list[Answer]:
@@ -70,22 +71,17 @@ def previous(items: Iterable[Answer], source: str, warn: Callable[[str], None]) 
     for item in answer:
         if "unavailable" in item:
             warn(
-                printable(
-                    f"warning: cannot get the logs of failed containers from {item.get('node_name')}: "
-                    f"{item['unavailable']}"
-                )
+                f"warning: cannot get the logs of failed containers from {item.get('node_name')}: {item['unavailable']}"
             )
         elif "lost" in item:
             warn(
-                printable(
-                    f"warning: the logs of {item['lost']} failed containers were dropped in transit; run the command "
-                    "again"
-                )
+                f"warning: the logs of {item['lost']} failed containers were dropped in transit; run the command again"
             )
     found = [item for item in answer if "lines" in item]
     if not found:
         message = f"no logs of a failed container are stored for {source}"
-        raise CommandError(ErrorCode.NOT_FOUND, message, f"to see the current logs, run: gary logs {source}")
+        command = shell_command("gary logs {}", source)
+        raise CommandError(ErrorCode.NOT_FOUND, message, f"to see the current logs, run: {command}")
     return sorted(found, key=lambda failure: failure.get("at", 0.0))
 
 
@@ -95,7 +91,7 @@ def failing_checks(status: Answer) -> list[str]:
     return [
         line
         for failure in checked
-        for line in (heading(failure), *(f"  | {printable(entry['line'])}" for entry in lines(failure)))
+        for line in (heading(failure), *(f"  | {plain(entry['line'])}" for entry in lines(failure)))
     ]
 
 
@@ -110,7 +106,7 @@ def evidence(client: Client, app: str, status: Answer) -> list[str]:
         try:
             items = list(client.stream("logs", app=app, service=service, index=index, tail=LINES_SHOWN, previous=True))
         except (CommandError, AgentUnreachable) as error:
-            report += [heading(failure), f"  cannot get the container's logs: {printable(error.message)}"]
+            report += [heading(failure), f"  cannot get the container's logs: {error.message}"]
             continue
         stored = next(
             (item for item in items if item.get("node_name") == failure.get("node_name") and "lines" in item), None
@@ -119,7 +115,7 @@ def evidence(client: Client, app: str, status: Answer) -> list[str]:
         if stored is not None and not stored["lines"]:
             report.append("  The container wrote no logs.")
         else:
-            report.append(printable(f"  Full logs: gary logs --previous {app}/{service}"))
+            report.append(f"  Full logs: {shell_command('gary logs {}/{} --previous', app, service)}")
     return report
 
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import os
 import secrets
-import shlex
 import stat
 from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from gary.errors import GaryError
+from gary.shell_commands import shell_command
 from gary.text_files import TextFileError, read_text
 
 if TYPE_CHECKING:
@@ -46,7 +46,7 @@ def load_key(file: Path) -> KeyPair:
     except OSError as error:
         raise UnusableKey(f"cannot use the operator key file {file}: {error}") from error
     if mode & 0o077:
-        fix = f"chmod 600 {shlex.quote(str(file.absolute()))}"
+        fix = shell_command("chmod 600 {}", file.absolute())
         raise UnusableKey(f"the operator key file {file} is accessible to other users (mode {mode:04o}); run: {fix}")
     try:
         seed = bytes.fromhex(text)

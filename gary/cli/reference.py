@@ -10,6 +10,7 @@ import typer
 from typer.main import get_command
 
 from gary.cli.app import app
+from gary.cli.terminal import print_document
 
 WIDTH = 100
 
@@ -50,4 +51,4 @@ def _block(text: str) -> str:
 
 
 if __name__ == "__main__":
-    print(reference(), end="")
+    print_document(reference())

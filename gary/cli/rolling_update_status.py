@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from gary.cli.client import Answer
 from gary.reasons import describe
+from gary.shell_commands import shell_command
 
 
 def lines(status: Answer) -> list[str]:
@@ -27,14 +28,15 @@ def was_rolled_back(status: Answer, stamp: object) -> bool:
     return bool(stamp) and status.get("rolled_back_from") == stamp
 
 
-def rollback_message(app: str, status: Answer, evidence: Sequence[str] = ()) -> str:
-    """Return the error message for an update that was rolled back. ``evidence`` holds the failed containers' logs."""
+def rollback_message(app: str, status: Answer, evidence: Sequence[str] = ()) -> list[str]:
+    """Return the error's lines for an update that was rolled back. ``evidence`` holds the failed containers' logs."""
     details = (f"  {line}" for line in lines(status))
+    command = shell_command("gary status {}", app)
     fix = (
-        f"The deployment's state is now '{status.get('state')}'; see 'gary status {app}'. The next deploy retries "
+        f"The deployment's state is now '{status.get('state')}'; see '{command}'. The next deploy retries "
         "the update, even with the same file."
     )
-    return "\n".join([f"{app}: the update failed.", *details, *evidence, fix])
+    return [f"{app}: the update failed.", *details, *evidence, fix]
 
 
 def _entries(status: Answer) -> list[Answer]:

@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from difflib import get_close_matches
 from typing import Any
 
+from typer import BadParameter
 from typer.core import TyperGroup
 
 from gary.cli.exit_codes import BAD_INPUT, fail
+from gary.printable import printable
+from gary.shell_commands import shell_command
 
+_UsageError: Any = BadParameter.__base__
+"""The base class of usage errors, which Typer does not export."""
 _TOKEN = re.compile(r"gary1\.[\w-]{64}")
 """Matches a join token. A host name cannot match, because its labels have at most 63 characters."""
 _IRREVERSIBLE = frozenset({"expel", "rotate", "remove", "release", "leave"})
@@ -81,8 +87,13 @@ class Commands(TyperGroup):
                 "pass the token with 'gary join --token TOKEN', or a file that contains it with 'gary join "
                 "--token-file FILE'"
             )
-            fail(BAD_INPUT, "one of the arguments is a join token, which is not expected in that position", hint)
-        return super().parse_args(ctx, args)
+            fail(BAD_INPUT, ["one of the arguments is a join token, which is not expected in that position"], hint)
+        with _escaping_usage_errors():
+            return super().parse_args(ctx, args)
+
+    def invoke(self, ctx: Any) -> Any:
+        with _escaping_usage_errors():
+            return super().invoke(ctx)
 
     def resolve_command(self, ctx: Any, args: list[str]) -> tuple[str | None, Any, list[str]]:
         if args[0] in self.commands:
@@ -91,8 +102,19 @@ class Commands(TyperGroup):
         typed_command = " ".join(typed)
         if typed_command not in _ALIASES:
             known = (name for name, command in self.commands.items() if not command.hidden)
-            fail(BAD_INPUT, f"unknown command {typed_command!r}", _hint(typed, known))
+            fail(BAD_INPUT, [f"unknown command {typed_command!r}"], _hint(typed, known))
         return super().resolve_command(ctx, [_ALIASES[typed_command], *args[len(typed) :]])
+
+
+@contextlib.contextmanager
+def _escaping_usage_errors() -> Iterator[None]:
+    """Escape the arguments that Typer quotes in a usage error, which Typer prints itself."""
+    try:
+        yield
+    except _UsageError as error:
+        if error.ctx is None or error.message != error.ctx.get_help():  # A group without arguments raises its help.
+            error.message = printable(error.message)
+        raise
 
 
 def _has_stray_token(words: Sequence[str]) -> bool:
@@ -108,4 +130,6 @@ def _hint(typed: Sequence[str], commands: Iterable[str]) -> str:
         if candidate in _HINTS:
             return _HINTS[candidate]
     close = get_close_matches(typed[0].lower(), [name for name in commands if name not in _IRREVERSIBLE], 1, 0.7)
-    return f"did you mean 'gary {close[0]}'?" if close else "run 'gary --help' to list the commands"
+    return (
+        f"did you mean '{shell_command('gary {}', close[0])}'?" if close else "run 'gary --help' to list the commands"
+    )

@@ -1,21 +1,29 @@
-"""Terminal input and output: results on stdout, messages on stderr, JSON output and confirmation prompts.
+"""All output of the CLI and the simulator: results on stdout, messages on stderr, JSON and confirmation prompts.
+
+Any text may come from a file, an engine, an argument or another node, so every function here escapes what it prints.
+One string is one line: a newline in it is escaped too. Only ``print_container_output`` passes text through.
 
 Colours and live displays are used only in a terminal.
 """
 
 from __future__ import annotations
 
+import codecs
 import contextlib
 import io
 import json
-import re
+import os
 import sys
 import textwrap
 import threading
-from collections.abc import Iterator, Mapping
-from typing import TYPE_CHECKING
+from collections.abc import Iterable, Iterator
+from contextvars import ContextVar
+from pathlib import Path
+from typing import TYPE_CHECKING, TextIO
 
 from gary.errors import CommandError, ErrorCode
+from gary.printable import printable
+from gary.shell_commands import with_socket
 
 if TYPE_CHECKING:
     from rich.console import Console, RenderableType
@@ -24,36 +32,108 @@ WIDE = 10_000
 """The line width for output to a file or a pipe, large enough that nothing is wrapped."""
 PROGRESS_DELAY_S = 1.0
 """A progress message is printed only when an operation takes longer than this."""
-_CONTROL = re.compile("[\x7f-\x9f]")
-"""Matches the control characters that JSON does not escape. Some terminals interpret them."""
+_socket: ContextVar[Path | None] = ContextVar("socket", default=None)
 
 
-def print_stderr(text: str) -> None:
-    print(text, file=sys.stderr, flush=True)
+@contextlib.contextmanager
+def suggesting_socket(path: Path) -> Iterator[None]:
+    """Add ``--socket`` to every ``gary`` command that a message in the ``with`` block suggests."""
+    token = _socket.set(path)
+    try:
+        yield
+    finally:
+        _socket.reset(token)
 
 
-def print_json(value: Mapping[str, object]) -> None:
-    """Print a JSON object as one line on stdout and flush it, so that streams can be read line by line."""
-    print(_CONTROL.sub(lambda match: f"\\u{ord(match[0]):04x}", json.dumps(value, ensure_ascii=False)), flush=True)
+def with_global_options(message: str) -> str:
+    """Return ``message`` with the options that make its suggested commands reach the same agent."""
+    socket = _socket.get()
+    return with_socket(message, socket) if socket else message
+
+
+def displayed(text: str) -> str:
+    """Return ``text`` as the terminal shows it. A second call changes nothing."""
+    return with_global_options(printable(text))
+
+
+def print_stdout(*lines: str) -> None:
+    _write(sys.stdout, map(displayed, lines))
+
+
+def print_stderr(*lines: str) -> None:
+    _write(sys.stderr, map(displayed, lines))
+
+
+def print_document(text: str) -> None:
+    """Print a text of several lines that Gary itself wrote, such as a script, on stdout."""
+    _write(sys.stdout, map(printable, text.removesuffix("\n").split("\n")))
+
+
+def print_json(value: object, indent: int | None = None) -> None:
+    """Print a value as JSON on stdout, by default as one line. Unprintable characters become JSON's escapes."""
+    is_utf8 = codecs.lookup(_encoding(sys.stdout)).name == "utf-8"
+    lines = json.dumps(value, ensure_ascii=not is_utf8, indent=indent).split("\n")
+    _write(sys.stdout, map(_printable_json, lines))
+
+
+def _printable_json(line: str) -> str:
+    if line.isprintable():
+        return line
+    return "".join(char if char.isprintable() else json.dumps(char)[1:-1] for char in line)
+
+
+def print_container_output(prefix: str, colour: int, line: str) -> None:
+    """Print a line that a container wrote, unchanged. In a terminal, ``prefix`` has the ANSI ``colour``."""
+    is_coloured = sys.stdout.isatty() and not os.environ.get("NO_COLOR")
+    _write(sys.stdout, [(f"\x1b[{colour}m{printable(prefix)}\x1b[0m" if is_coloured else printable(prefix)) + line])
+
+
+def _write(stream: TextIO, lines: Iterable[str], end: str = "\n") -> None:
+    """Write and flush, so that streams can be read line by line. Characters that the locale lacks are escaped."""
+    encoding = _encoding(stream)
+    for line in lines:
+        stream.write(line.encode(encoding, "backslashreplace").decode(encoding) + end)
+    stream.flush()
+
+
+def _encoding(stream: TextIO) -> str:
+    return stream.encoding or "utf-8"
+
+
+def discard_stdout() -> None:
+    """Redirect stdout after its reader has closed the pipe, or Python's flush at exit would fail again."""
+    os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
 
 
 def show(*renderables: RenderableType) -> None:
     """Print tables or text to stdout, fitted to the terminal. Output to a file or a pipe is not wrapped."""
-    from rich.console import Console
+    from rich.console import Group
+
+    from gary.cli.escaping_console import EscapingConsole
 
     if sys.stdout.isatty():
-        Console(file=sys.stdout, highlight=False).print(*renderables, sep="\n")
+        # Not cropped: a command that is meant to be copied may be wider than the terminal.
+        stdout_console().print(Group(*renderables), crop=False)
         return
     page = io.StringIO()
-    Console(file=page, width=WIDE, highlight=False, color_system=None).print(*renderables, sep="\n")
-    for line in page.getvalue().splitlines():
-        print(line.rstrip())
+    EscapingConsole(page, displayed, width=WIDE, color_system=None).print(Group(*renderables))
+    _write(sys.stdout, map(str.rstrip, page.getvalue().splitlines()))
+
+
+def stdout_console() -> Console:
+    return _console(sys.stdout)
 
 
 def stderr_console() -> Console:
-    from rich.console import Console
+    return _console(sys.stderr)
 
-    return Console(file=sys.stderr, highlight=False)
+
+def _console(stream: TextIO) -> Console:
+    from gary.cli.escaping_console import EscapingConsole
+
+    if isinstance(stream, io.TextIOWrapper):
+        stream.reconfigure(errors="backslashreplace")
+    return EscapingConsole(stream, displayed)
 
 
 def stderr_is_terminal() -> bool:
@@ -61,12 +141,14 @@ def stderr_is_terminal() -> bool:
     return sys.stderr.isatty()
 
 
-def wrap_line(line: str) -> str:
-    """Word-wrap a line to the terminal's width. Return it unchanged if stderr is not a terminal."""
+def wrapped(line: str) -> list[str]:
+    """Word-wrap a line to the terminal's width. It stays one line if stderr is not a terminal."""
     if not stderr_is_terminal():
-        return line
+        return [line]
     width = stderr_console().width
-    return textwrap.fill(line, width, subsequent_indent="    ", break_long_words=False, break_on_hyphens=False)
+    return textwrap.wrap(
+        displayed(line), width, subsequent_indent="    ", break_long_words=False, break_on_hyphens=False
+    )
 
 
 def confirm(question: str) -> None:
@@ -76,7 +158,7 @@ def confirm(question: str) -> None:
     """
     if not all(stream is not None and stream.isatty() for stream in (sys.stdin, sys.stdout, sys.stderr)):
         return
-    print(wrap_line(f"{question} [y/N]"), end=" ", file=sys.stderr, flush=True)
+    _write(sys.stderr, ["\n".join(wrapped(f"{question} [y/N]"))], end=" ")
     if sys.stdin.readline().strip().lower() not in ("y", "yes"):
         raise CommandError(ErrorCode.REFUSED, "cancelled; nothing was changed")
 

@@ -103,13 +103,12 @@ class RealAgent:
 
     def gary(self, *words: str, given: str | None = None) -> subprocess.CompletedProcess[str]:
         """Run ``gary`` with the arguments ``words`` against this agent. ``given`` is its standard input."""
-        command = self._command("--socket", str(self.client.socket_path), *words)
         return subprocess.run(
-            command,
+            self._command(*words),
             input=given or "",
             capture_output=True,
             text=True,
-            env=self.environment(),
+            env=self.environment() | {"GARY_SOCKET": str(self.client.socket_path)},
             cwd=REPOSITORY,
             timeout=WAIT_S,
             check=False,

@@ -16,6 +16,7 @@ from gary.cli.client import Client, brief_status
 from gary.cli.exit_codes import reports_errors
 from gary.cli.key_file import default_key_file
 from gary.cli.options import example
+from gary.cli.terminal import print_document, print_stdout
 from gary.config import default_socket
 
 REQUEST_TIMEOUT_S = 3.0
@@ -87,7 +88,7 @@ def completion(
     shell: Annotated[Shell, typer.Argument(metavar="|".join(Shell), help="Shell to print the script for.")],
 ) -> None:
     """Print the tab completion script for a shell."""
-    print(_SCRIPTS[shell], end="")
+    print_document(_SCRIPTS[shell])
 
 
 @reports_errors
@@ -99,7 +100,7 @@ def complete(context: typer.Context, words: list[str]) -> None:
         # Names come from other hosts, and bash inserts them without quoting.
         is_plain = all(char.isalnum() or char in "-_./=" for char in candidate)
         if candidate == FILES or (is_plain and candidate.startswith(prefix)):
-            print(candidate)
+            print_stdout(candidate)
 
 
 @dataclass

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -22,6 +21,7 @@ from gary.cli.deploy_steps import (
 from gary.cli.exit_codes import NotConverged, reports_errors
 from gary.cli.options import AsJson, client, example
 from gary.cli.terminal import print_stderr, progress_message
+from gary.shell_commands import shell_command
 
 if TYPE_CHECKING:
     from gary.cli.client import Answer
@@ -146,8 +146,8 @@ def deploy(
     if answer.get("waits_for"):
         _wait_for_upgrade(answer, detach=detach)
     elif not dry_run and not detach:
-        flags = {"--replace": replace, "--build": build, "--no-build": build is False}
-        redeploy = shlex.join(["gary", "deploy", *choice.arguments(), *filter(flags.get, flags)])
+        flags = {"--replace": replace, "--build": build, "--no-build": build is False, "--no-way-back": no_way_back}
+        redeploy = choice.deploy_command(flags)
         advice = (
             "To retry, fix the file and run"
             if answer.get("created")
@@ -166,5 +166,6 @@ def _wait_for_upgrade(answer: Answer, *, detach: bool) -> None:
     name = answer.get("name")
     message = f"{name}: the deploy is waiting for an upgrade of {nodes} to a Gary version that supports {needs}"
     if not detach:
-        raise NotConverged(f"{message}.\nUntil then {name} keeps running unchanged; see: gary status {name}")
+        status = shell_command("gary status {}", name)
+        raise NotConverged(f"{message}.", f"Until then {name} keeps running unchanged; see: {status}")
     print_stderr(message)

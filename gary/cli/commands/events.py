@@ -8,7 +8,7 @@ import typer
 
 from gary.cli.exit_codes import reports_errors
 from gary.cli.options import AsJson, Follow, client, example
-from gary.cli.terminal import print_json
+from gary.cli.terminal import print_json, print_stdout
 
 
 def add_to(app: typer.Typer) -> None:
@@ -32,4 +32,4 @@ def events(
         if as_json:
             print_json(item)
         else:
-            print(event_line(item), flush=True)
+            print_stdout(event_line(item))

@@ -8,7 +8,7 @@ import typer
 
 from gary.cli.exit_codes import reports_errors
 from gary.cli.options import AsJson, Yes, client, example
-from gary.cli.terminal import confirm, print_json, progress_message
+from gary.cli.terminal import confirm, print_json, print_stdout, progress_message
 
 
 def add_to(app: typer.Typer) -> None:
@@ -34,4 +34,4 @@ def expel(
     if as_json:
         print_json(answer)
     else:
-        print(f"expelled {answer.get('name')} ({answer.get('expelled')})")
+        print_stdout(f"expelled {answer.get('name')} ({answer.get('expelled')})")

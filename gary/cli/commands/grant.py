@@ -8,7 +8,7 @@ import typer
 
 from gary.cli.exit_codes import BadInput, reports_errors
 from gary.cli.options import AsJson, client, example
-from gary.cli.terminal import print_json, progress_message
+from gary.cli.terminal import print_json, print_stdout, progress_message
 
 
 def add_to(app: typer.Typer) -> None:
@@ -60,6 +60,6 @@ def grant(
     if as_json:
         print_json(answer)
     elif answer.get("granted", True):
-        print(f"{answer.get('operator') or answer.get('admitted')} now has access to {subject}")
+        print_stdout(f"{answer.get('operator') or answer.get('admitted')} now has access to {subject}")
     else:
-        print(f"{answer.get('operator')} no longer has access to {subject}")
+        print_stdout(f"{answer.get('operator')} no longer has access to {subject}")

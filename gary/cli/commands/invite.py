@@ -10,7 +10,7 @@ import typer
 from gary.cli.durations import parse_duration_s
 from gary.cli.exit_codes import reports_errors
 from gary.cli.options import AsJson, client, example
-from gary.cli.terminal import print_json, print_stderr, show
+from gary.cli.terminal import print_json, print_stderr, print_stdout, show
 
 
 def add_to(app: typer.Typer) -> None:
@@ -66,11 +66,11 @@ def invite(
 
         show(invitations_table(answer))
     elif revoke is not None:
-        print(f"revoked {answer.get('revoked')}")
+        print_stdout(f"revoked {answer.get('revoked')}")
     else:
-        print(answer.get("token"))
+        print_stdout(str(answer.get("token")))
         until = datetime.datetime.fromtimestamp(int(answer.get("expires_at", 0))).strftime("%Y-%m-%d %H:%M")
         node_count = "one node" if uses == 1 else f"{uses} nodes"
         print_stderr(
-            f"the token is valid for {node_count} until {until}; on the joining host, run: gary join --token-file FILE"
+            f"the token is valid for {node_count} until {until}; run 'gary join --token-file FILE' on the joining host"
         )

@@ -11,7 +11,7 @@ import typer
 from gary.cli.commands.nodes import warn_about_duplicate_name
 from gary.cli.exit_codes import BadInput, reports_errors
 from gary.cli.options import AsJson, client, example
-from gary.cli.terminal import print_json, progress_message
+from gary.cli.terminal import print_json, print_stdout, progress_message
 from gary.config import DEFAULT_PORT, join_address, split_address
 from gary.text_files import TextFileError, decoded, read_text
 
@@ -64,7 +64,7 @@ def join(
         print_json(answer)
         return
     outcome = "this node is already in the cluster, so the token was not used" if answer.get("already") else "joined"
-    print(f"{outcome}; the cluster has {answer.get('nodes', '?')} nodes")
+    print_stdout(f"{outcome}; the cluster has {answer.get('nodes', '?')} nodes")
     if namesakes := answer.get("namesakes"):
         warn_about_duplicate_name(
             f"this node and the node at {', '.join(namesakes)} are both named {answer.get('name')!r}"

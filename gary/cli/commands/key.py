@@ -10,7 +10,7 @@ import typer
 from gary.cli.exit_codes import reports_errors
 from gary.cli.key_file import default_key_file, load_key
 from gary.cli.options import AsJson, client, example
-from gary.cli.terminal import print_json
+from gary.cli.terminal import print_json, print_stdout
 
 
 def add_to(app: typer.Typer) -> None:
@@ -43,4 +43,4 @@ def key(
     if as_json:
         print_json({"key": public, **({"credential": credential} if app else {})})
     else:
-        print(credential or public)
+        print_stdout(credential or public)

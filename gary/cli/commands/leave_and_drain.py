@@ -8,7 +8,7 @@ import typer
 
 from gary.cli.exit_codes import NotConverged, reports_errors
 from gary.cli.options import AsJson, client, example
-from gary.cli.terminal import print_json, print_stderr
+from gary.cli.terminal import print_json, print_stderr, print_stdout
 from gary.reasons import describe
 
 
@@ -50,4 +50,4 @@ def leave(
             "another node"
         )
     if not as_json:
-        print("left the cluster")
+        print_stdout("left the cluster")

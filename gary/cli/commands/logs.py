@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import itertools
-import os
-import sys
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Annotated
 
@@ -14,8 +12,9 @@ from gary.cli.application_names import application, applications_with_service, h
 from gary.cli.client import Client
 from gary.cli.exit_codes import BadInput, reports_errors
 from gary.cli.options import AsJson, Follow, client, example, split_source
-from gary.cli.terminal import print_json, print_stderr
+from gary.cli.terminal import print_container_output, print_json, print_stderr
 from gary.errors import CommandError, ErrorCode
+from gary.shell_commands import shell_command
 
 if TYPE_CHECKING:
     from gary.cli.client import Answer
@@ -57,7 +56,7 @@ def logs(
     from gary.cli.output.log_prefixes import Prefixes
 
     agent = client(context)
-    prefixes = Prefixes(coloured=sys.stdout.isatty() and not os.environ.get("NO_COLOR"))
+    prefixes = Prefixes()
     if previous and follow:
         raise BadInput(
             "cannot use --follow with --previous: a failed container writes no more logs",
@@ -72,7 +71,7 @@ def logs(
         elif "lost" in item:
             print_stderr(f"({item['lost']} log lines were dropped in transit)")
         else:
-            print(f"{prefixes.of(str(item.get('slot', '')))}{item.get('line', '')}", flush=True)
+            print_container_output(*prefixes.of(str(item.get("slot", ""))), str(item.get("line", "")))
 
 
 def _print_previous(agent: Client, source: str, tail: int | None, prefixes: Prefixes, *, as_json: bool) -> None:
@@ -86,10 +85,7 @@ def _print_previous(agent: Client, source: str, tail: int | None, prefixes: Pref
             if as_json:
                 print_json(line)
             else:
-                print(
-                    prefixes.of(failed_container_logs.printable(line["slot"])) + failed_container_logs.text(line),
-                    flush=True,
-                )
+                print_container_output(*prefixes.of(str(line["slot"])), failed_container_logs.text(line))
 
 
 def _log_items(agent: Client, source: str, **options: object) -> Iterator[Answer]:
@@ -99,7 +95,7 @@ def _log_items(agent: Client, source: str, **options: object) -> Iterator[Answer
     """
     app, service, index = split_source(source)
     items = agent.stream("logs", app=app, service=service, index=index, **options)
-    with hint_if_service_name(agent, app, f"gary logs APP/{app}"):
+    with hint_if_service_name(agent, app, lambda found: shell_command("gary logs {}/{}", found, app)):
         try:
             yield from itertools.islice(items, 1)
         except CommandError as error:

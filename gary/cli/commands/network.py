@@ -8,7 +8,7 @@ import typer
 
 from gary.cli.exit_codes import reports_errors
 from gary.cli.options import AsJson, client, example
-from gary.cli.terminal import print_json, progress_message, show
+from gary.cli.terminal import print_json, print_stdout, progress_message, show
 
 Name = Annotated[str, typer.Argument(metavar="NETWORK", help="Name of the network.")]
 
@@ -48,7 +48,7 @@ def create(
     if as_json:
         print_json(answer)
     else:
-        print(f"created network {name}")
+        print_stdout(f"created network {name}")
 
 
 @reports_errors
@@ -76,4 +76,4 @@ def rm(context: typer.Context, name: Name, as_json: AsJson = False) -> None:
     if as_json:
         print_json(answer)
     else:
-        print(f"removed network {name}")
+        print_stdout(f"removed network {name}")

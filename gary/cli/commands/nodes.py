@@ -8,7 +8,7 @@ import typer
 
 from gary.cli.exit_codes import reports_errors
 from gary.cli.options import AsJson, client, example
-from gary.cli.terminal import print_json, print_stderr, show, wrap_line
+from gary.cli.terminal import print_json, print_stderr, show, wrapped
 
 
 def add_to(app: typer.Typer) -> None:
@@ -56,4 +56,4 @@ def nodes(context: typer.Context, as_json: AsJson = False) -> None:
 
 def warn_about_duplicate_name(problem: str) -> None:
     fix = "give each node a unique name ('name' in gary.toml, or --name) and restart its agent"
-    print_stderr(wrap_line(f"warning: {problem}, so tables and placement constraints cannot tell them apart; {fix}"))
+    print_stderr(*wrapped(f"warning: {problem}, so tables and placement constraints cannot tell them apart; {fix}"))

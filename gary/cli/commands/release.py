@@ -8,7 +8,7 @@ import typer
 
 from gary.cli.exit_codes import reports_errors
 from gary.cli.options import AsJson, Yes, client, example, split_slot
-from gary.cli.terminal import confirm, print_json, print_stderr, wrap_line
+from gary.cli.terminal import confirm, print_json, print_stderr, print_stdout, wrapped
 
 
 def add_to(app: typer.Typer) -> None:
@@ -49,11 +49,11 @@ def release(
     if as_json:
         print_json(answer)
         return
-    print(f"released {app}/{answer.get('released', name)}" + (f" to {answer['to']}" if answer.get("to") else ""))
+    print_stdout(f"released {app}/{answer.get('released', name)}" + (f" to {answer['to']}" if answer.get("to") else ""))
     for left in answer.get("left", ()):
-        print(f"the old data remains on {left['node_name']}: {', '.join(left['sources'])}")
+        print_stdout(f"the old data remains on {left['node_name']}: {', '.join(left['sources'])}")
     for note in answer.get("notes", ()):
-        print_stderr(wrap_line(f"note: {note}"))
+        print_stderr(*wrapped(f"note: {note}"))
 
 
 def _question(slot: str, to: str) -> str:

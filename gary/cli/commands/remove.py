@@ -10,7 +10,7 @@ import typer
 from gary.cli.client import Client
 from gary.cli.exit_codes import reports_errors
 from gary.cli.options import App, AsJson, client, example
-from gary.cli.terminal import print_json, print_stderr, progress_message
+from gary.cli.terminal import print_json, print_stderr, print_stdout, progress_message
 from gary.errors import CommandError, ErrorCode
 
 if TYPE_CHECKING:
@@ -52,7 +52,7 @@ def remove(
     if as_json:
         print_json(answer)
     else:
-        print(f"removed {answer.get('removed', app)}")
+        print_stdout(f"removed {answer.get('removed', app)}")
 
 
 def _follow(agent: Client, app: str, timeout_s: float) -> None:

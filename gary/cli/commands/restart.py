@@ -19,6 +19,7 @@ from gary.cli.deploy_steps import (
 from gary.cli.exit_codes import BadInput, reports_errors
 from gary.cli.options import AsJson, client, example, split_source
 from gary.cli.terminal import progress_message
+from gary.shell_commands import shell_command
 
 
 def add_to(app: typer.Typer) -> None:
@@ -41,14 +42,15 @@ def restart(
     app, service, index = split_source(target)
     agent, app = client(context), app.lower()
     if index is not None:
+        command = shell_command("gary restart {}/{}", app, service)
         raise BadInput(
             "cannot restart a single replica",
-            hint=f"to restart all replicas of the service, one at a time, run: gary restart {app}/{service}",
+            hint=f"to restart all replicas of the service, one at a time, run: {command}",
         )
     with (
         progress_message(f"restarting {target}"),
         explain_ctrl_c(INTERRUPTED_CHANGE, app),
-        hint_if_service_name(agent, app, f"gary restart APP/{app}"),
+        hint_if_service_name(agent, app, lambda found: shell_command("gary restart {}/{}", found, app)),
     ):
         answer = agent.call("restart", app=app, service=service)
     print_changes(answer, as_json, dry_run=False)

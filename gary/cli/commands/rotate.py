@@ -10,7 +10,7 @@ import typer
 from gary.cli.durations import parse_duration_s
 from gary.cli.exit_codes import reports_errors
 from gary.cli.options import AsJson, Yes, client, example
-from gary.cli.terminal import confirm, print_json, print_stderr, progress_message
+from gary.cli.terminal import confirm, print_json, print_stderr, print_stdout, progress_message
 
 
 def add_to(app: typer.Typer) -> None:
@@ -51,7 +51,7 @@ def rotate(
         print_json(answer)
         return
     until = datetime.datetime.fromtimestamp(int(answer.get("until", 0))).strftime("%Y-%m-%d %H:%M:%S")
-    print(f"the cluster's root key is now {answer.get('root')}; the old key is trusted until {until}")
+    print_stdout(f"the cluster's root key is now {answer.get('root')}; the old key is trusted until {until}")
     if away := answer.get("away"):
         print_stderr(
             f"these nodes are unreachable, and need a new invitation unless they are back by then: {', '.join(away)}"

@@ -18,6 +18,7 @@ from gary.cli.deploy_steps import (
 from gary.cli.exit_codes import reports_errors
 from gary.cli.options import App, AsJson, client, example, split_replicas
 from gary.cli.terminal import progress_message
+from gary.shell_commands import shell_command
 
 
 def add_to(app: typer.Typer) -> None:
@@ -42,5 +43,5 @@ def scale(
     print_changes(answer, as_json, dry_run=False)
     if not detach:
         before = [f"{name}={count}" for name, count in answer.get("replicas_before", {}).items() if name in replicas]
-        rollback_plan = f"To undo this, run: gary scale {app} {' '.join(before)}" if before else ""
+        rollback_plan = f"To undo this, run: {shell_command('gary scale {} {}', app, before)}" if before else ""
         wait_and_report(client(context), answer, timeout_s, as_json, rollback_plan)

@@ -10,8 +10,9 @@ import typer
 
 from gary.cli.exit_codes import BadInput, reports_errors
 from gary.cli.options import AsJson, client, example
-from gary.cli.terminal import print_json, print_stderr, progress_message, show
+from gary.cli.terminal import print_json, print_stderr, print_stdout, progress_message, show
 from gary.errors import CommandError, ErrorCode
+from gary.shell_commands import shell_command
 
 Name = Annotated[str, typer.Argument(metavar="SECRET", help="Name of the secret.")]
 _SET_EXAMPLE = "gary secret set db_password < password.txt"
@@ -43,7 +44,7 @@ def set_value(context: typer.Context, name: Name, as_json: AsJson = False) -> No
     from gary.spec import external, to_json
 
     _document_name(name)
-    hint = f"gary secret set {name} < FILE"
+    hint = shell_command("gary secret set {} < FILE", name)
     if context.args not in ([], ["-"]) or sys.stdin is None or sys.stdin.isatty():
         raise BadInput(
             (
@@ -64,11 +65,11 @@ def set_value(context: typer.Context, name: Name, as_json: AsJson = False) -> No
     if as_json:
         print_json({"name": name, "version": answer.get("generation"), "created": is_new, "changed": is_changed})
     elif is_new:
-        print(f"created secret {name}")
+        print_stdout(f"created secret {name}")
     elif is_changed:
-        print(f"updated secret {name}; the containers that use it are replaced one at a time")
+        print_stdout(f"updated secret {name}; the containers that use it are replaced one at a time")
     else:
-        print(f"secret {name} already has this value")
+        print_stdout(f"secret {name} already has this value")
 
 
 @reports_errors
@@ -111,7 +112,7 @@ def rm(context: typer.Context, name: Name, as_json: AsJson = False) -> None:
     if as_json:
         print_json({"removed": name})
     else:
-        print(f"removed secret {name}")
+        print_stdout(f"removed secret {name}")
 
 
 def _document_name(name: str) -> str:

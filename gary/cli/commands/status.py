@@ -12,6 +12,7 @@ from gary.cli.deploy_steps import warn_about_networks
 from gary.cli.exit_codes import reports_errors
 from gary.cli.options import AsJson, OptionalApp, client, example
 from gary.cli.terminal import print_json, print_stderr, show
+from gary.shell_commands import shell_command
 
 if TYPE_CHECKING:
     from gary.cli.client import Answer
@@ -54,7 +55,7 @@ def status(
     name = application(agent, app)
 
     def fetch_status() -> Answer:
-        with hint_if_service_name(agent, name, "gary status APP"):
+        with hint_if_service_name(agent, name, lambda found: shell_command("gary status {}", found)):
             return agent.call("status", app=name) if as_json else brief_status(agent, name)
 
     if watch:

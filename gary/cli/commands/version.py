@@ -6,7 +6,7 @@ import typer
 
 from gary.cli.exit_codes import AgentUnreachable, reports_errors
 from gary.cli.options import AsJson, client, example
-from gary.cli.terminal import print_json, print_stderr
+from gary.cli.terminal import print_json, print_stderr, print_stdout
 
 
 def add_to(app: typer.Typer) -> None:
@@ -24,12 +24,12 @@ def version(context: typer.Context, as_json: AsJson = False) -> None:
         if as_json:
             print_json({"version": __version__})
         else:
-            print(f"gary {__version__}")
+            print_stdout(f"gary {__version__}")
             print_stderr(error.message)
         return
     if as_json:
         print_json(answer)
         return
-    print(f"gary {__version__}")
-    print(f"agent {answer.get('version')}, protocol {answer.get('protocol')}, node {answer.get('name')}")
-    print(f"node id {answer.get('node')}")
+    print_stdout(f"gary {__version__}")
+    print_stdout(f"agent {answer.get('version')}, protocol {answer.get('protocol')}, node {answer.get('name')}")
+    print_stdout(f"node id {answer.get('node')}")

@@ -8,7 +8,7 @@ import typer
 
 from gary.cli.exit_codes import reports_errors
 from gary.cli.options import AsJson, client, example
-from gary.cli.terminal import print_json, print_stderr, progress_message, show
+from gary.cli.terminal import print_json, print_stderr, print_stdout, progress_message, show
 
 
 def add_to(app: typer.Typer) -> None:
@@ -41,7 +41,7 @@ def volumes(
         if as_json:
             print_json(answer)
         else:
-            print(f"removed {remove}")
+            print_stdout(f"removed {remove}")
         return
     with progress_message("listing volumes"):
         answer = client(context).call("volumes", sizes=sizes)

@@ -17,9 +17,8 @@ from pathlib import Path
 
 from gary.cli.client import Client
 from gary.cli.demo.engines import Engine
-from gary.cli.exit_codes import AgentUnreachable
+from gary.cli.exit_codes import AgentUnreachable, LongError
 from gary.cli.key_file import FILE_NAME
-from gary.errors import GaryError
 from gary.python_subprocess import module_command
 
 START_TIMEOUT_S = 30.0
@@ -30,7 +29,7 @@ PORTS = range(20_000, 32_000, 2)
 """The ports for the demo's agents. They are below the ephemeral range, so outgoing connections do not take them."""
 
 
-class DemoFailed(GaryError):
+class DemoFailed(LongError):
     """The demo failed. The message names the stage and the cause."""
 
 
@@ -83,7 +82,7 @@ class DemoCluster:
             while not agent.node:
                 if not agent.is_running or time.monotonic() > deadline:
                     raise DemoFailed(
-                        f"agent {agent.name} did not start; the last lines of its log:\n{_log_tail(agent.log)}"
+                        f"agent {agent.name} did not start; the last lines of its log:", *_log_tail(agent.log)
                     )
                 try:
                     agent.node = str(agent.client.call("version")["node"])
@@ -158,5 +157,5 @@ def _bound(port: int) -> Iterator[socket.socket]:
         yield listener
 
 
-def _log_tail(log: Path) -> str:
-    return "\n".join(log.read_text(errors="replace").splitlines()[-LOG_LINES_SHOWN:])
+def _log_tail(log: Path) -> list[str]:
+    return log.read_text(errors="replace").splitlines()[-LOG_LINES_SHOWN:]

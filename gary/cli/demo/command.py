@@ -15,7 +15,7 @@ import typer
 
 from gary.cli.exit_codes import TRANSIENT_ERRORS, AgentUnreachable, BadInput, reports_errors
 from gary.cli.options import AsJson, example
-from gary.cli.terminal import print_json, print_stderr
+from gary.cli.terminal import print_json, print_stderr, print_stdout
 from gary.errors import CommandError
 
 if TYPE_CHECKING:
@@ -60,9 +60,9 @@ def demo(
     if as_json:
         print_json({"runtime": engine.runtime, "times_s": {name: round(value, 3) for name, value in times.items()}})
         return
-    print(f"{'':<44}seconds")
+    print_stdout(f"{'':<44}seconds")
     for name, value in times.items():
-        print(f"{name:<44}{value:7.2f}")
+        print_stdout(f"{name:<44}{value:7.2f}")
 
 
 def _run(engine: Engine) -> dict[str, float]:
@@ -189,8 +189,8 @@ def _watch(agent: DemoAgent, app: str, view: DemoView, started: float, done: Cal
             if done(status):
                 return status
         time.sleep(POLL_INTERVAL_S)
-    missing = "\n".join(f"  {line}" for line in problem_lines(status or {}))
-    raise DemoFailed(f"{app} did not converge within {STAGE_TIMEOUT_S:.0f} s:\n{missing}")
+    missing = (f"  {line}" for line in problem_lines(status or {}))
+    raise DemoFailed(f"{app} did not converge within {STAGE_TIMEOUT_S:.0f} s:", *missing)
 
 
 def _status(agent: DemoAgent, app: str) -> Answer | None:

@@ -68,7 +68,7 @@ class DemoTable:
         self._live.start()
 
     def tell(self, text: str) -> None:
-        self._live.console.print(text, markup=False)
+        self._live.console.print(text)
 
     def update(self, status: Answer, elapsed_s: float) -> None:
         self._live.update(self._render(status, elapsed_s), refresh=True)

@@ -15,6 +15,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
+from gary.cli.failed_container_logs import plain
 from gary.cli.images.build_contexts import dockerfile
 from gary.cli.images.build_plans import build_error
 from gary.cli.images.docker import Docker
@@ -156,7 +157,7 @@ def _run(build: Build, arguments: Sequence[str], platform: str, docker: Docker) 
             arguments, stdin=inline, stdout=output, stderr=subprocess.STDOUT, errors="replace", env=environment
         ) as process:
             for line in filter(None, map(str.rstrip, process.stdout or ())):
-                print_stderr(f"  {line}")
+                print_stderr(f"  {plain(line)}")
                 last.append(line)
                 if (begun := _STEP.match(line)) and int(begun[1]) == step + 1:
                     step += 1

@@ -16,8 +16,9 @@ from gary.cli.deploy_wait import (
 )
 from gary.cli.exit_codes import NotConverged
 from gary.cli.output.images import replication_line, under_replicated
-from gary.cli.terminal import PROGRESS_DELAY_S, print_stderr, wrap_line
+from gary.cli.terminal import PROGRESS_DELAY_S, print_stderr, wrapped
 from gary.errors import GaryError
+from gary.shell_commands import shell_command
 
 
 def wait_for_copies(
@@ -53,7 +54,7 @@ def wait_for_copies(
                 progressed_at, stored = clock(), transferred_bytes(status)
             if clock() - started >= PROGRESS_DELAY_S:
                 for line in (line for line in lines if line not in printed):
-                    print_stderr(wrap_line(line))
+                    print_stderr(*wrapped(line))
                 printed = lines
         if clock() - started >= timeout_s or clock() - progressed_at >= STALL_TIMEOUT_S:
             break
@@ -61,7 +62,9 @@ def wait_for_copies(
     if isinstance(status, GaryError):
         raise status_unavailable_error(app, status, clock() - progressed_at)
     if not lines:
-        raise NotConverged(f"{app}: this deploy is not in effect; to see which one is, run: gary events {app}")
+        events = shell_command("gary events {}", app)
+        raise NotConverged(f"{app}: this deploy is not in effect; to see which one is, run: {events}")
     head = f"{app}: too few nodes have a copy of its images or files after {clock() - started:.0f} s."
-    tail = f"The application stays deployed, and the nodes keep retrying. To follow it: gary status {app} --watch"
-    raise NotConverged("\n".join([head, *(wrap_line(f"  {line}") for line in lines), tail]))
+    follow = shell_command("gary status {} --watch", app)
+    tail = f"The application stays deployed, and the nodes keep retrying. To follow it: {follow}"
+    raise NotConverged(head, *(part for line in lines for part in wrapped(f"  {line}")), tail)

@@ -11,6 +11,7 @@ from rich.console import RenderableType
 from rich.padding import Padding
 from rich.text import Text
 
+from gary.printable import printable
 from gary.reasons import describe
 
 if TYPE_CHECKING:
@@ -62,14 +63,10 @@ def as_strings(value: object) -> Iterable[str]:
 
 
 def cell(value: object) -> str:
-    """Convert a value to the text of a table cell, replacing control characters with spaces.
-
-    Values come from other hosts, so they must not be able to move the cursor or change colours.
-    """
+    """Convert a value to the text of a table cell."""
     if value is None:
         return ""
-    text = f"{value:g}" if isinstance(value, float) else str(value)
-    return text if text.isprintable() else "".join(char if char.isprintable() else " " for char in text)
+    return f"{value:g}" if isinstance(value, float) else printable(str(value))
 
 
 def reason_cell(value: object) -> str:

@@ -11,6 +11,7 @@ from rich.text import Text
 from gary.cli.output.cells import cell, indented, rows_of, state_counts, styled_state
 from gary.cli.output.replica_table import ALIKE_SHOWN, displayed_slots, has_long_reason, problem_lines, slots_table
 from gary.core.commands.node_names import listed
+from gary.shell_commands import shell_command
 
 if TYPE_CHECKING:
     from gary.cli.client import Answer
@@ -71,7 +72,7 @@ def address_lines(status: Answer, endpoints: Answer) -> list[str]:
     ]
     if len(lines) <= _ADDRESSES_SHOWN:
         return lines
-    more = f"and {len(lines) - _ADDRESSES_SHOWN} more: gary endpoints {cell(status.get('name'))}"
+    more = f"and {len(lines) - _ADDRESSES_SHOWN} more: {shell_command('gary endpoints {}', status.get('name'))}"
     return [*lines[:_ADDRESSES_SHOWN], more]
 
 

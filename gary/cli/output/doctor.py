@@ -23,8 +23,8 @@ def findings_table(findings: Iterable[Finding]) -> RenderableType:
     table = TextTable("", "CHECK", "FOUND", prose=("FOUND",))
     for finding in findings:
         sign, style = _SIGNS[finding.verdict]
-        text = Text(cell(finding.what))
+        lines = [Text(cell(finding.what))]
         if finding.verdict != "ok":
-            text.append("".join(f"\n{cell(line)}" for line in (finding.why, finding.remedy) if line), DIM)
-        table.add(Text(f"{sign} {finding.verdict.value}", style), cell(finding.check), text)
+            lines += [Text(cell(line), DIM) for line in (finding.why, finding.remedy) if line]
+        table.add(Text(f"{sign} {finding.verdict.value}", style), cell(finding.check), lines)
     return table

@@ -27,12 +27,12 @@ def images_table(answer: Answer) -> RenderableType:
         ids = [pin["digest"]] if pin.get("digest") else [variant.get("id") for variant in rows_of(pin, "variants")]
         platforms = [cell(variant.get("platform")) for variant in rows_of(pin, "variants")]
         pinned = ids, [f"{len(platforms)} platforms"] if len(platforms) > max(1, len(ids)) else platforms
-        holders: dict[tuple[str, str], list[str]] = {}
+        holders: dict[tuple[tuple[str, ...], ...], list[str]] = {}
         for name in list(as_strings(row.get("held_by"))) or ["-"]:
             engine_ids = as_mapping(as_mapping(row.get("engine_ids")).get(name))
             shown_ids, shown_platforms = (list(engine_ids.values()), list(engine_ids)) if engine_ids else pinned
-            short = "\n".join(cell(id).removeprefix("sha256:")[:12] for id in shown_ids)
-            holders.setdefault((short, "\n".join(map(cell, shown_platforms))), []).append(name)
+            short = tuple(cell(id).removeprefix("sha256:")[:12] for id in shown_ids)
+            holders.setdefault((short, tuple(map(cell, shown_platforms))), []).append(name)
         for cells, names in holders.items():
             table.add(cell(row.get("name")), *cells, cell(row.get("origin")), ", ".join(names))
     return table

@@ -12,13 +12,12 @@ class Prefixes:
     The prefix column widens when a longer name appears. Replicas get their colours in order of appearance.
     """
 
-    def __init__(self, *, coloured: bool) -> None:
-        self._coloured = coloured
+    def __init__(self) -> None:
         self._colours: dict[str, int] = {}
         self._width = 0
 
-    def of(self, slot: str) -> str:
+    def of(self, slot: str) -> tuple[str, int]:
+        """Return the prefix of a replica's lines, and its ANSI colour code."""
         colour = self._colours.setdefault(slot, _COLOURS[len(self._colours) % len(_COLOURS)])
         self._width = max(self._width, len(slot))
-        prefix = f"{slot:<{self._width}} | "
-        return f"\x1b[{colour}m{prefix}\x1b[0m" if self._coloured else prefix
+        return f"{slot:<{self._width}} | ", colour

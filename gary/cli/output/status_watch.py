@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import sys
 import time
 from collections.abc import Callable, Iterable, Iterator
 
-from rich.console import Console, Group, RenderableType
+from rich.console import Group, RenderableType
 from rich.live import Live
 from rich.text import Text
 
@@ -14,7 +13,7 @@ from gary.cli.client import Answer
 from gary.cli.exit_codes import AgentUnreachable
 from gary.cli.output.deploy_progress import progress_page
 from gary.cli.output.status import status_page
-from gary.cli.terminal import print_json, show
+from gary.cli.terminal import print_json, show, stdout_console
 from gary.errors import CommandError, ErrorCode, error_in
 
 INTERVAL_S = 1.0
@@ -44,7 +43,7 @@ def statuses(fetch_status: Callable[[], Answer]) -> Iterator[Answer]:
 
 def watch(answers: Iterable[Answer], *, as_json: bool) -> None:
     """Display each status. In a terminal it replaces the previous one; in a file or a pipe it is appended."""
-    console = Console(file=sys.stdout, highlight=False)
+    console = stdout_console()
     if as_json:
         for answer in answers:
             print_json(answer)
@@ -55,7 +54,6 @@ def watch(answers: Iterable[Answer], *, as_json: bool) -> None:
     else:
         for answer in answers:
             show(_page(answer, None), "")
-            sys.stdout.flush()
 
 
 def _page(answer: Answer, height: int | None) -> RenderableType:

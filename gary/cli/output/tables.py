@@ -6,9 +6,12 @@ from collections.abc import Container, Iterator, Sequence
 
 from rich import box
 from rich.cells import cell_len
-from rich.console import Console, ConsoleOptions, RenderableType
+from rich.console import Console, ConsoleOptions, Group, RenderableType
 from rich.table import Table
 from rich.text import Text
+
+from gary.cli.escaping_console import escaped
+from gary.cli.terminal import displayed
 
 GAP = 3
 """The number of characters between two table columns."""
@@ -30,11 +33,12 @@ class TextTable:
         self._prose = prose
         self._spare = spare
         self._narrow = narrow
-        self._rows: list[tuple[Text, ...]] = []
+        self._rows: list[list[list[Text]]] = []
 
-    def add(self, *cells: str | Text) -> None:
+    def add(self, *cells: str | Text | Sequence[str | Text]) -> None:
+        """Add a row. A cell with several lines is a sequence."""
         assert len(cells) == len(self._headings)
-        self._rows.append(tuple(cell if isinstance(cell, Text) else Text(cell) for cell in cells))
+        self._rows.append([_lines(cell) for cell in cells])
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> Iterator[RenderableType]:
         wanted = [self._width(index) for index in range(len(self._headings))]
@@ -57,7 +61,7 @@ class TextTable:
             yield Text(f"(terminal too narrow for {', '.join(left_out)})", "dim")
 
     def _width(self, index: int) -> int:
-        lines = (line for row in self._rows for line in row[index].split())
+        lines = (line for row in self._rows for line in row[index])
         return max(cell_len(self._headings[index]), *(line.cell_len for line in lines), 1)
 
     def _grid(self, shown: Sequence[int], widths: Sequence[int] | None) -> Table:
@@ -69,8 +73,14 @@ class TextTable:
         for index in shown:
             grid.add_column(Text(self._headings[index]), overflow="fold", width=widths[index] if widths else None)
         for row in self._rows:
-            grid.add_row(*(row[index] for index in shown))
+            grid.add_row(*(Group(*row[index]) for index in shown))
         return grid
+
+
+def _lines(cell: str | Text | Sequence[str | Text]) -> list[Text]:
+    """Return a cell's lines as the terminal shows them, so that their width is known."""
+    lines = [cell] if isinstance(cell, str | Text) else cell
+    return [escaped(line, displayed) if isinstance(line, Text) else Text(displayed(line)) for line in lines]
 
 
 def _widened(minimum: Sequence[int], wanted: Sequence[int], shown: Sequence[int], free_width: int) -> list[int]:

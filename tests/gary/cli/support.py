@@ -62,5 +62,5 @@ WHOLE = a_status("whole", a_slot("web/1", "healthy"), a_slot("web/2", "healthy",
 
 def gary(agent: AgentDouble, *arguments: str | Path, text: str | None = None) -> Result:
     """Run the CLI in this process against ``agent``, with ``text`` as its standard input."""
-    argv = ["--socket", str(agent.socket_path), *map(str, arguments)]
-    return CliRunner().invoke(app, argv, input=text, catch_exceptions=False)
+    environment = {"GARY_SOCKET": str(agent.socket_path)}
+    return CliRunner().invoke(app, list(map(str, arguments)), input=text, env=environment, catch_exceptions=False)

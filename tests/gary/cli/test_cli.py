@@ -536,10 +536,10 @@ def test_logs_of_several_slots_are_merged_and_prefixed_with_the_slot_name(
 
 
 def test_each_slot_keeps_its_own_log_prefix_colour() -> None:
-    prefixes = Prefixes(coloured=True)
-    assert prefixes.of("web/1") == "\x1b[36mweb/1 | \x1b[0m"
-    assert prefixes.of("web/2") == "\x1b[33mweb/2 | \x1b[0m"
-    assert prefixes.of("web/1") == "\x1b[36mweb/1 | \x1b[0m"
+    prefixes = Prefixes()
+    assert prefixes.of("web/1") == ("web/1 | ", 36)
+    assert prefixes.of("web/2") == ("web/2 | ", 33)
+    assert prefixes.of("web/1") == ("web/1 | ", 36)
 
 
 def test_events_are_one_line_each(agent: AgentDouble, commands: PreparedCommands) -> None:
@@ -743,7 +743,8 @@ def test_ctrl_c_while_waiting_reports_that_the_deploy_continues(
         process.send_signal(signal.SIGINT)
         _, stderr = process.communicate(timeout=10)
     assert process.returncode == 130
-    assert stderr == "interrupted; the deploy continues in the cluster; check with: gary status shop\n"
+    check = f"check with: gary --socket {agent.socket_path} status shop"
+    assert stderr == f"interrupted; the deploy continues in the cluster; {check}\n"
 
 
 def test_ctrl_c_before_the_deploy_response_reports_that_it_may_have_been_applied(
@@ -756,7 +757,8 @@ def test_ctrl_c_before_the_deploy_response_reports_that_it_may_have_been_applied
         process.send_signal(signal.SIGINT)
         _, stderr = process.communicate(timeout=10)
     assert process.returncode == 130
-    assert stderr == "interrupted; the change may have been applied anyway; check with: gary status shop\n"
+    check = f"check with: gary --socket {agent.socket_path} status shop"
+    assert stderr == f"interrupted; the change may have been applied anyway; {check}\n"
 
 
 def test_ctrl_c_during_imports_exits_silently() -> None:

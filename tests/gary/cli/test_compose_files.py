@@ -93,7 +93,9 @@ def test_compose_project_name_does_not_duplicate_an_application_deployed_under_i
 
 
 def test_the_rollback_command_names_all_files_and_profiles() -> None:
-    assert " ".join(ComposeSelection([Path("a"), Path("b")], [], ["p"], None).arguments()) == "-f a -f b --profile p"
+    choice = ComposeSelection([Path("a"), Path("b")], [Path("e")], ["p"], None)
+    assert choice.deploy_command({"--build": True}) == "gary deploy -f a -f b --env-file e --profile p --build"
+    assert ComposeSelection([Path("./-fprod.yaml")], [], [], None).deploy_command({}) == "gary deploy ./-fprod.yaml"
 
 
 def test_commands_accept_a_service_name_as_written_in_the_compose_file() -> None:

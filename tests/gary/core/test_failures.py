@@ -89,13 +89,12 @@ def test_any_bytes_are_a_stored_failure_or_are_skipped(raw: bytes) -> None:
 @given(st.text())
 def test_no_output_can_act_on_a_terminal(text: str) -> None:
     failure = {"slot": text, "node_name": text, "reason": text, "check_output": text, "lines": [{"line": text}]}
-    printed = [*shown.failing_checks({"failures": [failure]}), *map(shown.text, shown.lines(failure))]
-    assert all(line.isprintable() for line in printed)
+    assert all(shown.text(line).isprintable() for line in shown.lines(failure))
 
 
 def test_colours_are_dropped_and_other_control_characters_are_visible(capsys: pytest.CaptureFixture[str]) -> None:
     line = "\x1b[1;31mé\x1b[0m\t\x1b]0;title\x07\r\x9b2J"
-    assert shown.printable(line) == "é       \\x1b]0;title\\x07\\r\\x9b2J"
+    assert shown.plain(line) == "é       \\x1b]0;title\\x07\\r\\x9b2J"
     print_json({"line": line})
     printed = capsys.readouterr().out.removesuffix("\n")
     assert (printed.isprintable(), json.loads(printed)) == (True, {"line": line})

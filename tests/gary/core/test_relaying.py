@@ -59,7 +59,7 @@ def test_an_unauthorized_operator_is_refused_with_a_hint(agents: tuple[RealAgent
         done = outside.gary(words[0], CANARIES["name"], *words[1:])
         assert done.returncode == 5, done.stdout
         assert f"the key {own} is not authorized for" in done.stderr
-        assert "gary grant" in done.stderr
+        assert " grant " in done.stderr
     seen = outside.gary("ps")
     assert "1 more deployment is not shown: your operator key has no access" in seen.stderr
     assert CANARIES["name"] not in seen.stdout
