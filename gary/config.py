@@ -21,6 +21,7 @@ from typing import Any, Generic, TypeVar, cast
 
 from gary.errors import ConfigError, ConfigProblem
 from gary.filesystem import exists
+from gary.shell_commands import shell_command
 from gary.text_files import TextFileError, is_missing, read_text
 
 DEFAULT_PORT = 7946
@@ -627,7 +628,7 @@ def _inconsistencies(values: Mapping[str, object], sources: Mapping[str, str]) -
     if Path(os.path.realpath(path)).is_relative_to(os.path.realpath(state_dir)):
         reason = (
             f"only the agent's user and root can reach the socket {path}, because it is in the state directory; move "
-            f"it, for example with --socket-path {SHARED_SOCKET}"
+            f"it, for example with {shell_command('--socket-path {}', SHARED_SOCKET)}"
         )
         for name, own in (("socket_owner", os.geteuid()), ("socket_group", os.getegid())):
             if values.get(name) not in (None, own):

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import errno
 import os
-import shlex
 import socket
 import stat
 from pathlib import Path
 
 from gary.config import SOCKET_MODE, ControlSocket
 from gary.errors import SocketUnusable
+from gary.shell_commands import shell_command
 
 DIRECTORY_MODE = 0o755
 BACKLOG = 1024
@@ -61,7 +61,7 @@ def _create_directory(control: ControlSocket) -> None:
         raise SocketUnusable(f"cannot use directory {directory} for the agent's socket: {error.strerror}") from error
     if mode & stat.S_IWOTH and not mode & stat.S_ISVTX:
         reason = f"{directory} is world-writable, so any user could replace the agent's socket {control.path.name}"
-        raise SocketUnusable(f"{reason}; to fix this, run: chmod o-w {shlex.quote(str(directory))}")
+        raise SocketUnusable(f"{reason}; to fix this, run: {shell_command('chmod o-w {}', directory.absolute())}")
 
 
 def _bind(control: ControlSocket, listener: socket.socket) -> None:

@@ -101,7 +101,8 @@ def _named_by_variable(found: Application, agent: Client) -> Spec:
     if new in running or old not in running:
         return found.spec
     message = f"COMPOSE_PROJECT_NAME names the application {new}, but it is already deployed as {old}"
-    hint = f"use --name {old} to update it, or --name {new} to start a second one with its own volumes"
+    update, second = (shell_command("--name {}", name) for name in (old, new))
+    hint = f"use {update} to update it, or {second} to start a second one with its own volumes"
     as_before = to_json(replace(with_host_paths(found), name=old))
     has_files = any(service.files for service in found.spec.services)
     if has_files or change_lines(agent.call("deploy", spec=as_before, dry_run=True, replace=True)):

@@ -30,6 +30,7 @@ from gary.compose.service import ServiceContext, read_service
 from gary.compose.sources import Source, default_env_files, variables
 from gary.compose.syntax_hints import with_syntax_hints
 from gary.compose.tree import Entry, Node, Table, entries_under, under
+from gary.shell_commands import shell_command
 from gary.spec import Service, Spec, SpecError, from_json, to_json
 from gary.spec.host_data import source_of
 from gary.spec.limits import (
@@ -219,7 +220,8 @@ def _inactive_services(
         service_profiles = problems.read(lambda node: read_list(node, problems, text_of), profiles.value, ())
         if service_profiles and "*" not in active_profiles and not active_profiles.intersection(service_profiles):
             found.add(name)
-            warn(problem(entry.place, f"service skipped: enable it with --profile {' or '.join(service_profiles)}"))
+            options = " or ".join(shell_command("--profile {}", profile) for profile in service_profiles)
+            warn(problem(entry.place, f"service skipped: enable it with {options}"))
     return frozenset(found)
 
 

@@ -9,6 +9,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from gary.network.base import NetworkFailed
+from gary.shell_commands import shell_command
 from gary.syscalls import memfd_create
 
 PACKAGES: Final = {"ip": "iproute2", "nft": "nftables", "wg": "wireguard-tools", "nsenter": "util-linux"}
@@ -19,7 +20,7 @@ TIMEOUT_S: Final = 30.0
 
 def missing(program: str) -> str:
     """Return the error message for a program that is not installed, with the package to install."""
-    return f"{program} is not installed (Debian: apt install {PACKAGES.get(program, program)})"
+    return f"{program} is not installed (Debian: {shell_command('apt install {}', PACKAGES.get(program, program))})"
 
 
 async def run(*command: str, stdin: str = "") -> str:

@@ -18,6 +18,7 @@ from typing import Final
 from gary.network.base import NetworkFailed, NetworkSettings, Peer
 from gary.network.namespace import Namespace
 from gary.network.system_tools import run
+from gary.shell_commands import shell_command
 
 _SOCKETS: Final = Path("/var/run/wireguard")
 """The directory of the control sockets through which ``wg`` configures ``wireguard-go``."""
@@ -104,9 +105,9 @@ class Tunnel:
                 while not (self._is_wireguard_go_listening() and self.name in host_links()):  # noqa: ASYNC110 - no event signals readiness
                     await asyncio.sleep(_POLL_S)
         except TimeoutError as error:
+            command = shell_command("wireguard-go -f {}", self.name)
             raise NetworkFailed(
-                f"the kernel has no WireGuard ({refusal}) and wireguard-go failed to start; run 'wireguard-go -f "
-                f"{self.name}' to see why"
+                f"the kernel has no WireGuard ({refusal}) and wireguard-go failed to start; run '{command}' to see why"
             ) from error
 
     def _is_wireguard_go_listening(self) -> bool:

@@ -23,6 +23,7 @@ from gary.core.stream_batches import BATCHES, unpacked
 from gary.errors import CommandError, ErrorCode, error_in
 from gary.formats import FIRST, PINS
 from gary.identity import NodeId, pseudonym
+from gary.shell_commands import shell_command
 
 if TYPE_CHECKING:
     from gary.core.client.local_artifacts import LocalArtifacts
@@ -197,7 +198,7 @@ class Operator:
         origins = {name: self._origin_of_secret(name) for name in sorted({file["external"] for file in files})}
         if missing := [name for name, origin in origins.items() if not origin]:
             message = f"external secret or config not found: {', '.join(map(repr, missing))}; nothing was deployed"
-            hint = "; ".join(f"gary secret set {name} < FILE" for name in missing)
+            hint = "; ".join(shell_command("gary secret set {} < FILE", name) for name in missing)
             raise CommandError(ErrorCode.NOT_FOUND, message, hint)
         for file in files:
             file["origin"] = origins[file["external"]]

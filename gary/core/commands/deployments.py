@@ -39,6 +39,7 @@ from gary.core.trust.credentials import Credential
 from gary.errors import CommandError, ErrorCode
 from gary.identity import DeploymentId, Generation, NodeId, next_clock, service_of
 from gary.reasons import ReasonCode
+from gary.shell_commands import shell_command
 from gary.spec import Mode, Mount, Spec, SpecError
 from gary.spec.files import shown_path
 from gary.spec.formats import NEW_DIRECTORIES_SINCE
@@ -200,14 +201,15 @@ class DeploymentCommands:
             message = (
                 f"cannot restart {state.name}: that would discard a deploy that is waiting for nodes to be upgraded"
             )
-            raise CommandError(ErrorCode.CONFLICT, message, f"'gary status {state.name}' lists the nodes to upgrade")
+            hint = f"'{shell_command('gary status {}', state.name)}' lists the nodes to upgrade"
+            raise CommandError(ErrorCode.CONFLICT, message, hint)
         finished = {service_of(promise.slot) for promise in state.promises if _has_completed(state, promise)}
         names = {command.text("service")} if command.arguments.get("service") else state.services.keys() - finished
         if unknown := names - state.services.keys():
             message = f"no such service {min(unknown)!r} in {state.name}"
             raise CommandError(ErrorCode.NOT_FOUND, message, f"available services: {listed(list(state.services))}")
         if not names:
-            hint = f"to run a finished job again, name it: gary restart {state.name}/SERVICE"
+            hint = f"to run a finished job again, name it: {shell_command('gary restart {}/SERVICE', state.name)}"
             raise CommandError(ErrorCode.CONFLICT, f"cannot restart {state.name}: it has no running services", hint)
         with _refusing_bad_specs():
             spec = specs.restarted(
@@ -399,7 +401,7 @@ class DeploymentCommands:
         def late(now: float) -> None:
             deployment.replication.cancel_wait(durable)
             message = f"the change is not saved on {enough()} nodes yet; this node keeps trying"
-            hint = f"'gary status {deployment.name}' shows what is missing"
+            hint = f"'{shell_command('gary status {}', deployment.name)}' shows what is missing"
             if deployment.replication.failure:
                 message = f"this node cannot write to its disk: {deployment.replication.failure}"
                 hint = "free up disk space; the agent retries automatically"

@@ -18,6 +18,7 @@ from gary.core.stream_batches import BATCHES, Packer
 from gary.errors import CommandError, ErrorCode
 from gary.identity import DeploymentId, NodeId, Slot, index_of, service_of
 from gary.runtime.base import Container, ContainerState
+from gary.shell_commands import shell_command
 
 LINE_SIZE_BYTES_MAX = 65536
 """Longer log lines are split into several lines."""
@@ -78,7 +79,7 @@ class Logs:
             raise CommandError(
                 ErrorCode.NOT_FOUND,
                 "cannot read logs: no matching replica is running",
-                f"see 'gary status {deployment.name}'",
+                f"see '{shell_command('gary status {}', deployment.name)}'",
             )
         self._begin(command, deployment, is_everywhere=True)
 

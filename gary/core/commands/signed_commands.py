@@ -19,6 +19,7 @@ from gary.core.trust.envelope import AnswerSealer, BadEnvelope, SignedCommand, o
 from gary.core.trust.replay_guard import ReplayGuard
 from gary.errors import CommandError, ErrorCode
 from gary.identity import PSEUDONYM_MARK
+from gary.shell_commands import shell_command
 
 EVENT_PAUSE_S = 10.0
 """The minimum time between events about refused commands, so that an unauthorized operator cannot flood the log."""
@@ -111,7 +112,7 @@ class SignedCommands:
             "run 'gary key APP' here, and ask an operator of the deployment to run 'gary grant APP KEY' with its output"
         )
         if not deployment:
-            hint = f"run 'gary grant --cluster {key}' on a node that holds the CA key"
+            hint = f"run '{shell_command('gary grant --cluster {}', key)}' on a node that holds the CA key"
         return CommandError(ErrorCode.REFUSED, f"the key {key} is not authorized for {what}", hint)
 
 

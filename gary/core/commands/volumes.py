@@ -12,6 +12,7 @@ from gary.core.io_requests import VolumesSeen
 from gary.errors import CommandError, ErrorCode
 from gary.identity import DeploymentId, NodeId, Slot
 from gary.runtime.base import Volume
+from gary.shell_commands import shell_command
 
 
 class VolumeCommands:
@@ -39,9 +40,8 @@ class VolumeCommands:
             if row["needed_by"]:
                 slot = f"{row['deployment']}/{row['needed_by'][0]}"
                 message = f"cannot remove volume {name}: it has the data of replica {slot}"
-                hint = (
-                    f"if the data is no longer needed, remove the application first: 'gary remove {row['deployment']}'"
-                )
+                remove = shell_command("gary remove {}", row["deployment"])
+                hint = f"if the data is no longer needed, remove the application first: '{remove}'"
                 command.responder.fail(CommandError(ErrorCode.CONFLICT, message, hint))
                 return
             self._node.volumes.remove(row["runtime"], name, lambda reason: self._removed(command, volume, reason))

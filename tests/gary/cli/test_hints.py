@@ -1,4 +1,4 @@
-"""Checks that the commands and flags in Gary's messages exist, and that hints warn before they drop a restriction."""
+"""Checks that the commands in Gary's messages exist and are quoted, and that hints warn before dropping a limit."""
 
 from __future__ import annotations
 
@@ -25,6 +25,13 @@ FLAG = re.compile(r"(?<![\w-])--?[a-z][a-z-]*")
 OTHER_PROGRAM_COMMAND = re.compile(
     r"\b(?:docker|usermod|chmod|RUN|nft|iptables|conntrack|ufw|firewall-cmd|journalctl|python) [^';\n]*"
 )
+FIELD = re.compile(r"\{\w*\}|%[sd]")
+PROGRAMS = "docker|podman|sudo|chmod|chown|mkdir|rm|mv|cp|apt|pip|systemctl|journalctl|sysctl|modprobe|ufw|wireguard-go"
+VALUE_IN_COMMAND = re.compile(
+    rf"(?:(?<![\w./-])gary [a-z-]+|(?:^|[:;] |['`]|\brun )(?:{PROGRAMS})) (?:[^'`;,:()|\n]*)\0"
+    r"|(?:\b(?:use|with|add|or|pass)|:) --[a-z-]+[ =]\0"
+)
+"""Matches a command, or an option in a sentence, up to a value in it, which is marked with a zero byte."""
 NOT_COMMANDS = ("table ip gary", "map ip gary", "gary root ", "complete -c gary")
 """Strings in which "gary" is not a command: nftables names, certificate names and the fish completion script."""
 
@@ -41,12 +48,17 @@ def _strings(node: ast.AST) -> Iterator[tuple[int, str]]:
 
 
 @cache
+def _sources() -> list[tuple[Path, ast.AST]]:
+    files = (file for package in ("gary", "simulations") for file in sorted((REPOSITORY / package).rglob("*.py")))
+    return [(file, ast.parse(file.read_text())) for file in files]
+
+
+@cache
 def _messages() -> list[tuple[str, str]]:
     return [
         (f"{file.relative_to(REPOSITORY)}:{line}", text)
-        for package in ("gary", "simulations")
-        for file in sorted((REPOSITORY / package).rglob("*.py"))
-        for line, text in _strings(ast.parse(file.read_text()))
+        for file, tree in _sources()
+        for line, text in _strings(tree)
         if " " in text and not any(other in text for other in NOT_COMMANDS)
     ]
 
@@ -100,6 +112,61 @@ def test_every_flag_that_a_message_names_exists() -> None:
         if flag.startswith("--") and place.startswith("gary/")
     ]
     assert [(place, flag) for place, flag in named if flag not in known] == []
+
+
+def _parts(node: ast.AST) -> list[str | None]:
+    """Split an expression that builds a string into its fixed texts, with None for each value."""
+    match node:
+        case ast.Constant(str(text)):
+            return [part for piece in FIELD.split(text) for part in (None, piece)][1:]
+        case ast.JoinedStr(values):
+            return [part for value in values for part in _parts(value)]
+        case ast.BinOp(left, ast.Add(), right):
+            return [*_parts(left), *_parts(right)]
+    return [None]
+
+
+def _unquoted_commands(node: ast.AST) -> Iterator[tuple[int, str]]:
+    """Yield each suggested command under ``node`` that gets a value in another way than from ``shell_command``."""
+    children = list(ast.iter_child_nodes(node))
+    match node:
+        case ast.Expr(ast.Constant()):
+            return
+        case ast.Call(ast.Name("shell_command"), [ast.Constant(), *values]):
+            children = list(values)
+        case ast.Constant() | ast.JoinedStr() | ast.BinOp():
+            text = "".join("\0" if part is None else part for part in _parts(node))
+            if found := VALUE_IN_COMMAND.search(text):
+                yield node.lineno, found[0].replace("\0", "{}")
+                return
+    for child in children:
+        yield from _unquoted_commands(child)
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        'f"see: gary status {app}"',
+        "f\"run 'gary logs --previous shop/{service}'\"",
+        '"gary remove " + app',
+        '"run: chmod 600 {}".format(path)',
+        '"try: docker pull %s" % image',
+        'f"use --name {name}"',
+        'shell_command(f"gary status {app}")',
+    ],
+)
+def test_an_unquoted_value_in_a_hint_is_detected(source: str) -> None:
+    assert list(_unquoted_commands(ast.parse(f"hint = {source}")))
+
+
+def test_values_enter_suggested_commands_only_through_shell_command() -> None:
+    unquoted = [
+        f"{file.relative_to(REPOSITORY)}:{line}: {command}"
+        for file, tree in _sources()
+        for line, command in _unquoted_commands(tree)
+        if not any(other in command for other in NOT_COMMANDS)
+    ]
+    assert unquoted == []
 
 
 def _hint_without_agent(socket: Path) -> str:

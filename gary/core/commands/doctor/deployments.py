@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from gary.core.commands.doctor.facts import HostFacts
 from gary.core.commands.doctor.findings import Finding, Severity
 from gary.core.commands.node_names import listed
+from gary.shell_commands import shell_command
 
 
 def data(facts: HostFacts) -> Iterable[Finding]:
@@ -15,7 +16,7 @@ def data(facts: HostFacts) -> Iterable[Finding]:
         what = f"{held.slot} is not running: its data is on {listed(held.hosts)}"
         remedy = (
             "bring that host back online. Only if it is permanently lost: restore a backup on another host and run "
-            f"'gary release {held.slot} --to HOST'; without --to the service starts EMPTY"
+            f"'{shell_command('gary release {} --to HOST', held.slot)}'; without --to the service starts EMPTY"
         )
         yield Finding("data", Severity.WARNING, what, "Gary does not start a service without its data", remedy)
 

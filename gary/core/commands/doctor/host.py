@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterable
 
 from gary.core.commands.doctor.facts import HostFacts
 from gary.core.commands.doctor.findings import Finding, Severity, format_bytes, severity_of, worst
 from gary.core.commands.node_names import listed
 from gary.core.engines import START_ENGINE
+from gary.shell_commands import shell_command
 
 FREE_BYTES_LOW = 1024**3
 FREE_BYTES_MIN = 64 * 1024**2
@@ -76,9 +76,8 @@ def privacy(facts: HostFacts) -> Iterable[Finding]:
         yield Finding("privacy", Severity.OK, f"only the agent's user can access {state_dir.path}")
         return
     why = "a user who can read the node's keys can impersonate the node and read its containers' settings and secrets"
-    remedy = (
-        f"chmod go-rwx {shlex.quote(state_dir.path)} (without -R: containers need the modes of their mounted files)"
-    )
+    chmod = shell_command("chmod go-rwx {}", state_dir.path)
+    remedy = f"{chmod} (without -R: containers need the modes of their mounted files)"
     if len(state_dir.exposed) > 1:
         remedy += "; if an untrusted user may have copied the keys, read 'Expel a node' in docs/operating/nodes.md"
     yield Finding("privacy", Severity.PROBLEM, f"other users can access {listed(state_dir.exposed)}", why, remedy)
@@ -97,7 +96,8 @@ def engines(facts: HostFacts) -> Iterable[Finding]:
                 "this node can only run services that work with the "
                 f"{' or '.join(other.name for other in answering)} runtime"
             )
-            remedy = f"start the engine, or enable only the runtimes that this host has: --runtime {answering[0].name}"
+            option = shell_command("--runtime {}", answering[0].name)
+            remedy = f"start the engine, or enable only the runtimes that this host has: {option}"
             yield Finding(check, Severity.WARNING, f"the engine is not responding{reason}", why, remedy)
         else:
             why = "replicas that use this engine are moved to other nodes after 30 s"
