@@ -1,0 +1,137 @@
+"""Run a program as root, confined by bubblewrap to the system's programs and to the files that it is given.
+
+The program has its own mount, process and network namespaces, no ``/proc``, and only capabilities that apply to files
+which it can reach by name. Files are given as open descriptors, so a symbolic link cannot redirect a mount. The program
+and its children are killed when the *thread* that started them ends.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shutil
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, Final
+
+from gary.data.errors import DataError
+from gary.printable import printable
+
+_SYSTEM_PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+_SYSTEM: Final = ("/usr", "/bin", "/sbin", "/lib", "/lib64", "/etc/ld.so.cache", "/etc/alternatives")
+_NETWORK: Final = ("/etc/resolv.conf", "/etc/hosts", "/etc/nsswitch.conf", "/etc/ssl/certs", "/etc/pki/ca-trust")
+_PACKAGES: Final = {"bwrap": "bubblewrap", "find": "findutils", "cmp": "diffutils", "rm": "coreutils"}
+_PROGRAMS: Final = "/programs"
+_TO_READ: Final = ("DAC_OVERRIDE",)
+_TO_WRITE: Final = ("DAC_OVERRIDE", "CHOWN", "FOWNER", "FSETID", "SETFCAP", "MKNOD")
+"""Device files can be created but not opened, because bubblewrap mounts everything with ``nodev``."""
+_MESSAGE_LENGTH_MAX: Final = 500
+
+
+@dataclass(frozen=True, slots=True)
+class Bind:
+    """An open directory or file (see ``gary.data.paths.opened``), and its path in the sandbox."""
+
+    descriptor: int
+    target: str
+    is_writable: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Sandbox:
+    """What a confined program can reach.
+
+    ``programs``: the programs that it needs. They are looked up in the agent's ``PATH`` and then in the system's.
+    ``has_network``: it shares the host's network, and can read the resolver's settings and the CA certificates.
+    ``environment``: its variables. None is inherited, and other users cannot see them.
+    """
+
+    programs: tuple[str, ...]
+    binds: tuple[Bind, ...] = ()
+    has_network: bool = False
+    environment: Mapping[str, str] = field(default_factory=dict, repr=False)
+
+    def command(self, *arguments: str) -> list[str]:
+        """Return the command line that runs ``arguments`` in the sandbox. Start it with ``options``.
+
+        Raises ``DataError`` if a program is missing.
+        """
+        return [find_program("bwrap"), *self._isolation(), *self._mounts(), "--", *arguments]
+
+    @property
+    def options(self) -> dict[str, Any]:
+        """The keyword arguments that ``Popen`` or ``create_subprocess_exec`` needs for ``command``."""
+        environment = {"PATH": f"{_PROGRAMS}:{_SYSTEM_PATH}", "LC_ALL": "C", **self.environment}
+        return {"env": environment, "pass_fds": [bind.descriptor for bind in self.binds], "cwd": "/"}
+
+    async def run(self, *arguments: str) -> str:
+        """Run a program that prints little, and return its output. Raises ``DataError`` if it fails.
+
+        If the caller is cancelled, the program has ended before this returns.
+        """
+        pipe, nothing = asyncio.subprocess.PIPE, asyncio.subprocess.DEVNULL
+        command = self.command(*arguments)
+        process = await asyncio.create_subprocess_exec(
+            *command, stdin=nothing, stdout=pipe, stderr=pipe, **self.options
+        )
+        try:
+            output, errors = await asyncio.gather(_beginning(process.stdout), _beginning(process.stderr))
+            status = await process.wait()
+        except asyncio.CancelledError:
+            with suppress(ProcessLookupError):
+                process.kill()
+            await process.wait()
+            raise
+        if status:
+            raise DataError(error_text(errors) or f"{arguments[0]} exited with status {status}")
+        return output.decode(errors="replace")
+
+    def _isolation(self) -> Iterator[str]:
+        yield from ("--die-with-parent", "--new-session", "--unshare-pid", "--unshare-ipc", "--unshare-uts")
+        yield from () if self.has_network else ("--unshare-net",)
+        yield from ("--cap-drop", "ALL")
+        for capability in _TO_WRITE if any(bind.is_writable for bind in self.binds) else _TO_READ:
+            yield from ("--cap-add", f"CAP_{capability}")
+
+    def _mounts(self) -> Iterator[str]:
+        for path in (*_SYSTEM, *(_NETWORK if self.has_network else ())):
+            yield from ("--ro-bind-try", path, path)
+        for name in self.programs:
+            yield from ("--ro-bind", find_program(name), f"{_PROGRAMS}/{name}")
+        yield from ("--dev", "/dev")
+        for bind in self.binds:
+            yield from ("--bind-fd" if bind.is_writable else "--ro-bind-fd", str(bind.descriptor), bind.target)
+        yield from ("--remount-ro", "/", "--chdir", "/")
+
+
+def find_program(name: str) -> str:
+    """Return the path of a program. Raises ``DataError``, which names the package, if it is not installed."""
+    found = shutil.which(name) or shutil.which(name, path=_SYSTEM_PATH)
+    if found is None:
+        raise DataError(f"{name} is not installed; install the package {_PACKAGES.get(name, name)}")
+    return str(Path(found).resolve())
+
+
+def require(programs: Sequence[str]) -> None:
+    """Raise ``DataError`` unless the agent is root, and bubblewrap and ``programs`` are installed."""
+    if os.geteuid():
+        raise DataError("the agent does not run as root, so it cannot read all files or preserve their owners")
+    for name in (*programs, "bwrap"):
+        find_program(name)
+
+
+def error_text(output: bytes) -> str:
+    """Return the start of a program's error output as one line. File names in it may contain any bytes."""
+    lines = output.decode(errors="replace").strip().splitlines()
+    return printable("; ".join(lines))[:_MESSAGE_LENGTH_MAX]
+
+
+async def _beginning(stream: asyncio.StreamReader | None) -> bytes:
+    """Read ``stream`` to its end, and return at most its first 64 KiB."""
+    assert stream is not None
+    kept = b""
+    while chunk := await stream.read(2**16):
+        kept += chunk[: 2**16 - len(kept)]
+    return kept
