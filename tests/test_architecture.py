@@ -28,7 +28,12 @@ MAY_IMPORT = {
 ONLY_IN = {
     "pynng": ("gossip/nng.py", "gossip/nng_endpoints.py"),
     "automerge": ("crdt/",),
-    "aiodocker": ("gary/runtime/docker.py", "gary/runtime/docker_connection.py", "gary/runtime/docker_pull_stream.py"),
+    "aiodocker": (
+        "gary/runtime/docker.py",
+        "gary/runtime/docker_connection.py",
+        "gary/runtime/docker_pull_stream.py",
+        "gary/runtime/docker_volume_store.py",
+    ),
     "typer": ("gary/cli/",),
     "rich": ("gary/cli/", "simulations/"),
     "yaml": ("gary/compose/",),

@@ -34,7 +34,7 @@ class FoundData:
 
     ``volume``: the engine's name of its volume on that host; empty for a path. ``size_bytes``: its disk usage.
     ``is_file``: it is a single file. ``owner_offset``: the host's user ID for a container's root, which is 0 unless the
-    engine remaps user IDs.
+    engine remaps user IDs. ``largest_bytes``: the disk usage of its largest file, which a final pass stores twice.
     """
 
     mount: DataMount
@@ -43,3 +43,4 @@ class FoundData:
     files: int = 0
     is_file: bool = False
     owner_offset: int = 0
+    largest_bytes: int = 0

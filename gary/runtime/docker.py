@@ -23,7 +23,7 @@ from collections.abc import AsyncGenerator, Collection, Mapping, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 from urllib.parse import parse_qsl, quote, urlsplit
 
 import aiodocker
@@ -61,6 +61,9 @@ from gary.runtime.host import is_in_container, listening_ports, search_domains
 from gary.spec import Mount, MountType, Pin, PullPolicy, Service
 from gary.transfer.base import Image, RegistryCredentials
 from gary.transfer.engine import EngineError, FoundImage
+
+if TYPE_CHECKING:
+    from gary.runtime.volume_store import VolumeStore
 
 START_S_MAX: Final = 120.0
 """Timeout for creating or starting a container. With a busy disk or slow DNS, either can take a minute."""
@@ -651,6 +654,11 @@ class DockerRuntime:
                 return docker_volumes.parse_volumes(listed, containers, docker_volumes.sizes_of(usage))
         except DockerError as error:
             raise EngineUnavailable(self.name, error.message) from error
+
+    def volume_store(self) -> VolumeStore:
+        from gary.runtime.docker_volume_store import DockerVolumeStore
+
+        return DockerVolumeStore(self._connection, self._previous_volumes, lambda: self._is_podman)
 
     async def remove_volume(self, name: str) -> None:
         # Remove one at a time, and only existing volumes: Podman treats an unknown name as a prefix of another name.

@@ -80,7 +80,7 @@ def plan_volumes(
     or other options.
     """
     present = {str(volume["Name"]) for volume in volumes}
-    kept = _reusable_volumes(request.labels, volumes, containers, left)
+    kept = reusable_volumes(request.labels.of_volumes, volumes, containers, left)
     provided, missing = [], []
     for mount in mounts:
         if mount.type is not MountType.VOLUME:
@@ -92,7 +92,8 @@ def plan_volumes(
             if mount.is_external:
                 raise VolumeMissing(name)
             driver = {"Driver": mount.driver or "local", "DriverOpts": dict(mount.options)} if has_driver else {}
-            missing.append({"Name": name, "Labels": _labels(request, mount), **driver})
+            labels = volume_labels(request.labels.of_volumes, request.application, mount)
+            missing.append({"Name": name, "Labels": labels, **driver})
             present.add(name)
         elif has_driver and any(entry["Name"] == name and not _has_same_driver(entry, mount) for entry in volumes):
             raise StartRefused(
@@ -109,19 +110,20 @@ def _has_same_driver(volume: Entry, mount: Mount) -> bool:
     return set(mount.options) <= set((volume.get("Options") or {}).items())
 
 
-def _labels(request: StartRequest, mount: Mount) -> dict[str, str]:
+def volume_labels(owner: VolumeLabels, application: str, mount: Mount) -> dict[str, str]:
+    """Return the labels of a new volume for ``mount``."""
     return {
         **dict(mount.labels),
-        LABEL_DEPLOYMENT: request.labels.deployment,
-        LABEL_SLOT: request.labels.slot,
-        LABEL_NODE: request.labels.node,
-        LABEL_APPLICATION: request.application,
+        LABEL_DEPLOYMENT: owner.deployment,
+        LABEL_SLOT: owner.slot,
+        LABEL_NODE: owner.node,
+        LABEL_APPLICATION: application,
         LABEL_TARGET: normpath(mount.target),
     }
 
 
-def _reusable_volumes(
-    labels: Labels, volumes: Sequence[Entry], containers: Sequence[Entry], left: Mapping[str, str]
+def reusable_volumes(
+    owner: VolumeLabels, volumes: Sequence[Entry], containers: Sequence[Entry], left: Mapping[str, str]
 ) -> dict[str, str]:
     """Return the existing anonymous volumes that a replica's new container should reuse, by mount path.
 
@@ -136,7 +138,7 @@ def _reusable_volumes(
     labelled = [
         {_target_of(volume): str(volume["Name"])}
         for volume in sorted(volumes, key=lambda volume: str(volume.get("CreatedAt")))
-        if _labels_of(volume) == labels.of_volumes and is_anonymous(str(volume["Name"]))
+        if _labels_of(volume) == owner and is_anonymous(str(volume["Name"]))
     ]
     ours = {
         state: [mounted for summary, mounted in read if summary is not None and summary.state is state]

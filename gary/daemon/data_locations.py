@@ -1,0 +1,153 @@
+"""Find the host path of a ``DataMount``, and check that Gary may read or replace it.
+
+A ``DataLocator`` works on one snapshot of the engine. Its methods block, and raise ``DataError`` or ``OSError``.
+"""
+
+from __future__ import annotations
+
+import os
+import stat
+from collections.abc import Collection, Iterator
+from dataclasses import dataclass, replace
+from pathlib import Path
+from posixpath import normpath
+
+from gary.core.data_requests import DataOwner
+from gary.core.host_policy import HostUse, Policy, host_paths
+from gary.data import paths
+from gary.data.base import DataKind, DataMount
+from gary.data.errors import DataError
+from gary.mounts.directories import MountDirs
+from gary.runtime.base import VolumeLabels, volume_name
+from gary.runtime.volume_store import EngineStorage
+from gary.spec import MountType
+from gary.spec.host_data import has_initial_contents
+from gary.spec.limits import CREATE_HOST_PATH
+
+_ENGINE_DIRS = ("/var/lib/docker", "/var/lib/containerd", "/var/lib/containers")
+_ENGINE_RUN_DIRS = ("/run/docker", "/run/containerd", "/run/containers")
+_KERNEL_DIRS = ("/proc", "/sys", "/dev")
+
+
+@dataclass(frozen=True, slots=True)
+class Location:
+    """Where a ``DataMount`` is on this host. ``path`` has no symbolic links; open it with ``gary.data.paths.opened``.
+
+    ``volume`` is the engine's name of the volume, or empty for a host path.
+    """
+
+    mount: DataMount
+    path: Path
+    volume: str = ""
+    is_file: bool = False
+
+
+def slots_of(owner: DataOwner) -> list[VolumeLabels]:
+    return [VolumeLabels(owner.deployment, slot, owner.node) for slot in owner.services]
+
+
+class DataLocator:
+    def __init__(self, storage: EngineStorage, policy: Policy, own: MountDirs) -> None:
+        if storage.owner_offset is None:
+            raise DataError("the container engine is rootless, so its user IDs may differ from those of other hosts")
+        self.storage = storage
+        self.owner_offset = storage.owner_offset
+        self.volumes_dir = _real(storage.volumes_dir)
+        self._policy = replace(policy, bind_dirs=tuple(map(os.path.realpath, policy.bind_dirs)))
+        self._mounts = [(mount, _real(mount.source)) for mount in storage.mounts]
+        engine = (storage.root, storage.volumes_dir, *_ENGINE_DIRS, *_ENGINE_RUN_DIRS)
+        self._reserved = {
+            **dict.fromkeys(map(Path, _KERNEL_DIRS), "the kernel"),
+            **dict.fromkeys(map(_real, engine), "the container engine"),
+            **dict.fromkeys((own.state_dir, *own.tmpfs_dirs), "the agent"),
+        }
+
+    def anonymous_mounts(self, owner: DataOwner) -> Iterator[DataMount]:
+        """Yield the anonymous volumes of the owner's slots, except those at paths where they now mount other things."""
+        for slot, service in zip(slots_of(owner), owner.services.values(), strict=True):
+            covered = {
+                normpath(mount.target)
+                for mount in service.mounts
+                if mount.type is not MountType.VOLUME or volume_name(owner.application, mount)
+            }
+            targets = self.storage.anonymous.get(slot, {}).keys() - covered
+            yield from (DataMount(DataKind.ANONYMOUS, target, slot.slot) for target in targets)
+
+    def source(self, owner: DataOwner, mount: DataMount, volume: str = "") -> Location:
+        """Return the location of existing data. ``volume`` is ``FoundData.volume``, if the data was found before."""
+        if mount.kind is DataKind.PATH:
+            name, path = "", self.host_path(mount.name, _written_paths(owner))
+        else:
+            name = mount.name if mount.kind is DataKind.VOLUME else self._anonymous_volume(owner, mount, volume)
+            if name not in self.storage.volumes:
+                raise DataError(f"cannot find {mount}: the engine has no such volume")
+            path = self.volume_path(name)
+        if (found := paths.status(path)) is None:
+            raise DataError(f"cannot find {mount}: {path} does not exist")
+        if not stat.S_ISDIR(found.st_mode) and not stat.S_ISREG(found.st_mode):
+            raise DataError(f"cannot copy {mount}: it is neither a directory nor a regular file")
+        return Location(mount, path, name, stat.S_ISREG(found.st_mode))
+
+    def volume_path(self, name: str) -> Path:
+        """Return the directory that the volume has, or that it will have once it is created."""
+        if (volume := self.storage.volumes.get(name)) is None:
+            return self.volumes_dir / name / "_data"
+        if not volume.path:
+            raise DataError(f"cannot use the volume {name}: it has a volume driver or driver options")
+        path = _real(Path(volume.path).parent) / Path(volume.path).name
+        if path.is_symlink():
+            raise DataError(f"cannot use the volume {name}: {path} is a symbolic link")
+        return path
+
+    def host_path(self, name: str, written: Collection[str] = ()) -> Path:
+        """Resolve and check a host path, which need not exist. Containers can also write to the ``written`` paths."""
+        writable = [source for mount, source in self._mounts if mount.is_writable]
+        path = paths.resolve(name, [*writable, *map(_real, written)])
+        if reason := self._policy.objection(HostUse(paths=(str(path),))):
+            raise DataError(f"cannot use {name}: {reason}")
+        for directory, user in self._reserved.items():
+            if path.is_relative_to(directory) or directory.is_relative_to(path):
+                raise DataError(f"cannot use {name}: it overlaps {directory}, which belongs to {user}")
+        return path
+
+    def check_unused(self, mount: DataMount, path: Path, allowed: Collection[VolumeLabels] = ()) -> None:
+        """Raise if a running container uses ``path``, unless it is of an ``allowed`` slot or only reads a parent."""
+        for used, source in self._mounts:
+            uses = source.is_relative_to(path) or (used.is_writable and path.is_relative_to(source))
+            if uses and used.is_running and used.slot not in allowed:
+                how = "" if source == path else f" through its mount of {used.source}"
+                raise DataError(f"the running container {used.container} uses {mount}{how}")
+
+    def check_other_mounts(self, owner: DataOwner, data: Collection[DataMount]) -> None:
+        """Raise if the services mount a path or external volume that this host lacks and that is not in ``data``."""
+        copied = [mount.name for mount in data if mount.kind is DataKind.PATH]
+        volumes = {*self.storage.volumes, *(mount.name for mount in data if mount.kind is DataKind.VOLUME)}
+        for service in owner.services.values():
+            for mount in service.mounts:
+                if mount.is_external and mount.external_name not in volumes:
+                    raise DataError(
+                        f"{service.name} mounts the external volume {mount.external_name}, which is missing"
+                    )
+                if CREATE_HOST_PATH in mount.flags or mount.payload or has_initial_contents(service, mount):
+                    continue
+                for path in host_paths(replace(service, mounts=(mount,))):
+                    is_coming = any(Path(path).is_relative_to(c) or Path(c).is_relative_to(path) for c in copied)
+                    if not is_coming and not Path(path).exists():
+                        raise DataError(f"{service.name} mounts {path}, which is missing")
+
+    def _anonymous_volume(self, owner: DataOwner, mount: DataMount, found: str) -> str:
+        # A volume of Gary 0.1 has no labels, so only ``found`` names it after its container and the agent have stopped.
+        slot = VolumeLabels(owner.deployment, mount.slot, owner.node)
+        name = self.storage.anonymous.get(slot, {}).get(mount.name, found)
+        if found not in ("", name):
+            raise DataError(f"{mount} was replaced with another volume")
+        return name
+
+
+def _written_paths(owner: DataOwner) -> list[str]:
+    services = owner.services.values()
+    return [m.source for service in services for m in service.mounts if m.type is MountType.BIND and not m.read_only]
+
+
+def _real(path: str | Path) -> Path:
+    return Path(os.path.realpath(path))

@@ -1,0 +1,150 @@
+"""The ``VolumeStore`` of Docker and Podman. It is imported only when data is copied."""
+
+from __future__ import annotations
+
+import re
+import secrets
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from posixpath import dirname, normpath
+from typing import Any, Final
+from urllib.parse import quote
+
+from aiodocker.exceptions import DockerError
+
+from gary.runtime.base import VolumeLabels
+from gary.runtime.docker_api import LABEL_DEPLOYMENT, LABEL_NODE, LABEL_SLOT, is_anonymous, summary_of
+from gary.runtime.docker_connection import NAME, REQUEST_S_MAX, Connection
+from gary.runtime.docker_volumes import Entry, reusable_volumes, volume_labels
+from gary.runtime.errors import EngineUnavailable
+from gary.runtime.volume_store import ContainerMount, EngineStorage, StoredVolume
+from gary.spec import Mount
+
+_STOPPED: Final = ("created", "configured", "initialized", "exited", "stopped", "dead")
+_OWNER_OPTION: Final = re.compile(r"o=uid=\d+,gid=\d+|[UG]ID=\d+")
+"""The options that Podman reports for a volume with a given owner. Such a volume is a plain directory."""
+
+
+class DockerVolumeStore:
+    """``previous`` is the runtime's record of the anonymous volumes that each slot's previous container had."""
+
+    def __init__(
+        self, connection: Connection, previous: Mapping[VolumeLabels, dict[str, str]], is_podman: Callable[[], bool]
+    ) -> None:
+        self._connection = connection
+        self._previous = previous
+        self._is_podman = is_podman
+
+    async def storage(self) -> EngineStorage:
+        info, listed = await self._request("GET", "info"), await self._request("GET", "volumes")
+        containers = await self._request("GET", "containers/json", params={"all": "1"})
+        if self._is_podman():  # Podman 4.3 lists mounts without their sources.
+            containers = [entry | {"Mounts": await self._inspected_mounts(entry["Id"])} for entry in containers]
+        with self._connection.translated():
+            volumes = listed["Volumes"] or ()
+            stored = {str(volume["Name"]): _stored(volume) for volume in volumes}
+            slots = {slot for entry in (*volumes, *containers) if (slot := _slot_of(entry))} | self._previous.keys()
+            return EngineStorage(
+                root=str(info["DockerRootDir"]),
+                volumes_dir=dirname(
+                    dirname(next((v.path for v in stored.values() if v.path), "") or await self._probe())
+                ),
+                owner_offset=_owner_offset(info),
+                volumes=stored,
+                mounts=tuple(_mounts(containers, volumes)),
+                anonymous={
+                    slot: reusable_volumes(
+                        slot, volumes, [c for c in containers if _slot_of(c) == slot], self._previous.get(slot, {})
+                    )
+                    for slot in slots
+                },
+                labelled={slot: reusable_volumes(slot, volumes, (), {}) for slot in slots},
+            )
+
+    async def provide(self, slot: VolumeLabels, application: str, mount: Mount, root_owner: tuple[int, int]) -> str:
+        name = mount.external_name
+        volumes = (await self._request("GET", "volumes"))["Volumes"] or ()
+        volume = next((volume for volume in volumes if volume["Name"] == name), None)
+        if volume is None:
+            body: dict[str, object] = {"Name": name, "Labels": volume_labels(slot, application, mount)}
+            if self._is_podman():  # Otherwise the first start gives the root the owner and mode from the image.
+                body["DriverOpts"] = {"o": "uid={},gid={}".format(*root_owner)}
+            volume = await self._request("POST", "volumes/create", data=body)
+        if is_anonymous(name):
+            self._previous.get(slot, {}).pop(normpath(mount.target), None)
+        return str(volume["Mountpoint"])
+
+    async def remove(self, name: str) -> None:
+        try:
+            async with (
+                self._connection.engine(REQUEST_S_MAX) as docker,
+                docker._query(f"volumes/{quote(name)}", "DELETE"),
+            ):
+                pass
+        except DockerError as error:
+            raise EngineUnavailable(NAME, error.message) from error
+
+    async def _probe(self) -> str:
+        """Return the path of a temporary volume. The API has no other way to tell where volumes are."""
+        volume = await self._request("POST", "volumes/create", data={"Name": secrets.token_hex(32)})
+        await self.remove(volume["Name"])
+        return str(volume["Mountpoint"])
+
+    async def _inspected_mounts(self, container_id: str) -> Any:
+        try:
+            async with self._connection.engine(REQUEST_S_MAX) as docker:
+                return (await docker._query_json(f"containers/{container_id}/json"))["Mounts"]
+        except DockerError as error:
+            if error.status == 404:
+                return ()
+            raise EngineUnavailable(NAME, error.message) from error
+
+    async def _request(self, method: str, path: str, **arguments: Any) -> Any:
+        try:
+            async with self._connection.engine(REQUEST_S_MAX) as docker:
+                return await docker._query_json(path, method, **arguments)
+        except DockerError as error:
+            raise EngineUnavailable(NAME, error.message) from error
+
+
+def _stored(volume: Entry) -> StoredVolume:
+    options = (f"{name}={value}" for name, value in (volume.get("Options") or {}).items())
+    is_plain = volume.get("Driver") == "local" and all(map(_OWNER_OPTION.fullmatch, options))
+    deployment = (volume.get("Labels") or {}).get(LABEL_DEPLOYMENT) or ""
+    return StoredVolume(str(volume["Mountpoint"]) if is_plain else "", str(deployment))
+
+
+def _slot_of(entry: Entry) -> VolumeLabels | None:
+    values = [(entry.get("Labels") or {}).get(name) for name in (LABEL_DEPLOYMENT, LABEL_SLOT, LABEL_NODE)]
+    return VolumeLabels(*map(str, values)) if all(values) else None
+
+
+def _owner_offset(info: Entry) -> int | None:
+    options = {part for option in info.get("SecurityOptions") or () for part in option.split(",")}
+    if "name=rootless" in options:
+        return None
+    # With userns-remap, Docker appends UID.GID of the containers' root to its directory.
+    return int(str(info["DockerRootDir"]).rpartition("/")[2].partition(".")[0]) if "name=userns" in options else 0
+
+
+def _mounts(containers: Sequence[Entry], volumes: Sequence[Entry]) -> Iterator[ContainerMount]:
+    sources = {volume["Name"]: _bound_path(volume) or volume.get("Mountpoint") for volume in volumes}
+    for entry in containers:
+        summary = summary_of(entry)
+        for mount in entry.get("Mounts") or ():
+            volume = str(mount.get("Name")) if mount.get("Type") == "volume" else ""
+            if (source := str(sources.get(volume) or mount.get("Source") or "")).startswith("/"):
+                yield ContainerMount(
+                    container=str(min(entry["Names"] or [entry["Id"]], key=len)).lstrip("/"),
+                    slot=None if summary is None else summary.labels.of_volumes,
+                    is_running=entry["State"] not in _STOPPED,
+                    source=source,
+                    volume=volume,
+                    target=normpath(mount["Destination"]),
+                    is_writable=bool(mount.get("RW")),
+                )
+
+
+def _bound_path(volume: Entry) -> str:
+    options = volume.get("Options") or {}
+    is_bind = not {"bind", "rbind"}.isdisjoint((*options.get("o", "").split(","), options.get("type")))
+    return str(options.get("device", "")) if is_bind else ""
