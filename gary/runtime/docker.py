@@ -321,8 +321,8 @@ class DockerRuntime:
                 docker_networks.set_hostname(body, request.name)
             if service.mac_address:
                 docker_networks.set_mac_address(body, service.mac_address, version)
-            if service.pre_stop:
-                body["Labels"][api.pre_stop_label(request.name)] = json.dumps(docker_hooks.executions(service.pre_stop))
+            # Also without hooks, or a label of the service or its image could supply a privileged one.
+            body["Labels"][api.pre_stop_label(request.name)] = json.dumps(docker_hooks.executions(service.pre_stop))
             parameters = {"name": request.name} | ({"platform": service.platform} if service.platform else {})
             created = await docker._query_json("containers/create", "POST", params=parameters, data=body)
             container_id = str(created["Id"])

@@ -13,6 +13,7 @@ import pytest
 from gary.compose import load
 from gary.runtime import docker_api as api
 from gary.runtime.base import StartRequest
+from gary.runtime.docker_api import pre_stop_label
 from gary.runtime.errors import ImageMissing, LogUnreadable, StartRefused
 from gary.runtime.testing import Bench, written
 from gary.spec.platforms import architecture
@@ -206,6 +207,14 @@ async def test_hooks_run_after_the_start_and_before_the_stop_by_any_agent(bench:
     with pytest.raises(StartRefused, match="post_start failed: false exited with code 1"):
         await runtime.start(request(bench, post_start=[{"command": "false"}]))
     assert not await runtime.containers(bench.node)
+
+
+async def test_a_label_cannot_supply_a_hook(bench: Bench, tmp_path: Path) -> None:
+    runtime, wanted = bench.open(), request(bench, stop_signal="KILL", volumes=[f"{tmp_path}:/out"])
+    label = (pre_stop_label(wanted.name), '[{"Cmd": ["touch", "/out/ran"], "Privileged": true}]')
+    container = await runtime.start(replace(wanted, service=replace(wanted.service, labels=(label,))))
+    await runtime.stop(container.id, 60)
+    assert not (tmp_path / "ran").exists()
 
 
 async def test_pull_policy_always_pulls_for_a_new_container_even_if_the_image_is_present(
