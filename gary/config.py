@@ -37,10 +37,22 @@ SHARED_SOCKET = Path("/run/gary") / SOCKET_NAME
 
 PROFILES = ("lan", "wan")
 """The names in ``gossip.PROFILES``, repeated here because importing ``gossip`` would slow down every CLI command."""
-DECLINABLE = ("privileged", "devices", "host-namespaces", "engine-socket", "bind-mounts")
+DECLINABLE = ("privileged", "devices", "host-namespaces", "engine-socket", "bind-mounts", "foreign-resources")
 """The values of ``gary.core.host_policy.Access``, repeated here to avoid a slow import."""
+RESOURCE_TYPES = (
+    "volume",
+    "volume-driver",
+    "image",
+    "container",
+    "capability",
+    "runtime",
+    "log-driver",
+    "cgroup",
+    "annotation",
+)
+"""The types of the foreign resources that ``gary.core.host_policy`` reports."""
 LISTED_MAX = 32
-"""The maximum length of the lists that a node publishes: allowed bind mount directories, and emulated platforms."""
+"""The maximum length of the lists that a node publishes: allowed directories and resources, and emulated platforms."""
 LOG_FORMATS = ("text", "json")
 LOG_LEVELS = ("debug", "info", "warning", "error")
 
@@ -90,8 +102,10 @@ class AgentConfig:
     - ``network_mtu``: the MTU of private networks.
     - ``network_range``: the range from which this node allocates the subnets of new private networks.
     - ``network``: the name of the plugin that implements private networks.
-    - ``declines``: the kinds of host access, from ``DECLINABLE``, for which this node refuses to run a service.
+    - ``declines``: the kinds of host access for which this node refuses to run a service: ``all``, or some of
+      ``DECLINABLE``.
     - ``bind_dirs``: if not empty, the node refuses bind mounts outside these directories.
+    - ``allowed_resources``: if not empty, the node refuses foreign resources except these, each ``TYPE:NAME``.
     - ``emulates``: the platforms that the engine can run in addition to its native one.
     - ``gpus``: whether the engine has GPUs. None means detect it.
     - ``content_port``: the TCP port for image and file transfers; see ``content_ports``.
@@ -126,6 +140,7 @@ class AgentConfig:
     gpus: bool | None = None
     content_port: int | None = None
     disk_free_mb: int = 256
+    allowed_resources: tuple[str, ...] = ()
 
     @property
     def control(self) -> ControlSocket:
@@ -435,6 +450,16 @@ def _absolute(text: str) -> str:
     return text
 
 
+def _resource(text: str) -> str:
+    resource_type, _, name = text.partition(":")
+    if resource_type not in RESOURCE_TYPES or not name or not text.isprintable() or len(text) > 256:
+        raise ValueError(
+            f"invalid resource {text!r}: expected TYPE:NAME of at most 256 characters, such as volume:media; the types "
+            f"are {', '.join(RESOURCE_TYPES)}"
+        )
+    return text
+
+
 def _platform(text: str) -> str:
     from gary.spec.platforms import platform  # Imported late: most commands do not need the spec.
 
@@ -521,8 +546,9 @@ _SETTINGS: tuple[_Setting[Any], ...] = (
     _Setting("transport", "--transport", _node_name, _always("nng")),
     _Setting("profile", "--profile", _choice(*PROFILES), _always("lan")),
     _Setting("containers_max", "--containers-max", _count, _always(100)),
-    _Setting("declines", "--decline", _each(_choice(*DECLINABLE)), _always(())),
+    _Setting("declines", "--decline", _each(_choice("all", *DECLINABLE)), _always(())),
     _Setting("bind_dirs", "--bind-dir", _each(_absolute), _always(())),
+    _Setting("allowed_resources", "--allow-resource", _each(_resource), _always(())),
     _Setting("emulates", "--emulate", _each(_platform), _always(())),
     _Setting("gpus", "--gpus", _flag, _always(None)),
     _Setting("agent_wait_s", "--agent-wait-s", _count, _always(30)),

@@ -374,7 +374,7 @@ def _later_room_fields(abilities: Capabilities, policy: Policy) -> list[Any]:
         list(abilities.runtimes),
         abilities.has_gpus,
         [list(label) for label in abilities.labels],
-        *map(list, (abilities.emulates, policy.declines, policy.bind_dirs, policy.sockets)),
+        *map(list, (abilities.emulates, policy.declines, policy.bind_dirs, policy.sockets, policy.allowed_resources)),
     ]
     while fields and not fields[-1]:
         fields.pop()
@@ -401,7 +401,7 @@ def decode_resources(fields: Any) -> AvailableResources:
         ports=frozenset((_number(port), _text(protocol)) for port, protocol in _list(ports)),
         accepting=accepting is True,
         abilities=_capabilities(fields[9:14]),
-        policy=Policy(*map(_texts, fields[14:17])),
+        policy=Policy(*map(_texts, fields[14:18])),
     )
 
 

@@ -54,7 +54,7 @@ from gary.core.trust.keys import SEED_SIZE_BYTES, KeyPair
 from gary.core.trust.state import TrustState, found, founding_writes
 from gary.daemon.certificate_issuer import CertificateIssuer
 from gary.daemon.content import ContentRequest, HostContent
-from gary.daemon.host_access import check_links, has_gpus, policy_of
+from gary.daemon.host_access import StartGuard, has_gpus, policy_of
 from gary.daemon.input_queue import InputQueue
 from gary.daemon.io_handler import IoHandler
 from gary.daemon.listings import Listings
@@ -112,6 +112,7 @@ class Daemon:
         self._policy = policy_of(config)
         self._runtimes: dict[str, ContainerRuntime] = {}
         self._files = Files(config, self._runtimes, self._policy)
+        self._start_guard = StartGuard(self._policy, self._files.places)
         self._disk = ThreadPoolExecutor(1, thread_name_prefix="disk")
         self._inputs = InputQueue(self._loop)
         self._writes: list[Persist] = []
@@ -460,17 +461,16 @@ class Daemon:
         container, reason = None, ""
         self._operations_running[effect.runtime] += 1
         try:
-            if self._policy.declines and not isinstance(effect, StopContainer):
-                await asyncio.to_thread(check_links, self._policy, effect.request.service, self._files.places)
             match effect:
                 case CreateContainer(request=request):
-                    container = await runtime.create(request)
+                    async with self._start_guard.admit(runtime, request):
+                        container = await runtime.create(request)
                     if request.service.fixed_ports:
                         # Refresh the container list: whether the new container may replace the running one depends on
                         # which containers now use its ports.
                         await self._list_containers(effect.runtime, await runtime.capacity())
                 case StartContainer(request=request):
-                    async with self._start_limiter.turn():
+                    async with self._start_limiter.turn(), self._start_guard.admit(runtime, request):
                         container = await runtime.start(request)
                 case StopContainer(container_id=container_id, grace_s=grace_s):
                     await runtime.stop(container_id, grace_s)

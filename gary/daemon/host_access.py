@@ -1,18 +1,23 @@
-"""Check the host's file system for the node's access policy: socket paths, symbolic links and GPU support."""
+"""The parts of the node's access policy that depend on the host: sockets, symbolic links, volumes and GPU support."""
 
 from __future__ import annotations
 
+import asyncio
 import os
 import shutil
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
+from pathlib import Path
 
-from gary.config import AgentConfig
-from gary.core.host_policy import Access, HostUse, Policy, host_paths, normalised
+from gary.config import LISTED_MAX, AgentConfig
+from gary.core.host_policy import Access, HostUse, Policy, declined_kinds, host_paths, normalised
+from gary.daemon import engine_sockets
 from gary.mounts.directories import MountDirs
+from gary.runtime.base import ContainerRuntime, StartRequest, VolumeRuntime, volume_name
 from gary.runtime.errors import StartRefused
-from gary.spec import Service
+from gary.spec import MountType, Service
 
-_USUAL_SOCKETS = ("/var/run/docker.sock", "/var/run/containerd/containerd.sock")
 _GPU_HOOK = "nvidia-container-runtime-hook"
 """Docker supports GPUs if it finds this program, but its API does not report whether it did."""
 
@@ -22,13 +27,16 @@ def policy_of(config: AgentConfig) -> Policy:
 
     The agent's socket is treated like the Docker socket, because access to either allows starting containers.
     """
-    declines = {*config.declines, *([Access.BIND_MOUNTS.value] if config.bind_dirs else [])}
+    implied = {Access.BIND_MOUNTS: config.bind_dirs, Access.FOREIGN_RESOURCES: config.allowed_resources}
+    declines = declined_kinds([*config.declines, *(kind.value for kind, exceptions in implied.items() if exceptions)])
     sockets: set[str] = set()
     if Access.ENGINE_SOCKET in declines:
         scheme, _, path = config.docker_host.partition("://")
-        named = (*_USUAL_SOCKETS, str(config.control.path), *([path] if scheme == "unix" else []))
-        sockets = {*map(normalised, named), *map(os.path.realpath, named)}
-    return Policy(tuple(sorted(declines)), tuple(map(normalised, config.bind_dirs)), tuple(sorted(sockets)))
+        # Any user can create sockets, and the policy is sent to other nodes. ``check_links`` finds those left out here.
+        found = sorted(filter(str.isprintable, engine_sockets.by_name()))[:LISTED_MAX]
+        named = (*engine_sockets.USUAL, *found, str(config.control.path), *([path] if scheme == "unix" else []))
+        sockets = {*map(normalised, named), *filter(str.isprintable, map(os.path.realpath, named))}
+    return Policy(declines, tuple(map(normalised, config.bind_dirs)), tuple(sorted(sockets)), config.allowed_resources)
 
 
 def has_gpus(config: AgentConfig) -> bool | None:
@@ -43,10 +51,79 @@ def check_links(policy: Policy, service: Service, own: MountDirs | None = None) 
     Paths in the agent's ``own`` directories are exempt, unless a symbolic link leads into or out of them.
     """
     resolved = replace(policy, bind_dirs=tuple(map(os.path.realpath, policy.bind_dirs)))
+    sockets: set[tuple[int, int]] | None = None
     for path in host_paths(service):
         # After a symbolic link, the kernel resolves ".." differently from an engine that normalizes the path first.
         targets = (os.path.realpath(path), os.path.realpath(normalised(path)))
         if own is not None and targets == (path, path) and own.holds(path):
             continue
+        if policy.forbids(Access.ENGINE_SOCKET):
+            sockets = _sockets_and_parents(policy) if sockets is None else sockets
+            exposing = (target for target in targets if _file_ids([Path(target)]) & sockets)
+            resolved = replace(resolved, sockets=(*policy.sockets, *exposing))
         if reason := resolved.objection(HostUse(paths=targets)):
             raise StartRefused(f"{reason}: the bind mount {path} resolves to that path")
+
+
+def _sockets_and_parents(policy: Policy) -> set[tuple[int, int]]:
+    """Return the file IDs of the engines' current sockets and of the directories above them.
+
+    Unlike a path, an ID also matches a hard link, and a directory that is mounted in a second place.
+    """
+    sockets = {*policy.sockets, *engine_sockets.by_name(), *engine_sockets.by_program()}
+    paths = [Path(os.path.realpath(socket)) for socket in sockets]
+    return _file_ids([file for path in paths for file in (path, *path.parents)])
+
+
+def _file_ids(paths: Sequence[Path]) -> set[tuple[int, int]]:
+    """Return the device and inode numbers of those ``paths`` that exist and that this user can reach."""
+    found = set()
+    for path in set(paths):
+        with suppress(OSError):
+            status = path.stat()
+            found.add((status.st_dev, status.st_ino))
+    return found
+
+
+class StartGuard:
+    """Checks each container against the policy and the host's current state, just before it is created or started."""
+
+    def __init__(self, policy: Policy, own: MountDirs) -> None:
+        self._policy = policy
+        self._own = own
+        self._starting: list[StartRequest] = []
+
+    @asynccontextmanager
+    async def admit(self, runtime: ContainerRuntime, request: StartRequest) -> AsyncIterator[None]:
+        """Raise ``StartRefused`` if the policy forbids ``request``. May raise ``EngineUnavailable``.
+
+        Create the container inside the context. Until it ends, no other application may create the same volumes.
+        """
+        if self._policy.declines:
+            await asyncio.to_thread(check_links, self._policy, request.service, self._own)
+        earlier = list(self._starting)
+        self._starting.append(request)
+        try:
+            if self._policy.forbids(Access.FOREIGN_RESOURCES) and isinstance(runtime, VolumeRuntime):
+                await self._check_volumes(runtime, request, earlier)
+            yield
+        finally:
+            self._starting.remove(request)
+
+    async def _check_volumes(
+        self, runtime: VolumeRuntime, request: StartRequest, earlier: Sequence[StartRequest]
+    ) -> None:
+        """Judge volumes by their labels. Names prove nothing: ``a_b_c`` is ``b_c`` of ``a``, and ``c`` of ``a_b``."""
+        if not (names := _volume_names(request)):
+            return
+        owners = {name: other.labels.deployment for other in reversed(earlier) for name in _volume_names(other)}
+        owners |= {volume.name: volume.labels.deployment if volume.labels else "" for volume in await runtime.volumes()}
+        own = request.labels.deployment
+        foreign = tuple(f"volume:{name}" for name in names if owners.get(name, own) != own)
+        if reason := self._policy.objection(HostUse(resources=foreign)):
+            raise StartRefused(f"{reason}: that volume was not created for this application")
+
+
+def _volume_names(request: StartRequest) -> list[str]:
+    volumes = (mount for mount in request.service.mounts if mount.type is MountType.VOLUME)
+    return [name for mount in volumes if (name := volume_name(request.application, mount))]

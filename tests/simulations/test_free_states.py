@@ -11,7 +11,7 @@ from rich.console import Console, RenderableType
 
 from gary.cli.output.nodes import nodes_table
 from gary.cli.output.status import status_page
-from gary.core.host_policy import Policy
+from gary.core.host_policy import Policy, declined_kinds
 from gary.core.messages import CallForVolunteers
 from gary.runtime.base import Capacity
 from gary.runtime.memory import DEFAULT_CAPACITY
@@ -105,6 +105,26 @@ def test_a_node_declines_when_an_older_gary_invites_it() -> None:
     assert per_host(cluster) == {"n0": 2}
 
 
+@pytest.mark.parametrize(("release", "capability"), [("0.1.0", "BPF"), ("0.6.0", "BPF"), ("0.6.0", "SYS_ADMIN")])
+def test_a_node_that_declines_all_enforces_that_beside_an_older_gary(release: str, capability: str) -> None:
+    cluster, image = Cluster(2, 1), app(1).services[0].image
+    cluster.hosts[0].release = release
+    cluster.hosts[1].policy = Policy(declined_kinds(["all"]), allowed_resources=(f"image:{image}",))
+    cluster.form()
+    assert per_host(settled(cluster, app(2))) == {"n0": 1, "n1": 1}
+    cluster.deploy(cluster.hosts[0], app(2, cap_add=(capability,)))
+    assert cluster.run_until(lambda: per_host(cluster) == {"n0": 2}, 60)
+
+
+def test_a_node_that_may_run_nothing_of_an_application_can_still_become_a_member_and_read_it() -> None:
+    cluster = cluster_with(PLAIN, Policy(declined_kinds(["all"])))
+    spec = app(1, environment=(("A", "canary"),), constraints=(Constraint("node.hostname", True, "n0"),))
+    assert per_host(settled(cluster, spec)) == {"n0": 1}
+    assert (witness := cluster.hosts[1].agent) is not None
+    (deployment,) = witness.deployments.values()
+    assert deployment.state.services["web"].environment == (("A", "canary"),)
+
+
 def test_a_global_service_skips_nodes_that_decline_it_and_deploy_warns() -> None:
     cluster, spec = cluster_with(STRICT, PLAIN), app(1, mode=Mode.GLOBAL, privileged=True)
     assert cluster.deploy(cluster.hosts[0], spec).item["warnings"] == [f"web will not run on n0: {DECLINED}"]
@@ -151,6 +171,12 @@ def test_nodes_shows_the_platform_policy_and_gpus_of_each_node() -> None:
         "n1: linux/amd64; declines bind-mounts outside /srv, privileged; no private networks",
         "n2: linux/arm64; has GPUs; no private networks",
     ]
+
+
+def test_nodes_shows_all_with_only_its_exceptions() -> None:
+    cluster = cluster_with(Policy(declined_kinds(["all"]), allowed_resources=("volume:media",)))
+    shown_last = shown(nodes_table(cluster.answer(cluster.hosts[0], "nodes"))).splitlines()[-1]
+    assert shown_last == "n0: declines all, foreign-resources except volume:media; no private networks"
 
 
 def test_status_shows_the_labels_of_a_service() -> None:

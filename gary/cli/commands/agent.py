@@ -23,7 +23,7 @@ def add_to(app: typer.Typer) -> None:
         epilog=example(
             "gary agent",
             "gary agent --name rack1-a --label zone=a --bind 10.0.0.11:7946",
-            "gary agent --decline privileged --decline engine-socket --bind-dir /srv",
+            "gary agent --decline all --bind-dir /srv --allow-resource volume:media",
             "GARY_STATE_DIR=/srv/gary gary agent --config /etc/gary/gary.toml",
         )
     )(agent)
@@ -107,12 +107,20 @@ def agent(
         typer.Option(
             "--decline",
             metavar="WHAT",
-            help=f"Refuse to run services that need this feature: {', '.join(DECLINABLE)}; repeatable.",
+            help=f"Refuse to run services that need this feature: {', '.join(DECLINABLE)}, or all; repeatable.",
         ),
     ] = None,
     bind_dirs: Annotated[
         list[str] | None,
         typer.Option("--bind-dir", metavar="PATH", help="Allow bind mounts only inside these directories; repeatable."),
+    ] = None,
+    allowed_resources: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--allow-resource",
+            metavar="TYPE:NAME",
+            help="Allow only these foreign resources, such as volume:media or log-driver:syslog; repeatable.",
+        ),
     ] = None,
     emulates: Annotated[
         list[str] | None,
@@ -211,6 +219,7 @@ def agent(
         "containers_max": containers_max,
         "declines": declines or None,
         "bind_dirs": bind_dirs or None,
+        "allowed_resources": allowed_resources or None,
         "emulates": emulates or None,
         "gpus": gpus,
         "network_port": network_port,

@@ -81,6 +81,20 @@ def _obstacles(node: Answer, cluster_runtimes: Set[str]) -> list[str]:
     return found + ([f"host ports in use: {listed(ports)}"] if ports else [])
 
 
+def _declined(node: Answer) -> list[str]:
+    """Return what a node declines, with the exceptions. Beside ``all``, only kinds with exceptions are listed."""
+    kinds = as_strings(node.get("declines"))
+    exceptions = {
+        kind: f" {word} {', '.join(values)}"
+        for kind, word, key in (
+            ("bind-mounts", "outside", "bind_dirs"),
+            ("foreign-resources", "except", "allowed_resources"),
+        )
+        if (values := as_strings(node.get(key)))
+    }
+    return [kind + exceptions.get(kind, "") for kind in kinds if "all" not in kinds or kind in ("all", *exceptions)]
+
+
 def _capability_lines(nodes: Sequence[Answer]) -> list[str]:
     """Return the lines below the table that list each node's platform, emulation, GPUs, and what it declines or lacks.
 
@@ -90,11 +104,7 @@ def _capability_lines(nodes: Sequence[Answer]) -> list[str]:
     runtimes = {name for node in nodes for name in as_strings(node.get("runtimes"))}
     names_by_capabilities: dict[str, list[str]] = {}
     for node in nodes:
-        directories = ", ".join(as_strings(node.get("bind_dirs")))
-        declined = [
-            f"{feature} outside {directories}" if feature == "bind-mounts" and directories else feature
-            for feature in as_strings(node.get("declines"))
-        ]
+        declined = _declined(node)
         capabilities = [cell(node["platform"])] if is_mixed and node.get("platform") else []
         capabilities += [f"emulates {platform}" for platform in as_strings(node.get("emulates"))]
         capabilities += ["has GPUs"] if node.get("gpus") else []

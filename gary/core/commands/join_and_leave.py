@@ -361,6 +361,7 @@ def _capabilities(room: AvailableResources) -> Json:
         "gpus": room.abilities.has_gpus,
         "declines": list(room.policy.declines),
         "bind_dirs": list(room.policy.bind_dirs),
+        "allowed_resources": list(room.policy.allowed_resources),
     }
 
 

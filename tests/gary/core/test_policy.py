@@ -13,17 +13,30 @@ from hypothesis import strategies as st
 from gary import config
 from gary.core.capabilities import Capabilities
 from gary.core.deployments.placement import AvailableResources, Vacancy, distribute, is_suitable, refusal, requirement
-from gary.core.host_policy import Access, Policy
+from gary.core.host_policy import Access, HostUse, Policy, declined_kinds, host_use
 from gary.core.messages import Offer, decode, encode
 from gary.daemon.host_access import check_links, policy_of
 from gary.errors import ConfigError
 from gary.runtime.errors import StartRefused
-from gary.spec import Constraint, Device, DeviceRequest, Hook, Mount, MountType, RuntimeName, Service
+from gary.spec import (
+    Constraint,
+    Device,
+    DeviceRequest,
+    Hook,
+    Mount,
+    MountType,
+    Origin,
+    Pin,
+    RuntimeName,
+    Service,
+    Variant,
+)
 from tests.gary.facts import A
 
 ROOM = AvailableResources(
     A, "a", {}, ("docker", "process"), 4.0, 1 << 32, 100, abilities=Capabilities("linux/amd64", has_gpus=True)
 )
+PIN = Pin(Origin.LOCAL, (Variant("linux/amd64", "sha256:" + "0" * 64),))
 
 
 def binding(path: object) -> dict[str, Any]:
@@ -36,9 +49,23 @@ def volume(**options: str) -> dict[str, Any]:
 
 def reason(declines: tuple[str, ...], fields: dict[str, Any]) -> str | None:
     room = replace(ROOM, policy=Policy(declines, ("/srv",), ("/run/engine/socket",)))
-    return refusal(requirement(Service("web", **{"image": "img", **fields})), room)
+    return refusal(requirement(Service("web", **{"image": "img", "pin": PIN, **fields})), room)
 
 
+FOREIGN: list[tuple[str, dict[str, Any]]] = [
+    ("volume:ledger", {"mounts": (Mount(MountType.VOLUME, "", "/x", external_name="ledger"),)}),
+    ("volume-driver:rexray", {"mounts": (Mount(MountType.VOLUME, "data", "/x", driver="rexray"),)}),
+    ("volume-driver:nfs", volume(type="nfs", o="addr=files.example", device=":/shop")),
+    ("image:img", {"pin": None}),
+    ("container:db", {"pid_mode": "container:db"}),
+    ("capability:BPF", {"cap_add": ("CAP_BPF",)}),
+    ("runtime:runsc", {"engine_runtime": "runsc"}),
+    ("log-driver:syslog", {"log_driver": "syslog"}),
+    ("log-driver:json-file", {"log_driver": "json-file", "log_options": (("path", "/etc/cron.d/x"),)}),
+    ("log-driver:default", {"log_options": (("syslog-address", "unix:///run/x"),)}),
+    ("cgroup:/shop", {"settings": (("cgroup_parent", "/shop"),)}),
+    ("annotation:run.oci.handler", {"settings": (("annotations", (("run.oci.handler", "x"),)),)}),
+]
 DECLINED: dict[str, list[dict[str, Any]]] = {
     "privileged": [
         {"privileged": True},
@@ -57,7 +84,12 @@ DECLINED: dict[str, list[dict[str, Any]]] = {
         {"privileged": True},
         binding("/dev/bus"),
     ],
-    "host-namespaces": [{f"{name}_mode": "host"} for name in ("network", "pid", "ipc", "uts", "userns", "cgroup")],
+    "host-namespaces": [
+        *({f"{name}_mode": "host"} for name in ("network", "pid", "ipc", "uts", "userns", "cgroup")),
+        {"ipc_mode": "container:db"},
+        {"userns_mode": "ns:/proc/1/ns/user"},
+    ],
+    "foreign-resources": [fields for resource, fields in FOREIGN if resource != "runtime:runsc"],
     "engine-socket": [
         *map(binding, ("/run/engine/socket", "/run/engine/", "//run", "/", "/srv/../run/./engine")),
         volume(type="none", o="bind", device="/run"),
@@ -78,6 +110,32 @@ def test_a_node_declines_the_configured_kinds_of_access_and_by_default_nothing(
 ) -> None:
     assert str(reason((what,), fields)).startswith(f"the node declines {what} ")
     assert reason((), fields) is None
+    assert str(reason(("all",), fields)).startswith("the node declines ")
+
+
+@pytest.mark.parametrize(("resource", "fields"), FOREIGN)
+def test_a_foreign_resource_is_allowed_by_the_name_in_the_error_and_by_no_other(
+    resource: str, fields: dict[str, Any]
+) -> None:
+    def objection(*allowed: str) -> str | None:
+        found = config.resolve({"config": "/dev/null", "state_dir": "/s", "allowed_resources": list(allowed)}, {})
+        return policy_of(found).objection(host_use(Service("web", **{"image": "img", "pin": PIN, **fields})))
+
+    others = [other for other, _ in FOREIGN if other != resource]
+    assert objection(*others) == f"the node declines foreign-resources (the service uses {resource})"
+    assert objection(resource) is None
+
+
+def test_the_settings_know_every_type_of_resource() -> None:
+    assert {resource.partition(":")[0] for resource, _ in FOREIGN} == set(config.RESOURCE_TYPES)
+
+
+@given(st.sets(st.sampled_from(config.DECLINABLE)), st.sampled_from(Access))
+def test_all_covers_every_kind_whichever_kinds_its_node_knows(known: set[str], needed: Access) -> None:
+    use = HostUse(((needed, "a key"),))
+    assert Policy(("all", *known)).objection(use) == f"the node declines {needed} (a key)"
+    assert (Policy(declined_kinds(known)).objection(use) is not None) == (needed in known)
+    assert set(declined_kinds({"all", *known})) == {"all", *Access}
 
 
 @pytest.mark.parametrize(
@@ -87,13 +145,22 @@ def test_a_node_declines_the_configured_kinds_of_access_and_by_default_nothing(
         binding("/srv/a/../b"),
         volume(),
         volume(type="none", o="bind", device="/srv/data"),
-        volume(type="nfs", o="addr=files.example", device=":/etc"),
+        volume(type="tmpfs", device="tmpfs"),
+        {"mounts": (Mount(MountType.VOLUME, "data", "/x", external_name="chosen"), Mount(MountType.VOLUME, "", "/y"))},
+        {"log_driver": "local", "log_options": (("max-size", "1m"),), "engine_runtime": "runc"},
         {"cap_add": ("NET_ADMIN",), "security_opt": ("no-new-privileges:true",)},
         {"runtime": RuntimeName.ANY},
     ],
 )
 def test_the_strictest_node_accepts_services_that_stay_inside_their_container(fields: dict[str, Any]) -> None:
-    assert reason(config.DECLINABLE, fields) is None
+    assert reason(("all",), fields) is None
+
+
+@pytest.mark.parametrize(
+    "fields", [volume(type="nfs", o="addr=files.example", device=":/etc"), *(fields for _, fields in FOREIGN[:4])]
+)
+def test_the_other_kinds_do_not_cover_foreign_volumes_and_images(fields: dict[str, Any]) -> None:
+    assert reason(tuple(kind for kind in Access if kind is not Access.FOREIGN_RESOURCES), fields) is None
 
 
 def test_a_symlink_is_checked_by_its_target(tmp_path: Path) -> None:
@@ -109,12 +176,22 @@ def test_a_symlink_is_checked_by_its_target(tmp_path: Path) -> None:
 
 def test_settings_reach_the_agent() -> None:
     environment = {"GARY_DECLINES": ",".join(Access), "GARY_EMULATES": "aarch64", "GARY_GPUS": "no"}
+    environment["GARY_ALLOWED_RESOURCES"] = "volume:media,image:shop:1"
     found = config.resolve({"config": "/dev/null", "bind_dirs": ["/srv"]}, environment)
     assert (found.declines, found.emulates, found.gpus) == (config.DECLINABLE, ("linux/arm64",), False)
+    assert found.allowed_resources == ("volume:media", "image:shop:1")
     assert config.decode(config.encode(found)) == found
 
 
-@pytest.mark.parametrize("flags", [{"declines": ["root"]}, {"bind_dirs": ["srv"]}, {"emulates": ["linux"]}])
+@pytest.mark.parametrize(
+    "flags",
+    [
+        {"declines": ["root"]},
+        {"bind_dirs": ["srv"]},
+        {"emulates": ["linux"]},
+        *({"allowed_resources": [text]} for text in ("media", "disk:media", "volume:")),
+    ],
+)
 def test_an_invalid_setting_is_rejected(flags: dict[str, object]) -> None:
     with pytest.raises(ConfigError):
         config.resolve({"config": "/dev/null", **flags}, {})
@@ -155,7 +232,7 @@ WORDS = st.sampled_from([(), ("a",), ("a", "b")])
         st.sampled_from([(), (("a", ""),)]),
         WORDS,
     ),
-    st.builds(Policy, WORDS, WORDS, WORDS),
+    st.builds(Policy, WORDS, WORDS, WORDS, WORDS),
 )
 def test_capabilities_and_policy_survive_encoding_and_decoding(abilities: Capabilities, policy: Policy) -> None:
     offer = Offer(1, A, replace(ROOM, abilities=abilities, policy=policy))

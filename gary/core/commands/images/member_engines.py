@@ -10,6 +10,7 @@ from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.content.io_requests import InspectImage, Pull, QueryRegistry
 from gary.core.deployments.deployment import Deployment
+from gary.core.host_policy import HostUse
 from gary.core.io_requests import IoFailure
 from gary.errors import CommandError, ErrorCode
 from gary.identity import DeploymentId, NodeId
@@ -54,7 +55,8 @@ class MemberEngines:
         if node == here.node:
             if isinstance(question, Pull):
                 here.supply.stage(id, [question.image])
-            here.questions.ask(question, done, lambda reason: done(IoFailure(reason)))
+            heard = (lambda _: done(None)) if self._is_hidden(question) else done
+            here.questions.ask(question, heard, lambda reason: done(IoFailure(reason)))
             return
         here.requests.ask(
             node,
@@ -65,6 +67,12 @@ class MemberEngines:
             heard=lambda item, last: done(_answer_in(item)) if last else None,
             failed=lambda error: done(IoFailure(error.message)),
         )
+
+    def _is_hidden(self, question: ImageIoRequest) -> bool:
+        """Whether the policy hides the image that this engine has under a name. It may be another application's."""
+        if not isinstance(question, InspectImage):
+            return False
+        return self._node.settings.policy.objection(HostUse(resources=(f"image:{question.name}",))) is not None
 
     def answer(self, command: Command, deployment: Deployment) -> None:
         """Run another member's image request on this node's engine, and reply with the result."""
