@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from contextlib import ExitStack
 from functools import partial
 from itertools import product
@@ -30,6 +31,7 @@ from tests.engines.networked import (
     service,
 )
 from tests.engines.outside import dns_server
+from tests.engines.releases import REPOSITORY
 from tests.engines.requirement import require_compilers
 
 pytestmark = pytest.mark.engine
@@ -51,9 +53,10 @@ def built(directory: Path) -> list[str]:
     return [glibc, musl, go]
 
 
-def response_to(host: Host, target: str, port: int) -> str:
+def response_to(host: Host, target: str, port: int, uid: int = 0) -> str:
     """Connect from the host itself to a server, and return the response or an empty string."""
-    return host.machine.run(["sh", "-c", f"timeout 2 busybox nc {target} {port} </dev/null || true"]).strip()
+    line = f"timeout 2 setpriv --reuid={uid} busybox nc {target} {port} </dev/null || true"
+    return host.machine.run(["sh", "-c", line]).strip()
 
 
 def test_datagrams_reach_another_host_by_name_with_the_resolvers_of_glibc_musl_and_go(
@@ -156,6 +159,31 @@ def test_each_member_answers_at_an_ingress_port_also_after_the_host_of_the_repli
     home.power_off()
     members.remove(home)
     assert hosts.eventually(answer_of_all, DEPLOY_TIMEOUT_S, "the others forward to the new replica") != before
+
+
+def test_the_documented_rule_keeps_local_users_from_unpublished_ports(hosts: Cluster) -> None:
+    page = (REPOSITORY / "docs/operating/networks.md").read_text()
+    (rule,) = re.findall(r"^table ip local_users \{$.*?^\}$", page, re.MULTILINE | re.DOTALL)
+    first, second = hosts.start_agents(2)
+    ports = [{"target": PORT, "published": 8080}, {"target": PORT, "published": 8081, "mode": "ingress"}]
+    services = {
+        "web": service(first, *answering("echo web")) | {"ports": ports},
+        "db": service(second, *answering("echo db")),
+    }
+    hosts.deploy(first, {"name": "shop", "services": services})
+    web, db, nobody = Inside(first, "web/1"), Inside(second, "db/1"), 65534
+    hosts.eventually(lambda: response_to(first, db.address, PORT, nobody) == "db", PATIENCE_S, "any user reaches db")
+
+    first.machine.run(["nft", "-f", "-"], stdin=f"{rule}\n")
+    try:
+        assert [response_to(first, each.address, PORT, nobody) for each in (web, db)] == ["", ""]
+        assert response_to(first, db.address, PORT) == "db"
+        reaches(hosts, web, "db", "db")
+        for port in (8080, 8081):
+            published = partial(response_to, first, address(first.number), port, nobody)
+            assert hosts.eventually(published, PATIENCE_S, f"port {port} stays open") == "web"
+    finally:
+        first.machine.run(["nft", "delete table ip local_users"])
 
 
 def test_a_host_with_a_route_to_the_range_takes_a_slot_only_if_no_other_can_and_renumbers(
