@@ -34,8 +34,8 @@ def policy_of(config: AgentConfig) -> Policy:
         scheme, _, path = config.docker_host.partition("://")
         # Any user can create sockets, and the policy is sent to other nodes. ``check_links`` finds those left out here.
         found = sorted(filter(str.isprintable, engine_sockets.by_name()))[:LISTED_MAX]
-        named = (*engine_sockets.USUAL, *found, str(config.control.path), *([path] if scheme == "unix" else []))
-        sockets = {*map(normalised, named), *filter(str.isprintable, map(os.path.realpath, named))}
+        named = (*engine_sockets.USUAL, str(config.control.path), *([path] if scheme == "unix" else []))
+        sockets = {*map(normalised, (*named, *found)), *map(os.path.realpath, named)}
     return Policy(declines, tuple(map(normalised, config.bind_dirs)), tuple(sorted(sockets)), config.allowed_resources)
 
 

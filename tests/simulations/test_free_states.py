@@ -120,7 +120,8 @@ def test_a_node_that_may_run_nothing_of_an_application_can_still_become_a_member
     cluster = cluster_with(PLAIN, Policy(declined_kinds(["all"])))
     spec = app(1, environment=(("A", "canary"),), constraints=(Constraint("node.hostname", True, "n0"),))
     assert per_host(settled(cluster, spec)) == {"n0": 1}
-    assert (witness := cluster.hosts[1].agent) is not None
+    witness = cluster.hosts[1].agent
+    assert witness is not None
     (deployment,) = witness.deployments.values()
     assert deployment.state.services["web"].environment == (("A", "canary"),)
 
