@@ -317,6 +317,7 @@ class Agent:
         """Reconcile the deployments that the current input affected, and return the pending effects."""
         here = self.here
         here.evaluate_touched()
+        here.commands.check_access()
         self._gossip.remember_peers_soon()
         return here.take_effects()
 

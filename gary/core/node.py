@@ -330,9 +330,15 @@ class Node:
     def remove_expelled(self, node: NodeId) -> None:
         """Remove an expelled node from the membership list and from all deployments."""
         self.cluster.expel(node)
+        self.check_access()  # The errors must be sent while the node is still in the membership list.
         self.perform_swim(self.swim.expel(node, self.clock.now))
         self.requests.gone(node)
         self.members_changed(node, NodeChange.WENT)
+
+    def check_access(self) -> None:
+        """End the commands and transfers that are no longer permitted after an expulsion."""
+        self.commands.check_access()
+        self.supply.tickets.check(self.deployments)
 
     def disconnect(self, node: NodeId) -> None:
         """Close the connections to an expelled node, and refuse new ones."""

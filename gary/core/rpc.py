@@ -43,6 +43,8 @@ class Responder(Protocol):
 
     is_cancelled: bool
     """True once the client no longer waits for the response."""
+    has_acted: bool
+    """Set by a handler that has made its change. The client then gets the result even if it loses access."""
 
     @property
     def is_full(self) -> bool:
@@ -211,6 +213,9 @@ class RemoteResponder:
         self.is_paced = False
         self.is_cancelled = False
         self.is_ended = False
+        self.has_acted = False
+        self.denial: Callable[[], CommandError | None] = lambda: None
+        """Called before each item is sent. An error that it returns is sent instead, and ends the response."""
         self.answer: Response | None = None
         self.seal: Seal = _plain
         """Transforms each item before it is sent, to encrypt it. The second argument says whether it is the last."""
@@ -247,6 +252,8 @@ class RemoteResponder:
     def _respond(self, item: Mapping[str, Any], *, last: bool) -> None:
         if self.is_ended or self.is_cancelled:
             return
+        if (denial := self.denial()) is not None:
+            item, last = denial.to_json(), True
         body: bytes = msgpack.packb(dict(self.seal(item, last)))
         response = Response(self._id, self._sequence, last, body)
         self._sequence += 1

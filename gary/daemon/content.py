@@ -13,7 +13,17 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 from gary.config import AgentConfig
-from gary.core.content.io_requests import Fetch, Find, InspectImage, IssueTicket, Keep, Presence, Pull, QueryRegistry
+from gary.core.content.io_requests import (
+    Fetch,
+    Find,
+    InspectImage,
+    IssueTicket,
+    Keep,
+    Presence,
+    Pull,
+    QueryRegistry,
+    RevokeTickets,
+)
 from gary.core.io_requests import IoFailure
 from gary.runtime.base import ContainerRuntime
 from gary.runtime.errors import RuntimeFailure
@@ -25,7 +35,7 @@ from gossip.transport import Credentials
 if TYPE_CHECKING:
     from gary.daemon.image_cleanup import ContentCache
 
-ContentRequest = InspectImage | QueryRegistry | Pull | Find | IssueTicket | Fetch | Keep
+ContentRequest = InspectImage | QueryRegistry | Pull | Find | IssueTicket | RevokeTickets | Fetch | Keep
 
 _COUNTERS = (
     *("sent_bytes", "received_bytes", "fetches", "fetches_failed", "sources_failed", "blobs_damaged"),
@@ -65,6 +75,8 @@ class HostContent:
                     return await self._find(deployment, content)
                 case IssueTicket():
                     return await self._open_cache().admit(request, self.credentials)
+                case RevokeTickets() if self._cache is not None:
+                    await self._cache.revoke(request)
                 case Fetch():
                     await self._fetch(request)
                 case Keep():

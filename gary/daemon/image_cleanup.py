@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator, Collection, Mapping
 from contextlib import asynccontextmanager, suppress
 
 from gary.config import AgentConfig, content_ports, split_address
-from gary.core.content.io_requests import Fetch, IssueTicket, Keep, Presence
+from gary.core.content.io_requests import Fetch, IssueTicket, Keep, Presence, RevokeTickets
 from gary.daemon.transfer_worker import TransferWorkerProcess, outcome
 from gary.runtime.errors import RuntimeFailure
 from gary.runtime.images import ImageRuntime
@@ -22,7 +22,7 @@ from gary.spec import Origin
 from gary.transfer.base import Content, Image, Ticket
 from gary.transfer.blob_store import Store
 from gary.transfer.errors import TransferFailed
-from gary.transfer.ipc import Admit, Get, Setup, Sweep
+from gary.transfer.ipc import Admit, Get, Revoke, Setup, Sweep
 from gossip.transport import Credentials
 
 UNCLAIMED_S = 900.0
@@ -91,9 +91,15 @@ class ContentCache:
 
     async def admit(self, request: IssueTicket, credentials: Credentials) -> Ticket | None:
         deployment, contents = request.deployment, request.contents
-        worker_request = Admit(deployment, contents, request.to_upload, credentials.certificate, credentials.key)
+        worker_request = Admit(
+            deployment, contents, request.to_upload, credentials.certificate, credentials.key, request.owner
+        )
         async with self.protect(deployment, contents, loads=False):
             return await self._run(worker_request)
+
+    async def revoke(self, request: RevokeTickets) -> None:
+        if self.worker.runs:  # Tickets exist only in the worker's memory.
+            await (await self.worker.send(Revoke(request.deployment, request.owner)))
 
     async def fetch(self, request: Fetch) -> None:
         """Download an image or file through the transfer worker. Call this only inside a ``protect`` block."""

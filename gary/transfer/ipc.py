@@ -38,6 +38,14 @@ class Admit:
     to_upload: bool
     certificate: str
     key: str = field(repr=False)
+    owner: str = ""
+
+
+class Revoke(NamedTuple):
+    """A request to revoke the tickets that were issued to ``owner`` for a deployment, and to end their transfers."""
+
+    deployment: str
+    owner: str
 
 
 class Get(NamedTuple):
@@ -55,7 +63,7 @@ class Sweep(NamedTuple):
     needed: Mapping[str, tuple[Content, ...] | None]
 
 
-WorkerRequest = Admit | Get | Sweep
+WorkerRequest = Admit | Revoke | Get | Sweep
 
 
 class Report(NamedTuple):

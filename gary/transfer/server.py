@@ -8,7 +8,7 @@ import socket
 import ssl
 import threading
 import time
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 
@@ -36,6 +36,7 @@ class _Grant:
     """The access that one ticket grants: download or upload of the listed images and files of one deployment."""
 
     deployment: str
+    owner: str
     contents: Mapping[str, Content]
     to_upload: bool
     used_at: float
@@ -74,16 +75,23 @@ class Server:
             if len(self._grants) >= TICKETS_MAX:
                 del self._grants[min(self._grants, key=lambda hashed: self._grants[hashed].used_at)]
             self._grants[_hashed(secret)] = _Grant(
-                worker_request.deployment, contents, worker_request.to_upload, time.monotonic()
+                worker_request.deployment, worker_request.owner, contents, worker_request.to_upload, time.monotonic()
             )
             return Ticket(self._listener.getsockname()[1], self._certificate, secret)
 
     def keep(self, deployments: Collection[str]) -> None:
         """Revoke the tickets and close the sessions of all deployments except ``deployments``."""
+        self._revoke(lambda grant: grant.deployment not in deployments)
+
+    def revoke(self, deployment: str, owner: str) -> None:
+        """Revoke the tickets and close the sessions that ``owner`` has for ``deployment``."""
+        self._revoke(lambda grant: (grant.deployment, grant.owner) == (deployment, owner))
+
+    def _revoke(self, is_revoked: Callable[[_Grant], bool]) -> None:
         with self._lock:
-            self._grants = {hashed: grant for hashed, grant in self._grants.items() if grant.deployment in deployments}
+            self._grants = {hashed: grant for hashed, grant in self._grants.items() if not is_revoked(grant)}
             for sock, grant in self._sessions.items():
-                if grant.deployment not in deployments:
+                if is_revoked(grant):
                     _shut_down(sock)
         self.expire(time.monotonic())
 

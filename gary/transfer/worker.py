@@ -19,7 +19,7 @@ from gary.transfer.base import Ticket
 from gary.transfer.blob_store import Store
 from gary.transfer.downloads import FAILURES, Downloads, describe_error
 from gary.transfer.engine import Engine
-from gary.transfer.ipc import LENGTH_BYTES, Admit, Get, Report, Setup, Sweep, WorkerRequest, framed
+from gary.transfer.ipc import LENGTH_BYTES, Admit, Get, Report, Revoke, Setup, Sweep, WorkerRequest, framed
 from gary.transfer.partial_blobs import PartialBlobs
 from gary.transfer.server import Server
 
@@ -40,12 +40,15 @@ class TransferWorker:
     def handle(self, number: int, worker_request: WorkerRequest) -> None:
         """Handle one request from the agent. Requests start in order; each download continues in its own thread."""
         try:
-            if not isinstance(worker_request, Sweep):
+            if isinstance(worker_request, Admit | Get):
                 self._busy_at = time.monotonic()
                 self._partials.store.prepare(worker_request.deployment)
             match worker_request:
                 case Admit():
                     self._report(number, self._server.admit(worker_request))
+                case Revoke(deployment, owner):
+                    self._server.revoke(deployment, owner)
+                    self._report(number)
                 case Get():
                     threading.Thread(target=self._fetch, args=(number, worker_request), daemon=True).start()
                 case Sweep(needed):

@@ -18,6 +18,7 @@ class Permit:
     ids: frozenset[str]
     to_upload: bool
     life: int
+    owner: str
 
 
 @dataclass(eq=False)

@@ -23,6 +23,7 @@ from gary.core.content.io_requests import (
     Presence,
     Pull,
     QueryRegistry,
+    RevokeTickets,
 )
 from gary.core.io_requests import IoFailure, IoRequest
 from gary.core.path_search import Search, trail
@@ -75,6 +76,7 @@ class TransferWorkers:
             Pull: self._pull,
             Find: self._find,
             IssueTicket: self._issue,
+            RevokeTickets: self._revoke,
             Fetch: self._fetch,
             Keep: self._keep,
             PrepareMounts: self._prepare_mounts,
@@ -211,9 +213,18 @@ class TransferWorkers:
         ticket = Ticket(PORT, host.name.encode().hex().zfill(64), f"{self._counters['tickets']:064x}")
         self._issuers[ticket.certificate] = host
         ids = self._ids(question.contents)
-        host.content_store.permits[ticket.secret] = Permit(question.deployment, ids, question.to_upload, host.life)
+        host.content_store.permits[ticket.secret] = Permit(
+            question.deployment, ids, question.to_upload, host.life, question.owner
+        )
         yield STEP_S
         return ticket
+
+    def _revoke(self, host: Host, question: RevokeTickets) -> Steps[None]:
+        permits = host.content_store.permits
+        for secret, permit in list(permits.items()):
+            if (permit.deployment, permit.owner) == (question.deployment, question.owner):
+                del permits[secret]
+        yield ANSWER_S
 
     def _keep(self, host: Host, question: Keep) -> Steps[None]:
         needed = {id: None if contents is None else self._ids(contents) for id, contents in question.needed.items()}

@@ -211,11 +211,11 @@ class Liar:
         self._carry_out = SignedCommands.carry_out
         monkeypatch.setattr(SignedCommands, "carry_out", lambda *arguments: self._take(*arguments))
 
-    def _take(self, commands: SignedCommands, envelope: bytes, responder: RemoteResponder) -> None:
+    def _take(self, commands: SignedCommands, envelope: bytes, relay: str, responder: RemoteResponder) -> None:
         try:
             command = open_command(envelope, self._here.key)
         except BadEnvelope:  # The command is for an honest node.
-            self._carry_out(commands, envelope, responder)
+            self._carry_out(commands, envelope, relay, responder)
             return
         self.opened.append((command.operation, command.arguments))
         answers = AnswerSealer(command, self._here.key, self._here.random_bytes)

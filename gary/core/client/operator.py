@@ -348,8 +348,10 @@ class Operator:
         has_begun = False
         try:
             for item in self._send(holder, operation, deployment, arguments, COMMAND_TIMEOUT_S):
-                has_begun = True
-                yield item
+                # A stream that the node has accepted must not move to another node unnoticed, even if it is quiet.
+                has_begun |= bool(item) or arguments.get("follow") is True
+                if item:
+                    yield item
         except CommandError as error:
             if has_begun or error.code not in TRY_NEXT_NODE_ON:
                 raise
@@ -407,8 +409,7 @@ class Operator:
                 failure = error_in(item.content)
                 if failure is not None:
                     raise failure
-                if item.content:
-                    yield item.content
+                yield item.content
         except BadEnvelope as error:
             message = f"the encrypted exchange with {holder.name} was tampered with or is invalid: {error}"
             hint = "the agent on this host, or that node, may be compromised"

@@ -19,8 +19,8 @@ TEXT_SIZE_MAX = 512
 class Command:
     """One request to the agent: an operation, its arguments, and the responder that sends the reply.
 
-    ``asker`` is the requesting node, if the request came from another node. ``operator`` is the public key of the
-    operator who signed the command. A command from this node's own API socket has neither.
+    ``asker`` is the requesting node, if another node sent or relayed the request. ``operator`` is the public key of
+    the operator who signed the command. A command from this node's own API socket has neither.
     """
 
     operation: str
@@ -63,6 +63,7 @@ class LocalResponder:
         self._emit = emit
         self._command = command
         self.is_cancelled = False
+        self.has_acted = False
         self.is_full = False
 
     def item(self, item: Mapping[str, Any]) -> None:

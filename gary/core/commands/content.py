@@ -12,6 +12,7 @@ from gary.core.content.artifacts import Artifact, artifacts_of
 from gary.core.content.deployment_content import DeploymentContent
 from gary.core.content.io_requests import IssueTicket
 from gary.core.content.peer_requests import HOLDINGS, TICKET, Holding
+from gary.core.content.tickets import TicketOwner
 from gary.core.deployments.assignment import resilience
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.deployment import Deployment
@@ -63,8 +64,9 @@ class ContentCommands:
         def issued(ticket: Ticket) -> None:
             item.after_search(lambda: command.responder.end({**asdict(ticket), "after": before}))
 
-        self._node.questions.ask(
+        self._node.supply.tickets.issue(
             IssueTicket(deployment.id, (item.content,)),
+            TicketOwner(command.asker, command.operator),
             issued,
             lambda reason: command.responder.fail(CommandError(ErrorCode.UNAVAILABLE, reason)),
         )

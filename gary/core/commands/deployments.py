@@ -233,6 +233,7 @@ class DeploymentCommands:
         now, draft = self._node.clock.now, deployment.document.draft()
         for instance in sorted(state.instances):
             draft.remove(instance)
+        command.responder.has_acted = True
         deployment.write(draft, now, lambda at: command.responder.end({"removed": name}))
         deployment.evaluate(now)
 
@@ -370,6 +371,7 @@ class DeploymentCommands:
                 )
                 raise CommandError(ErrorCode.REFUSED, message, "upgrade Gary on those nodes, and deploy again")
             answer = {**planned, "waits_for": names, "needs": list(specs.needs(spec, state.format))}
+            responder.has_acted = True
             deployment.defer(PendingDeploy(generation, spec), lambda at: responder.end(answer))
             return
         draft = deployment.document.draft()
@@ -394,6 +396,7 @@ class DeploymentCommands:
     def _answer_when_durable(self, deployment: Deployment, change: bytes, answer: Json, responder: Responder) -> None:
         """Send ``answer`` once enough live members have saved ``change`` to disk, or fail with a timeout error."""
         here = self._node
+        responder.has_acted = True
 
         def enough() -> int:
             return max(1, resilience(deployment.state, deployment.view()))

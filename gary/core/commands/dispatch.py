@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any
 
+from gary.core.commands.access import NodeAccess, RunningCommands, SocketAccess
 from gary.core.commands.command import Command, LocalResponder
 from gary.core.commands.content import ContentCommands
 from gary.core.commands.deployment_lookup import ADVERTISEMENT_WAIT_S, DeploymentLookup
@@ -30,6 +31,7 @@ from gary.core.commands.streams import Streams
 from gary.core.commands.trust import TrustCommands
 from gary.core.commands.upgrade import UpgradeCommands
 from gary.core.commands.volumes import VolumeCommands
+from gary.core.deployments.deployment import Deployment
 from gary.core.rpc import RemoteResponder, Responder
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
@@ -47,11 +49,14 @@ class Commands:
     - An operator may send signed commands that other nodes relay, for whatever the operator has been granted.
     - Another node may request operations that involve no deployment. Members of a deployment may also request its
       reports and logs.
+
+    A command ends with an error when its caller loses that access. See ``gary.core.commands.access``.
     """
 
     def __init__(self, here: CommandedNode) -> None:
         self._node = here
         self._local: dict[int, LocalResponder] = {}
+        self._running = RunningCommands(here, self.cancel_responder)
         self._relays = Relays(here)
         self._streams = Streams(here)
         previous = PreviousLogs(here, self._streams)
@@ -90,7 +95,6 @@ class Commands:
             "holders": lookup.holders,
             "resolve": resolve.resolve,
             "deploy": secrets.deploy,
-            "relay": self._relays.relay,
         }
         self._for_any_node: Mapping[str, ClusterOperation] = {
             "version": cluster.version,
@@ -118,18 +122,20 @@ class Commands:
             "network": deployments.network,
             "grant": operators.grant,
             "logs": logs.logs,
+            "events": events.of_deployment,
         }
         ordered = {
             **self._on_deployments,
             "resolve": resolve.ordered,
             "deploy": secrets.update,
-            "events": events.of_deployment,
             "previous_logs": previous.of_all,
             "hello": operators.hello,
             "summary": status.summary,
         }
         ordered_of_cluster = {"expel": trust.expel, "rotate": trust.rotate, "admit": trust.admit}
-        self._signed_commands = SignedCommands(here, lookup, SignedOperations(ordered, ordered_of_cluster))
+        self._signed_commands = SignedCommands(
+            here, lookup, SignedOperations(ordered, ordered_of_cluster), self._running
+        )
 
     # Requests
 
@@ -169,28 +175,38 @@ class Commands:
     def _run(self, command: Command) -> None:
         if command.operation in self._for_socket:
             self._for_socket[command.operation](command)
+        elif command.operation == "relay":
+            self._add_local(command)
+            self._relays.relay(command)
         elif command.operation == "events" and not command.arguments.get("app"):
+            self._add_local(command)
             self._events.events(command)
-        elif command.operation == "events":
-            self._events.of_deployment(command, self._lookup.deployment(command.text("app")))
         elif command.operation in self._on_deployments:
             deployment = self._lookup.deployment(command.text("app"))
+            self._add_local(command, deployment)
             self._on_deployments[command.operation](command, deployment)
         else:
             message = f"unknown operation {command.operation!r}"
             raise CommandError(ErrorCode.BAD_REQUEST, message, "the agent may be older than the client")
 
+    def _add_local(self, command: Command, deployment: Deployment | None = None) -> None:
+        """Register a command from the socket, unless this node is already expelled: it still shows what it has."""
+        if not self._node.is_expelled:
+            self._running.add(command.responder, SocketAccess(deployment if command.has_flag("follow") else None))
+
     def _run_for_peer(self, command: Command) -> None:
         responder = command.responder
         if command.operation == SIGNED_COMMAND:
             assert isinstance(responder, RemoteResponder)
-            self._signed_commands.carry_out(command.arguments.get("envelope"), responder)
+            self._signed_commands.carry_out(command.arguments.get("envelope"), command.asker, responder)
         elif command.operation in self._for_any_node:
+            self._running.add(responder, NodeAccess(command.asker))
             self._for_any_node[command.operation](command)
         elif command.operation in self._for_members:
             deployment = held_deployment(self._node, command)
             if not is_peer(deployment, command.asker):
                 raise self._refused(f"only members of the deployment may request {command.operation}")
+            self._running.add(responder, NodeAccess(command.asker, deployment))
             self._for_members[command.operation](command, deployment)
         else:
             raise self._refused(f"other nodes may not request the operation {command.operation!r}")
@@ -199,6 +215,10 @@ class Commands:
         self._node.counters["requests_refused"] += 1
         return CommandError(ErrorCode.REFUSED, message)
 
+    def check_access(self) -> None:
+        """End the running commands whose callers have lost access."""
+        self._running.check()
+
     def cancel(self, number: int) -> None:
         """Cancel the local command with this ``number``, because its client no longer waits for the reply."""
         responder = self._local.pop(number, None)
@@ -206,7 +226,7 @@ class Commands:
             self.cancel_responder(responder)
 
     def cancel_responder(self, responder: Responder) -> None:
-        """Stop all streams, relays and other work for ``responder``, because its client has disconnected."""
+        """Stop all streams, relays and other work for ``responder``, because its client is gone or has lost access."""
         responder.is_cancelled = True
         self._streams.cancel(responder)
         self._logs.cancel(responder)

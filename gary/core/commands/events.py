@@ -54,6 +54,8 @@ class Events:
         own = self._past("", app)
 
         def past(answers: Mapping[NodeId, Json]) -> None:
+            if command.responder.is_cancelled:
+                return
             found = own + [event for node, answer in answers.items() for event in _events_in(node, answer)]
             for event in sorted(found, key=lambda event: float(event["at"])):
                 command.responder.item(event)

@@ -123,7 +123,7 @@ class Logs:
     def _add_new_sources(self, reading: _LogSession) -> bool:
         """Start reading logs from any new containers and members. Return whether the deployment still exists.
 
-        Raises ``CommandError`` if this node has left the deployment, and so no longer knows its members.
+        Raises ``CommandError`` if too many requests are open.
         """
         deployment = self._node.deployments.get(reading.deployment)
         if deployment is not None:
@@ -131,11 +131,6 @@ class Logs:
             if reading.is_everywhere:
                 self._ask_members(reading, deployment.state)
             reading.tail = None  # Containers that start later are read from their first line.
-        elif reading.is_everywhere and reading.deployment not in self._node.tombstones:
-            message = "cannot follow the logs: this node is no longer a member of the deployment"
-            raise CommandError(
-                ErrorCode.UNAVAILABLE, message, "run the command again to get the logs from another node"
-            )
         return deployment is not None
 
     def _read_local(self, reading: _LogSession) -> None:

@@ -11,10 +11,13 @@ from gary.core.commands.preconditions import check_not_expelled
 from gary.core.deployments.deployment import Deployment
 from gary.core.trust.credentials import BadCredential, Credential, read_credential, read_key
 from gary.errors import CommandError, ErrorCode
+from gary.identity import NodeId
 
 OPERATORS_MAX = 64
 GRANTS_MAX = 256
 """The most keys that can ever be granted. Revoked keys count too: they are stored until the deployment is removed."""
+SPREAD_S = 60.0
+"""How long a revocation is sent again to members that have not confirmed it. The periodic sync continues after that."""
 
 
 class OperatorCommands:
@@ -39,10 +42,23 @@ class OperatorCommands:
             key = credential.key
             _check_grant_limits(deployment, key)
             draft.grant(instance, key, credential.watchword)
-        self._node.events.tell("grant", f"{_past_tense(command)} the key {key.hex()}", deployment=deployment.name)
         answer = {"name": deployment.name, "operator": key.hex(), "granted": not command.has_flag("revoke")}
-        deployment.write(draft, now, lambda at: command.responder.end(answer))
+        command.responder.has_acted = True
+        change = deployment.write(draft, now, lambda at: command.responder.end(answer))
+        self._node.events.tell("grant", f"{_past_tense(command)} the key {key.hex()}", deployment=deployment.name)
+        if command.has_flag("revoke"):
+            self._spread(deployment, change)
         deployment.evaluate(now)
+
+    def _spread(self, deployment: Deployment, change: bytes) -> None:
+        """Sync every second until all live members have ``change``, since any of them may be serving the key."""
+        clock, replication = self._node.clock, deployment.replication
+
+        def done(nodes: tuple[NodeId, ...]) -> None:
+            clock.forget(deadline)
+
+        deadline = clock.after(SPREAD_S, lambda now: replication.cancel_wait(done))
+        replication.when_durable(change, lambda: 1 + len(replication.live_peers()), done)
 
     def _check_can_revoke(self, command: Command, deployment: Deployment, key: bytes) -> None:
         operators = deployment.state.operators

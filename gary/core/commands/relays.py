@@ -7,6 +7,7 @@ import binascii
 from collections.abc import Mapping
 from typing import Any
 
+from gary.core.commands.access import node_expelled, this_node_expelled
 from gary.core.commands.command import Command
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.rpc import WINDOW, Responder
@@ -28,10 +29,12 @@ class Relays:
     def relay(self, command: Command) -> None:
         """Forward an encrypted command to its target node, and pass the encrypted reply back to the client."""
         here, responder, node = self._node, command.responder, command.text("node")
+        if here.is_expelled:
+            raise this_node_expelled()
         if node not in here.cluster.alive or node == here.node:
             message = f"cannot forward the command: node {node} is not reachable from this node"
             raise CommandError(ErrorCode.UNAVAILABLE, message, "'gary nodes' shows which nodes are reachable")
-        wait_s = command.arguments.get("timeout_s")
+        wait_s, name = command.arguments.get("timeout_s"), here.cluster.display_name(node)
 
         def heard(item: Mapping[str, Any], last: bool) -> None:
             sealed = item.get("sealed")
@@ -42,6 +45,9 @@ class Relays:
                     CommandError(ErrorCode.INTERNAL, f"invalid reply from node {node}: expected encrypted data")
                 )
 
+        def failed(error: CommandError) -> None:
+            responder.fail(node_expelled(name) if node in here.cluster.expelled else error)
+
         request = here.requests.ask(
             node,
             SIGNED_COMMAND,
@@ -49,7 +55,7 @@ class Relays:
             here.clock.now,
             timeout_s=float(wait_s) if isinstance(wait_s, int | float) else RELAY_WAIT_S,
             heard=heard,
-            failed=responder.fail,
+            failed=failed,
             room=lambda: 0 if responder.is_full else WINDOW,
         )
         self._open = [entry for entry in self._open if not entry[0].is_cancelled]

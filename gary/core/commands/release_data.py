@@ -49,6 +49,7 @@ class DataCommands:
             answer["notes"] = beginnings
         draft = deployment.document.draft()
         release(draft, state, slot, to)
+        command.responder.has_acted = True
         deployment.write(draft, here.clock.now, lambda at: command.responder.end(answer))
         deployment.evaluate(here.clock.now)
 

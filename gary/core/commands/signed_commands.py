@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from gary.core.commands.access import OperatorAccess, RunningCommands
 from gary.core.commands.command import Command
 from gary.core.commands.deployment_lookup import DeploymentLookup
 from gary.core.commands.node_interface import CommandedNode
@@ -18,7 +19,7 @@ from gary.core.rpc import RemoteResponder
 from gary.core.trust.envelope import AnswerSealer, BadEnvelope, SignedCommand, open_command
 from gary.core.trust.replay_guard import ReplayGuard
 from gary.errors import CommandError, ErrorCode
-from gary.identity import PSEUDONYM_MARK
+from gary.identity import PSEUDONYM_MARK, NodeId
 from gary.shell_commands import shell_command
 
 EVENT_PAUSE_S = 10.0
@@ -42,15 +43,18 @@ class SignedCommands:
     A deployment's document lists the operators of that deployment. The trust ledger lists the cluster's operators.
     """
 
-    def __init__(self, here: CommandedNode, lookup: DeploymentLookup, operations: SignedOperations) -> None:
+    def __init__(
+        self, here: CommandedNode, lookup: DeploymentLookup, operations: SignedOperations, running: RunningCommands
+    ) -> None:
         self._node = here
         self._lookup = lookup
         self._operations = operations
+        self._running = running
         self._replay_guard = ReplayGuard(here.node)
         self._last_event_at = float("-inf")
 
-    def carry_out(self, envelope: object, responder: RemoteResponder) -> None:
-        """Decrypt ``envelope``, verify the signed command in it, and run the command.
+    def carry_out(self, envelope: object, relay: NodeId, responder: RemoteResponder) -> None:
+        """Decrypt ``envelope``, verify the signed command in it, and run the command while it is permitted.
 
         Replies and the command's errors are encrypted. If the envelope has no currently valid command for this node,
         this raises ``CommandError``, which is sent back unencrypted.
@@ -68,19 +72,20 @@ class SignedCommands:
 
         responder.seal = seal
         try:
-            run = self._permitted(order)
+            run, deployment = self._permitted(order)
             self._replay_guard.take(order)
+            self._running.add(responder, OperatorAccess(relay, order.operator, deployment))
             here.counters["orders_taken"] += 1
             if order.arguments.get("follow") is True:
                 responder.item({})
-            run(Command(order.operation, order.arguments, responder, operator=order.operator))
+            run(Command(order.operation, order.arguments, responder, relay, order.operator))
         except CommandError as error:
             responder.fail(error)
 
-    def _permitted(self, order: SignedCommand) -> ClusterOperation:
-        """Return the handler for the signed command. Raises ``CommandError`` if the operator is not authorized."""
+    def _permitted(self, order: SignedCommand) -> tuple[ClusterOperation, Deployment | None]:
+        """Return the command's handler and deployment. Raises ``CommandError`` if the operator is not authorized."""
         if not order.deployment:
-            return self._permitted_on_cluster(order)
+            return self._permitted_on_cluster(order), None
         is_pseudonym = order.deployment.startswith(PSEUDONYM_MARK)
         deployment = self._lookup.held(self._lookup.id_of(order.deployment) if is_pseudonym else order.deployment)
         if deployment is None:
@@ -90,7 +95,7 @@ class SignedCommands:
         operation = self._operations.on_deployments.get(order.operation)
         if operation is None:
             raise _unknown_operation(order.operation)
-        return lambda command: operation(command, deployment)
+        return (lambda command: operation(command, deployment)), deployment
 
     def _permitted_on_cluster(self, order: SignedCommand) -> ClusterOperation:
         if order.operator not in self._node.standing.ledger.operators:

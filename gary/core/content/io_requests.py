@@ -66,12 +66,21 @@ class Find(IoRequest[Presence]):
 class IssueTicket(IoRequest[Ticket]):
     """Request for an access ticket to download ``contents`` from this host, or, with ``to_upload``, to upload them.
 
-    A download may begin while the contents are still arriving here.
+    A download may begin while the contents are still arriving here. ``owner`` names the ticket in ``RevokeTickets``.
     """
 
     deployment: DeploymentId
     contents: tuple[Content, ...]
     to_upload: bool = False
+    owner: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class RevokeTickets(IoRequest[None]):
+    """Request to revoke the tickets that ``owner`` has for a deployment, and to end the transfers that use them."""
+
+    deployment: DeploymentId
+    owner: str
 
 
 @dataclass(frozen=True, slots=True)

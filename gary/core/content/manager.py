@@ -14,6 +14,7 @@ from gary.core.content.io_requests import Keep
 from gary.core.content.mount_preparer import MountPreparer
 from gary.core.content.node_interface import ContentNode
 from gary.core.content.staging import Staging
+from gary.core.content.tickets import Tickets
 from gary.core.deployments.node_interface import MissingContent
 from gary.identity import DeploymentId, Slot
 from gary.runtime.base import StartRequest
@@ -33,6 +34,7 @@ Needed = dict[DeploymentId, tuple[Content, ...] | None]
 
 class ContentManager:
     def __init__(self, here: ContentNode) -> None:
+        self.tickets = Tickets(here)
         self._node = here
         self._contents: dict[DeploymentId, DeploymentContent] = {}
         self._touched: dict[DeploymentId, None] = {}
@@ -125,6 +127,7 @@ class ContentManager:
         is_sweep = self._node.clock.now >= self._sweep_at_s
         if not self._touched and not is_sweep:
             return
+        self.tickets.check(self._touched)
         stocks = [self.content_of(id) for id in self._touched if id in self._node.deployments]
         self._preparing.consider(self._touched, is_sweep=is_sweep)
         self._staged.forget_deployed()

@@ -31,5 +31,8 @@ class ContentNode(Protocol):
     advertising: Advertising
     deployments: dict[DeploymentId, Deployment]
 
+    @property
+    def is_expelled(self) -> bool: ...
+
     def evaluate(self, deployment: DeploymentId) -> None:
         """Schedule the deployment to be reconciled before the agent finishes handling the current input."""

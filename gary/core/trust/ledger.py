@@ -38,6 +38,7 @@ class Ledger:
         self._parents: dict[bytes, tuple[Signed, Rotation]] = {}
         self._held_back: dict[bytes, Signed] = {}
         self._digest: int | None = 0
+        self._expulsions: dict[NodeId, list[Expulsion]] | None = None
         for raw in known:
             self.hear(raw)
 
@@ -69,7 +70,7 @@ class Ledger:
             new = signed.statement.root.public
             if not self.knows(new):
                 self._parents[new] = (signed, signed.statement)
-        self._digest = None
+        self._digest = self._expulsions = None
         return is_new
 
     def ready(self) -> list[bytes]:
@@ -161,11 +162,12 @@ class Ledger:
     @property
     def expulsions(self) -> Mapping[NodeId, Sequence[Expulsion]]:
         """The nodes that are banned from the cluster, each with all statements that expel it."""
-        found: dict[NodeId, list[Expulsion]] = {}
-        for _, signed in sorted(self._by_id.items()):
-            if isinstance(signed.statement, Expulsion):
-                found.setdefault(signed.statement.node, []).append(signed.statement)
-        return found
+        if self._expulsions is None:
+            self._expulsions = {}
+            for _, signed in sorted(self._by_id.items()):
+                if isinstance(signed.statement, Expulsion):
+                    self._expulsions.setdefault(signed.statement.node, []).append(signed.statement)
+        return self._expulsions
 
     @property
     def operators(self) -> frozenset[bytes]:

@@ -65,6 +65,9 @@ class TrustNode(Protocol):
     def remove_expelled(self, node: NodeId) -> None:
         """Remove an expelled node from the membership list and from all deployments."""
 
+    def check_access(self) -> None:
+        """End the commands and transfers that are no longer permitted after an expulsion."""
+
     def disconnect(self, node: NodeId) -> None:
         """Close the connections to an expelled node, and refuse new ones."""
 

@@ -277,6 +277,7 @@ class Trust:
             message = f"{by} expelled this node from the cluster, so it starts no more containers; "
             message += "run 'gary leave' to stop its containers and make it a single-node cluster"
             here.events.tell("expelled", message)
+            here.check_access()
             return
         for opponent in ledger.opponents(node):
             names = f"{here.cluster.display_name(opponent)} and {expulsion.name}"

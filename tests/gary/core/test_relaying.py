@@ -6,6 +6,7 @@ import json
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -80,9 +81,13 @@ def test_a_granted_operator_can_use_any_agent_and_the_relay_retains_no_data(
     assert gary(outside, "promises", name)
     gary(outside, "deploy", "-", "--dry-run", given=APPLICATION.replace("replicas: 1", "replicas: 2"))
     gary(outside, "scale", name, "web=2", "--detach")
-    assert followed(outside, "logs", name, "-f") in (f"web/{index} | " for index in (1, 2))
     assert outside.gary("release", f"{name}/web/1").returncode == 5
-    gary(outside, "grant", name, gary(outside, "key").strip(), "--revoke", "--json")
+    with started(outside, "logs", name, "-f") as (logs, line), started(outside, "events", name, "-f") as (events, _):
+        assert line[: line.index(CANARIES["line"])] in (f"web/{index} | " for index in (1, 2))
+        gary(outside, "grant", name, gary(outside, "key").strip(), "--revoke", "--json")
+        for follower in (logs, events):
+            assert "is no longer authorized" in follower.communicate(timeout=60)[1]
+            assert follower.returncode == 5
     assert outside.gary("status", name).returncode == 5
     shown = found(CANARIES, memory(member.pid))
     assert {"name", "command", "value", "label"} <= set(shown), "the search finds what is there"
@@ -92,16 +97,18 @@ def test_a_granted_operator_can_use_any_agent_and_the_relay_retains_no_data(
     assert found(CANARIES, outside.log.read_bytes()) == []
 
 
-def followed(agent: RealAgent, *words: str) -> str:
-    """Return the prefix of the first line that a command prints, then interrupt the command."""
+@contextmanager
+def started(agent: RealAgent, *words: str) -> Iterator[tuple[subprocess.Popen[str], str]]:
+    """Start a command that follows a stream, and yield its process and its first line."""
     command = [sys.executable, "-m", "gary", "--socket", str(agent.client.socket_path), *words]
     with subprocess.Popen(
-        command, cwd=REPOSITORY, env=agent.environment(), stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True
+        command, cwd=REPOSITORY, env=agent.environment(), stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
     ) as process:
         assert process.stdout is not None
-        line = process.stdout.readline()
-        process.terminate()
-    return line[: line.index(CANARIES["line"])]
+        try:
+            yield process, process.stdout.readline()
+        finally:
+            process.terminate()
 
 
 def test_the_operator_key_file_must_be_private(agents: tuple[RealAgent, RealAgent], tmp_path: Path) -> None:

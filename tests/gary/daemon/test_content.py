@@ -19,7 +19,7 @@ import pytest
 
 from gary.api.server import Api
 from gary.config import AgentConfig, ControlSocket, content_ports
-from gary.core.content.io_requests import Fetch, Find, IssueTicket, Keep, Presence, Pull
+from gary.core.content.io_requests import Fetch, Find, IssueTicket, Keep, Presence, Pull, RevokeTickets
 from gary.core.io_requests import IoFailure
 from gary.daemon.content import HostContent
 from gary.errors import CommandError
@@ -86,6 +86,16 @@ async def test_a_blob_is_uploaded_through_an_agent_fetched_and_kept_until_it_is_
         await first.answer(Keep({}))
         assert not list((tmp_path / "1/content").iterdir())
     assert not [record for record in caplog.records if record.levelname == "ERROR"]
+
+
+async def test_a_revoked_ticket_is_refused_by_the_worker_process(tmp_path: Path) -> None:
+    Host(tmp_path / "content").holding(DATA)
+    async with node(tmp_path) as first, node(tmp_path / "2") as second:
+        kept, revoked = await ticket_of(first), await first.answer(IssueTicket(APP, (BLOB,), owner="expelled"))
+        assert isinstance(revoked, Ticket)
+        await first.answer(RevokeTickets(APP, "expelled"))
+        assert "ticket is unknown" in str(await second.answer(Fetch(APP, BLOB, (Source("1", "127.0.0.1", revoked),))))
+        assert await second.answer(Fetch(APP, BLOB, (Source("1", "127.0.0.1", kept),))) is None
 
 
 async def test_a_tunnel_only_reaches_live_transfer_workers() -> None:

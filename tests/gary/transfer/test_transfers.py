@@ -201,6 +201,19 @@ def test_a_transfer_is_cancelled_when_its_deployment_is_removed(host: Hosts, poo
     assert not second.store.deployments()
 
 
+def test_revoking_tickets_ends_the_downloads_of_their_owner_only(host: Hosts, pool: ThreadPoolExecutor) -> None:
+    first, revoked, other = host(), host(), host()
+    kept = first.source(BLOB, owner="other")
+    with first.halfway(DATA):
+        fetch = pool.submit(revoked.fetch, BLOB, first.source(BLOB, owner="revoked"))
+        until(lambda: revoked.store.size_bytes(APP, BLOB.digest))
+        first.server.revoke(APP, "revoked")
+        with pytest.raises(TransferFailed):
+            fetch.result(20)
+    first.holding(DATA)
+    other.fetch(BLOB, kept)
+
+
 def test_a_ticket_is_only_valid_for_its_content(host: Hosts) -> None:
     first, second = host().holding(DATA), host()
     good = first.source(BLOB)

@@ -118,8 +118,8 @@ class Host:
         self.downloads = Downloads(self.partials, cast(Engine, self.engine), timeout_s)
         self.server = Server(self.downloads, "127.0.0.1", (0,))
 
-    def source(self, *contents: Content, deployment: str = APP, to_upload: bool = False) -> Source:
-        worker_request = Admit(deployment, contents, to_upload, credentials().certificate, credentials().key)
+    def source(self, *contents: Content, deployment: str = APP, to_upload: bool = False, owner: str = "") -> Source:
+        worker_request = Admit(deployment, contents, to_upload, credentials().certificate, credentials().key, owner)
         return Source(self.store.root.name, "127.0.0.1", self.server.admit(worker_request))
 
     def holding(self, *blobs: bytes) -> Host:

@@ -26,6 +26,7 @@ from gary.core.commands.images.tags import ImageRequest, ImageSources, ResolvedI
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.preconditions import check_not_expelled
 from gary.core.content.io_requests import Find, IssueTicket, Presence
+from gary.core.content.tickets import TicketOwner
 from gary.core.deployments.deployment import Deployment
 from gary.errors import CommandError, ErrorCode
 from gary.formats import PINS
@@ -78,7 +79,8 @@ class ResolveCommands:
         id, members = self._lookup.id_of(spec.name), self._engines.of(deployment)
         client_node = "" if command.operator else here.node
         occasion = LookupContext(id, members, client_node, is_dry_run, self._engines.ask, command.responder)
-        resolution = _Resolution(here, occasion, len(image_requests), client_images, blobs)
+        owner = TicketOwner(command.asker, command.operator)
+        resolution = _Resolution(here, occasion, owner, len(image_requests), client_images, blobs)
         for name, requests in image_requests.items():
             found = ImageSources(client_images.get(name), is_built=name in built, has_login=name in logins)
             ImageLookup(occasion, requests, found, logins.get(name), partial(resolution.on_resolved, name)).begin()
@@ -121,19 +123,21 @@ def _image_request(service: Service, hosts: tuple[Capabilities, ...], deployment
 class _Resolution:
     """Collects the results of all image lookups, determines what the client must upload, and sends the reply.
 
-    ``names`` is the number of lookups to wait for.
+    ``names`` is the number of lookups to wait for. ``owner`` gets the ticket for the upload.
     """
 
     def __init__(
         self,
         here: CommandedNode,
         occasion: LookupContext,
+        owner: TicketOwner,
         names: int,
         at_hand: Mapping[str, Pin],
         blobs: Sequence[Blob],
     ) -> None:
         self._node = here
         self._occasion = occasion
+        self._owner = owner
         self._unresolved = names
         self._client_images = at_hand
         self._services: dict[str, Json] = {}
@@ -180,8 +184,8 @@ class _Resolution:
             self._end({"uploads": [content_out(offer) for offer in lacking], "ticket": asdict(ticket)})
 
         if lacking:
-            self._node.questions.ask(
-                IssueTicket(self._occasion.deployment, lacking, to_upload=True), issued, self._fail
+            self._node.supply.tickets.issue(
+                IssueTicket(self._occasion.deployment, lacking, to_upload=True), self._owner, issued, self._fail
             )
         else:
             self._end({})

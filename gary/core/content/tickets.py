@@ -1,0 +1,64 @@
+"""Issue transfer tickets, and revoke them when the node or operator that asked for them loses access."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import replace
+from typing import NamedTuple
+
+from gary.core.content.io_requests import IssueTicket, RevokeTickets
+from gary.core.content.node_interface import ContentNode
+from gary.identity import DeploymentId, NodeId
+from gary.transfer.base import Ticket
+
+
+class TicketOwner(NamedTuple):
+    """A member ``node``, or an ``operator`` who asked through ``node``. Both are empty for this node's own socket."""
+
+    node: NodeId
+    operator: bytes
+
+    @property
+    def id(self) -> str:
+        return f"{self.node}/{self.operator.hex()}"
+
+
+class Tickets:
+    """Remembers who has received tickets for each deployment. Only the transfer worker knows when they expire."""
+
+    def __init__(self, here: ContentNode) -> None:
+        self._node = here
+        self._owners: dict[DeploymentId, set[TicketOwner]] = {}
+
+    def issue(
+        self, request: IssueTicket, owner: TicketOwner, issued: Callable[[Ticket], None], failed: Callable[[str], None]
+    ) -> None:
+        if owner.node:
+            self._owners.setdefault(request.deployment, set()).add(owner)
+        self._node.questions.ask(replace(request, owner=owner.id), issued, failed)
+
+    def check(self, deployments: Iterable[DeploymentId]) -> None:
+        """Revoke the tickets for ``deployments`` whose owners have lost access, which also ends their transfers."""
+        for id in deployments:
+            for owner in sorted(self._owners.get(id, ())):
+                if not self._has_access(id, owner):
+                    self._revoke(id, owner)
+
+    def _has_access(self, id: DeploymentId, owner: TicketOwner) -> bool:
+        here = self._node
+        deployment = here.deployments.get(id)
+        if deployment is None or here.is_expelled or owner.node in here.cluster.expelled:
+            return False
+        state = deployment.state
+        return owner.operator in state.operators if owner.operator else owner.node in state.holders
+
+    def _revoke(self, id: DeploymentId, owner: TicketOwner) -> None:
+        here = self._node
+        self._owners[id].remove(owner)
+        if not self._owners[id]:
+            del self._owners[id]
+        here.questions.ask(
+            RevokeTickets(id, owner.id),
+            lambda _: None,
+            lambda reason: here.events.tell("image", f"cannot revoke transfer tickets: {reason}"),
+        )
