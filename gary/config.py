@@ -198,7 +198,12 @@ def default_state_dir(environment: Mapping[str, str]) -> Path:
     if os.geteuid() == 0:
         return ROOT_STATE_DIR
     base = environment.get("XDG_STATE_HOME") or f"{environment.get('HOME', '~')}/.local/state"
-    return Path(base).expanduser() / "gary"
+    return expanded(base) / "gary"
+
+
+def expanded(path: str) -> Path:
+    """Expand a leading ``~`` as a shell does: it stays if there is no such user."""
+    return Path(os.path.expanduser(path))  # noqa: PTH111
 
 
 def default_socket(environment: Mapping[str, str]) -> Path:

@@ -12,3 +12,8 @@ def printable(text: str) -> str:
     if text.isprintable():
         return text
     return "".join(char if char.isprintable() else char.encode("unicode_escape").decode() for char in text)
+
+
+def is_utf8(text: str) -> bool:
+    """Whether ``text`` can be encoded. An argument, a variable or a path with other bytes contains surrogates."""
+    return text.isascii() or not any("\ud800" <= char <= "\udfff" for char in text)

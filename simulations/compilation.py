@@ -15,6 +15,8 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final, NoReturn
 
+from gary.cli.terminal import print_stderr
+
 PACKAGES: Final = ("crdt", "gary", "gossip", "simulations")
 MODULES: Final = tuple(
     f"{package}/{module}.py"
@@ -44,7 +46,7 @@ def compiled(cache: Path) -> Path:
     target = cache / f"compiled-{_digest(source)}"
     if target.exists():
         return target
-    print("compiling the simulator; this takes about a minute and is cached", file=sys.stderr)
+    print_stderr("compiling the simulator; this takes about a minute and is cached")
     building = cache / f"building-{os.getpid()}"
     try:
         building.mkdir(parents=True)

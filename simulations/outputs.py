@@ -6,11 +6,12 @@
 from __future__ import annotations
 
 import os
-import sys
 from argparse import ArgumentTypeError
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Final
+
+from gary.cli.terminal import print_stderr
 
 NO_PLOTS: Final = "plots need matplotlib; to install it, run in Gary's checkout: pip install '.[plots]'"
 
@@ -66,7 +67,7 @@ def write(what: str, path: Path, text: str) -> int:
     try:
         path.write_text(text, encoding="utf-8")
     except OSError as error:
-        print(f"cannot write {what} to {path}: {error.strerror}", file=sys.stderr)
+        print_stderr(f"cannot write {what} to {path}: {error.strerror}")
         return 2
-    print(f"{what}: {path}", file=sys.stderr)
+    print_stderr(f"{what}: {path}")
     return 0

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from gary import __version__
 from gary.identity import Slot
-from gary.spec import Mount, MountType, Partition, Service, Spec, to_json
+from gary.spec import Spec, to_json
 from gary.spec.external import external_files
 from simulations.build import build
 from simulations.checkers import Checkers, healed, safety
@@ -28,7 +28,7 @@ from simulations.checkers.membership import active_hosts, expelled
 from simulations.checkers.mounts import Mounts
 from simulations.content.image_builder import ImageBuilder, as_written
 from simulations.content.images import LOGIN
-from simulations.content.placeholders import FORMS, external, filled, with_files
+from simulations.content.placeholders import FORMS, external
 from simulations.fault_schedule import Schedule
 from simulations.faults.base import FaultContext
 from simulations.faults.operators import command_hosts
@@ -38,7 +38,8 @@ from simulations.observer import Observer
 from simulations.operator_commands import CommandLog
 from simulations.releases.agent import FirstAgent
 from simulations.result import Check, Finding, Result
-from simulations.scenarios.model import Deployments, Scenario
+from simulations.scenarios.deployment_specs import specs_of
+from simulations.scenarios.model import Scenario
 
 GLANCE_S = 0.1
 BACKUP_S = 60.0
@@ -64,7 +65,7 @@ class Run:
         self.cluster, self._hosts = build(scenario)
         self._rng = random.Random(f"happenings {scenario.seed}")
         self._joins = Joins(self.cluster, self._rng)
-        self._specs = [spec for group in scenario.deployments for spec in _specs(group)]
+        self._specs = [spec for group in scenario.deployments for spec in specs_of(group)]
         disk_log = DiskRecords()
         copy_tracker = DurableCopies(self.cluster, disk_log)
         builder = ImageBuilder(self.cluster, scenario.images)
@@ -182,7 +183,7 @@ class Run:
         for name in sorted({file.external for spec in self._specs for file in external_files(spec)}):
             self._deploy(external(name))
         for deployments in self.scenario.deployments:
-            for spec in _specs(deployments):
+            for spec in specs_of(deployments):
                 at_s = deployments.at_s + self._rng.uniform(0.0, deployments.within_s)
                 after(max(at_s, SECRETS_KNOWN_S) if external_files(spec) else at_s, self._deploy, spec)
         self._back_up()
@@ -337,34 +338,6 @@ class Run:
         able = [host for host in command_hosts(self.cluster) if host.node not in out]
         if able:
             self.orders.give(self._rng.choice(able), "deploy", spec.name, {"spec": to_json(spec)})
-
-
-def _specs(group: Deployments) -> list[Spec]:
-    names = [group.title] if group.count == 1 else [f"{group.title}-{number}" for number in range(1, group.count + 1)]
-    if group.compose is not None:
-        return [replace(group.compose, name=name) for name in names]
-    services = _with_data(group) if group.volume else (Service("web", image=group.image, replicas=group.replicas),)
-    if group.files:
-        services = tuple(map(with_files, services))
-    return [filled(Spec(name, _connected(services, group))) for name in names]
-
-
-def _with_data(group: Deployments) -> tuple[Service, ...]:
-    """Return a service that writes to the group's volume and, if it has ``readers``, one that mounts it read-only."""
-    mount = Mount(MountType.BIND if group.volume.startswith("/") else MountType.VOLUME, group.volume, "/data")
-    if group.volume.startswith("./"):
-        beside = group.volume.removeprefix("./")
-        mount = Mount(MountType.BIND, f"/srv/{group.title}/{beside}", "/data", beside=beside)
-    writer = Service("web", image=group.image, replicas=group.replicas, mounts=(mount,), partition=Partition.HOLD)
-    reads = (replace(mount, read_only=True),)
-    return writer, *([Service("reader", image=group.image, replicas=group.readers, mounts=reads)] * bool(group.readers))
-
-
-def _connected(services: tuple[Service, ...], group: Deployments) -> tuple[Service, ...]:
-    """Attach ``services`` to all of the deployment's networks, and add one extra service to each network."""
-    networks = tuple(f"net-{number}" for number in range(1, group.networks + 1))
-    single = (Service(f"only-{network}", image=group.image, networks=(network,)) for network in networks)
-    return *(replace(service, networks=networks) for service in services), *single
 
 
 def _canaries(specs: list[Spec]) -> list[bytes]:

@@ -9,8 +9,17 @@ from contextlib import AbstractContextManager, nullcontext
 from typing import Any, Final, TypeVar
 
 from joblib import Parallel, delayed, parallel_config
-from rich.console import Console
-from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn, TimeRemainingColumn
+from rich.progress import (
+    BarColumn,
+    MofNCompleteColumn,
+    Progress,
+    ProgressColumn,
+    TextColumn,
+    TimeElapsedColumn,
+    TimeRemainingColumn,
+)
+
+from gary.cli.terminal import stderr_console
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -23,6 +32,13 @@ OBJECTS_PER_COLLECTION: Final = 1_000_000
 def reduce_garbage_collection() -> None:
     """Make Python's garbage collector run rarely, and almost never on long-lived objects."""
     gc.set_threshold(OBJECTS_PER_COLLECTION, 10, 1000)
+
+
+def progress_display(*columns: ProgressColumn, transient: bool = False) -> Progress:
+    """Return a progress bar for stderr, with ``columns`` before the times. A ``transient`` one is erased at the end."""
+    description = TextColumn("{task.description}", markup=False)
+    times = TimeElapsedColumn(), TextColumn("left"), TimeRemainingColumn()
+    return Progress(description, BarColumn(), *columns, *times, console=stderr_console(), transient=transient)
 
 
 class DaskMissing(Exception):
@@ -40,26 +56,17 @@ def run_all(
     backend: str = "loky",
     scheduler: str = "",
     done: Callable[[T, R], None] = lambda trial, result: None,
-    console: Console | None = None,
 ) -> list[R]:
     """Call ``run`` for each trial in ``workers`` processes (0: one per core), and return the results in order.
 
     ``run`` must be a module-level function, and trials and results must be picklable. ``done`` is called as soon as
     each result arrives. ``backend`` is one of ``BACKENDS``; "dask" uses the Dask cluster at the address ``scheduler``,
-    or else local processes. Progress is shown on ``console`` (default: stderr). Raises ``DaskMissing``.
+    or else local processes. Progress is shown on stderr. Raises ``DaskMissing``.
     """
     results: dict[int, R] = {}
-    columns = (
-        TextColumn("{task.description}"),
-        BarColumn(),
-        MofNCompleteColumn(),
-        TimeElapsedColumn(),
-        TextColumn("left"),
-        TimeRemainingColumn(),
-    )
     with (
         _cluster(workers, scheduler) if backend == "dask" else nullcontext(),
-        Progress(*columns, console=console or Console(stderr=True)) as progress,
+        progress_display(MofNCompleteColumn()) as progress,
         parallel_config(backend=backend, n_jobs=workers or -1),
     ):
         bar = progress.add_task("trials", total=len(trials))

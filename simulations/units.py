@@ -10,6 +10,8 @@ import re
 from decimal import Decimal
 from typing import Annotated, Final, TypeAlias
 
+from gary.printable import is_utf8
+
 _DURATIONS: Final = {"us": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0, "d": 86400.0}
 _SIZES: Final = {"B": 1, "KB": 1000, "MB": 1000**2, "GB": 1000**3, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30}
 _RATES: Final = {"kbit/s": 125.0, "Mbit/s": 125e3, "Gbit/s": 125e6, "KB/s": 1e3, "MB/s": 1e6, "GB/s": 1e9}
@@ -70,6 +72,8 @@ def number(given: object) -> float:
 def string(given: object) -> str:
     if not isinstance(given, str):
         raise ValueError(f"{given!r} is not a string")
+    if not is_utf8(given):
+        raise ValueError(f"{given!r} is not valid UTF-8")
     return given
 
 

@@ -20,11 +20,12 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from urllib.parse import quote, urlencode
 
 from gary.api.routes import ROUTES
-from gary.cli.exit_codes import AgentUnreachable
+from gary.cli.exit_codes import AgentUnreachable, BadInput
 from gary.cli.key_file import load_key
 from gary.config import SHARED_SOCKET, SOCKET_NAME
 from gary.core.client.operator import Operator
 from gary.errors import CommandError, ErrorCode, error_in
+from gary.printable import is_utf8
 from gary.shell_commands import shell_command
 
 if TYPE_CHECKING:
@@ -44,7 +45,7 @@ class Client:
     """A client that sends commands to the local agent at ``socket_path``, and through it to other nodes.
 
     Commands for other nodes are signed with the operator key in ``key_file``. ``response_timeout_s`` overrides the
-    default timeout. Every method may raise ``CommandError``, ``AgentUnreachable`` or ``UnusableKey``.
+    default timeout. Every method may raise ``CommandError``, ``AgentUnreachable``, ``UnusableKey`` or ``BadInput``.
     """
 
     def __init__(self, socket_path: Path, key_file: Path, response_timeout_s: float | None = None) -> None:
@@ -64,14 +65,17 @@ class Client:
 
         An operation on a deployment is routed to a node that stores the deployment.
         """
+        _check_utf8(arguments)
         return (dict(item) for item in self._operator.command(operation, arguments))
 
     def deploy(self, arguments: Mapping[str, Any], artifacts: LocalArtifacts) -> Answer:
         """Resolve images, upload images and files if necessary, deploy the application, and return the response."""
+        _check_utf8(arguments)
         return self._operator.deploy(arguments, artifacts)
 
     def credential(self, app: str) -> str:
         """Return the credential that another operator passes to ``gary grant`` to give this user access to ``app``."""
+        _check_utf8(app)
         return self._operator.credential(app)
 
     def _request_local(self, operation: str, arguments: Mapping[str, Any]) -> Iterator[Answer]:
@@ -124,6 +128,19 @@ def brief_status(agent: Client, app: str) -> Answer:
         if error.code is not ErrorCode.BAD_REQUEST:
             raise
     return agent.call("status", app=app)  # Agents of Gary 0.1 do not support ``brief``.
+
+
+def _check_utf8(value: object, place: str = "") -> None:
+    """Raise ``BadInput`` if ``value`` has text that cannot be sent. The error omits the text, which may be secret."""
+    if isinstance(value, str) and not is_utf8(value):
+        raise BadInput(f"invalid {place or 'argument'}: expected UTF-8 text")
+    if isinstance(value, Mapping):
+        for key, item in value.items():
+            _check_utf8(key, place)
+            _check_utf8(item, f"{place}.{key}" if place else key)
+    elif isinstance(value, list | tuple):
+        for item in value:
+            _check_utf8(item, place)
 
 
 def _parallel_map(function: Callable[[T], R], values: Sequence[T]) -> Iterable[R]:

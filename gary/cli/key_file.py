@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from gary.config import expanded
 from gary.errors import GaryError
 from gary.shell_commands import shell_command
 from gary.text_files import TextFileError, read_text
@@ -27,9 +28,9 @@ class UnusableKey(GaryError):
 def default_key_file(environment: Mapping[str, str]) -> Path:
     """Return ``$GARY_OPERATOR_KEY``, or else ``gary/operator.key`` in the user's XDG configuration directory."""
     if given := environment.get(VARIABLE):
-        return Path(given).expanduser()
+        return expanded(given)
     base = environment.get("XDG_CONFIG_HOME") or f"{environment.get('HOME', '~')}/.config"
-    return Path(base).expanduser() / "gary" / FILE_NAME
+    return expanded(base) / "gary" / FILE_NAME
 
 
 def load_key(file: Path) -> KeyPair:

@@ -13,7 +13,6 @@ import logging
 import os
 import random
 import signal
-import sys
 import time
 from collections import Counter, defaultdict
 from collections.abc import AsyncGenerator, Callable, Collection, Mapping, Sequence
@@ -58,7 +57,7 @@ from gary.daemon.host_access import StartGuard, has_gpus, policy_of
 from gary.daemon.input_queue import InputQueue
 from gary.daemon.io_handler import IoHandler
 from gary.daemon.listings import Listings
-from gary.daemon.log_format import configure_logging
+from gary.daemon.log_format import configure_logging, print_startup_error
 from gary.daemon.mounts import Files, FilesRequest
 from gary.daemon.start_limiter import StartLimiter
 from gary.errors import GaryError, StorageFailed, error_in
@@ -600,13 +599,13 @@ def run(config: AgentConfig) -> int:
     try:
         lock = _lock(config.state_dir)
     except OSError as error:
-        sys.stderr.write(f"error: cannot use state directory {config.state_dir}: {error}\n")
-        sys.stderr.write("hint: each agent needs its own writable state directory; set one with --state-dir\n")
+        hint = "each agent needs its own writable state directory; set one with --state-dir"
+        print_startup_error(f"cannot use state directory {config.state_dir}: {error}", hint)
         return 1
     try:
         return asyncio.run(_serve(config))
     except (GaryError, GossipError, NetworkFailed, RuntimeFailure) as error:
-        sys.stderr.write(f"error: {error}\n")
+        print_startup_error(str(error))
         return 1
     finally:
         lock.close()

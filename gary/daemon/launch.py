@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from gary.config import decode
+from gary.daemon.log_format import print_startup_error
 from gary.errors import ConfigError
 
 
@@ -21,7 +22,7 @@ def main() -> int:
     try:
         config = decode("".join(sys.argv[1:2]))
     except ConfigError as error:
-        sys.stderr.write(f"error: {error}\nhint: do not run this module directly; start the agent with 'gary agent'\n")
+        print_startup_error(str(error), "do not run this module directly; start the agent with 'gary agent'")
         return 2
     load()
     from gary.daemon.daemon import run

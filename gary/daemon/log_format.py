@@ -12,6 +12,8 @@ import sys
 from datetime import UTC, datetime
 from typing import TextIO
 
+from gary.printable import printable
+
 _STANDARD = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
 
 
@@ -20,10 +22,11 @@ class TextFormatter(logging.Formatter):
 
     def format(self, record: logging.LogRecord) -> str:
         at = datetime.fromtimestamp(record.created).strftime("%Y-%m-%d %H:%M:%S.%f")[:-3]
-        pairs = "".join(f"  {key}={_printable(str(value))}" for key, value in _fields(record).items())
-        line = f"{at} {record.levelname.lower():<8} {record.name}: {_printable(record.getMessage())}{pairs}"
+        pairs = "".join(f"  {key}={printable(str(value))}" for key, value in _fields(record).items())
+        line = f"{at} {record.levelname.lower():<8} {record.name}: {printable(record.getMessage())}{pairs}"
         if record.exc_info:
-            line += "\n" + self.formatException(record.exc_info)
+            # Indented, so that a newline in an exception's message cannot start a forged record.
+            line += "".join(f"\n  {printable(part)}" for part in self.formatException(record.exc_info).split("\n"))
         return line
 
 
@@ -62,11 +65,10 @@ def configure_logging(log_format: str, log_level: str, stream: TextIO | None = N
     logging.getLogger("aiohttp.access").setLevel(logging.WARNING)
 
 
+def print_startup_error(error: str, hint: str = "") -> None:
+    """Print why the agent cannot run on standard error, as plain text in either log format."""
+    sys.stderr.write(f"error: {printable(error)}\n" + (f"hint: {printable(hint)}\n" if hint else ""))
+
+
 def _fields(record: logging.LogRecord) -> dict[str, object]:
     return {key: value for key, value in vars(record).items() if key not in _STANDARD}
-
-
-def _printable(text: str) -> str:
-    if text.isprintable():
-        return text
-    return "".join(char if char.isprintable() else char.encode("unicode_escape").decode() for char in text)

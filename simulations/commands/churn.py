@@ -6,8 +6,8 @@ Exits with 1 if traffic exceeds its limits, a live member is declared dead, or t
 from __future__ import annotations
 
 import argparse
-import sys
 
+from gary.cli.terminal import print_document, print_stderr
 from simulations import churn
 from simulations.trials import reduce_garbage_collection
 
@@ -31,14 +31,14 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def run(options: argparse.Namespace) -> int:
     """Run the churn experiment. Return 1 if a limit is exceeded, or 2 if the options are unusable."""
     if options.agents * options.replaced * options.duration < 120:
-        print("fewer than two agents would be replaced; increase --agents, --replaced or --duration", file=sys.stderr)
+        print_stderr("fewer than two agents would be replaced; increase --agents, --replaced or --duration")
         return 2
     reduce_garbage_collection()
     result = churn.churn(
         options.agents, options.seed, duration_s=options.duration, replaced_per_minute=options.replaced
     )
-    print(churn.table(result), end="")
+    print_document(churn.table(result))
     problems = churn.problems(result)
     for problem in problems:
-        print(f"check failed: {problem}", file=sys.stderr)
+        print_stderr(f"check failed: {problem}")
     return 1 if problems else 0

@@ -6,8 +6,8 @@ Exits with 1 if any of them grows too fast. The default sizes take several minut
 from __future__ import annotations
 
 import argparse
-import sys
 
+from gary.cli.terminal import print_document, print_stderr
 from simulations import growth, outputs
 from simulations.trials import reduce_garbage_collection
 
@@ -25,20 +25,18 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def run(options: argparse.Namespace) -> int:
     """Run the growth experiment. Return 1 if idle traffic, detection time or memory grows too fast."""
     if min(options.agents) < growth.AGENTS_MIN:
-        print(
-            f"--agents must be at least {growth.AGENTS_MIN}, because the experiment kills some of them", file=sys.stderr
-        )
+        print_stderr(f"--agents must be at least {growth.AGENTS_MIN}, because the experiment kills some of them")
         return 2
     reduce_garbage_collection()
     rows = []
     for agents in options.agents:
-        print(f"measuring {agents} agents", file=sys.stderr)
+        print_stderr(f"measuring {agents} agents")
         rows.append(growth.grow(agents, options.seed))
-    print(growth.table(rows), end="")
+    print_document(growth.table(rows))
     if options.plots:
         for name, svg in growth.plots(rows).items():
             (options.plots / name).write_text(svg, encoding="utf-8")
     problems = growth.problems(rows)
     for problem in problems:
-        print(f"check failed: {problem}", file=sys.stderr)
+        print_stderr(f"check failed: {problem}")
     return 1 if problems else 0

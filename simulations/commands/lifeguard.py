@@ -8,8 +8,9 @@ from __future__ import annotations
 import argparse
 from pathlib import Path
 
-from rich.console import Console
+from rich.text import Text
 
+from gary.cli.terminal import print_document, print_stderr, show
 from simulations import lifeguard, outputs
 from simulations.lifeguard_report import from_json, plots, tables, to_json, verdicts
 from simulations.trials import run_all
@@ -34,7 +35,14 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def run(options: argparse.Namespace) -> int:
     """Run or load the Lifeguard experiment and print it. Return 1 if the results contradict the paper."""
     if options.results:
-        results = from_json(options.results.read_text(encoding="utf-8"))
+        try:
+            results = from_json(options.results.read_text(encoding="utf-8"))
+        except OSError as error:
+            print_stderr(f"cannot read {options.results}: {error.strerror}")
+            return 2
+        except (ValueError, LookupError, TypeError, AttributeError):
+            print_stderr(f"invalid results in {options.results}: expected the output of --json")
+            return 2
     else:
         trials = lifeguard.GRIDS[options.grid].trials()
         results = list(zip(trials, run_all(lifeguard.run, trials, workers=options.workers), strict=True))
@@ -42,11 +50,11 @@ def run(options: argparse.Namespace) -> int:
         for name, svg in plots(results).items():
             (options.plots / name).write_text(svg, encoding="utf-8")
     if options.json:
-        print(to_json(results), end="")
+        print_document(to_json(results))
         return 0
-    console = Console()
-    console.print(*tables(results))
+    show(*tables(results))
     found = verdicts(results)
     for verdict in found:
-        console.print(f"{'holds' if verdict.holds else '[red]fails[/red]'}  {verdict.claim}: {verdict.found}")
+        outcome = Text("holds") if verdict.holds else Text("fails", "red")
+        show(Text.assemble(outcome, f"  {verdict.claim}: {verdict.found}"))
     return 0 if all(verdict.holds for verdict in found) else 1

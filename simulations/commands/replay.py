@@ -9,21 +9,19 @@ The replay is verified against the recording. Without --node, prints one line pe
 from __future__ import annotations
 
 import argparse
-import json
 import math
-import sys
 from pathlib import Path
 
-from rich.console import Console
-from rich.progress import Progress
+from rich.progress import TaskProgressColumn
 
 from gary import __version__
-from simulations.commands.run import duration_s
+from gary.cli.terminal import print_json, print_stderr, show
+from simulations.commands.run_scenario import duration_s
 from simulations.inspection import full_state, overview
 from simulations.run import Run
 from simulations.scenarios.reader import ScenarioError
 from simulations.trace import TraceError, decode
-from simulations.trials import reduce_garbage_collection
+from simulations.trials import progress_display, reduce_garbage_collection
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -46,32 +44,35 @@ def run(options: argparse.Namespace) -> int:
     try:
         head, marks = decode(options.trace.read_text(encoding="utf-8", errors="replace"), __version__)
         scenario = head.scenario()
-    except (TraceError, ScenarioError) as error:
-        print(f"{options.trace}: {error}", file=sys.stderr)
+    except TraceError as error:
+        print_stderr(f"{options.trace}: {error}")
+        return 2
+    except ScenarioError as error:
+        print_stderr(*(f"{options.trace}: {line}" for line in error.lines()))
         return 2
     except OSError as error:
-        print(f"cannot read {options.trace}: {error.strerror}", file=sys.stderr)
+        print_stderr(f"cannot read {options.trace}: {error.strerror}")
         return 2
     reduce_garbage_collection()
     recorded = {mark.at_s: mark.trace for mark in marks}
     playing = Run(scenario, until_s=options.until_s)
-    with Progress(console=Console(stderr=True), transient=True) as progress:
+    with progress_display(TaskProgressColumn(), transient=True) as progress:
         bar = progress.add_task(scenario.name, total=min(options.until_s, scenario.for_s))
         for at_s in playing.steps():
             progress.update(bar, completed=at_s)
             if recorded.get(at_s, playing.cluster.trace) != playing.cluster.trace:
-                print(f"the replay differs from the recorded run at {at_s:.1f} s", file=sys.stderr)
+                print_stderr(f"the replay differs from the recorded run at {at_s:.1f} s")
                 return 1
     if options.node is None:
         if options.json:
             for each in playing.cluster.hosts:
-                print(json.dumps(full_state(playing.cluster, each)))
+                print_json(full_state(playing.cluster, each))
         else:
-            Console().print(overview(playing.cluster))
+            show(overview(playing.cluster))
         return 0
     host = next((host for host in playing.cluster.hosts if host.name == options.node), None)
     if host is None:
-        print(f"unknown host {options.node!r}: expected n0 to n{len(playing.cluster.hosts) - 1}", file=sys.stderr)
+        print_stderr(f"unknown host {options.node!r}: expected n0 to n{len(playing.cluster.hosts) - 1}")
         return 2
-    print(json.dumps(full_state(playing.cluster, host), indent=1))
+    print_json(full_state(playing.cluster, host), indent=1)
     return 0

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import argparse
-import json
 
-from rich.console import Console
 from rich.table import Table
 
+from gary.cli.terminal import print_document, print_json, show
 from simulations import units
 from simulations.scenarios.library import find, names
 
@@ -23,18 +22,16 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def run(options: argparse.Namespace) -> int:
     """Print the list of scenarios, or the file of the named one, and return 0."""
     if options.name:
-        print(find(options.name).text, end="")
+        print_document(find(options.name).text)
         return 0
     scenarios = {name: find(name).read() for name in names()}
     if options.json:
-        print(
-            json.dumps(
-                [{"scenario": n, "hosts": s.nodes, "for_s": s.for_s, "about": s.about} for n, s in scenarios.items()]
-            )
+        print_json(
+            [{"scenario": n, "hosts": s.nodes, "for_s": s.for_s, "about": s.about} for n, s in scenarios.items()]
         )
         return 0
     table = Table("scenario", "hosts", "time", "description")
     for name, scenario in scenarios.items():
         table.add_row(name, str(scenario.nodes), units.format_duration(scenario.for_s), scenario.about)
-    Console().print(table)
+    show(table)
     return 0

@@ -12,13 +12,13 @@ from __future__ import annotations
 import argparse
 import itertools
 import random
-import sys
 import time
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
+from gary.cli.terminal import print_stderr, print_stdout
 from simulations import units
-from simulations.commands.run import PLAIN, replay_command
+from simulations.commands.run_scenario import PLAIN, replay_command
 from simulations.releases.archive import releases
 from simulations.result import Result
 from simulations.run import Run
@@ -54,7 +54,7 @@ def run(options: argparse.Namespace) -> int:
     try:
         for_s, fresh_s = units.duration_s(options.for_), units.duration_s(options.fresh)
     except ValueError as error:
-        print(error, file=sys.stderr)
+        print_stderr(str(error))
         return 2
 
     def played(seeds: Sequence[int]) -> bool:
@@ -64,11 +64,11 @@ def run(options: argparse.Namespace) -> int:
         trials = [bad_day(seed) if seed % 2 else replace(usual, seed=seed) for seed in seeds]
         results = run_all(play, trials, workers=options.workers)
         bad = [result for result in results if not result.passed]
-        print(f"seeds {seeds[0]} to {seeds[-1]}: {len(bad) or 'none'} of {len(seeds)} failed", flush=True)
+        print_stdout(f"seeds {seeds[0]} to {seeds[-1]}: {len(bad) or 'none'} of {len(seeds)} failed")
         for result in bad:
             for finding in result.findings[:5]:
-                print(f"  at {finding.at_s:.1f} s, {finding.check}: {finding.said}")
-            print(f"  replay: {result.replay}", flush=True)
+                print_stdout(f"  at {finding.at_s:.1f} s, {finding.check}: {finding.said}")
+            print_stdout(f"  replay: {result.replay}")
         return not bad
 
     passed = played(range(1, options.fixed + 1))

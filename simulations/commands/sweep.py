@@ -12,14 +12,14 @@ from __future__ import annotations
 import argparse
 import hashlib
 import itertools
-import sys
 from dataclasses import dataclass, replace
 from pathlib import Path
 
 from gary import __version__
+from gary.cli.terminal import print_document, print_stderr, show
 from simulations import outputs
-from simulations.commands.run import PLAIN, add_changes, changes_in, memory_error, replay_command, setting
-from simulations.report.text import merged_summary, show
+from simulations.commands.run_scenario import PLAIN, add_changes, changes_in, memory_error, replay_command, setting
+from simulations.report.text import merged_summary
 from simulations.result import from_json
 from simulations.run import Run
 from simulations.scenarios.library import find
@@ -78,14 +78,14 @@ def run(options: argparse.Namespace) -> int:
         trials = _trials(options)
         impossible = next((message for trial in trials if (message := memory_error(trial.scenario))), "")
     except ScenarioError as error:
-        print(error, file=sys.stderr)
+        print_stderr(*error.lines())
         return 2
     if impossible:
-        print(impossible, file=sys.stderr)
+        print_stderr(impossible)
         return 2
     missing = [trial for trial in trials if not trial.file.exists()]
     if len(missing) < len(trials):
-        print(f"skipping {len(trials) - len(missing)} of {len(trials)} runs that already have results", file=sys.stderr)
+        print_stderr(f"skipping {len(trials) - len(missing)} of {len(trials)} runs that already have results")
     interrupted = False
     try:
         run_all(
@@ -97,20 +97,20 @@ def run(options: argparse.Namespace) -> int:
             done=lambda trial, text: keep(trial.file, text),
         )
     except DaskMissing as error:
-        print(error, file=sys.stderr)
+        print_stderr(str(error))
         return 2
     except KeyboardInterrupt:
         interrupted = True
-        print(f"interrupted; run the same command to resume from the results in {options.into}", file=sys.stderr)
+        print_stderr(f"interrupted; run the same command to resume from the results in {options.into}")
     results = [from_json(trial.file.read_text(encoding="utf-8")) for trial in trials if trial.file.exists()]
     if options.json:
         for result in results:
-            print(result.to_json(indent=None))
+            print_document(result.to_json(indent=None))
     else:
         show(merged_summary(results))
     status = 130 if interrupted else 0 if all(result.passed for result in results) else 1
     if not outputs.can_draw():
-        print(f"skipping the HTML report: {outputs.NO_PLOTS}", file=sys.stderr)
+        print_stderr(f"skipping the HTML report: {outputs.NO_PLOTS}")
         return status
     # Needs the optional matplotlib.
     from simulations.report.merged import merged_page

@@ -7,8 +7,8 @@ effect.
 from __future__ import annotations
 
 import argparse
-import sys
 
+from gary.cli.terminal import print_document, print_stderr
 from simulations import outputs, tradeoff
 from simulations.trials import run_all
 
@@ -24,11 +24,11 @@ def run(options: argparse.Namespace) -> int:
     """Run the trade-off experiment. Return 1 if a setting has the opposite of its expected effect."""
     tried = [(*configuration, options.seed) for configuration in tradeoff.configurations()]
     points = run_all(tradeoff.measured, tried, workers=options.workers)
-    print(tradeoff.table(points), end="")
+    print_document(tradeoff.table(points))
     if options.plots:
         for name, drawing in tradeoff.drawn(points).items():
             (options.plots / name).write_text(drawing, encoding="utf-8")
     problems = tradeoff.problems(points)
     for problem in problems:
-        print(f"check failed: {problem}", file=sys.stderr)
+        print_stderr(f"check failed: {problem}")
     return 1 if problems else 0

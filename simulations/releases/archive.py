@@ -20,6 +20,8 @@ from importlib.resources import files
 from pathlib import Path
 from typing import Final
 
+from gary.cli.terminal import print_stdout
+
 PACKAGES: Final = ("crdt", "gary", "gossip")
 ROOTS: Final = ("gary.core.agent", "gary.agent")
 """The modules that the simulator loads from a release, in their past and present locations. Their imports follow."""
@@ -106,7 +108,7 @@ def main() -> None:
     (version,) = re.findall(r'^__version__ = "([0-9.]+)"$', sources["gary/__init__.py"], re.MULTILINE)
     file = Path(__file__).with_name(f"{version}{SUFFIX}")
     file.write_bytes(lzma.compress(archive, preset=9 | lzma.PRESET_EXTREME))
-    print(f"{file}: {len(sources)} modules, {file.stat().st_size} bytes")
+    print_stdout(f"{file}: {len(sources)} modules, {file.stat().st_size} bytes")
 
 
 if __name__ == "__main__":

@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from rich.console import Console, Group, RenderableType
-from rich.markup import escape
+from rich.console import Group, RenderableType
 from rich.table import Column, Table
 from rich.text import Text
 
@@ -15,12 +14,6 @@ from simulations.result import Result
 
 FINDINGS_MAX: Final = 20
 RUNS_MAX: Final = 30
-
-
-def show(renderable: RenderableType) -> None:
-    """Print a report to stdout."""
-    # Do not crop: unwrapped lines, such as the replay command, may be wider than the terminal.
-    Console().print(renderable, crop=False)
 
 
 def summary(result: Result) -> RenderableType:
@@ -34,7 +27,7 @@ def summary(result: Result) -> RenderableType:
     if result.findings:
         wrong = Table("at", "check", "finding", box=None, padding=(0, 2, 0, 0), pad_edge=False)
         for finding in result.findings[:FINDINGS_MAX]:
-            wrong.add_row(f"{finding.at_s:.1f} s", finding.check, escape(finding.said))
+            wrong.add_row(f"{finding.at_s:.1f} s", finding.check, finding.said)
         parts.append(wrong)
         if len(result.findings) > FINDINGS_MAX:
             parts.append(Text(f"and {len(result.findings) - FINDINGS_MAX} more (use --json to see all)"))

@@ -12,8 +12,8 @@ from types import UnionType
 from typing import Annotated, Any, Final, TypeVar, Union, get_args, get_origin, get_type_hints
 
 from gary.compose import ComposeErrors
-from gary.spec import Origin, Spec
-from gary.spec.limits import NETWORKS_MAX, REPLICAS_MAX
+from gary.spec import Origin, Spec, SpecError, to_json
+from gary.spec.limits import NAME, NAME_RULE, NETWORKS_MAX, REPLICAS_MAX
 from gary.spec.platforms import platform
 from gary.text_files import TextFileError
 from gary.toml_files import parse_toml
@@ -26,7 +26,8 @@ from simulations.faults.images import TagMoved
 from simulations.releases.archive import releases
 from simulations.scenarios import toml_lines
 from simulations.scenarios.compose_outline import parse_outline
-from simulations.scenarios.model import Hosts, PlannedFault, Scenario
+from simulations.scenarios.deployment_specs import specs_of
+from simulations.scenarios.model import Deployments, Hosts, PlannedFault, Scenario
 
 T = TypeVar("T")
 SIZE_CHARACTERS_MAX: Final = 1_000_000
@@ -238,6 +239,7 @@ class _Reader:
             if deployments.title in apps:
                 self.add_problem(("deployments", number, "name"), f"duplicate deployment name {deployments.title!r}")
             apps[deployments.title] = deployments.count
+            self._deployable(deployments, ("deployments", number))
         for number, planned in _valid_items(scenario.faults):
             path = ("faults", number)
             self._known("zone", planned.where.zone, zones, (*path, "where", "zone"))
@@ -261,6 +263,17 @@ class _Reader:
                 )
 
     # Helpers
+
+    def _deployable(self, group: Deployments, path: toml_lines.Path) -> None:
+        """Check the names, image and volume of a group of deployments, as an agent would."""
+        title = group.title if group.count == 1 else f"{group.title}-{group.count}"
+        if not NAME.fullmatch(title):
+            self.add_problem((*path, "name"), f"invalid deployment name {title!r}: expected {NAME_RULE}")
+            return
+        try:
+            to_json(*specs_of(replace(group, count=1)))
+        except SpecError as error:
+            self.add_problem(path, f"invalid deployment: {error}")
 
     def _images(self, scenario: Scenario) -> set[str]:
         """Validate the scenario's image declarations, and return their names."""

@@ -14,9 +14,10 @@ import pytest
 from rich.console import Console
 
 from gary import __version__
+from gary.cli.terminal import show
 from simulations import outputs, plots
 from simulations.commands import COMMANDS, run
-from simulations.commands.run import memory_error
+from simulations.commands.run_scenario import memory_error
 from simulations.estimate import memory_bytes
 from simulations.faults.disks import DiskFull
 from simulations.faults.hosts import PowerLoss
@@ -24,7 +25,7 @@ from simulations.faults.operators import Expel, Remove, Scale
 from simulations.report.figures import failures_first, rows
 from simulations.report.merged import merged_page
 from simulations.report.page import LINES_MAX, page
-from simulations.report.text import merged_summary, show, summary
+from simulations.report.text import merged_summary, summary
 from simulations.result import Finding, Promise, Recovery, Result, Sample, TimelineEvent, from_json
 from simulations.run import Run
 from simulations.scenarios.library import Overrides, find

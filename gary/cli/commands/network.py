@@ -6,9 +6,10 @@ from typing import Annotated
 
 import typer
 
-from gary.cli.exit_codes import reports_errors
+from gary.cli.exit_codes import BadInput, reports_errors
 from gary.cli.options import AsJson, client, example
-from gary.cli.terminal import print_json, print_stdout, progress_message, show
+from gary.cli.terminal import print_json, print_stderr, print_stdout, progress_message, show
+from gary.identity import normalized_name
 
 Name = Annotated[str, typer.Argument(metavar="NETWORK", help="Name of the network.")]
 
@@ -43,6 +44,7 @@ def create(
     """
     from gary.spec import shared_network, to_json
 
+    name = _normalized(name)
     with progress_message(f"creating network {name}"):
         answer = client(context).call("deploy", spec=to_json(shared_network(name, is_internal=internal)))
     if as_json:
@@ -69,7 +71,7 @@ def ls(context: typer.Context, as_json: AsJson = False) -> None:
 @reports_errors
 def rm(context: typer.Context, name: Name, as_json: AsJson = False) -> None:
     """Remove a network that no application uses."""
-    agent = client(context)
+    agent, name = client(context), _normalized(name)
     agent.call("network", app=name)  # This fails if the name belongs to an application.
     with progress_message(f"removing network {name}"):
         answer = agent.call("remove", app=name)
@@ -77,3 +79,16 @@ def rm(context: typer.Context, name: Name, as_json: AsJson = False) -> None:
         print_json(answer)
     else:
         print_stdout(f"removed network {name}")
+
+
+def _normalized(written: str) -> str:
+    """Return the name that a Compose file would give the network. Raises ``BadInput`` if there is none."""
+    from gary.compose.names import WRITTEN_NAME_RULE
+    from gary.spec.limits import NAME
+
+    name = normalized_name(written)
+    if not NAME.fullmatch(name):
+        raise BadInput(f"invalid network name {written[:64]!r}: expected {WRITTEN_NAME_RULE}")
+    if name != written:
+        print_stderr(f"note: Gary normalizes the name of this shared network to {name}")
+    return name

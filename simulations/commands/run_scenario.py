@@ -11,25 +11,24 @@ run cannot start, and with 130 after Ctrl-C, which prints the report so far.
 from __future__ import annotations
 
 import argparse
-import shlex
-import sys
 import time
 from collections.abc import Callable
 
-from rich.console import Console
-from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn, TimeRemainingColumn
+from rich.progress import TextColumn
 
 from gary import __version__
+from gary.cli.terminal import print_document, print_stderr, show
+from gary.shell_commands import shell_command
 from simulations import outputs, units
 from simulations.estimate import available_bytes, memory_bytes
-from simulations.report.text import show, summary
+from simulations.report.text import summary
 from simulations.result import Result
 from simulations.run import REST_S, Run
 from simulations.scenarios.library import Overrides, Source, find
 from simulations.scenarios.model import Scenario
 from simulations.scenarios.reader import ScenarioError
 from simulations.trace import Checkpoint, TraceHeader
-from simulations.trials import reduce_garbage_collection
+from simulations.trials import progress_display, reduce_garbage_collection
 
 PLAIN = Source("plain.toml", 'about = "A cluster defined by command-line options."\nhosts = [{ count = 20 }]\n')
 
@@ -82,16 +81,16 @@ def run(options: argparse.Namespace) -> int:
         head = TraceHeader(__version__, source, changes_in(options, options.seed))
         scenario = head.scenario()
     except ScenarioError as error:
-        print(error, file=sys.stderr)
+        print_stderr(*error.lines())
         return 2
     impossible = memory_error(scenario)
     if impossible:
-        print(impossible, file=sys.stderr)
+        print_stderr(impossible)
         return 2
     reduce_garbage_collection()
     result, marks, interrupted = play(Run(scenario, replay_command(options.scenario, head.changes, scenario.seed)))
     if options.json:
-        print(result.to_json())
+        print_document(result.to_json())
     else:
         show(summary(result))
     status = 130 if interrupted else 0 if result.passed else 1
@@ -123,16 +122,8 @@ def play(run: Run) -> tuple[Result, list[Checkpoint], bool]:
     interrupted = False
     marks: list[Checkpoint] = []
     total_s = run.scenario.for_s + REST_S
-    columns = (
-        TextColumn("{task.description}"),
-        BarColumn(),
-        TextColumn("{task.fields[simulated]}"),
-        TextColumn("{task.fields[speed]}"),
-        TimeElapsedColumn(),
-        TextColumn("left"),
-        TimeRemainingColumn(),
-    )
-    with Progress(*columns, console=Console(stderr=True), transient=True) as progress:
+    columns = TextColumn("{task.fields[simulated]}"), TextColumn("{task.fields[speed]}")
+    with progress_display(*columns, transient=True) as progress:
         bar = progress.add_task(run.scenario.name, total=total_s, simulated="forming", speed="")
         try:
             for at_s in run.steps():
@@ -153,14 +144,16 @@ def play(run: Run) -> tuple[Result, list[Checkpoint], bool]:
 
 def replay_command(scenario: str | None, changes: Overrides, seed: int) -> str:
     """Return the ``gary simulate`` command line that reproduces a run."""
-    parts = ["gary", "simulate", *([scenario] if scenario else [])]
-    for flag, value in (("--nodes", changes.nodes), ("--deployments", changes.deployments)):
-        parts += [flag, str(value)] if value is not None else []
-    parts += ["--for", units.format_exact_duration(changes.for_s)] if changes.for_s is not None else []
-    parts += ["--faults"] if changes.chance else []
-    for key, setting in changes.sets:
-        parts += ["--set", f"{key}={setting}"]
-    return shlex.join([*parts, "--seed", str(seed)])
+    options = {
+        "--nodes": changes.nodes,
+        "--deployments": changes.deployments,
+        "--for": None if changes.for_s is None else units.format_exact_duration(changes.for_s),
+        "--faults": changes.chance,
+        "--set": [f"{key}={value}" for key, value in changes.sets],
+        "--seed": seed,
+    }
+    file = f"./{scenario}" if scenario and scenario.startswith("-") else scenario
+    return shell_command("gary simulate {} {}", [file] if file else [], options)
 
 
 def duration_s(text: str) -> float:

@@ -1,0 +1,38 @@
+"""Build the specs of a scenario's deployments."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from gary.spec import Mount, MountType, Partition, Service, Spec
+from simulations.content.placeholders import filled, with_files
+from simulations.scenarios.model import Deployments
+
+
+def specs_of(group: Deployments) -> list[Spec]:
+    """Return the spec of each deployment in ``group``."""
+    names = [group.title] if group.count == 1 else [f"{group.title}-{number}" for number in range(1, group.count + 1)]
+    if group.compose is not None:
+        return [replace(group.compose, name=name) for name in names]
+    services = _with_data(group) if group.volume else (Service("web", image=group.image, replicas=group.replicas),)
+    if group.files:
+        services = tuple(map(with_files, services))
+    return [filled(Spec(name, _connected(services, group))) for name in names]
+
+
+def _with_data(group: Deployments) -> tuple[Service, ...]:
+    """Return a service that writes to the group's volume and, if it has ``readers``, one that mounts it read-only."""
+    mount = Mount(MountType.BIND if group.volume.startswith("/") else MountType.VOLUME, group.volume, "/data")
+    if group.volume.startswith("./"):
+        beside = group.volume.removeprefix("./")
+        mount = Mount(MountType.BIND, f"/srv/{group.title}/{beside}", "/data", beside=beside)
+    writer = Service("web", image=group.image, replicas=group.replicas, mounts=(mount,), partition=Partition.HOLD)
+    reads = (replace(mount, read_only=True),)
+    return writer, *([Service("reader", image=group.image, replicas=group.readers, mounts=reads)] * bool(group.readers))
+
+
+def _connected(services: tuple[Service, ...], group: Deployments) -> tuple[Service, ...]:
+    """Attach ``services`` to all of the deployment's networks, and add one extra service to each network."""
+    networks = tuple(f"net-{number}" for number in range(1, group.networks + 1))
+    single = (Service(f"only-{network}", image=group.image, networks=(network,)) for network in networks)
+    return *(replace(service, networks=networks) for service in services), *single
