@@ -13,6 +13,7 @@ import contextlib
 import io
 import json
 import os
+import re
 import sys
 import textwrap
 import threading
@@ -32,6 +33,8 @@ WIDE = 10_000
 """The line width for output to a file or a pipe, large enough that nothing is wrapped."""
 PROGRESS_DELAY_S = 1.0
 """A progress message is printed only when an operation takes longer than this."""
+_UNBROKEN = re.compile(r"'gary [^']*'(?: on\b| there\b)?|(?<=: )gary .*")
+"""Matches a suggested command, which stays on one line so that it can be pasted, and the word that names its host."""
 _socket: ContextVar[Path | None] = ContextVar("socket", default=None)
 
 
@@ -146,9 +149,9 @@ def wrapped(line: str) -> list[str]:
     if not stderr_is_terminal():
         return [line]
     width = stderr_console().width
-    return textwrap.wrap(
-        displayed(line), width, subsequent_indent="    ", break_long_words=False, break_on_hyphens=False
-    )
+    joined = _UNBROKEN.sub(lambda match: match[0].replace(" ", "\0"), displayed(line))
+    lines = textwrap.wrap(joined, width, subsequent_indent="    ", break_long_words=False, break_on_hyphens=False)
+    return [part.replace("\0", " ") for part in lines]
 
 
 def confirm(question: str) -> None:

@@ -102,6 +102,14 @@ def test_a_table_is_aligned_after_escaping(capsys: pytest.CaptureFixture[str]) -
     assert capsys.readouterr().out.splitlines()[2:] == rows
 
 
+def test_wrapping_keeps_a_suggested_command_on_one_line(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(terminal, "stderr_is_terminal", lambda: True)
+    monkeypatch.setenv("COLUMNS", "16")
+    with terminal.suggesting_socket(Path("s")):
+        lines = [terminal.displayed(line) for line in terminal.wrapped("run 'gary status shop' there, or try: gary ps")]
+    assert lines == ["run", "    'gary status shop' there,", "    or try:", "    gary --socket s ps"]
+
+
 def test_escaped_text_keeps_its_colours() -> None:
     screen = io.StringIO()
     console = EscapingConsole(screen, terminal.displayed, force_terminal=True, color_system="standard", no_color=False)
