@@ -95,6 +95,8 @@ class AgentConfig:
     - ``containers_max``: the most containers that this node runs in total.
     - ``agent_wait_s``: how long to wait for another node's agent to restart while its host is up, before this node
       helps to replace its replicas. 0 disables the wait.
+    - ``shutdown_timeout_s``: how long this node may take to hand over its replicas when its host shuts down. 0 disables
+      the handover.
     - ``metrics_bind``: the TCP ``host:port`` that serves ``/metrics`` to Prometheus. If empty, only the socket serves
       it.
     - ``vouch``: whether this node may hold the private key of the cluster's root CA.
@@ -138,6 +140,7 @@ class AgentConfig:
     bind_dirs: tuple[str, ...] = ()
     emulates: tuple[str, ...] = ()
     gpus: bool | None = None
+    shutdown_timeout_s: int = 60
     content_port: int | None = None
     disk_free_mb: int = 256
     allowed_resources: tuple[str, ...] = ()
@@ -557,6 +560,7 @@ _SETTINGS: tuple[_Setting[Any], ...] = (
     _Setting("emulates", "--emulate", _each(_platform), _always(())),
     _Setting("gpus", "--gpus", _flag, _always(None)),
     _Setting("agent_wait_s", "--agent-wait-s", _count, _always(30)),
+    _Setting("shutdown_timeout_s", "--shutdown-timeout-s", _count, _always(60)),
     _Setting("network_port", "--network-port", _port, _always(DEFAULT_NETWORK_PORT)),
     _Setting("network_mtu", "--network-mtu", _mtu, _always(1420)),
     _Setting("network_range", "--network-range", _range, _always(DEFAULT_NETWORK_RANGE)),

@@ -54,6 +54,7 @@ _COMPUTED_DEFAULTS = {
 
 
 _WITHOUT_FLAG = {
+    "shutdown_timeout_s": "Seconds that the handover of replicas may delay a shutdown of the host. 0 disables it.",
     "agent_wait_s": "Seconds to delay failover when another node's agent is down but its host is up.",
 }
 """The descriptions of the settings that have no flag, and therefore no help text."""

@@ -12,6 +12,8 @@ from gary.config import split_address
 
 TOKEN_LENGTH_MAX = 8192
 LEAVE_TIMEOUT_S = 120.0
+DRAIN_TIMEOUT_S = 120.0
+REBALANCE_TIMEOUT_S = 600.0
 ENVELOPE_LENGTH_MAX = 3 * 1024 * 1024
 RELAY_TIMEOUT_S = 30.0
 
@@ -162,6 +164,13 @@ ROUTES = (
         body=(Field("operator", _text(255)), Field("revoke", _flag, False)),
     ),
     Route("POST", "/v1/deployments/{app}/scale", "scale", body=(Field("services", _replicas),)),
+    Route(
+        "POST",
+        "/v1/deployments/{app}/rebalance",
+        "rebalance",
+        body=(Field("dry_run", _flag, False), Field("timeout_s", _seconds, REBALANCE_TIMEOUT_S)),
+        streams=True,
+    ),
     Route("POST", "/v1/deployments/{app}/restart", "restart", body=(Field("service", _text(255), None),)),
     Route(
         "POST", "/v1/deployments/{app}/release", "release", body=(Field("slot", _text(512)), Field("to", _text(64), ""))
@@ -216,6 +225,14 @@ ROUTES = (
         body=(Field("uses", _count, 1), Field("expires_s", _count, 3600), Field("vouch", _flag, True)),
     ),
     Route("DELETE", "/v1/invitations/{invitation}", "revoke"),
+    Route(
+        "POST",
+        "/v1/drain",
+        "drain",
+        body=(Field("node", _text(255), None), Field("timeout_s", _seconds, DRAIN_TIMEOUT_S)),
+        streams=True,
+    ),
+    Route("POST", "/v1/undrain", "undrain", body=(Field("node", _text(255), None),)),
     Route("POST", "/v1/nodes/{node}/expel", "expel"),
     Route(
         "POST", "/v1/rotate", "rotate", body=(Field("overlap_s", _overlap, 604_800.0), Field("urgent", _flag, False))

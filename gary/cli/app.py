@@ -15,6 +15,7 @@ from gary.cli.commands import (
     completion,
     deploy,
     doctor,
+    drain,
     endpoints,
     events,
     expel,
@@ -22,12 +23,13 @@ from gary.cli.commands import (
     invite,
     join,
     key,
-    leave_and_drain,
+    leave,
     logs,
     network,
     nodes,
     promises,
     ps,
+    rebalance,
     release,
     remove,
     restart,
@@ -92,7 +94,8 @@ def gary(
 agent.add_to(app)
 nodes.add_to(app)
 join.add_to(app)
-leave_and_drain.add_to(app)
+drain.add_to(app)
+leave.add_to(app)
 volumes.add_to(app)
 version.add_to(app)
 invite.add_to(app)
@@ -106,6 +109,7 @@ promises.add_to(app)
 endpoints.add_to(app)
 scale.add_to(app)
 restart.add_to(app)
+rebalance.add_to(app)
 release.add_to(app)
 remove.add_to(app)
 logs.add_to(app)

@@ -63,7 +63,10 @@ _HINT_GROUPS = {
     (
         "node",
         "node update",
-    ): "use 'gary nodes' to list the nodes; to set a node's name and labels, see 'gary agent --help'",
+    ): (
+        "use 'gary nodes' to list the nodes, and 'gary drain' to take one out of service; to set a node's name and "
+        "labels, see 'gary agent --help'"
+    ),
     ("volume", "volume create"): "use 'gary volumes' to list this host's volumes; 'gary deploy FILE' creates them",
     (
         "compose",

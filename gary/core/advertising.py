@@ -68,6 +68,9 @@ class Advertising:
 
     ``key`` is the node's public key. ``deployments`` is a live view of the node's deployments. ``publish`` sends an
     advertisement to the cluster. ``host_epoch``: see ``Boot``.
+
+    The node has three reasons to drain: an operator has drained it (``is_drained``), its host is shutting down, or it
+    is leaving the cluster. Call ``Node.announce_draining`` after changing one.
     """
 
     def __init__(
@@ -86,7 +89,9 @@ class Advertising:
     ) -> None:
         self.name = settings.name
         self.host_epoch = host_epoch
-        self.is_draining = False
+        self.is_drained = False
+        self.is_shutting_down = False
+        self.is_leaving = False
         self.reservations = Reservations(deployments)
         self._upgrade = upgrade
         self._retained_data = retained_data
@@ -103,6 +108,11 @@ class Advertising:
         self._engine: Capacity | None = None
         self._known_capabilities = Capabilities()
         self._objection: tuple[object, str] = None, ""
+
+    @property
+    def is_draining(self) -> bool:
+        """Whether this node takes no new work, and hands over its stateless replicas."""
+        return self.is_drained or self.is_shutting_down or self.is_leaving
 
     def room(self) -> AvailableResources:
         """Return this node's free CPUs, memory and container count, with its labels and the ports in use."""
@@ -159,6 +169,7 @@ class Advertising:
             keeps=self._retained_data.deployments[:KEEPS_MAX],
             tunnel_port=self._settings.tunnel_port,
             host_epoch=self.host_epoch,
+            is_drained=self.is_drained and not self.is_leaving,
         )
 
     def publish_soon(self) -> None:

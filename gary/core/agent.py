@@ -33,6 +33,7 @@ from gary.core.deployments.state import PromiseState, State
 from gary.core.effects import Alarm, Effect, Event, Reply, SetAlarm
 from gary.core.full_disk_start import FullDiskStart
 from gary.core.gossip import Gossip
+from gary.core.host_shutdown import HostShutdown
 from gary.core.node import Node
 from gary.core.node_profile import Profile
 from gary.core.trust.state import TrustState
@@ -139,6 +140,12 @@ class Agent:
         """Tell peers that this agent is about to restart. This must be the last input of the process."""
         self.here.clock.now = now
         self._gossip.take(self.swim.pause(now))
+        return self._finish()
+
+    def shut_down(self, limit_s: float, now: float) -> list[Effect]:
+        """Hand over the stateless replicas, because the host is shutting down. ``Exit`` follows within ``limit_s``."""
+        self.here.clock.now = now
+        HostShutdown(self.here, limit_s).begin()
         return self._finish()
 
     def clock(self, wall_offset_s: float) -> None:

@@ -254,6 +254,11 @@ class Cluster:
     def is_isolated(self) -> bool:
         return len(self.alive) == 1
 
+    @property
+    def has_accepting_peer(self) -> bool:
+        """Whether any other live node may take new work."""
+        return any(node != self._node and node not in self._draining for node in self.alive)
+
     def is_expecting_others(self, now: float, within_s: float) -> bool:
         """Whether this agent started less than ``within_s`` ago and has not yet reached any of its previous peers."""
         return self.is_isolated and bool(self._known_before) and self.is_starting(now, within_s)
@@ -376,7 +381,15 @@ class Cluster:
             entries=entries,
             node_names=self._node_names(state),
             host_epoch=self.host_epoch,
+            drained=frozenset(filter(self.is_drained, draining)),
         )
+
+    def is_drained(self, node: NodeId) -> bool:
+        """Whether an operator has drained ``node``, according to its last known profile."""
+        if node == self._node:
+            return self._advertising.is_drained and not self._advertising.is_leaving
+        profile = self._profiles.get(node)
+        return profile is not None and profile.is_drained
 
     def _node_names(self, state: State) -> dict[NodeId, str]:
         if not any(has_template(service) for spec in state.specs.values() for service in spec.services):
@@ -415,4 +428,4 @@ class Cluster:
 def _features(profile: Profile) -> tuple[object, ...]:
     """Return the parts of a profile that can affect a deployment whose slots are all assigned."""
     room = replace(profile.room, free_cpus=0.0, free_memory_bytes=0, free_containers=0)
-    return room, profile.reads, profile.tunnel_port, profile.keeps
+    return room, profile.reads, profile.tunnel_port, profile.keeps, profile.is_drained

@@ -154,7 +154,7 @@ class Inbox:
         if held is not None:
             held.received_invitation(sender, invitation, now)
             return
-        reason = _reason_to_decline(here)
+        reason = _reason_to_decline(here, invitation)
         if reason:
             self._decline(sender, invitation, reason)
             return
@@ -198,9 +198,12 @@ class Inbox:
             self._here.commands.remote(sender, request.operation, arguments, responder)
 
 
-def _reason_to_decline(here: Node) -> str:
-    """Return the reason why this node accepts no new work, or an empty string if it does accept work."""
-    if here.advertising.is_draining:
+def _reason_to_decline(here: Node, invitation: Invitation) -> str:
+    """Return the reason why this node accepts no new work, or an empty string if it does accept work.
+
+    A drained node still accepts documents, because its stateful replicas may need a shared network or a secret.
+    """
+    if here.advertising.is_leaving or (here.advertising.is_draining and invitation.slots):
         return "the node is draining"
     if here.write_queue.failure:
         return "the node cannot write to its disk"

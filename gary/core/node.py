@@ -167,6 +167,7 @@ class Node:
             self.retained_data,
             boot.host_epoch,
         )
+        self.advertising.is_drained = stored_records.read_drained(stored.records[Table.NODE])
         self.cluster = Cluster(self.node, self.boot_epoch, self.swim, self.engines, self.advertising, self.events.tell)
         self.trust = Trust(self)
         self.restart_grace = AgentRestartGrace(
@@ -393,10 +394,10 @@ class Node:
     def join(self, address: str) -> None:
         self.perform_swim(self.swim.join(address, self.clock.now))
 
-    def drain(self, *, is_draining: bool) -> None:
-        """Start or stop draining: moving all replicas from this node to other nodes."""
-        self.advertising.is_draining = is_draining
+    def announce_draining(self) -> None:
+        """Tell the cluster and this node's deployments that a reason to drain has begun or ended."""
         self.advertising.publish()
+        self.members_changed(self.node, NodeChange.OFFERS)
         self.evaluate_all()
 
     def abandon(self) -> None:
@@ -418,7 +419,7 @@ class Node:
 
         self.supply.leave()
         self.perform_swim(self.swim.leave(self.clock.now))
-        writes = self.enrolment.left(is_expelled=self.is_expelled)
+        writes = [*self.enrolment.left(is_expelled=self.is_expelled), stored_records.put_drained(is_drained=False)]
         self.persist([*writes, *self.standing.leave(), *self.invitations.forget_all()], exit_soon)
 
     def remember_peers(self) -> None:

@@ -26,7 +26,7 @@ CPU_DIGITS = 6
 EXACT_CONTAINERS = 8
 PROTOCOL = 1
 _PROFILES_REMEMBERED_MAX = 2048
-_DEFAULTS: tuple[Any, ...] = (formats.FIRST, formats.FIRST, (), 0, 0)
+_DEFAULTS: tuple[Any, ...] = (formats.FIRST, formats.FIRST, (), 0, 0, False)
 """Defaults for the fields that older Gary versions do not send."""
 
 
@@ -51,6 +51,7 @@ class Profile:
     - ``keeps``: the deployments for which the node has volumes but no document.
     - ``tunnel_port``: the port through which other hosts reach its containers; 0 if it has no private networks.
     - ``host_epoch``: see ``Boot``. Sent since Gary 0.4.
+    - ``is_drained``: an operator has drained the node, which is why ``room`` is not accepting. Sent since Gary 0.7.
 
     Gary 0.1 does not send ``reads``, ``settled``, ``keeps`` or ``tunnel_port``.
     """
@@ -71,6 +72,7 @@ class Profile:
     keeps: tuple[DeploymentId, ...] = ()
     tunnel_port: int = 0
     host_epoch: int = 0
+    is_drained: bool = False
 
     def total(self) -> Amounts:
         return Amounts(self.containers_max, self.cpus, self.memory_bytes)
@@ -97,7 +99,7 @@ class Profile:
 
 
 def encode_profile(profile: Profile) -> bytes:
-    optional = [list(map(bytes.fromhex, profile.keeps)), profile.tunnel_port, profile.host_epoch]
+    optional = [list(map(bytes.fromhex, profile.keeps)), profile.tunnel_port, profile.host_epoch, profile.is_drained]
     while optional and not optional[-1]:
         optional.pop()
     packed: bytes = msgpack.packb(
@@ -129,8 +131,8 @@ def decode_profile(body: bytes) -> Profile | None:
         protocol, name, key, room, cpus, memory, containers, containers_max, version, cell, vouches = fields[:11]
         if not is_key(key):
             return None
-        later: list[Any] = fields[11:16]
-        reads, settled, keeps, tunnel_port, host_epoch = (*later, *_DEFAULTS[len(later) :])
+        later: list[Any] = fields[11:17]
+        reads, settled, keeps, tunnel_port, host_epoch, is_drained = (*later, *_DEFAULTS[len(later) :])
         return Profile(
             str(name)[:64],
             key,
@@ -148,6 +150,7 @@ def decode_profile(body: bytes) -> Profile | None:
             tuple(bytes(id).hex() for id in keeps),
             _port(tunnel_port),
             int(host_epoch),
+            is_drained is True,
         )
     except (ValueError, TypeError, LookupError, OverflowError, RecursionError, msgpack.UnpackException):
         return None

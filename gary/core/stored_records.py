@@ -9,6 +9,7 @@ The records, by table and name:
                  settled            the data format to which the cluster has finished upgrading (``upgrade``)
                  peer_names         [[node, name], ...]: the last known names of the peers
                  host_boot          [boot id, host epoch, epoch]: the kernel boot in which the agent last started
+                 drained            present while an operator has drained the node
     peer         <node>             the peer's last known address
     tombstone    <deployment>       [instance, ...]: the permanently removed instances
     trust        root               [public key, certificate] of the cluster's first root CA
@@ -42,7 +43,7 @@ from gary.identity import DeploymentId, NodeId, Slot, is_node_id
 from gary.storage.base import DeleteRecord, PutRecord, Table, Write
 
 _SEED, _EPOCH, _CLUSTER, _SECRET, _IDS, _SETTLED = "seed", "epoch", "cluster", "secret", "ids", "settled"
-_PEER_NAMES, _HOST_BOOT = "peer_names", "host_boot"
+_PEER_NAMES, _HOST_BOOT, _DRAINED = "peer_names", "host_boot", "drained"
 _HOMES, _FAILURE = "homes/", "failure/"
 _ROOT, _TLS, _ROOT_SECRET, _STATEMENT, _INVITATION = "root", "tls", "secret/", "statement/", "invitation/"
 
@@ -118,6 +119,14 @@ def read_host_boot(records: Records) -> tuple[str, int, int] | None:
 
 def put_host_boot(boot_id: str, host_epoch: int, epoch: int) -> Write:
     return _put(Table.NODE, _HOST_BOOT, [boot_id, host_epoch, epoch])
+
+
+def read_drained(records: Records) -> bool:
+    return _DRAINED in records
+
+
+def put_drained(*, is_drained: bool) -> Write:
+    return _put(Table.NODE, _DRAINED, True) if is_drained else DeleteRecord(Table.NODE, _DRAINED)
 
 
 def put_cluster(cluster: bytes, secret: bytes) -> list[Write]:

@@ -133,6 +133,7 @@ class Daemon:
         self._issuer = CertificateIssuer()
         self._network: HostNetwork | None = None
         self._api = Api(self, config.control, config.metrics_bind, host_of=self._host_of)
+        self._is_host_shutting_down = False
         self.finished = asyncio.Event()
 
     async def start(self) -> None:
@@ -239,9 +240,16 @@ class Daemon:
         self._network = None if obstacles else network
         return obstacles
 
+    async def hand_over(self) -> None:
+        """Hand over the stateless replicas, because the host is shutting down. Setting ``finished`` ends the wait."""
+        self._is_host_shutting_down = True
+        self.finished.clear()
+        self._input(lambda agent, now: agent.shut_down(self._config.shutdown_timeout_s, now))
+        await self.finished.wait()
+
     async def close(self) -> None:
-        """Shut down the agent. Containers keep running, and peers are notified that this node will return."""
-        if self._agent is not None:
+        """Shut down the agent. Containers keep running. Unless the host is shutting down, peers wait for a restart."""
+        if self._agent is not None and not self._is_host_shutting_down:
             self._perform(self._agent.pause(self._loop.time()))
         await self._api.close()
         for task in [*self._tasks, *self._logs.values()]:
@@ -594,7 +602,11 @@ async def _wait_for_either(event: asyncio.Event, task: asyncio.Task[None]) -> No
 
 
 def run(config: AgentConfig) -> int:
-    """Run an agent until it receives SIGTERM or SIGINT, or leaves its cluster. Return the exit code."""
+    """Run an agent until it receives SIGTERM or SIGINT, or leaves its cluster. Return the exit code.
+
+    SIGUSR1 announces that the host is shutting down. The agent then hands over its replicas before it exits, and
+    ignores the SIGTERM that a service manager sends meanwhile.
+    """
     configure_logging(config.log_format, config.log_level)
     try:
         lock = _lock(config.state_dir)
@@ -628,13 +640,22 @@ async def _serve(config: AgentConfig) -> int:
     loop = asyncio.get_running_loop()
     storage = SqliteStorage(config.state_dir)
     daemon = Daemon(config, storage, load_transport(config.transport))
-    for number in (signal.SIGTERM, signal.SIGINT):
-        loop.add_signal_handler(number, daemon.finished.set)
+    received: set[signal.Signals] = set()
+
+    def stop(number: signal.Signals) -> None:
+        if number is signal.SIGINT or signal.SIGUSR1 not in received:
+            daemon.finished.set()
+        received.add(number)
+
+    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGUSR1):
+        loop.add_signal_handler(number, stop, number)
     await daemon.start()
     # Objects created during startup live as long as the process, so exclude them from garbage collection.
     gc.collect()
     gc.freeze()
     await daemon.finished.wait()
+    if signal.SIGUSR1 in received:
+        await daemon.hand_over()
     await daemon.close()
     return 0
 

@@ -35,6 +35,7 @@ READ_ONLY = {
     "events": 0,
     "volumes": 0,
     "secret ls": 0,
+    "rebalance shop --dry-run": 0,
     f"secret rm {EXTERNAL}": 5,
 }
 """Commands that change nothing, with their exit codes. Each also runs with ``--json``."""
@@ -50,6 +51,8 @@ OTHERS = {
     "network create outer": 0,
     "network rm absent": 4,
     "expel absent --yes": 4,
+    "drain absent": 4,
+    "undrain": 0,
     "join --token none": 2,
     "release shop/web/9": 4,
 }

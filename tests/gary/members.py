@@ -362,6 +362,8 @@ class _Advertising(_Collaborator):
     def is_draining(self) -> bool:
         return self._member.is_draining
 
+    is_leaving = is_draining
+
     def room(self) -> AvailableResources:
         return room(self._member.node, accepting=not self._member.is_draining)
 

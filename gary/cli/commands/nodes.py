@@ -29,7 +29,8 @@ def nodes(context: typer.Context, as_json: AsJson = False) -> None:
       expelled  the node was removed with 'gary expel'
 
     'missed by N' means that N nodes report that they cannot reach the node.
-    'draining' means that the node accepts no new replicas.
+    'drained' means that the node accepts no new replicas until 'gary undrain'.
+    'draining' means that it is leaving the cluster or shutting down.
 
     A node declines a replica that would exceed one of its limits:
 

@@ -53,7 +53,9 @@ def _is_described(node: Answer) -> bool:
 
 def _status(node: Answer) -> Text:
     status = styled_state(node.get("status"))
-    if _is_described(node) and node.get("accepting") is False:
+    if node.get("drained") is True:
+        status.append(", drained", DIM)
+    elif _is_described(node) and node.get("accepting") is False:
         status.append(", draining", DIM)
     if missed_by := len(list(as_strings(node.get("missed_by")))):
         status.append(f", missed by {missed_by}", DIM)

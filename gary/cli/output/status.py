@@ -26,6 +26,7 @@ from gary.cli.output.networks import application_networks_table, network_contain
 from gary.cli.output.replica_table import problem_lines, slots_table, unlisted_counts
 from gary.cli.output.sizes import format_size
 from gary.cli.output.tables import TextTable
+from gary.shell_commands import shell_command
 
 if TYPE_CHECKING:
     from gary.cli.client import Answer
@@ -61,9 +62,24 @@ def status_page(answer: Answer) -> RenderableType:
         parts += ["", Text("Updates", PENDING), *map(indented, lines)]
     if lines := [*problem_lines(answer), *map(replication_line, under_replicated(answer))]:
         parts += ["", Text("Missing", BAD), *map(indented, lines)]
+    if lines := _violations(answer):
+        parts += ["", Text("Constraint violations", PENDING), *map(indented, lines)]
     if lines := failed_container_logs.failing_checks(answer):
         parts += ["", Text("Health check output", BAD), *map(indented, lines)]
     return Group(*parts)
+
+
+def _violations(answer: Answer) -> list[str]:
+    """Return a line for each replica whose node does not satisfy its constraints, and the command that moves them."""
+    rows = rows_of(answer, "violations")
+    lines = [
+        f"{cell(row.get('slot'))} on {cell(row.get('node_name'))}: {cell(row.get('reason'))}"
+        + ("; it stays with its data" if row.get("stateful") else "")
+        for row in rows
+    ]
+    if not all(row.get("stateful") for row in rows):
+        lines.append(f"to move the stateless replicas, run: {shell_command('gary rebalance {}', answer.get('name'))}")
+    return lines
 
 
 def services_table(answer: Answer) -> RenderableType:

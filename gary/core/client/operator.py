@@ -35,7 +35,7 @@ COMMAND_TIMEOUT_S = 30.0
 DEPLOY = "deploy"
 RESOLVE = "resolve"
 """``DEPLOY`` and ``RESOLVE`` are the only operations that work on a deployment that does not exist yet."""
-CLUSTER_COMMANDS = ("expel", "rotate", "admit")
+CLUSTER_COMMANDS = ("expel", "rotate", "admit", "drain", "undrain")
 TRY_NEXT_NODE_ON = (ErrorCode.UNAVAILABLE, ErrorCode.NOT_FOUND, ErrorCode.ELSEWHERE)
 """Errors after which the next node is tried. For example, a node may not have received a new CA key yet."""
 
@@ -111,6 +111,8 @@ class Operator:
         if operation == "ps":
             (answer,) = self._ask(operation, arguments)
             yield self._list_deployments(answer)
+        elif operation == "drain":
+            yield from map(self._with_withheld_slots, self._run_cluster_command(operation, arguments))
         elif name:
             yield from self._run_deployment_command(name, operation, arguments)
         else:
@@ -304,6 +306,23 @@ class Operator:
                 unanswered.append(str(place.get("deployment")))
         ordered = sorted(found, key=lambda summary: str(summary.get("name")))
         return {"deployments": ordered, "unanswered": sorted(unanswered), "withheld": sorted(withheld)}
+
+    def _with_withheld_slots(self, item: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Complete the result of a drain with the stateful slots that the local agent may not see.
+
+        ``withheld`` in the result lists the ids of the deployments for which this operator cannot get them either.
+        """
+        if not item.get("withheld"):
+            return item
+        staying, withheld = list(item.get("staying", ())), []
+        for place in item["withheld"]:
+            id = str(place.get("deployment"))
+            try:
+                *_, answer = self._send_to_any(place, "staying", id, "", {})
+                staying += answer.get("staying", ())
+            except CommandError:
+                withheld.append(id)
+        return {**item, "staying": staying, "withheld": withheld}
 
     def _summary(self, place: Mapping[str, Any]) -> SummaryOrError:
         try:

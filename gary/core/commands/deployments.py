@@ -264,7 +264,7 @@ class DeploymentCommands:
             command.responder.end(planned)
             return
         check_not_expelled(self._node)
-        if here.advertising.is_draining:
+        if here.advertising.is_leaving:
             raise CommandError(
                 ErrorCode.REFUSED, "cannot deploy: this node is leaving the cluster", "deploy through another node"
             )

@@ -12,16 +12,20 @@ from gary.core.commands.content import ContentCommands
 from gary.core.commands.deployment_lookup import ADVERTISEMENT_WAIT_S, DeploymentLookup
 from gary.core.commands.deployments import DeploymentCommands
 from gary.core.commands.doctor.examination import Doctor
+from gary.core.commands.drain import DRAIN_NODE, DrainCommands
 from gary.core.commands.events import Events
 from gary.core.commands.images.member_engines import ASK_ENGINE, MemberEngines
 from gary.core.commands.images.resolve import ResolveCommands
-from gary.core.commands.join_and_leave import ClusterCommands
+from gary.core.commands.join import JoinCommands
+from gary.core.commands.leave import LeaveCommands
 from gary.core.commands.logs import Logs
 from gary.core.commands.mounts.path_search import SEARCH_PATHS, answer_search
 from gary.core.commands.node_interface import CommandedNode
+from gary.core.commands.nodes import NodeCommands
 from gary.core.commands.operators import OperatorCommands
 from gary.core.commands.preconditions import held_deployment, is_peer
 from gary.core.commands.previous_logs import LOCAL_PREVIOUS_LOGS, PreviousLogs
+from gary.core.commands.rebalance import OFFER_SLOTS, RebalanceCommands
 from gary.core.commands.relays import SIGNED_COMMAND, Relays
 from gary.core.commands.release_data import DataCommands
 from gary.core.commands.secrets import SecretCommands
@@ -62,7 +66,11 @@ class Commands:
         previous = PreviousLogs(here, self._streams)
         self._logs = logs = Logs(here, self._streams, previous.of_all)
         self._events = events = Events(here, self._streams)
-        self._cluster = cluster = ClusterCommands(here)
+        self._join = JoinCommands(here)
+        self._leave = LeaveCommands(here)
+        cluster = NodeCommands(here)
+        drain = DrainCommands(here)
+        rebalance = RebalanceCommands(here)
         trust = TrustCommands(here)
         upgrade = UpgradeCommands(here)
         doctor = Doctor(here)
@@ -77,8 +85,10 @@ class Commands:
         self._for_socket: Mapping[str, ClusterOperation] = {
             "version": cluster.version,
             "nodes": cluster.nodes,
-            "join": cluster.join,
-            "leave": cluster.leave,
+            "join": self._join.join,
+            "leave": self._leave.leave,
+            "drain": drain.drain,
+            "undrain": drain.undrain,
             "trust": trust.trust,
             "invite": trust.invite,
             "invitations": trust.invitations,
@@ -100,12 +110,14 @@ class Commands:
             "version": cluster.version,
             "clock": doctor.clock,
             "dial_back": doctor.dial_back,
+            DRAIN_NODE: drain.requested,
             SEARCH_PATHS: partial(answer_search, here),
             "local_events": events.local_events,
         }
         self._for_members: Mapping[str, DeploymentOperation] = {
             ASK_ENGINE: engines.answer,
             "report": status.report,
+            OFFER_SLOTS: rebalance.offer_slots,
             "local_logs": logs.local_logs,
             LOCAL_PREVIOUS_LOGS: previous.of_this_node,
             **ContentCommands(here).operations,
@@ -116,6 +128,7 @@ class Commands:
             "endpoints": status.endpoints,
             "scale": deployments.scale,
             "restart": deployments.restart,
+            "rebalance": rebalance.rebalance,
             "release": DataCommands(here).release,
             "remove": secrets.remove,
             "secret": secrets.secret,
@@ -131,8 +144,15 @@ class Commands:
             "previous_logs": previous.of_all,
             "hello": operators.hello,
             "summary": status.summary,
+            "staying": drain.staying,
         }
-        ordered_of_cluster = {"expel": trust.expel, "rotate": trust.rotate, "admit": trust.admit}
+        ordered_of_cluster = {
+            "expel": trust.expel,
+            "rotate": trust.rotate,
+            "admit": trust.admit,
+            "drain": drain.drain,
+            "undrain": drain.undrain,
+        }
         self._signed_commands = SignedCommands(
             here, lookup, SignedOperations(ordered, ordered_of_cluster), self._running
         )
@@ -232,7 +252,7 @@ class Commands:
         self._logs.cancel(responder)
         self._relays.cancel(responder)
         self._events.cancel(responder)
-        self._cluster.cancel(responder)
+        self._leave.cancel(responder)
 
     # Inputs for commands in progress
 
@@ -252,7 +272,7 @@ class Commands:
             self._node.requests.ask_for_more()
 
     def joined(self) -> None:
-        self._cluster.joined()
+        self._join.joined()
 
     def join_failed(self, address: str, reason: JoinFailure, detail: str) -> None:
-        self._cluster.join_failed(address, reason, detail)
+        self._join.join_failed(address, reason, detail)

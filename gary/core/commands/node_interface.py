@@ -40,6 +40,7 @@ from gossip import Swim
 class CommandedNode(Protocol):
     node: NodeId
     boot_epoch: int
+    pace: float
     key: KeyPair
     settings: Settings
     rng: random.Random
@@ -97,10 +98,13 @@ class CommandedNode(Protocol):
         """Return the error that prevents this node from joining another cluster, or None if it can join."""
 
     def join(self, address: str) -> None:
-        """Start joining the node at ``address``. The result goes to ``ClusterCommands.joined`` or ``join_failed``."""
+        """Start joining the node at ``address``. The result goes to ``JoinCommands.joined`` or ``join_failed``."""
 
-    def drain(self, *, is_draining: bool) -> None:
-        """Start or stop moving all replicas and deployments from this node to other nodes."""
+    def announce_draining(self) -> None:
+        """Tell the cluster and this node's deployments that a reason to drain has begun or ended."""
+
+    def evaluate(self, deployment: DeploymentId) -> None:
+        """Schedule the deployment to be reconciled at the end of the current input."""
 
     def abandon(self) -> None:
         """Drop all deployments from this node and stop their containers, without a handover."""

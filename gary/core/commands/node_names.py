@@ -17,6 +17,11 @@ def listed(names: Sequence[str], count_max: int = NAMED_MAX) -> str:
     return f"{', '.join(names[:count_max])}{more}"
 
 
+def counted(number: int, what: str) -> str:
+    """Return a number with its noun, such as "1 replica" or "2 replicas"."""
+    return f"{number} {what}" if number == 1 else f"{number} {what}s"
+
+
 def find_node(wanted: str, names: Mapping[NodeId, str]) -> NodeId:
     """Return the node whose name is ``wanted`` or whose ID starts with it. Raises ``CommandError`` unless exactly one
     matches.

@@ -142,11 +142,14 @@ def unshared_data_notes(old: Spec | None, new: Spec) -> list[str]:
 
 
 def slots_with_data_on(deployment: Deployment, node: NodeId) -> list[Slot]:
-    """Return the slots (replicas) whose data is on ``node``, whether they are running or not."""
-    state = deployment.state
+    """Return the slots (replicas) whose data is on ``node``, whether they are running or not.
+
+    ``node`` must be this node, which alone knows all its anonymous volumes.
+    """
+    state, anonymous = deployment.state, deployment.handover.anonymous
     promised = {promise.slot for promise in state.promises_of(node)}
     stated = {slot for slot, home in state.home_by_slot.items() if home.node == node}
-    return sorted(slot for slot in promised | stated if home_of(state, slot) == node)
+    return sorted(slot for slot in promised | stated if home_of(state, slot) == node or slot in anonymous)
 
 
 def check_no_data_left_behind(deployments: Iterable[Deployment], node: NodeId) -> None:

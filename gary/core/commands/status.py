@@ -10,6 +10,7 @@ from gary.core.commands import content, networks, previous_logs, status_json
 from gary.core.commands.command import Command, Json
 from gary.core.commands.deployment_lookup import ADVERTISEMENT_WAIT_S, DeploymentLookup
 from gary.core.commands.node_interface import CommandedNode
+from gary.core.commands.rebalance import violation_rows
 from gary.core.commands.scatter_gather import OnAnswers, gather
 from gary.core.commands.volumes import sizes_of
 from gary.core.deployments.assignment import current_assignments, live_members
@@ -80,6 +81,7 @@ class StatusCommands:
                     "large_files": content.large_files(state, view, names, reports),
                     "networks": networks.overview(state, self._node.networks.shared(state)),
                     "without_network": networks.hosts_without(state.services.values(), networked, self._node.cluster),
+                    "violations": violation_rows(self._node, deployment),
                     "upgrade_has_ended": self._node.upgrade.settled >= formats.READS,
                 }
             )

@@ -56,7 +56,7 @@ class TrustCommands:
     # Invitations
 
     def invite(self, command: Command) -> None:
-        self._require_ca_key()
+        require_ca_key(self._node)
         here, responder = self._node, command.responder
         uses = _integer_argument(command, "uses", 1, USES_MAX, 1)
         lasts_s = _integer_argument(command, "expires_s", 1, EXPIRES_S_MAX, 3600)
@@ -123,7 +123,7 @@ class TrustCommands:
                 message,
                 "run 'gary leave' to remove this node from the cluster, or expel it from another node",
             )
-        self._require_ca_key(but_not=node)
+        require_ca_key(self._node, but_not=node)
         known = self._node.standing.ledger.expulsions.get(node)
         if known:
             command.responder.end({"expelled": node, "name": known[0].name})
@@ -142,7 +142,7 @@ class TrustCommands:
     # Root CA rotation
 
     def rotate(self, command: Command) -> None:
-        self._require_ca_key()
+        require_ca_key(self._node)
         here, responder, is_urgent = self._node, command.responder, command.has_flag("urgent")
         given = command.arguments.get("overlap_s", OVERLAP_S)
         overlap_s = float(given) if isinstance(given, int | float) else OVERLAP_S
@@ -178,32 +178,32 @@ class TrustCommands:
     # Operators
 
     def admit(self, command: Command) -> None:
-        self._require_ca_key()
+        require_ca_key(self._node)
         key = _key(command)
         self._node.trust.admit(key, lambda: command.responder.end({"admitted": key.hex()}))
 
-    def _require_ca_key(self, but_not: NodeId = "") -> None:
-        """Raise ``CommandError`` unless this node holds the CA key. The error names the nodes that do, except
-        ``but_not``.
-        """
-        here = self._node
-        if here.standing.vouches:
-            return
-        ca_key_holders = [node for node in here.cluster.ca_key_holders() if node != but_not]
-        if not ca_key_holders:
-            hint = "bring a node that holds the CA key back online; see 'gary nodes'"
-            raise CommandError(ErrorCode.UNAVAILABLE, "no reachable node holds the cluster's CA key", hint)
-        names = listed([here.cluster.display_name(node) for node in ca_key_holders])
+
+def require_ca_key(here: CommandedNode, but_not: NodeId = "") -> None:
+    """Raise ``CommandError`` unless this node holds the CA key. The error names the nodes that do, except
+    ``but_not``.
+    """
+    if here.standing.vouches:
+        return
+    ca_key_holders = [node for node in here.cluster.ca_key_holders() if node != but_not]
+    if not ca_key_holders:
+        hint = "bring a node that holds the CA key back online; see 'gary nodes'"
+        raise CommandError(ErrorCode.UNAVAILABLE, "no reachable node holds the cluster's CA key", hint)
+    names = listed([here.cluster.display_name(node) for node in ca_key_holders])
+    message, hint = (
+        "this node does not hold the cluster's CA key",
+        f"run the command on a node that holds the CA key: {names}",
+    )
+    if not here.standing.lacks_secret:
         message, hint = (
-            "this node does not hold the cluster's CA key",
-            f"run the command on a node that holds the CA key: {names}",
+            "this node has not received the cluster's new CA key yet",
+            f"wait a few seconds, or run the command on another node: {names}",
         )
-        if not here.standing.lacks_secret:
-            message, hint = (
-                "this node has not received the cluster's new CA key yet",
-                f"wait a few seconds, or run the command on another node: {names}",
-            )
-        raise CommandError(ErrorCode.ELSEWHERE, message, hint, {"holders": command_recipients(here, ca_key_holders)})
+    raise CommandError(ErrorCode.ELSEWHERE, message, hint, {"holders": command_recipients(here, ca_key_holders)})
 
 
 def _integer_argument(command: Command, key: str, least: int, most: int, default: int) -> int:

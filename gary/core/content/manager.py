@@ -112,7 +112,7 @@ class ContentManager:
         return self._preparing.progress(deployment)
 
     def hand_over(self, deployment: DeploymentId) -> bool:
-        is_deploying = not self._node.advertising.is_draining and self._staged.is_under_way(deployment)
+        is_deploying = not self._node.advertising.is_leaving and self._staged.is_under_way(deployment)
         return not is_deploying and self.content_of(deployment).hand_over()
 
     def stay(self, deployment: DeploymentId) -> None:

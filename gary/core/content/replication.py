@@ -126,7 +126,7 @@ class Copies:
         self.to_fetch = frozenset(key for part in shares for key in part.keys)
         self._is_settled = not any(part.is_open for part in shares) and not self._misses_any(inputs, all_answers)
         if not self._is_settled:
-            longest_s = LEAVING_PAUSE_S_MAX if here.advertising.is_draining else PAUSE_S_MAX
+            longest_s = LEAVING_PAUSE_S_MAX if here.advertising.is_leaving else PAUSE_S_MAX
             here.clock.after(pause_s, lambda now: self._count(inputs, min(longest_s, 2 * pause_s)))
         here.evaluate(self._deployment.id)
 

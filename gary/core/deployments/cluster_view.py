@@ -30,7 +30,8 @@ class ClusterView:
     - ``alive``: the boot epoch of each node that is considered up, including this one.
     - ``left``: nodes that announced that they left the cluster.
     - ``eligible``: for each global service, the sorted live nodes that satisfy its constraints.
-    - ``draining``: live nodes that are about to leave.
+    - ``draining``: nodes that take no new work, because they are drained, are shutting down or are leaving.
+    - ``drained``: those of them that an operator has drained. They stay in the cluster.
     - ``behind``: live nodes whose Gary version cannot read the document.
     - ``owners``: nodes, up or down, that have data from an earlier deploy and have not recorded for which slots.
     - ``awaited``: nodes whose agent is down while the host is up. Their containers still run.
@@ -50,6 +51,12 @@ class ClusterView:
     entries: Mapping[str, tuple[NodeId, ...]] = field(default_factory=dict)
     node_names: Mapping[NodeId, str] = field(default_factory=dict)
     host_epoch: Callable[[NodeId], int] = field(default=lambda node: 0, compare=False, repr=False)
+    drained: frozenset[NodeId] = frozenset()
+
+    @property
+    def departing(self) -> frozenset[NodeId]:
+        """The nodes that are about to leave the cluster or to shut down."""
+        return self.draining - self.drained
 
     @property
     def entry_nodes(self) -> frozenset[NodeId]:

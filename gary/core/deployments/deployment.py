@@ -97,6 +97,7 @@ class Deployment:
         self.slot_supervisor = SlotSupervisor(
             id, here, lambda: self.replication.is_synced_with_all, Drains(self._announce), self._renumbering
         )
+        self.handover = self.slot_supervisor.handover
         self.replication = Replication(
             id, document, here, lambda: self.slot_supervisor.slots_here(self.state), now, is_restored=is_restored
         )
@@ -711,20 +712,21 @@ class Deployment:
     def _consider_leaving(self, view: ClusterView, containers: Containers, now: float, wake_up: WakeUp) -> None:
         """Leave the deployment after this node has run none of its containers for a while, if enough members remain.
 
-        A draining node leaves as soon as it has handed everything over.
+        A node that leaves the cluster does so as soon as it has handed everything over. Any other draining node stays a
+        member, and keeps publishing the deployment's ports.
         """
-        is_draining = self._node.advertising.is_draining
+        is_leaving = self._node.advertising.is_leaving
         is_in_use = (
             bool(containers) or self.slot_supervisor.is_busy or self.replication.is_awaited or self.pending_deploy
         )
-        is_idle = not is_in_use and is_dispensable(self.state, view)
-        if not is_idle and not (is_draining and self.is_handed_over(view)):
+        is_idle = not is_in_use and not self.handover.is_rebalancing and is_dispensable(self.state, view)
+        if not is_idle and not (is_leaving and self.is_handed_over(view)):
             self._node.supply.stay(self.id)
             self._idle_since = None
             return
         if self._idle_since is None:
             self._idle_since = now
-        if not is_draining and now - self._idle_since < IDLE_MEMBER_S:
+        if not is_leaving and now - self._idle_since < IDLE_MEMBER_S:
             wake_up.by(self._idle_since + IDLE_MEMBER_S)
         elif self._node.supply.hand_over(self.id):
             self.leave(now)
@@ -761,7 +763,7 @@ class Deployment:
         state, view = self.state, self.view()
         staying = (node for node in staying_members(state, view) if node != self._node.node)
         others = [node for node in staying if node not in self._without_document]
-        if not others and not self._node.advertising.is_draining:
+        if not others and not self._node.advertising.is_leaving:
             draft = self.document.draft()
             draft.stay(self._node.node)
             self.replication.cancel_leaving()

@@ -112,6 +112,8 @@ WRITES_PER_CHANGE = 512
 CHANGE_SIZE_BYTES = 256 * 1024
 DELETED_ENDPOINT = b""
 """The value that marks a container's entry in a shared network as deleted."""
+_ANONYMOUS_DATA, _RESERVED = "anonymous-data", "reserved"
+"""The marks that may follow a promise's fixed fields, from format 2 on."""
 _DEPTH_MAX = 256
 """The nesting limit of a value. All members must reject the same values, and Python's recursion limit varies."""
 _UNREADABLE = (ValueError, TypeError, LookupError, RecursionError, specs.SpecError, msgpack.UnpackException)
@@ -229,6 +231,8 @@ class Draft:
                 promise.yielding,
                 list(promise.instead_of),
                 promise.reason[:REASON_LENGTH_MAX],
+                *([_ANONYMOUS_DATA] if promise.has_anonymous_data else ()),
+                *([_RESERVED] if promise.is_reserved else ()),
                 *(_unpack(promise.further) if promise.further else ()),
             ]
         )
@@ -562,7 +566,8 @@ def _membership(key: str, raw: bytes) -> tuple[NodeId, DocumentMember]:
 
 def _promise(key: str, raw: bytes) -> Promise:
     node, _, slot = key.partition("/")
-    lamport, generation, epoch, state, once_healthy, yielding, instead_of, reason, *further = _unpack(raw)
+    lamport, generation, epoch, state, once_healthy, yielding, instead_of, reason, *later = _unpack(raw)
+    further = [field for field in later if field not in (_ANONYMOUS_DATA, _RESERVED)]
     if not isinstance(generation, str) or not isinstance(state, str):
         raise TypeError("invalid promise: the generation and the state must be strings")
     is_familiar = state in set(PromiseState)
@@ -580,6 +585,8 @@ def _promise(key: str, raw: bytes) -> Promise:
             :REASON_LENGTH_MAX
         ],
         further=_pack(further) if further else b"",
+        has_anonymous_data=_ANONYMOUS_DATA in later,
+        is_reserved=_RESERVED in later,
     )
 
 

@@ -81,18 +81,17 @@ def reserved_for(state: State, view: ClusterView, slot: Slot) -> frozenset[NodeI
     A node that promised the slot and is cut off may start it and write data. If another node started it too, there
     would be two copies of the data, and only one could be kept. Once an operator releases the slot, it may start
     anywhere.
+
+    A node that drains also reserves its slots with anonymous volumes, whatever their ``partition``.
     """
     service = state.service(slot)
-    if (
-        service is None
-        or service.partition is not Partition.HOLD
-        or (state.has_data(slot) and slot in state.latest_moves)
-    ):
+    if service is None or (state.has_data(slot) and slot in state.latest_moves):
         return frozenset()
     return frozenset(
         promise.node
         for promise in state.active_promises.get(slot, ())
-        if promise.node not in view.left
+        if (service.partition is Partition.HOLD or promise.is_reserved)
+        and promise.node not in view.left
         and promise.node in state.holders
         and (promise.node, slot) not in state.releases
     )

@@ -13,8 +13,10 @@ from dataclasses import dataclass, field, replace
 from functools import lru_cache, partial
 
 from gary.core.capabilities import Capabilities, needs_gpus
+from gary.core.deployments.data_affinity import DataAffinity, declares_data
+from gary.core.deployments.replica_counts import DEPLOYMENT, ReplicaCounts
 from gary.core.host_policy import HostUse, Policy, host_use
-from gary.identity import DeploymentId, NodeId, Slot, index_of, rendezvous, service_of
+from gary.identity import DeploymentId, NodeId, Slot, index_of, rendezvous
 from gary.spec import Constraint, Mode, RuntimeName, Service
 from gary.spec.platforms import architecture
 
@@ -288,45 +290,41 @@ def distribute(
     failing: Collection[tuple[NodeId, str]] = (),
     occupied_nodes: Iterable[AvailableResources] = (),
     sizes: Mapping[NodeId, NodeSize] | None = None,
+    homes: Iterable[tuple[NodeId, Service]] = (),
 ) -> Distribution:
     """Assign unassigned slots to the nodes that made offers, spreading the replicas over nodes and zones.
 
     ``kept``: the deployment's slots that each node already runs. ``occupied_nodes``: the advertised resources of those
     nodes. ``members``: the zone of each node that runs a slot or stores the document. ``failing``: the (node, service)
-    pairs that have just failed. A node without an entry in ``sizes`` counts as idle.
+    pairs that have just failed. A node without an entry in ``sizes`` counts as idle. ``homes``: the node and the
+    service of each stateful replica that the deployment already has.
 
     Slots that must run together go to a node that has capacity for most of them. Among such nodes, the order of
     preference is:
 
     1. The service has not just failed there. Otherwise a failing node would always win by having the fewest replicas.
     2. The service's ``spread`` preferences.
-    3. The node's zone has no replica of the service yet.
-    4. The node, and then its zone, has fewer replicas of the service.
-    5. The node, and then its zone, has fewer replicas of the whole deployment.
-    6. The node runs clearly fewer containers per CPU, so that work is spread in proportion to the hosts' sizes.
-    7. The node is already a member.
-    8. The node has capacity for more containers.
+    3. For a stateful service with one replica, the node has the application's other data (see ``data_affinity``).
+    4. The node's zone has no replica of the service yet.
+    5. The node, and then its zone, has fewer replicas of the service.
+    6. The node, and then its zone, has fewer replicas of the whole deployment.
+    7. The node runs clearly fewer containers per CPU, so that work is spread in proportion to the hosts' sizes.
+    8. The node is already a member.
+    9. The node has capacity for more containers.
 
     So each zone gets one replica, and after that all nodes get equal numbers, however large their zones are.
     """
     left = {available.node: available for available in node_resources}
-    known = {**{available.node: available for available in occupied_nodes}, **left}
+    attributes = {available.node: available.attribute for available in (*occupied_nodes, *node_resources)}
     zones = {**members, **{available.node: available.zone for available in node_resources}}
-    # Replica counts by node and by zone, for each service. The empty name stands for the whole deployment.
-    of_service = Counter(
-        (node, name) for node, slots in kept.items() for slot in slots for name in (service_of(slot), "")
-    )
-    in_zone = Counter[tuple[str, str]]()
-    for (node, name), count in of_service.items():
-        in_zone[zones.get(node, ""), name] += count
+    counts, affinity = ReplicaCounts(kept, zones), DataAffinity(homes, zones)
     invited: dict[NodeId, list[Slot]] = {}
     declined: dict[Slot, dict[NodeId, str]] = {}
     for together in _groups(vacancies):
         name, slot = together[0].service.name, together[0].slot
         needs = [(vacancy, requirement(vacancy.service)) for vacancy in together]
         refusals = {
-            node: _refusals(needs, available, partial(_replica_count, of_service, node))
-            for node, available in left.items()
+            node: _refusals(needs, available, partial(counts.on_node, node)) for node, available in left.items()
         }
         fewest = min(map(len, refusals.values()), default=len(together))
         possible = [node for node, refused in refusals.items() if len(refused) == fewest < len(together)]
@@ -337,17 +335,16 @@ def distribute(
             }
             continue
         place = {node: position for position, node in enumerate(rendezvous(slot, possible))}
-        crowding = _crowding(together, known, of_service)
+        services = [vacancy.service for vacancy in together]
+        crowding, nearness = counts.crowding(services, attributes), affinity.ranks(services, possible)
         chosen = min(
             possible,
             key=lambda node: (
                 (node, name) in failing,
                 crowding.get(node, ()),
-                in_zone[zones[node], name] > 0,
-                of_service[node, name],
-                in_zone[zones[node], name],
-                of_service[node, ""],
-                in_zone[zones[node], ""],
+                nearness.get(node, ()),
+                counts.rank(node, name),
+                counts.in_zone_of(node, DEPLOYMENT),
                 sizes[node].load_level(left[node]) if sizes and node in sizes else 0,
                 node not in members,
                 -left[node].free_containers,
@@ -359,30 +356,10 @@ def distribute(
                 declined[vacancy.slot] = {chosen: refusals[chosen][vacancy.slot]}
                 continue
             left[chosen] = after(left[chosen], requirement(vacancy.service))
-            for name in (vacancy.service.name, ""):
-                of_service[chosen, name] += 1
-                in_zone[zones[chosen], name] += 1
+            counts.add(chosen, vacancy.service.name)
+            affinity.add(chosen, vacancy.service)
             invited.setdefault(chosen, []).append(vacancy.slot)
     return Distribution({node: tuple(slots) for node, slots in invited.items()}, declined)
-
-
-def _crowding(
-    together: Sequence[Vacancy],
-    node_resources: Mapping[NodeId, AvailableResources],
-    of_service: Mapping[tuple[NodeId, str], int],
-) -> dict[NodeId, tuple[int, ...]]:
-    """Return for each node how many replicas run on nodes with the same attributes, for each level of ``spread``."""
-    service = next((vacancy.service for vacancy in together if vacancy.service.spread), None)
-    if service is None:
-        return {}
-    levels = [service.spread[: depth + 1] for depth in range(len(service.spread))]
-    groups = {
-        node: [tuple(map(available.attribute, level)) for level in levels] for node, available in node_resources.items()
-    }
-    replicas = Counter[tuple[str, ...]]()
-    for node, own in groups.items():
-        replicas.update(dict.fromkeys(own, of_service[node, service.name]))
-    return {node: tuple(replicas[group] for group in own) for node, own in groups.items()}
 
 
 def choose_witnesses(
@@ -404,16 +381,19 @@ def choose_witnesses(
     return chosen
 
 
-def _replica_count(of_service: Mapping[tuple[NodeId, str], int], node: NodeId, service: str) -> int:
-    return of_service[node, service]
-
-
 def _groups(vacancies: Sequence[Vacancy]) -> list[list[Vacancy]]:
-    """Group the slots that must run on the same node, in the order of each group's first slot."""
+    """Group the slots that must run on the same node, in the order of each group's first slot.
+
+    Stateful groups that cannot run everywhere come first, so that the application's other data can join them.
+    """
     groups: dict[str, list[Vacancy]] = {}
     for vacancy in vacancies:
         groups.setdefault(vacancy.group or vacancy.slot, []).append(vacancy)
-    return list(groups.values())
+    return sorted(groups.values(), key=lambda group: not any(map(_is_restricted_data, group)))
+
+
+def _is_restricted_data(vacancy: Vacancy) -> bool:
+    return bool(vacancy.places or vacancy.service.constraints) and declares_data(vacancy.service)
 
 
 def _refusals(

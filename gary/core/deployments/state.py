@@ -65,8 +65,10 @@ class Promise:
 
     ``boot_epoch``: the agent's boot epoch when it wrote this. A promise from before the agent's last start is no
     evidence of health. ``once_healthy``: the slot has been healthy at ``generation``; never reset. ``yielding``:
-    another node may take over, because the slot keeps failing here or the node is leaving. ``instead_of``: the yielding
-    nodes that this promise replaces. ``further``: packed extra fields written by a newer Gary version.
+    another node may take over, because the slot keeps failing here or is being handed over. ``instead_of``: the
+    yielding nodes that this promise replaces. ``further``: packed extra fields written by a newer Gary version.
+    ``has_anonymous_data``: the slot has been healthy here with anonymous volumes. ``is_reserved``: because of such
+    volumes, the slot waits for this node if it goes down.
     """
 
     node: NodeId
@@ -80,6 +82,8 @@ class Promise:
     instead_of: tuple[NodeId, ...] = ()
     reason: str = ""
     further: bytes = b""
+    has_anonymous_data: bool = False
+    is_reserved: bool = False
 
     @property
     def reason_code(self) -> ReasonCode:

@@ -30,7 +30,8 @@ from gary.core.deployments.container_operations import ContainerOperations
 from gary.core.deployments.dependencies import awaited_before_start, is_start_awaited
 from gary.core.deployments.document import REASON_LENGTH_MAX, Draft
 from gary.core.deployments.final_exits import record_terminal_status, reset_terminal_status
-from gary.core.deployments.home_nodes import HOMES_SINCE, demoted_home, places, uses_data
+from gary.core.deployments.handover import Handover
+from gary.core.deployments.home_nodes import HOMES_SINCE, demoted_home, uses_data
 from gary.core.deployments.home_records import record_home
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
@@ -98,8 +99,7 @@ class SlotSupervisor:
         self._operations = ContainerOperations(id, here)
         self._updater = SlotUpdater(id, here, self._operations, self.restart_states)
         self._outages = Outages(here, is_synced_with_all)
-        self._with_anonymous_data: set[Slot] = set()
-        """Slots that have been healthy on this node and use anonymous volumes. Cached for when the engine is down."""
+        self.handover = Handover(here)
 
     def containers(self) -> Containers:
         """Return this deployment's containers on this node, by slot."""
@@ -245,15 +245,13 @@ class SlotSupervisor:
             seen = observe(known, container, policy, now)
             if seen != restart_state:
                 self.restart_states[promise.slot] = seen
-            if promise.once_healthy and any(c.anonymous_volumes for c in containers.get(promise.slot, ())):
-                self._with_anonymous_data.add(promise.slot)
             if seen.running and settles_at_s(seen) > now:
                 wake_up.by(settles_at_s(seen))
             if seen.retry_at_s > now:
                 wake_up.by(seen.retry_at_s)
         for slot in [slot for slot in self.restart_states if slot not in own_slots]:
             del self.restart_states[slot]
-        self._with_anonymous_data &= own_slots
+        self.handover.observe(state, containers, now, wake_up)
         self._operations.retain(own_slots)
         self._updater.retain(state, own_slots)
         self._outages.observe_engines(state)
@@ -294,9 +292,7 @@ class SlotSupervisor:
             if home is not None:
                 draft.settle(home)
                 stated = self._withdrawn(promise, Withdrawal(DATA_ELSEWHERE))
-            has_to_stay = not self._node.advertising.is_draining and self._has_to_stay(state, view, promise.slot)
-            if stated.yielding and has_to_stay:
-                stated = replace(stated, yielding=False)  # No other node could take over the slot.
+            stated = self.handover.completed(state, view, stated)
             if containers.get(promise.slot) and not stated.yielding and stated.state is not PromiseState.WITHDRAWN:
                 record_home(
                     self._node, state, promise, containers, draft, is_synced_with_all=self._is_synced_with_all()
@@ -308,16 +304,14 @@ class SlotSupervisor:
                     self._log_volumes_left_behind(state, containers, stated)
                 if self._has_failed_permanently(state, promise, stated):
                     draft.record_failure(stated.generation, stated.slot)
-            if stated.state is not PromiseState.WITHDRAWN or not is_wanted(state, view, promise.slot):
+            if stated.state is not PromiseState.WITHDRAWN or self._is_removed(state, view, promise.slot):
                 restart_state = self.restart_states.get(promise.slot, RestartState())
                 record_terminal_status(state, promise, stated, restart_state, draft)
             self._updater.record_status(state, view, promise, stated, containers, draft, now, wake_up)
 
-    def _has_to_stay(self, state: State, view: ClusterView, slot: Slot) -> bool:
-        """Whether the slot cannot move because its own or a co-located service's data is on this node."""
-        node = self._node.node
-        is_released = (node, slot) in state.releases
-        return places(state, view, slot) == {node} or (slot in self._with_anonymous_data and not is_released)
+    def _is_removed(self, state: State, view: ClusterView, slot: Slot) -> bool:
+        """Whether ``slot`` is no longer wanted. A drain only suspends a global slot, so its job does not run again."""
+        return not is_wanted(state, view, slot) and not (self._node.advertising.is_draining and state.wants(slot))
 
     def _current_promise(
         self, state: State, view: ClusterView, promise: Promise, containers: Containers, now: float, wake_up: WakeUp
@@ -335,10 +329,15 @@ class SlotSupervisor:
             return self._withdrawn(promise, withdrawal)
         if promise.boot_epoch != self._node.boot_epoch:
             restart_state = self.restart_states.get(promise.slot, RestartState())
-            return self._outages.promise_after_restart(state, view, promise, container, restart_state)
+            restated = self._outages.promise_after_restart(state, view, promise, container, restart_state)
+            is_restarted = restated.state is PromiseState.STARTING and restated.boot_epoch != promise.boot_epoch
+            if is_restarted and promise.state is not PromiseState.FAILING:
+                # A handover that the host's shutdown interrupted is not continued.
+                return replace(restated, yielding=self.handover.must_yield(state, promise.slot))
+            return restated
         update = self._updater.advance(state, view, promise, containers, now, wake_up)
         if isinstance(update, Promise):
-            return update
+            return replace(update, yielding=self.handover.must_yield(state, promise.slot))
         if down_since is None:
             stated = self._observed(state, view, promise, container, now)
             if slow_stop := self._updater.slow_stop_reason(state, stated, containers, now, wake_up):
@@ -350,7 +349,7 @@ class SlotSupervisor:
             stated = promise_with_living_process(promise)
         if update is not None and stated.state is PromiseState.HEALTHY:
             stated = with_update_delay(promise, stated, update)
-        if self._node.advertising.is_draining or is_separated_from_its_data(state, view, promise):
+        if self.handover.must_yield(state, promise.slot) or is_separated_from_its_data(state, view, promise):
             return replace(stated, yielding=True)
         return replace(stated, instead_of=replaced_nodes(state, view, stated))
 
@@ -421,12 +420,12 @@ class SlotSupervisor:
     def _has_failed_permanently(self, state: State, before: Promise, stated: Promise) -> bool:
         """Whether this node has just given up the slot because its container keeps failing.
 
-        A node also offers a slot to others while it is draining or its engine is down. That does not count as a
+        A node also offers a slot to others during a handover, or while its engine is down. That does not count as a
         failure.
         """
         if stated.state is not PromiseState.FAILING or not stated.yielding or before.yielding:
             return False
-        return not self._node.advertising.is_draining and engine_down_since(self._node, state, stated) is None
+        return not self.handover.must_yield(state, stated.slot) and engine_down_since(self._node, state, stated) is None
 
     # Containers
 

@@ -24,9 +24,11 @@ from gary.core.deployments.assignment import (
     witnesses_needed,
 )
 from gary.core.deployments.cluster_view import ClusterView
+from gary.core.deployments.data_affinity import declares_data, prefers_home
 from gary.core.deployments.document import Draft
 from gary.core.deployments.failover_delay import FailoverDelay, Timeouts
-from gary.core.deployments.home_nodes import group_of, places
+from gary.core.deployments.handover import recorded_anonymous
+from gary.core.deployments.home_nodes import group_of, home_of, places
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.placement import (
@@ -48,7 +50,7 @@ from gary.core.deployments.state import PromiseState, State
 from gary.core.messages import Acceptance, CallForVolunteers, ContactAnswer, Invitation, Offer
 from gary.core.node_profile import MEMORY_STEP_BYTES
 from gary.identity import WITNESS, DeploymentId, Generation, NodeId, Slot, rendezvous, service_of
-from gary.spec import needs_network
+from gary.spec import Service, needs_network
 
 NOTHING_DUE_S = 3600.0
 """The wake-up interval when nothing is pending. The deployment is evaluated more often than this anyway."""
@@ -206,7 +208,7 @@ class Recruitment:
             node
             for node in own_share
             if node in view.alive
-            and node not in view.draining | view.behind
+            and node not in view.departing | view.behind
             and self._node.cluster.reads(node) >= state.format
         ]
         invited = [node for node in due if node not in self._invited_until]
@@ -221,7 +223,7 @@ class Recruitment:
     ) -> tuple[Mapping[NodeId, tuple[Slot, ...]], float]:
         """Return the nodes to invite because they must publish a service's ports, and when to call this again."""
         members = live_members(state, view)
-        outside = view.entry_nodes - view.draining - view.behind - set(members)
+        outside = view.entry_nodes - view.departing - view.behind - set(members)
         due = [node for node in sorted(outside) if rendezvous(node, members)[:1] == [view.node]]
         invited = [node for node in due if node not in self._invited_until]
         for node in invited:
@@ -363,14 +365,18 @@ class Recruitment:
     def _preferred(
         self, state: State, view: ClusterView, vacancies: Sequence[Vacancy], candidates: Iterable[NodeId]
     ) -> set[NodeId]:
-        """Return the best nodes for services with ``spread`` preferences, because a random sample could miss them."""
-        spread = [vacancy for vacancy in vacancies if vacancy.service.spread]
-        if not spread:
+        """Return the best nodes for the slots for which a random sample is not good enough.
+
+        These are the slots with ``spread`` preferences, those that move from a live node, and those that belong with
+        the application's other data.
+        """
+        choosy = [each for each in vacancies if each.service.spread or each.barred or prefers_home(each.service)]
+        if not choosy:
             return set()
         kept = self._slots_by_node(state, view)
-        return set(
-            distribute(spread, self._resources(candidates), kept, {}, occupied_nodes=self._resources(kept)).invited
-        )
+        homes, rooms = _homes(state, kept), self._resources(candidates)
+        best = distribute(choosy, rooms, kept, self._zones(kept), occupied_nodes=self._resources(kept), homes=homes)
+        return {*best.invited, *(node for node, _ in homes if any(prefers_home(each.service) for each in choosy))}
 
     def _candidates(
         self, state: State, view: ClusterView, vacancies: tuple[Vacancy, ...], witnesses: int
@@ -413,7 +419,8 @@ class Recruitment:
         zones = self._zones({*live_members(state, view), *kept})
         sizes = self._sizes((room.node for room in rooms), len(live_members(state, view)))
         failing = self._failing(state, now)
-        distribution = distribute(vacancies, rooms, kept, zones, failing, self._resources(kept), sizes)
+        homes = _homes(state, kept)
+        distribution = distribute(vacancies, rooms, kept, zones, failing, self._resources(kept), sizes, homes)
         invited = dict(distribution.invited)
         own = invited.pop(view.node, ())
         coming = {*staying_members(state, view), *invited, *self._invited_until}
@@ -447,10 +454,11 @@ class Recruitment:
         return sizes
 
     def _slots_by_node(self, state: State, view: ClusterView) -> dict[NodeId, list[Slot]]:
-        """Return the slots that each live node runs or is invited to run."""
+        """Return the slots that each live node runs or is invited to run, except healthy ones that it hands over."""
         kept: dict[NodeId, list[Slot]] = {}
         for promise in state.promises:
-            if promise in live_promises(state, view, promise.slot):
+            is_handed_over = promise.yielding and promise.state is PromiseState.HEALTHY
+            if not is_handed_over and promise in live_promises(state, view, promise.slot):
                 kept.setdefault(promise.node, []).append(promise.slot)
         for slot, (node, _) in self._slots_invited.items():
             kept.setdefault(node, []).append(slot)
@@ -528,6 +536,15 @@ class Recruitment:
             if counts := Counter(reason for node, reason in reasons.items() if node in self._node.cluster.alive):
                 report[slot] = dict(counts)
         return report
+
+
+def _homes(state: State, kept: Mapping[NodeId, Sequence[Slot]]) -> list[tuple[NodeId, Service]]:
+    """Return the node and the service of each replica that has data, or will have it once it starts there."""
+    anonymous = recorded_anonymous(state)
+    nodes = {slot: node for node, slots in kept.items() for slot in slots}
+    nodes |= {slot: home for slot in state.home_by_slot if (home := home_of(state, slot))}
+    services = ((slot, node, state.service(slot)) for slot, node in nodes.items())
+    return [(node, each) for slot, node, each in services if each and (slot in anonymous or declares_data(each))]
 
 
 def _unfit(vacancy: Vacancy, needed: Requirement, node: NodeId, room: AvailableResources | None) -> str | None:

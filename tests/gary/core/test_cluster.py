@@ -171,7 +171,7 @@ def test_only_changed_resources_count_as_a_change_and_draining_is_tracked_for_al
     assert observer.cluster.update_profile(B, profile(B, "b", free_containers=3)) is NodeChange.CAPACITY
     assert observer.cluster.update_profile(B, profile(B, "b", accepting=False)) is NodeChange.OFFERS
     assert observer.cluster.view(state()).draining == {B}
-    observer.advertising.is_draining = True
+    observer.advertising.is_leaving = True
     assert observer.cluster.view(state()).draining == {A, B}
     observer.cluster.update_profile(B, profile(B, "b"))
     assert observer.cluster.view(state()).draining == {A}

@@ -15,6 +15,7 @@ from gary.core.commands.doctor.findings import Finding, Severity, format_bytes
 from gary.core.commands.node_names import listed
 from gary.core.deployments.placement import DEFAULT_MEMORY_BYTES
 from gary.core.node_profile import CPU_DIGITS, Amounts
+from gary.shell_commands import shell_command
 
 
 class Limit(StrEnum):
@@ -59,6 +60,18 @@ def shortages(nodes: Sequence[CapacityFacts], limit: Limit) -> list[Shortage]:
         for node, own in zip(nodes, free, strict=True)
     )
     return sorted((each for each in found if each.amount > 0), key=lambda each: (-each.amount, each.host))
+
+
+def drained(facts: HostFacts) -> Iterable[Finding]:
+    """Report the live nodes that are drained, because it is easy to forget one after maintenance."""
+    if facts.drained:
+        yield Finding(
+            "drain",
+            Severity.WARNING,
+            f"drained nodes: {listed(facts.drained)}",
+            "a drained node takes no new replicas, even after a reboot or when another host fails",
+            f"when its maintenance is finished, run: {shell_command('gary undrain {}', facts.drained[0])}",
+        )
 
 
 def capacity(facts: HostFacts) -> Iterable[Finding]:

@@ -29,6 +29,7 @@ CHECKS: tuple[Check, ...] = (
     certificates.expulsions,
     peers.address,
     peers.members,
+    capacity.drained,
     capacity.capacity,
     deployments.data,
     peers.names,

@@ -243,6 +243,7 @@ class _Examination:
             failed_downloads=tuple(sorted(set(self._failed_downloads()))),
             held=tuple(sorted(self._slots_waiting_for_data(), key=lambda held: held.slot)),
             capacities=tuple(self._capacities()),
+            drained=tuple(sorted(map(here.cluster.display_name, filter(here.cluster.is_drained, here.cluster.alive)))),
         )
 
     def _capacities(self) -> Iterator[CapacityFacts]:

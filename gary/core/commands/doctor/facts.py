@@ -222,4 +222,6 @@ class HostFacts:
     """The peers whose transfer port was probed, each with the error or an empty string."""
     held: tuple[SlotWaitingForData, ...] = ()
     """Covers only the deployments that this node is a member of."""
+    drained: tuple[str, ...] = ()
+    """The names of the nodes that an operator has drained."""
     capacities: tuple[CapacityFacts, ...] = ()

@@ -167,7 +167,7 @@ class SlotUpdater:
             generation=state.effective,
             state=PromiseState.STARTING,
             once_healthy=is_same and promise.once_healthy,
-            yielding=self._node.advertising.is_draining,
+            yielding=False,
             reason="",
         )
 

@@ -6,10 +6,10 @@ from typing import Annotated
 
 import typer
 
-from gary.cli.exit_codes import NotConverged, reports_errors
+from gary.cli.exit_codes import reports_errors
 from gary.cli.options import AsJson, client, example
-from gary.cli.terminal import print_json, print_stderr, print_stdout
-from gary.reasons import describe
+from gary.cli.streamed_result import streamed_result
+from gary.cli.terminal import print_stdout
 
 
 def add_to(app: typer.Typer) -> None:
@@ -36,18 +36,8 @@ def leave(
     as_json: AsJson = False,
 ) -> None:
     """Move this node's containers away, then leave the cluster."""
-    left = False
     options = {"abandon_data": True} if abandon_data else {}
-    for item in client(context).stream("leave", timeout_s=timeout_s, **options):
-        left = bool(item.get("left", left))
-        if as_json:
-            print_json(item)
-        elif "message" in item and not left:
-            print_stderr(describe(str(item["message"])))
-    if not left:
-        raise NotConverged(
-            "the agent closed the connection before the node had left the cluster; check with 'gary nodes' on "
-            "another node"
-        )
+    awaited = "the node had left the cluster; check with 'gary nodes' on another node"
+    streamed_result(client(context).stream("leave", timeout_s=timeout_s, **options), "left", awaited, as_json=as_json)
     if not as_json:
         print_stdout("left the cluster")

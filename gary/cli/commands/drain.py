@@ -1,0 +1,74 @@
+"""``gary drain`` and ``gary undrain``: take a node out of service for maintenance, and put it back."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import typer
+
+from gary.api.routes import DRAIN_TIMEOUT_S
+from gary.cli.exit_codes import reports_errors
+from gary.cli.options import AsJson, client, example
+from gary.cli.streamed_result import streamed_result
+from gary.cli.terminal import print_json, print_stderr, print_stdout
+from gary.shell_commands import shell_command
+
+OptionalNode = Annotated[
+    str | None,
+    typer.Argument(metavar="[NODE]", help="Name or ID prefix of the node. Default: this node.", show_default=False),
+]
+
+
+def add_to(app: typer.Typer) -> None:
+    app.command(epilog=example("gary drain", "gary drain node-2 --timeout 300"))(drain)
+    app.command(epilog=example("gary undrain node-2"))(undrain)
+
+
+@reports_errors
+def drain(
+    context: typer.Context,
+    node: OptionalNode = None,
+    timeout_s: Annotated[
+        float,
+        typer.Option(
+            "--timeout",
+            metavar="SECONDS",
+            help="Maximum time to wait for the replicas to move. After a timeout the node stays drained.",
+        ),
+    ] = DRAIN_TIMEOUT_S,
+    as_json: AsJson = False,
+) -> None:
+    """Move a node's stateless replicas away, and give it no new ones.
+
+    Each replacement is healthy before the old container stops. Replicas of global services stop, and running jobs
+    finish first. Replicas with data on the node, including anonymous volumes, keep running there and are listed.
+
+    The node stays drained, also after a reboot, until you run 'gary undrain'.
+    """
+    try:
+        items = client(context).stream("drain", node=node, timeout_s=timeout_s)
+        result = streamed_result(items, "drained", "the node was drained; check with 'gary nodes'", as_json=as_json)
+    except KeyboardInterrupt:
+        undo = shell_command("gary undrain {}", [node] if node else [])
+        print_stderr(f"interrupted; the node stays drained, and its replicas still move; to undo that, run: {undo}")
+        raise
+    if as_json:
+        return
+    print_stdout(f"drained {result.get('name')}")
+    staying = [f"  {row['application']}/{row['slot']}" for row in result.get("staying", ())]
+    staying += [f"  those of deployment {id[:8]}, to which you have no access" for id in result.get("withheld", ())]
+    if staying:
+        print_stdout("these stateful replicas stay there, and are down while the host is down:", *staying)
+
+
+@reports_errors
+def undrain(context: typer.Context, node: OptionalNode = None, as_json: AsJson = False) -> None:
+    """Let a drained node take replicas again.
+
+    Global services start there at once. Other replicas do not move back until you run 'gary rebalance'.
+    """
+    answer = client(context).call("undrain", node=node)
+    if as_json:
+        print_json(answer)
+    else:
+        print_stdout(f"{answer.get('name')} takes replicas again; to move some there now, run: gary rebalance")

@@ -1,0 +1,31 @@
+"""Follow a command whose response is a stream of progress messages and then a result."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
+
+from gary.cli.exit_codes import NotConverged
+from gary.cli.terminal import print_json, print_stderr
+from gary.reasons import describe
+
+if TYPE_CHECKING:
+    from gary.cli.client import Answer
+
+
+def streamed_result(items: Iterable[Answer], key: str, awaited: str, *, as_json: bool) -> Answer:
+    """Print the progress on stderr, or every item as a line of JSON. Return the result: the item that has ``key``.
+
+    Raises ``NotConverged`` if there is none. ``awaited`` completes "the agent closed the connection before ...".
+    """
+    result = None
+    for item in items:
+        if as_json:
+            print_json(item)
+        if key in item:
+            result = item
+        elif "message" in item and not as_json:
+            print_stderr(describe(str(item["message"])))
+    if result is None:
+        raise NotConverged(f"the agent closed the connection before {awaited}")
+    return result

@@ -1,0 +1,75 @@
+"""Handles ``gary version`` and ``gary nodes``."""
+
+from __future__ import annotations
+
+from gary.core.commands.command import Command, Json
+from gary.core.commands.node_interface import CommandedNode
+from gary.core.deployments.placement import AvailableResources
+from gary.core.node_profile import PROTOCOL, Amounts
+from gossip import Member
+
+
+class NodeCommands:
+    """Describes this node and the other nodes of the cluster."""
+
+    def __init__(self, here: CommandedNode) -> None:
+        self._node = here
+
+    def version(self, command: Command) -> None:
+        settings = self._node.settings
+        node = {"node": self._node.node, "name": settings.name, "cluster": self._node.swim.cluster.hex()}
+        own = {} if command.asker else {"settled": self._node.upgrade.settled}
+        command.responder.end({"version": settings.version, "protocol": PROTOCOL, **node, **own})
+
+    def nodes(self, command: Command) -> None:
+        names = self._node.cluster.display_name
+        members = sorted(self._node.swim.members(), key=lambda member: (names(member.node), member.node))
+        expelled = [
+            {"node": node, "name": statements[0].name, "status": "expelled"}
+            for node, statements in self._node.standing.ledger.expulsions.items()
+        ]
+        command.responder.end({"nodes": [*(self._describe(member) for member in members), *expelled]})
+
+    def _describe(self, member: Member) -> Json:
+        here = self._node
+        profile = here.cluster.profile(member.node)
+        room = None if profile is None else profile.room
+        used = Amounts() if profile is None else profile.used()
+        advertisement = here.swim.advertisement(member.node)
+        evidence = here.swim.evidence(member.node)
+        missed_by = () if evidence is None else evidence.observers
+        return {
+            "node": member.node,
+            "name": here.cluster.display_name(member.node),
+            "address": member.address,
+            "status": member.status.value,
+            "missed_by": [here.cluster.display_name(node) for node in missed_by],
+            "self": member.node == here.node,
+            "accepting": room is not None and room.accepting,
+            "drained": here.cluster.is_drained(member.node),
+            "labels": {} if room is None else dict(room.labels),
+            "runtimes": [] if room is None else list(room.runtimes),
+            "cpus": 0.0 if profile is None else profile.cpus,
+            "memory_bytes": 0 if profile is None else profile.memory_bytes,
+            "containers": used.containers,
+            "containers_max": 0 if profile is None else profile.containers_max,
+            "cpus_reserved": used.cpus,
+            "memory_reserved_bytes": used.memory_bytes,
+            "private_networks": profile is not None and profile.tunnel_port > 0,
+            "host_ports": [] if room is None else [f"{port}/{protocol}" for port, protocol in sorted(room.ports)],
+            "deployments": 0 if advertisement is None else len(advertisement.names),
+            **_capabilities(room or AvailableResources(member.node)),
+        }
+
+
+def _capabilities(room: AvailableResources) -> Json:
+    return {
+        "platform": room.abilities.platform,
+        "emulates": list(room.abilities.emulates),
+        "engine_runtimes": list(room.abilities.runtimes),
+        "engine_labels": dict(room.abilities.labels),
+        "gpus": room.abilities.has_gpus,
+        "declines": list(room.policy.declines),
+        "bind_dirs": list(room.policy.bind_dirs),
+        "allowed_resources": list(room.policy.allowed_resources),
+    }
