@@ -50,6 +50,10 @@ from simulations.visibility import ViewChecker
 FORMING_S = 2.0
 """The time within which a new agent has queried its container engine and advertised its capacity."""
 TUNNEL_PORT = 51820
+SHUTDOWN_LIMIT_S = 60.0
+SHUTDOWN_KILL_S = 30.0
+"""How long after its limit an agent that is shutting down is killed, as by a service manager."""
+SHUTDOWN_POLL_S = 0.5
 
 
 class Watcher(Protocol):
@@ -277,6 +281,25 @@ class Cluster:
         """Stop the agent gracefully, as before an upgrade: it announces to its peers that it will return."""
         self.driver.input(host, host.life, _pause)
         self.kill(host, with_host=False)
+
+    def shut_down(self, host: Host, limit_s: float = SHUTDOWN_LIMIT_S) -> None:
+        """Begin an orderly shutdown of the host. It powers off once its agent has exited, or has run for too long."""
+        life, boots, until_s = host.life, host.boots, self.clock.now + limit_s + SHUTDOWN_KILL_S
+
+        def power_off() -> None:
+            if host.boots != boots:
+                return
+            if host.life == life and self.clock.now < until_s:
+                self.clock.after(SHUTDOWN_POLL_S, power_off)
+            else:
+                self.kill(host)
+
+        self.counters["shutdowns"] += 1
+        if isinstance(host.agent, Agent):
+            self.act(host, lambda agent, now: agent.shut_down(limit_s, now))
+        else:
+            self.stop(host)
+        self.clock.after(SHUTDOWN_POLL_S, power_off)
 
     def kill(self, host: Host, with_host: bool = True) -> None:
         """Kill the agent immediately. With ``with_host``, the host loses power and its containers stop too."""

@@ -21,6 +21,7 @@ from simulations.checkers.connections import Connections
 from simulations.checkers.crashes import Crashes
 from simulations.checkers.data_loss import DataLoss
 from simulations.checkers.disk_records import DiskRecords
+from simulations.checkers.draining import MaintenanceEnded, drained_hosts
 from simulations.checkers.durable_copies import DurableCopies
 from simulations.checkers.idle import IdleActivity
 from simulations.checkers.images import ContentScope, without_images
@@ -76,6 +77,7 @@ class Run:
             Mounts(self.cluster),
         )
         judging = (
+            MaintenanceEnded(self.orders),
             *healed(Acknowledged(self.orders, copy_tracker), disk_log),
             Connections(),
             ContentScope(self.cluster, disk_log),
@@ -224,12 +226,18 @@ class Run:
         yield from self._advance(ORDERS_KNOWN_S)
         problems = self._problems()
         while problems and self.cluster.clock.now < until and not self._is_stopped():
+            self._undrain()
             self._release()
             self._redeploy_missing_images()
             yield from self._advance(1.0)
             problems = self._problems()
         for checker, message in problems:
             checker.found(self.cluster, f"{message} ({within_s:g} s after the last fault)")
+
+    def _undrain(self) -> None:
+        """Run ``gary undrain`` on the hosts that are still drained, as an operator would."""
+        for host in drained_hosts(self.cluster):
+            self.orders.give(host, "undrain", "", {})
 
     def _release(self) -> None:
         """Run ``gary release`` for slots whose data is on hosts that are permanently gone, as an operator would."""

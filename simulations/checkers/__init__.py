@@ -17,6 +17,7 @@ from simulations.checkers.convergence import Agreement, Members, Promises, Runni
 from simulations.checkers.crashes import Crashes
 from simulations.checkers.decisions import Decisions
 from simulations.checkers.disk_records import DiskRecords
+from simulations.checkers.draining import DrainedNodes
 from simulations.checkers.durability import Durability
 from simulations.checkers.idle import GossipSettled, IdleActivity
 from simulations.checkers.images import Copies, ImageWait, SameImage
@@ -66,6 +67,7 @@ def safety(disk_log: DiskRecords, canaries: Iterable[bytes]) -> tuple[Checker, .
         Decisions(),
         Rollout(disk_log),
         Takeovers(),
+        DrainedNodes(),
         Bounds(),
         ImageWait(),
     )

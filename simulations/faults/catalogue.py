@@ -6,7 +6,7 @@ import re
 from dataclasses import dataclass
 from typing import Final
 
-from simulations.faults import disks, engines, hosts, images, network, operators, poison, versions
+from simulations.faults import disks, engines, hosts, images, maintenance, network, operators, poison, versions
 from simulations.faults.base import Fault
 
 
@@ -86,6 +86,10 @@ KINDS: Final[dict[str, Kind]] = _named(
     Kind(operators.Release, 1),
     Kind(operators.Rotate, 1),
     Kind(operators.Drain, 1, stops_agents=True),
+    Kind(maintenance.Maintenance, 2, hosts_max=2),
+    Kind(maintenance.Undrain, 1),
+    Kind(maintenance.Rebalance, 2),
+    Kind(maintenance.Shutdown, 2, hosts_max=2, stops_agents=True),
     Kind(versions.Downgrade, 0, hosts_max=2),
     Kind(versions.FinishUpgrade, 0),
 )

@@ -36,11 +36,11 @@ class Scale:
     evidence: ClassVar[tuple[str, ...]] = ("commands",)
 
     def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
-        app, holders = _chosen(world, self.app)
+        app, holders = chosen_app(world, self.app)
         if not holders:
             return None
         count = self.replicas or world.rng.randint(1, self.up_to)
-        world.order(_command_host(world, holders), "scale", app, {"app": app, "services": {self.service: count}})
+        world.order(command_host(world, holders), "scale", app, {"app": app, "services": {self.service: count}})
         return no_undo
 
 
@@ -58,7 +58,7 @@ class Update:
     evidence: ClassVar[tuple[str, ...]] = ("commands",)
 
     def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
-        app, holders = _chosen(world, self.app)
+        app, holders = chosen_app(world, self.app)
         if not holders:
             return None
         spec = _spec(world, app, holders)
@@ -75,7 +75,7 @@ class Update:
         if self.image or (not declared and spec == written):
             image = self.image or f"{spec.services[0].image.partition('@')[0]}@{world.rng.randrange(10**6)}"
             spec = _with_image(spec, image)
-        world.order(_command_host(world, holders), "deploy", app, {"spec": to_json(spec)})
+        world.order(command_host(world, holders), "deploy", app, {"spec": to_json(spec)})
         return no_undo
 
 
@@ -88,12 +88,12 @@ class BadVersion:
     evidence: ClassVar[tuple[str, ...]] = ("commands",)
 
     def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
-        app, holders = _chosen(world, self.app)
+        app, holders = chosen_app(world, self.app)
         spec = _spec(world, app, holders) if holders else None
         if spec is None:
             return None
         bad = _with_image(spec, _BAD)
-        world.order(_command_host(world, holders), "deploy", app, {"spec": to_json(bad)})
+        world.order(command_host(world, holders), "deploy", app, {"spec": to_json(bad)})
         # The crashes stop when the fault ends, so the cluster recovers even if the redeploy does not get through.
         heal = crash_repeatedly(
             world, world.cluster.hosts, _CRASH_INTERVAL_S, {fingerprint(service) for service in bad.services}
@@ -115,12 +115,12 @@ class ScaleToZero:
     evidence: ClassVar[tuple[str, ...]] = ("commands",)
 
     def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
-        app, holders = _chosen(world, self.app)
+        app, holders = chosen_app(world, self.app)
         spec = _spec(world, app, holders) if holders else None
         if spec is None:
             return None
         sizes = {service.name: service.replicas for service in spec.services}
-        world.order(_command_host(world, holders), "scale", app, {"app": app, "services": dict.fromkeys(sizes, 0)})
+        world.order(command_host(world, holders), "scale", app, {"app": app, "services": dict.fromkeys(sizes, 0)})
 
         def undo() -> None:
             anywhere = command_hosts(world.cluster)
@@ -156,10 +156,10 @@ class Remove:
     evidence: ClassVar[tuple[str, ...]] = ("commands",)
 
     def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
-        app, holders = _chosen(world, self.app)
+        app, holders = chosen_app(world, self.app)
         if not holders:
             return None
-        world.order(_command_host(world, holders), "remove", app, {"app": app})
+        world.order(command_host(world, holders), "remove", app, {"app": app})
         return no_undo
 
 
@@ -172,11 +172,11 @@ class Redeploy:
     evidence: ClassVar[tuple[str, ...]] = ("commands",)
 
     def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
-        app, holders = _chosen(world, self.app)
+        app, holders = chosen_app(world, self.app)
         spec = _spec(world, app, holders) if holders else None
         if spec is None:
             return None
-        world.order(_command_host(world, holders), "remove", app, {"app": app})
+        world.order(command_host(world, holders), "remove", app, {"app": app})
         return lambda: _deploy(world, spec)
 
 
@@ -189,7 +189,7 @@ class Release:
     evidence: ClassVar[tuple[str, ...]] = ("commands",)
 
     def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
-        app, holders = _chosen(world, self.app)
+        app, holders = chosen_app(world, self.app)
         spec = _spec(world, app, holders) if holders else None
         services = () if spec is None else spec.services
         slots = [f"{s.name}/{number}" for s in services if s.mounts for number in range(1, s.replicas + 1)]
@@ -197,7 +197,7 @@ class Release:
             return None
         to = world.rng.choice(command_hosts(world.cluster))
         slot = world.rng.choice(slots)
-        world.order(_command_host(world, holders), "release", app, {"app": app, "slot": slot, "to": to.name})
+        world.order(command_host(world, holders), "release", app, {"app": app, "slot": slot, "to": to.name})
         return no_undo
 
 
@@ -263,7 +263,7 @@ def _can_expel(host: Host, world: FaultContext) -> bool:
     return all(count > HOLDERS_MIN for count in counts)
 
 
-def _chosen(world: FaultContext, app: str) -> tuple[str, list[Host]]:
+def chosen_app(world: FaultContext, app: str) -> tuple[str, list[Host]]:
     """Return ``app`` (a random one if empty), and the hosts that store it and can accept a command."""
     apps = [app] if app else world.apps()
     if not apps:
@@ -291,7 +291,7 @@ def _deploy(world: FaultContext, spec: Spec) -> None:
         world.order(world.rng.choice(anywhere), "deploy", spec.name, {"spec": to_json(spec)})
 
 
-def _command_host(world: FaultContext, holders: Sequence[Host]) -> Host:
+def command_host(world: FaultContext, holders: Sequence[Host]) -> Host:
     """Choose the host for a command: with equal probability one of ``holders``, or any host of the cluster."""
     anywhere = command_hosts(world.cluster)
     near = [host for host in anywhere if host in holders]

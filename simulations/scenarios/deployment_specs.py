@@ -14,7 +14,9 @@ def specs_of(group: Deployments) -> list[Spec]:
     names = [group.title] if group.count == 1 else [f"{group.title}-{number}" for number in range(1, group.count + 1)]
     if group.compose is not None:
         return [replace(group.compose, name=name) for name in names]
-    services = _with_data(group) if group.volume else (Service("web", image=group.image, replicas=group.replicas),)
+    anonymous = (Mount(MountType.VOLUME, "", "/data"),) if group.anonymous_volume else ()
+    plain = Service("web", image=group.image, replicas=group.replicas, mounts=anonymous)
+    services = _with_data(group) if group.volume else (plain,)
     if group.files:
         services = tuple(map(with_files, services))
     return [filled(Spec(name, _connected(services, group))) for name in names]

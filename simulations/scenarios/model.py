@@ -114,6 +114,7 @@ class Deployments:
 
     - ``name``: gets a numeric suffix if there are several deployments.
     - ``volume``: the volume name or directory to which each container writes; empty for none.
+    - ``anonymous_volume``: each container writes to an anonymous volume, unless ``volume`` is set.
     - ``readers``: the number of containers of a second service that mounts the volume read-only.
     - ``networks``: the number of private networks, each with one extra service that is only in that network. With 0,
       containers use the default network, if any deployment has networks.
@@ -126,6 +127,7 @@ class Deployments:
     replicas: int = 3
     image: str = "registry.example/app:1"
     volume: str = ""
+    anonymous_volume: bool = False
     readers: int = 0
     networks: int = 0
     files: bool = False

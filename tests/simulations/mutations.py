@@ -61,6 +61,16 @@ SCENARIOS = {
         hosts = [{ count = 4 }]
         faults = [{ kind = "drain", at = "15s", where = { holding = "app", count = 1 } }]
     """,
+    "maintenance": """
+        for = "35s"
+        hosts = [{ count = 3 }]
+        deployments = [{ replicas = 3 }, { name = "cache", replicas = 3, anonymous-volume = true }]
+        faults = [
+            { kind = "maintenance", at = "12s", where = { hosts = ["n0"] } },
+            { kind = "power-loss", at = "20s", lasts = "1s", where = { hosts = ["n0"] } },
+            { kind = "scale", app = "app", at = "28s", replicas = 6 },
+        ]
+    """,
     "host-replaced": """
         for = "30s"
         hosts = [{ count = 4 }]
@@ -176,6 +186,30 @@ MUTATIONS = (
         old="own.state is PromiseState.WITHDRAWN",
         new="own.state is PromiseState.WITHDRAWN or own.yielding",
         scenario="drain",
+    ),
+    Mutation(
+        check="drain",
+        bug="a node forgets at a reboot that it is drained",
+        file="gary/core/stored_records.py",
+        old="return _DRAINED in records",
+        new="return False",
+        scenario="maintenance",
+    ),
+    Mutation(
+        check="drain",
+        bug="a drain moves a replica away from its anonymous volumes",
+        file="gary/core/deployments/handover.py",
+        old="state.has_data(each) or each in anonymous",
+        new="state.has_data(each)",
+        scenario="maintenance",
+    ),
+    Mutation(
+        check="maintenance",
+        bug="an undrain is not stored",
+        file="gary/core/commands/drain.py",
+        old="put_drained(is_drained=wanted)",
+        new="put_drained(is_drained=True)",
+        scenario="maintenance",
     ),
     Mutation(
         check="decisions",
