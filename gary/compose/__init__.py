@@ -21,6 +21,7 @@ Parsing has these steps:
 3. ``sources``, ``assembly`` and ``merge`` combine several files into one tree before any key is interpreted.
 4. The table in ``keys`` decides whether each key is supported.
 5. ``values``, ``mounts`` and ``service`` parse each value by the rules of the specification.
+6. ``redaction`` removes the values of environment files from each error and warning.
 """
 
 from gary.compose.application import Application, default_name, load, read

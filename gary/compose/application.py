@@ -25,6 +25,7 @@ from gary.compose.networks import (
 )
 from gary.compose.readers import host_path, is_null, parsed, read_list, table
 from gary.compose.readers import text as text_of
+from gary.compose.redaction import FileValue
 from gary.compose.secrets_and_configs import Declarations, read_declarations
 from gary.compose.service import ServiceContext, read_service
 from gary.compose.sources import Source, default_env_files, variables
@@ -106,10 +107,12 @@ def read(
     directory = next((source.path for source in sources if source.path), Path("-")).absolute().parent
     problems = Problems()
     assembly = Assembly(directory, problems, _warn_once(warn))
+    assembly.redactor.add_public(" ".join((str(directory), *(source.shown for source in sources))))
     try:
         given = variables(environment, env_files or default_env_files(directory), problems)
         own_name = _own_name(assembly.name(sources, given), directory, problems)
-        chosen = _name(name, given(_NAME_VARIABLE), own_name, sources[0], problems)
+        top = Place(sources[0].shown, 0, 0, "", redactor=assembly.redactor)
+        chosen = _name(name, given(_NAME_VARIABLE), own_name, top, problems)
 
         def lookup(variable: str) -> str | None:
             return (given(variable) or chosen) if variable == _NAME_VARIABLE else given(variable)
@@ -288,17 +291,18 @@ def _own_name(node: Node | None, directory: Path, problems: Problems) -> str:
     return _normalised(written) or written
 
 
-def _name(flag: str | None, variable: str | None, own: str, source: Source, problems: Problems) -> str:
+def _name(flag: str | None, variable: str | None, own: str, top: Place, problems: Problems) -> str:
+    if isinstance(variable, FileValue):
+        name = _normalised(variable) or variable
+        top.redactor.add_use(_NAME_VARIABLE, f"${{{_NAME_VARIABLE}}}", name, {_NAME_VARIABLE: name})
     for key, given in (("--name", flag), (_NAME_VARIABLE, _normalised(variable or "") or variable or None)):
         if given is not None:
             if not NAME.fullmatch(given):
-                problems.add(
-                    Place(source.shown, 0, 0, key), f"invalid application name {given[:64]!r}: expected {NAME_RULE}"
-                )
+                problems.add(replace(top, key=key), f"invalid application name {given[:64]!r}: expected {NAME_RULE}")
             return given
     if not own:
         reason = "the application has no name, and none can be derived from the directory name"
-        problems.add(Place(source.shown, 0, 0, "name"), reason, "Add name: at the top of the file")
+        problems.add(replace(top, key="name"), reason, "Add name: at the top of the file")
     return own
 
 

@@ -18,6 +18,7 @@ from gary.compose.errors import ErrorKind, InvalidValue, Place, Problems, WarnAt
 from gary.compose.interpolation import Lookup
 from gary.compose.merge import cleared, merged_tables
 from gary.compose.readers import host_path, is_null, items, table, text
+from gary.compose.redaction import Redactor
 from gary.compose.sources import Source, default_env_files, variables
 from gary.compose.tree import Entry, Items, Node, Table, Text, entries_under, extent, parse, under, with_value
 
@@ -44,6 +45,7 @@ class Assembly:
     """The variable lookup for each service that comes from an included file."""
     variables: dict[str, Lookup] = field(default_factory=dict)
     """The variable lookup used for each file, with the same keys as ``texts``."""
+    redactor: Redactor = field(default_factory=Redactor)
     _bases: dict[tuple[Path, Lookup], Table] = field(default_factory=dict)
     _files: int = 0
 
@@ -67,12 +69,13 @@ class Assembly:
     def _documents(
         self, source: Source, lookup: Lookup, named_at: Place | None = None, directory: str = "", only: str = ""
     ) -> list[Table]:
-        top = Place(source.shown, 0, 0, "", directory)
+        top = Place(source.shown, 0, 0, "", directory, self.redactor)
         self._files += 1
         if self._files > _FILES_MAX:
             raise InvalidValue(named_at or top, f"too many Compose files: the limit is {_FILES_MAX}")
         if source.shown not in self.texts:
             self.texts[source.shown] = source.text(named_at)
+            self.redactor.add_public(self.texts[source.shown])
         self.problems.count(named_at or top, characters=len(self.texts[source.shown]))
         self.variables[source.shown] = lookup
         found = []
@@ -90,7 +93,7 @@ class Assembly:
             tree = merged_tables(cleared(tree, document, self.warn), resolved)
         return tree
 
-    def _path(self, node: Node) -> Path:
+    def _path(self, node: Node, *, is_directory: bool = False) -> Path:
         written = text(node)
         if _REMOTE.match(written):
             raise InvalidValue(
@@ -99,7 +102,9 @@ class Assembly:
                 "Download the file and use the local path",
                 kind=ErrorKind.UNSUPPORTED,
             )
-        return Path(host_path(written, self.directory, node.place))
+        path = Path(host_path(written, self.directory, node.place))
+        self.redactor.add_directory(path if is_directory else path.parent, node.place.key, is_parent=not is_directory)
+        return path
 
     # extends
 
@@ -140,7 +145,7 @@ class Assembly:
     def _base_file(self, node: Node, lookup: Lookup) -> Table:
         path = self._path(node)
         if (path, lookup) not in self._bases:
-            tree = Table(Place(str(path), 0, 0, ""), {})
+            tree = Table(Place(str(path), 0, 0, "", redactor=self.redactor), {})
             for index, document in enumerate(self._documents(Source(path), lookup, node.place, str(path.parent))):
                 tree = merged_tables(cleared(tree, document, self.warn), document) if index else document
             self._bases[path, lookup] = tree
@@ -175,7 +180,8 @@ class Assembly:
         paths = [self._path(node) for node in _each(options["path"])]
         if not paths:
             raise InvalidValue(options["path"].place, "the list of files to include is empty", "Add a file")
-        directory = self._path(options["project_directory"]) if "project_directory" in options else paths[0].parent
+        given = options.get("project_directory")
+        directory = paths[0].parent if given is None else self._path(given, is_directory=True)
         env_files = [self._path(node) for node in _each(options["env_file"])] if "env_file" in options else []
         lookup = variables(outer, env_files or default_env_files(directory), self.problems, item.place)
         documents = [

@@ -17,6 +17,7 @@ from typing import Final
 from gary.compose.errors import InvalidValue, Place, Problems
 from gary.compose.interpolation import InterpolationError, Lookup, interpolate
 from gary.compose.readers import file_text
+from gary.compose.redaction import FileValue
 
 _STATEMENT: Final = re.compile(r"[^\S\n]*(?:export[ \t]+)?(?P<name>[\w.\[\]-]+)[^\S\n]*(?P<sign>[=:])?[^\S\n]*")
 _COMMENTS: Final = re.compile(r"(?:\s+|#.*)*+")
@@ -34,7 +35,7 @@ def read_dotenv(
     except InvalidValue as wrong:
         problems.note(wrong)
         return {}
-    return parse_dotenv(text, str(path), lookup, problems, earlier)
+    return parse_dotenv(text, place.redactor.redacted(str(path)), lookup, problems, earlier)
 
 
 def parse_dotenv(
@@ -65,7 +66,7 @@ def parse_dotenv(
         else:
             if value is not None:
                 problems.count(place, characters=len(value))
-                found[name] = value
+                found[name] = FileValue(value)
         position = _after_comments(text, end + 1)
     return found
 

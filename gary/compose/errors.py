@@ -7,6 +7,8 @@ from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 from typing import Final, TypeVar
 
+from gary.compose.redaction import Redactor
+
 _SHORT_LIST_MAX: Final = 10
 _ERRORS_MAX: Final = 1000
 _VALUES_MAX: Final = 150_000
@@ -34,6 +36,7 @@ class Place:
     """A position in a Compose file. ``line`` and ``column`` start at 1; 0 refers to the whole file.
 
     ``directory`` is the base for relative paths written here. Empty means the application's directory.
+    ``redactor`` knows the values from environment files that a message about this position must not show.
     """
 
     file: str
@@ -41,6 +44,7 @@ class Place:
     column: int
     key: str
     directory: str = ""
+    redactor: Redactor = field(default_factory=Redactor, compare=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -207,5 +211,7 @@ class Problems:
 
 
 def problem(place: Place, reason: str, hint: str = "", kind: ErrorKind = ErrorKind.OTHER) -> ComposeError:
-    """Create a ``ComposeError`` at the file position ``place``."""
-    return ComposeError(place.file, place.line, place.column, place.key, reason, hint, kind)
+    """Create a ``ComposeError`` at the file position ``place``, without any value from an environment file."""
+    redacted = place.redactor.redacted
+    reason, hint = redacted(reason, place.key), redacted(hint, place.key)
+    return ComposeError(redacted(place.file), place.line, place.column, redacted(place.key), reason, hint, kind)

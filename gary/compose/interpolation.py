@@ -9,9 +9,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from gary.compose.errors import ErrorKind
+from gary.compose.redaction import FileValue
 from gary.spec.limits import TEXT_MAX
 
 Lookup = Callable[[str], str | None]
@@ -94,13 +96,19 @@ def _braced(inner: str, lookup: Lookup, unset: Callable[[str], None], depth: int
         return "" if set_value is None else _interpolate(argument, lookup, unset, depth + 1)
     if set_value is not None:
         return set_value
-    argument = _interpolate(argument, lookup, unset, depth + 1)
     if operator[0].endswith("?"):
+        message = _interpolate(argument, partial(_quotable, lookup), unset, depth + 1)
         raise InterpolationError(
-            f"required variable {name[0]} has no value" + (f": {argument[:1000]}" if argument else ""),
+            f"required variable {name[0]} has no value" + (f": {message[:1000]}" if message else ""),
+            'a required variable has no value; write "$${" for a literal "${"',
             kind=ErrorKind.MISSING_VARIABLE,
         )
-    return argument
+    return _interpolate(argument, lookup, unset, depth + 1)
+
+
+def _quotable(lookup: Lookup, name: str) -> str | None:
+    value = lookup(name)
+    return f"${{{name}}}" if value and isinstance(value, FileValue) else value
 
 
 def _value(name: str, lookup: Lookup, unset: Callable[[str], None]) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
@@ -45,7 +45,9 @@ class Source:
                 raise InvalidValue(
                     named_at, f"the file {self.shown} {error.reason}", kind=ErrorKind.UNREADABLE_FILE
                 ) from error
-            place = Place(self.shown, error.line, error.column, "")
+            place = replace(
+                named_at or Place("", 0, 0, ""), file=self.shown, line=error.line, column=error.column, key=""
+            )
             raise InvalidValue(place, f"the file {error.reason}", error.hint) from error
 
 

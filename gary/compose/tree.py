@@ -17,6 +17,7 @@ import yaml
 
 from gary.compose.errors import ErrorKind, InvalidValue, Place, Problems, WarnAt
 from gary.compose.interpolation import InterpolationError, Lookup, interpolate
+from gary.compose.redaction import FileValue
 
 NOT_YAML: Final = "invalid YAML"
 
@@ -134,7 +135,7 @@ def parse(text: str, top: Place, lookup: Lookup, problems: Problems, warn: WarnA
     invalid YAML or an exceeded limit. Other errors are recorded in ``problems``.
     """
     try:
-        documents = _Composer(top.file, yaml.parse(text, Loader=_LOADER)).documents()
+        documents = _Composer(top, yaml.parse(text, Loader=_LOADER)).documents()
     except yaml.MarkedYAMLError as error:
         mark = error.problem_mark or error.context_mark
         # libyaml reports an unexpected end of file on the line after the last one.
@@ -158,7 +159,7 @@ def parse(text: str, top: Place, lookup: Lookup, problems: Problems, warn: WarnA
 class _Composer:
     """Builder of raw YAML nodes from parser events. It rejects excessive nesting and recursive aliases."""
 
-    file: str
+    top: Place
     events: Iterator[Any]
     anchors: dict[str, _Raw] = field(default_factory=dict)
     is_content: bool = False
@@ -216,7 +217,7 @@ class _Composer:
 
     def _wrong(self, event: Any, reason: str, hint: str = "") -> InvalidValue:
         mark = event.start_mark
-        return InvalidValue(Place(self.file, mark.line + 1, mark.column + 1, ""), reason, hint)
+        return InvalidValue(replace(self.top, line=mark.line + 1, column=mark.column + 1), reason, hint)
 
 
 @dataclass(slots=True)
@@ -246,15 +247,23 @@ class _Resolver:
         return Items(place, tuple(self.resolve(item, f"{key}[{index}]", depth + 1) for index, item in kept))
 
     def _place(self, raw: _Raw, key: str) -> Place:
-        return Place(self.top.file, raw.line, raw.column, key, self.top.directory)
+        return Place(self.top.file, raw.line, raw.column, key, self.top.directory, self.top.redactor)
 
     def _text(self, raw: _Raw, text: str, place: Place) -> Text:
         if raw.plain and text in _NULLS:
             return Text(place, "", null=True)
         is_quotable = not (place.key.startswith(("secrets.", "configs.")) and place.key.endswith(".content"))
+        from_files: dict[str, str] = {}
+
+        def lookup(name: str) -> str | None:
+            found = self.lookup(name)
+            if found and isinstance(found, FileValue):
+                from_files[name] = found
+            return found
+
         try:
             value = interpolate(
-                text, self.lookup, lambda name: self.warn(place, _unset_warning(name, text, is_quotable=is_quotable))
+                text, lookup, lambda name: self.warn(place, _unset_warning(name, text, is_quotable=is_quotable))
             )
         except InterpolationError as error:
             self.problems.add(
@@ -262,6 +271,8 @@ class _Resolver:
             )
             value = ""
         self.problems.count(place, characters=max(len(text), len(value)))
+        if from_files:
+            place.redactor.add_use(place.key, text, value, from_files)
         is_from_pwd = bool(_PWD.match(text) and self.lookup("PWD"))
         return Text(place, value, is_bare=raw.plain and value == text, is_from_pwd=is_from_pwd)
 
