@@ -160,6 +160,11 @@ class AgentConfig:
         """Return the directory in which the agent stores images and uploaded files."""
         return self.state_dir / "content"
 
+    @property
+    def copies_dir(self) -> Path:
+        """Return the directory in which the agent records the unfinished copies of services' data."""
+        return self.state_dir / "copies"
+
 
 def resolve(flags: Mapping[str, object], environment: Mapping[str, str]) -> AgentConfig:
     """Build the agent's configuration from flags, environment variables and the config file. Raises ``ConfigError``.

@@ -52,13 +52,15 @@ class FindData(IoRequest[tuple[FoundData, ...]]):
 class OfferData(IoRequest[Ticket]):
     """Request for a ticket with which the target may read ``data``, and nothing else.
 
-    With ``is_final``, it fails if the engine has any running container that uses the data.
+    With ``is_final``, it fails if the engine has any running container that uses the data. ``ticket_owner`` names the
+    ticket in ``RevokeTickets``.
     """
 
     copy: str
     owner: DataOwner
     data: tuple[FoundData, ...]
     is_final: bool
+    ticket_owner: str = ""
 
 
 @dataclass(frozen=True, slots=True)

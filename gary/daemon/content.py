@@ -40,6 +40,7 @@ ContentRequest = InspectImage | QueryRegistry | Pull | Find | IssueTicket | Revo
 _COUNTERS = (
     *("sent_bytes", "received_bytes", "fetches", "fetches_failed", "sources_failed", "blobs_damaged"),
     *("exports", "loads", "connections_refused", "couriers_started"),
+    *("data_sent_bytes", "data_received_bytes", "data_passes", "data_passes_failed"),
 )
 
 _log = logging.getLogger("gary")
@@ -69,12 +70,12 @@ class HostContent:
                 case QueryRegistry(name, login):
                     return await self._engine().ask_registry(name, login)
                 case Pull(deployment, image, login):
-                    async with self._open_cache().protect(deployment, (image,), loads=True):
+                    async with self.open_cache().protect(deployment, (image,), loads=True):
                         return await self._engine().pull(image, login)
                 case Find(deployment, content):
                     return await self._find(deployment, content)
                 case IssueTicket():
-                    return await self._open_cache().admit(request, self.credentials)
+                    return await self.open_cache().admit(request, self.credentials)
                 case RevokeTickets() if self._cache is not None:
                     await self._cache.revoke(request)
                 case Fetch():
@@ -83,7 +84,7 @@ class HostContent:
                     self._keep = request
                     try:
                         if self._has_cache():
-                            await self._open_cache().keep(request)
+                            await self.open_cache().keep(request)
                     finally:
                         await self._release_images()
         except (TransferFailed, RuntimeFailure, OSError) as error:
@@ -105,7 +106,8 @@ class HostContent:
     def _has_cache(self) -> bool:
         return self._cache is not None or self._config.content_dir.exists()
 
-    def _open_cache(self) -> ContentCache:
+    def open_cache(self) -> ContentCache:
+        """Return the cache, which owns the transfer worker."""
         if self._cache is None:
             from gary.daemon.image_cleanup import ContentCache
 
@@ -116,7 +118,7 @@ class HostContent:
         return isinstance(content, Image) and self._runtime is not None and await self._runtime.has_image(content)
 
     async def _find(self, deployment: str, content: Content) -> Presence:
-        stored = await self._open_cache().find(deployment, content) if self._has_cache() else Presence()
+        stored = await self.open_cache().find(deployment, content) if self._has_cache() else Presence()
         try:
             if isinstance(content, Image) and self._holding is not None:
                 id = await self._holding.hold_image(content, self._holder)
@@ -140,7 +142,7 @@ class HostContent:
             _log.debug("cannot remove unused image tags; retrying at the next cleanup: %s", error)
 
     async def _fetch(self, request: Fetch) -> None:
-        deployment, content, cache = request.deployment, request.content, self._open_cache()
+        deployment, content, cache = request.deployment, request.content, self.open_cache()
         async with cache.protect(deployment, (content,), loads=request.loads):
             if request.loads and isinstance(content, Image):
                 is_there = await self._is_loaded(content)

@@ -31,6 +31,7 @@ from gary.api.server import Api
 from gary.config import AgentConfig, advertised_address, content_ports, local_address, split_address
 from gary.core.agent import Agent, Settings
 from gary.core.boot import Boot, boot, refused
+from gary.core.data_requests import DataRequest
 from gary.core.effects import (
     Alarm,
     CreateContainer,
@@ -53,6 +54,7 @@ from gary.core.trust.keys import SEED_SIZE_BYTES, KeyPair
 from gary.core.trust.state import TrustState, found, founding_writes
 from gary.daemon.certificate_issuer import CertificateIssuer
 from gary.daemon.content import ContentRequest, HostContent
+from gary.daemon.data import HostData
 from gary.daemon.host_access import StartGuard, has_gpus, policy_of
 from gary.daemon.input_queue import InputQueue
 from gary.daemon.io_handler import IoHandler
@@ -163,6 +165,7 @@ class Daemon:
         )
         self._node = identity.node
         self._content = HostContent(self._config, self._runtimes, trust.credentials(time.time()))
+        self._data = HostData(self._config, self._runtimes, self._policy, self._files, self._content)
         network_obstacles = await self._prepare_network(identity.key)
         self._io = IoHandler(
             self._config.state_dir,
@@ -457,6 +460,8 @@ class Daemon:
             self._content.credentials = effect.question.credentials
         if isinstance(effect.question, ContentRequest):
             answer = await self._content.answer(effect.question)
+        elif isinstance(effect.question, DataRequest):
+            answer = await self._data.answer(effect.question)
         elif isinstance(effect.question, FilesRequest):
             answer = await self._files.answer(effect.question)
         else:

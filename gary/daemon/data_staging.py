@@ -35,7 +35,7 @@ class Staging:
     def __init__(
         self,
         records: CopyRecords,
-        volumes: VolumeStore,
+        volumes: Callable[[], VolumeStore],
         locate: Callable[[], Awaitable[DataLocator]],
         reserve_bytes: int,
     ) -> None:
@@ -58,7 +58,7 @@ class Staging:
                 await stage.remove()
             elif stage.directory.name in locator.storage.volumes:
                 await stage.remove()
-                await self._volumes.remove(stage.directory.name)
+                await self._volumes().remove(stage.directory.name)
         await self._check_space(copy, request.data)
         await asyncio.to_thread(self._create, copy)
 
@@ -207,7 +207,7 @@ class Staging:
         root = await asyncio.to_thread(like.lstat)
         mount = Mount(MountType.VOLUME, "", stage.target, external_name=name, labels=stage.labels)
         slot = VolumeLabels(copy.deployment, stage.mount.slot, copy.node)
-        path = Path(await self._volumes.provide(slot, copy.application, mount, (root.st_uid, root.st_gid)))
+        path = Path(await self._volumes().provide(slot, copy.application, mount, (root.st_uid, root.st_gid)))
         path = path.parent.resolve() / path.name
         await asyncio.to_thread(paths.flush, path.parent.parent)  # The engine does not flush a new volume's directory.
         return path

@@ -22,7 +22,7 @@ from gary.spec import Origin
 from gary.transfer.base import Content, Image, Ticket
 from gary.transfer.blob_store import Store
 from gary.transfer.errors import TransferFailed
-from gary.transfer.ipc import Admit, Get, Revoke, Setup, Sweep
+from gary.transfer.ipc import Admit, EndCopy, Get, PullData, Revoke, Setup, Sweep
 from gossip.transport import Credentials
 
 UNCLAIMED_S = 900.0
@@ -104,6 +104,20 @@ class ContentCache:
     async def fetch(self, request: Fetch) -> None:
         """Download an image or file through the transfer worker. Call this only inside a ``protect`` block."""
         await self._run(Get(request.deployment, request.content, request.sources, request.loads))
+
+    async def copy_data(self, worker_request: Admit | PullData) -> Ticket | None:
+        """Offer or pull the data of services through the transfer worker. It does not touch the store."""
+        async with self._store_lock:
+            report = await self.worker.send(worker_request)
+        return outcome(await report)
+
+    async def end_copy(self, copy: str) -> None:
+        """Revoke the tickets of a copy of services' data, and wait until its rsync processes have ended."""
+        async with self._store_lock:
+            if not self.worker.runs:
+                return
+            report = await self.worker.send(EndCopy(copy))
+        await report
 
     async def keep(self, request: Keep) -> None:
         self._needed, self._held = request.needed, set(request.needed)

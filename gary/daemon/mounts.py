@@ -96,7 +96,7 @@ class Files:
         if (needed := self._needed.get(deployment, frozenset())) is not None:
             self._needed[deployment] = needed | {fingerprint}
         async with self._deployment_locks.setdefault(deployment, asyncio.Lock()), self._threads:
-            if not await self._is_local(request.runtime):
+            if not await self.is_local(request.runtime):
                 if service.files:
                     raise MountError(NO_FILES)
                 return tuple(plain_mount(service, mount, request.seedable) for mount in service.mounts)
@@ -136,12 +136,12 @@ class Files:
         except OSError as error:
             return IoFailure(str(error.strerror))  # Omit the path: this node may not be a member of the deployment.
         try:
-            is_mountable = all([await self._is_local(name) for name in self._runtimes])
+            is_mountable = all([await self.is_local(name) for name in self._runtimes])
         except RuntimeFailure:
             is_mountable = True  # The data still exists while the engine is down.
         return found if is_mountable else (HIDDEN,) * len(found)
 
-    async def _is_local(self, name: str) -> bool:
+    async def is_local(self, name: str) -> bool:
         """Whether the runtime ``name`` sees the same file system as the agent.
 
         It may not if the agent runs in a container, or if the engine runs in a virtual machine.

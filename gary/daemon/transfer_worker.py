@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import pickle
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 
 from gary.python_subprocess import module_command
@@ -31,6 +31,8 @@ class TransferWorkerProcess:
         self._listening: asyncio.Task[None] | None = None
         self._waiting: dict[int, asyncio.Future[Report]] = {}
         self._number = 0
+        self.copied: Mapping[str, int] = {}
+        """The bytes that each running ``PullData`` has handled, by copy."""
 
     @property
     def runs(self) -> bool:
@@ -98,6 +100,7 @@ class TransferWorkerProcess:
 
     def _handle_report(self, report: Report) -> None:
         self._counters.update(report.counted)
+        self.copied = report.copied or {}
         waiting = self._waiting.pop(report.number, None)
         if waiting is not None and not waiting.done():
             waiting.set_result(report)

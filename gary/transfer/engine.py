@@ -355,6 +355,15 @@ class Engine:
                 raise
         return None if self._api_version() == version else self.inspect(name)
 
+    def has_volume(self, name: str) -> bool:
+        try:
+            # Podman also finds a volume by a prefix of its name.
+            return bool(self._request_json(f"/volumes/{quote(name)}").get("Name") == name)
+        except EngineError as error:
+            if error.status != 404:
+                raise
+        return False
+
     def _request_json(self, target: str, method: str = "GET") -> Any:
         with self._request(method, target, REQUEST_S_MAX) as answer, _engine_errors():
             return json.loads(answer.read_all())

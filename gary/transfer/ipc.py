@@ -29,9 +29,27 @@ class Setup(NamedTuple):
     engine_url: str
 
 
+class OfferedMount(NamedTuple):
+    """A directory or file that a client may copy. ``path`` is resolved, and must keep its ``inode`` if one is given."""
+
+    name: str
+    path: Path
+    volume: str
+    inode: int | None
+
+
+class DataOffer(NamedTuple):
+    """The data of services that a ticket is for. ``key`` identifies the whole set of ``mounts``."""
+
+    copy: str
+    key: str
+    mounts: Mapping[str, OfferedMount]
+    is_final: bool
+
+
 @dataclass(frozen=True, slots=True)
 class Admit:
-    """A request to issue a ticket (access token) for ``contents``, with the node's TLS certificate and key as PEM."""
+    """A request for a ticket (access token) for ``contents`` or ``data``. The TLS certificate and key are PEM."""
 
     deployment: str
     contents: tuple[Content, ...]
@@ -39,6 +57,7 @@ class Admit:
     certificate: str
     key: str = field(repr=False)
     owner: str = ""
+    data: DataOffer | None = None
 
 
 class Revoke(NamedTuple):
@@ -63,14 +82,37 @@ class Sweep(NamedTuple):
     needed: Mapping[str, tuple[Content, ...] | None]
 
 
-WorkerRequest = Admit | Revoke | Get | Sweep
+class StagedMount(NamedTuple):
+    """The directory that receives an ``OfferedMount``. ``name`` is used only in messages."""
+
+    name: str
+    path: Path
+
+
+class PullData(NamedTuple):
+    """A request to copy the data of a ``DataOffer`` into ``stages``, which has the same keys as its mounts."""
+
+    copy: str
+    key: str
+    source: Source
+    stages: Mapping[str, StagedMount]
+    is_final: bool
+
+
+class EndCopy(NamedTuple):
+    """A request to revoke a copy's tickets and cancel its passes. It is answered when their processes have ended."""
+
+    copy: str
+
+
+WorkerRequest = Admit | Revoke | Get | Sweep | PullData | EndCopy
 
 
 class Report(NamedTuple):
     """A message from the transfer worker to the agent, with metrics and optionally the result of a request.
 
     ``counted`` has the counter increments since the last report. ``number`` identifies the finished request, or is 0.
-    ``is_idle`` means that the worker has had no work for a while.
+    ``is_idle`` means that the worker has had no work for a while. ``copied`` has the progress of each ``PullData``.
     """
 
     counted: Mapping[str, int]
@@ -78,6 +120,7 @@ class Report(NamedTuple):
     ticket: Ticket | None = None
     failure: str | None = None
     is_idle: bool = False
+    copied: Mapping[str, int] | None = None
 
 
 def framed(value: Setup | tuple[int, WorkerRequest] | Report) -> bytes:

@@ -61,7 +61,7 @@ class Connection:
 
     def send_message(self, **message: object) -> None:
         text = json.dumps(message).encode()
-        with _peer_errors():
+        with peer_errors():
             self.socket.sendall(len(text).to_bytes(4) + text)
 
     def send(self, data: bytes) -> None:
@@ -69,11 +69,8 @@ class Connection:
         for start in range(0, len(data), CHUNK_BYTES):
             chunk = memoryview(data)[start : start + CHUNK_BYTES]
             self.send_message(data=len(chunk))
-            with _peer_errors():
-                # Without TCP_CORK, each 16 kB TLS record is sent as a separate packet and wakes the receiver.
-                self._cork(is_on=True)
+            with peer_errors(), self.corked():
                 self.socket.sendall(chunk)
-                self._cork(is_on=False)
 
     def receive_message(self) -> Message:
         """Read the next message. Raises ``PeerFailed`` if it is invalid or reports an error."""
@@ -97,7 +94,7 @@ class Connection:
     def read(self, size_bytes: int) -> bytearray:
         data = bytearray(size_bytes)
         rest = memoryview(data)
-        with _peer_errors():
+        with peer_errors():
             while rest:
                 if not (count := self.socket.recv_into(rest)):
                     raise PeerFailed("the peer closed the transfer connection")
@@ -106,6 +103,13 @@ class Connection:
 
     def close(self) -> None:
         self.socket.close()
+
+    @contextmanager
+    def corked(self) -> Iterator[None]:
+        """Set TCP_CORK. Without it, each 16 kB TLS record is sent as a separate packet and wakes the receiver."""
+        self._cork(is_on=True)
+        yield
+        self._cork(is_on=False)
 
     def _cork(self, *, is_on: bool) -> None:
         if self.socket.family != socket.AF_UNIX:
@@ -136,7 +140,7 @@ def begin(sock: socket.socket, ticket: Ticket, key: str, timeout_s: float) -> Co
         sock.settimeout(timeout_s)
         if connection.read(len(GREETING)) != GREETING:
             raise PeerFailed(f"a program other than Gary is listening on transfer port {ticket.port}")
-        with _peer_errors():
+        with peer_errors():
             connection.socket = secured = context.wrap_socket(sock)
             certificate = secured.getpeercert(binary_form=True) or b""
         if hashlib.sha256(certificate).hexdigest() != ticket.certificate:
@@ -152,7 +156,8 @@ def begin(sock: socket.socket, ticket: Ticket, key: str, timeout_s: float) -> Co
 
 
 @contextmanager
-def _peer_errors() -> Iterator[None]:
+def peer_errors() -> Iterator[None]:
+    """Raise the errors of a socket as ``PeerFailed``."""
     try:
         yield
     except TimeoutError as error:

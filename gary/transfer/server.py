@@ -15,9 +15,10 @@ from dataclasses import dataclass
 from gary.syscalls import memfd_create
 from gary.transfer.base import Content, Ticket
 from gary.transfer.blob_store import key_of
+from gary.transfer.data_copies import DataCopies
 from gary.transfer.downloads import FAILURES, Downloads, describe_error
 from gary.transfer.errors import PeerFailed, TransferFailed
-from gary.transfer.ipc import Admit
+from gary.transfer.ipc import Admit, DataOffer
 from gary.transfer.protocol import CHUNK_BYTES, GREETING, READ_TIMEOUT_S, WAIT_TIMEOUT_S, Connection
 from gary.transfer.sessions import Session
 
@@ -33,20 +34,22 @@ CLOSE_TIMEOUT_S = 2.0
 
 @dataclass(eq=False, slots=True)
 class _Grant:
-    """The access that one ticket grants: download or upload of the listed images and files of one deployment."""
+    """The access that one ticket grants: download or upload of one deployment's listed contents, or its data."""
 
     deployment: str
     owner: str
     contents: Mapping[str, Content]
     to_upload: bool
     used_at: float
+    data: DataOffer | None
 
 
 class Server:
     """Serves downloads and uploads to clients with a ticket, on the first free port of ``ports`` (0 means any)."""
 
-    def __init__(self, downloads: Downloads, host: str, ports: tuple[int, ...]) -> None:
+    def __init__(self, downloads: Downloads, copies: DataCopies, host: str, ports: tuple[int, ...]) -> None:
         self._downloads = downloads
+        self._copies = copies
         self._host = host
         self._ports = ports
         self._lock = threading.Lock()
@@ -75,13 +78,25 @@ class Server:
             if len(self._grants) >= TICKETS_MAX:
                 del self._grants[min(self._grants, key=lambda hashed: self._grants[hashed].used_at)]
             self._grants[_hashed(secret)] = _Grant(
-                worker_request.deployment, worker_request.owner, contents, worker_request.to_upload, time.monotonic()
+                worker_request.deployment,
+                worker_request.owner,
+                contents,
+                worker_request.to_upload,
+                time.monotonic(),
+                worker_request.data,
             )
             return Ticket(self._listener.getsockname()[1], self._certificate, secret)
 
     def keep(self, deployments: Collection[str]) -> None:
-        """Revoke the tickets and close the sessions of all deployments except ``deployments``."""
-        self._revoke(lambda grant: grant.deployment not in deployments)
+        """Revoke the tickets and close the sessions of all deployments except ``deployments``.
+
+        Tickets for data are left to ``end_copy``, because ``deployments`` lacks those that need no images or files.
+        """
+        self._revoke(lambda grant: grant.data is None and grant.deployment not in deployments)
+
+    def end_copy(self, copy: str) -> None:
+        """Revoke the tickets and close the sessions of a copy of services' data."""
+        self._revoke(lambda grant: grant.data is not None and grant.data.copy == copy)
 
     def revoke(self, deployment: str, owner: str) -> None:
         """Revoke the tickets and close the sessions that ``owner`` has for ``deployment``."""
@@ -162,9 +177,12 @@ class Server:
     def _run_session(self, sock: socket.socket, connection: Connection) -> None:
         try:
             message = connection.receive_message()
-            grant, content = self._authenticate(sock, str(message.get("ticket")), str(message.get("content")))
+            key = str(message.get("content"))
+            grant = self._authenticate(sock, str(message.get("ticket")), key)
             connection.send_message()
-            session = Session(self._downloads, connection, grant.deployment, content)
+            if grant.data is not None:
+                self._copies.serve(connection, grant.data)
+            session = Session(self._downloads, connection, grant.deployment, grant.contents[key])
             if grant.to_upload:
                 session.receive_upload()
             else:
@@ -178,19 +196,19 @@ class Server:
                 while time.monotonic() < deadline and connection.socket.recv(CHUNK_BYTES):
                     pass
 
-    def _authenticate(self, sock: socket.socket, secret: str, key: str) -> tuple[_Grant, Content]:
+    def _authenticate(self, sock: socket.socket, secret: str, key: str) -> _Grant:
         with self._lock:
             grant = self._grants.get(_hashed(secret))
             if grant is None:
                 reason = "the transfer ticket is unknown or has expired; try again"
-            elif key not in grant.contents:
+            elif key not in (grant.contents if grant.data is None else (grant.data.key,)):
                 reason = "the transfer ticket does not grant access to the requested data"
             elif len(self._sessions) >= SESSIONS_MAX:
                 reason = f"the node is already serving the maximum of {SESSIONS_MAX} transfers; try again"
             else:
                 self._unauthenticated.pop(sock, None)
                 self._sessions[sock], grant.used_at = grant, time.monotonic()
-                return grant, grant.contents[key]
+                return grant
         self._downloads.partials.count("connections_refused")
         raise PeerFailed(reason)
 

@@ -13,13 +13,28 @@ import sys
 import threading
 import time
 import traceback
+from collections.abc import Callable, Iterable
+from functools import partial
 from typing import Any, NoReturn
 
 from gary.transfer.base import Ticket
 from gary.transfer.blob_store import Store
+from gary.transfer.data_copies import DataCopies
 from gary.transfer.downloads import FAILURES, Downloads, describe_error
 from gary.transfer.engine import Engine
-from gary.transfer.ipc import LENGTH_BYTES, Admit, Get, Report, Revoke, Setup, Sweep, WorkerRequest, framed
+from gary.transfer.ipc import (
+    LENGTH_BYTES,
+    Admit,
+    EndCopy,
+    Get,
+    PullData,
+    Report,
+    Revoke,
+    Setup,
+    Sweep,
+    WorkerRequest,
+    framed,
+)
 from gary.transfer.partial_blobs import PartialBlobs
 from gary.transfer.server import Server
 
@@ -33,14 +48,15 @@ class TransferWorker:
     def __init__(self, setup: Setup) -> None:
         self._partials = PartialBlobs(Store(setup.root, setup.free_bytes))
         self._downloads = Downloads(self._partials, Engine(setup.engine_url) if setup.engine_url else None)
-        self._server = Server(self._downloads, setup.host, setup.ports)
+        self._copies = DataCopies(self._downloads.engine, self._partials.count)
+        self._server = Server(self._downloads, self._copies, setup.host, setup.ports)
         self._reporting = threading.Lock()
         self._busy_at = time.monotonic()
 
     def handle(self, number: int, worker_request: WorkerRequest) -> None:
         """Handle one request from the agent. Requests start in order; each download continues in its own thread."""
         try:
-            if isinstance(worker_request, Admit | Get):
+            if isinstance(worker_request, Get) or (isinstance(worker_request, Admit) and worker_request.data is None):
                 self._busy_at = time.monotonic()
                 self._partials.store.prepare(worker_request.deployment)
             match worker_request:
@@ -50,7 +66,13 @@ class TransferWorker:
                     self._server.revoke(deployment, owner)
                     self._report(number)
                 case Get():
-                    threading.Thread(target=self._fetch, args=(number, worker_request), daemon=True).start()
+                    _in_thread(self._transfer, number, "fetches", partial(self._fetch, worker_request))
+                case PullData(copy):
+                    pull = partial(self._copies.pull, self._copies.begin(copy), worker_request)
+                    _in_thread(self._transfer, number, "data_passes", pull)
+                case EndCopy(copy):
+                    self._server.end_copy(copy)
+                    _in_thread(self._report_after, number, self._copies.cancel(copy))
                 case Sweep(needed):
                     self._server.keep(needed)
                     self._downloads.keep(needed)
@@ -64,28 +86,35 @@ class TransferWorker:
             self._server.expire(time.monotonic())
             self._report(0)
 
-    def _fetch(self, number: int, worker_request: Get) -> None:
+    def _fetch(self, request: Get) -> None:
+        self._downloads.fetch(request.deployment, request.content, request.sources, loads=request.loads)
+
+    def _transfer(self, number: int, counter: str, transfer: Callable[[], None]) -> None:
         failure: str | None = "the download failed because of a bug in Gary; see the agent's log for details"
         try:
-            self._downloads.fetch(
-                worker_request.deployment, worker_request.content, worker_request.sources, loads=worker_request.loads
-            )
+            transfer()
             failure = None
         except FAILURES as error:
             failure = describe_error(error)
         finally:
-            self._partials.count("fetches" if failure is None else "fetches_failed")
+            self._partials.count(counter if failure is None else f"{counter}_failed")
             self._busy_at = time.monotonic()
             self._report(number, failure=failure)
+
+    def _report_after(self, number: int, events: Iterable[threading.Event]) -> None:
+        for event in events:
+            event.wait()
+        self._report(number)
 
     def _report(self, number: int, ticket: Ticket | None = None, failure: str | None = None) -> None:
         with self._reporting:
             with self._partials.changed:
                 counted = dict(self._partials.counters)
                 self._partials.counters.clear()
-            is_idle = self._server.is_idle and self._downloads.is_idle and time.monotonic() > self._busy_at + IDLE_S
-            if number or counted or is_idle:
-                sys.stdout.buffer.write(framed(Report(counted, number, ticket, failure, is_idle)))
+            has_no_work = self._server.is_idle and self._downloads.is_idle and self._copies.is_idle
+            is_idle, copied = has_no_work and time.monotonic() > self._busy_at + IDLE_S, self._copies.progress()
+            if number or counted or is_idle or copied:
+                sys.stdout.buffer.write(framed(Report(counted, number, ticket, failure, is_idle, copied)))
                 sys.stdout.buffer.flush()
 
 
@@ -103,6 +132,10 @@ def main() -> NoReturn:
     finally:
         traceback.print_exc()
         os._exit(1)
+
+
+def _in_thread(target: Callable[..., None], *arguments: object) -> None:
+    threading.Thread(target=target, args=arguments, daemon=True).start()
 
 
 def _read() -> Any:

@@ -36,6 +36,12 @@ def require_programs(*names: str) -> None:
     _require(f"not installed: {', '.join(missing)}" if missing else "")
 
 
+def require_copying() -> None:
+    """Skip or fail the test if data cannot be copied in a sandbox."""
+    _require("" if os.geteuid() == 0 else "copying data needs root")
+    require_programs("rsync", "bwrap", "setfacl", "setcap", "mkfs.ext4")
+
+
 def require_packages(*names: str) -> None:
     """Skip or fail the test if any of these Debian packages is missing."""
     _require("" if shutil.which("dpkg-query") else "this system is not Debian")

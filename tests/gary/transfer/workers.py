@@ -19,6 +19,7 @@ from gary.spec import Origin, Pin, Variant
 from gary.transfer.archives import OpenLayer, layers_of
 from gary.transfer.base import Blob, Content, Image, Source
 from gary.transfer.blob_store import Store, digest_of
+from gary.transfer.data_copies import DataCopies
 from gary.transfer.downloads import Downloads
 from gary.transfer.engine import Engine, EngineError
 from gary.transfer.ipc import Admit
@@ -116,7 +117,7 @@ class Host:
         self.counters = self.partials.counters
         self.engine = FakeEngine()
         self.downloads = Downloads(self.partials, cast(Engine, self.engine), timeout_s)
-        self.server = Server(self.downloads, "127.0.0.1", (0,))
+        self.server = Server(self.downloads, DataCopies(None, self.partials.count), "127.0.0.1", (0,))
 
     def source(self, *contents: Content, deployment: str = APP, to_upload: bool = False, owner: str = "") -> Source:
         worker_request = Admit(deployment, contents, to_upload, credentials().certificate, credentials().key, owner)

@@ -1,0 +1,48 @@
+"""Pass the core's requests about the data of services to ``DataHost``, which is not imported until it is needed."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING
+
+from gary.config import AgentConfig
+from gary.core.data_requests import CountCopied, DataRequest, KeepCopies
+from gary.core.host_policy import Policy
+from gary.daemon.content import HostContent
+from gary.daemon.mounts import Files
+from gary.runtime.base import ContainerRuntime
+
+if TYPE_CHECKING:
+    from gary.daemon.data_host import DataHost
+
+
+class HostData:
+    def __init__(
+        self,
+        config: AgentConfig,
+        runtimes: Mapping[str, ContainerRuntime],
+        policy: Policy,
+        files: Files,
+        content: HostContent,
+    ) -> None:
+        self._config = config
+        self._runtimes = runtimes
+        self._policy = policy
+        self._files = files
+        self._content = content
+        self._host: DataHost | None = None
+
+    async def answer(self, request: DataRequest) -> object:
+        """Execute a request about data, and return its result or an ``IoFailure`` for ``Agent.answered``."""
+        if self._host is None and isinstance(request, CountCopied):
+            return 0
+        if self._host is None and isinstance(request, KeepCopies) and not any(self._config.copies_dir.glob("*")):
+            return None
+        return await self.host().answer(request)
+
+    def host(self) -> DataHost:
+        if self._host is None:
+            from gary.daemon.data_host import DataHost
+
+            self._host = DataHost(self._config, self._runtimes, self._policy, self._files, self._content)
+        return self._host

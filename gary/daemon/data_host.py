@@ -1,0 +1,200 @@
+"""Execute the requests of ``gary.core.data_requests``. The bytes move in the transfer worker, not in the agent.
+
+The requests about one copy run one at a time and in order. Any of them cancels a ``CopyData`` that is still running.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager
+from pathlib import Path
+from weakref import WeakValueDictionary
+
+from gary.config import AgentConfig
+from gary.core.data_requests import (
+    CheckDataHost,
+    CopyData,
+    CountCopied,
+    DataOwner,
+    DataRequest,
+    FindData,
+    KeepCopies,
+    OfferData,
+    PrepareCopy,
+    SwitchToCopy,
+)
+from gary.core.host_policy import Policy
+from gary.core.io_requests import IoFailure
+from gary.daemon.content import HostContent
+from gary.daemon.data_locations import DataLocator, Location, slots_of
+from gary.daemon.data_staging import Staging
+from gary.daemon.mounts import Files
+from gary.data import paths, sandbox
+from gary.data.base import DataMount, FoundData
+from gary.data.errors import DataError
+from gary.data.staging import CopyRecords, mount_key, short_hash
+from gary.data.usage import measure
+from gary.runtime.base import ContainerRuntime
+from gary.runtime.errors import RuntimeFailure
+from gary.runtime.volume_store import DataRuntime, VolumeStore
+from gary.transfer.base import Ticket
+from gary.transfer.errors import TransferFailed
+from gary.transfer.ipc import Admit, DataOffer, OfferedMount, PullData, StagedMount
+
+_FAILURES = (DataError, TransferFailed, RuntimeFailure, OSError)
+
+
+class DataHost:
+    """Finds, offers, receives and replaces the data of services on this host."""
+
+    def __init__(
+        self,
+        config: AgentConfig,
+        runtimes: Mapping[str, ContainerRuntime],
+        policy: Policy,
+        files: Files,
+        content: HostContent,
+    ) -> None:
+        self._runtimes = runtimes
+        self._policy = policy
+        self._files = files
+        self._content = content
+        copies = config.copies_dir.resolve()
+        self._records = CopyRecords(copies, copies.with_name("placed"))
+        self.staging = Staging(self._records, self._volume_store, self.locator, config.disk_free_mb * 10**6)
+        self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        self._latest: dict[str, object] = {}
+        """For each copy that a request has named since the last ``KeepCopies`` that dropped it, the latest request."""
+        self._pulling: set[str] = set()
+
+    async def answer(self, request: DataRequest) -> object:
+        try:
+            match request:
+                case CheckDataHost():
+                    return await self._check()
+                case FindData(owner, mounts):
+                    return await self._find(owner, mounts)
+                case CountCopied(copy):
+                    return self._content.open_cache().worker.copied.get(copy, 0) if copy in self._pulling else 0
+                case KeepCopies(copies):
+                    await self._keep(copies)
+                    return None
+                case _:
+                    return await self._answer_in_turn(request)
+        except _FAILURES as error:
+            return IoFailure(paths.describe(error) if isinstance(error, OSError) else str(error))
+
+    async def locator(self) -> DataLocator:
+        """Return a ``DataLocator`` for the engine's current state. Raises ``DataError`` or ``RuntimeFailure``."""
+        sandbox.require(())
+        name, runtime = self._runtime()
+        if not await self._files.is_local(name):
+            raise DataError("the container engine does not share the agent's files; run the agent on the engine's host")
+        storage = await runtime.volume_store().storage()
+        return await asyncio.to_thread(DataLocator, storage, self._policy, self._files.places)
+
+    def _runtime(self) -> tuple[str, DataRuntime]:
+        for name, runtime in self._runtimes.items():
+            if isinstance(runtime, DataRuntime):
+                return name, runtime
+        raise DataError("this host has no container engine whose volumes can be copied")
+
+    def _volume_store(self) -> VolumeStore:
+        return self._runtime()[1].volume_store()
+
+    async def _check(self) -> int:
+        sandbox.require(("rsync",))
+        with paths.opened(Path("/usr")) as probe:
+            try:
+                await sandbox.Sandbox(("rsync",), (sandbox.Bind(probe, "/probe"),)).run("rsync", "--version")
+            except DataError as error:
+                raise DataError(f"cannot run rsync in bubblewrap: {error}; upgrade both packages") from error
+        return await self.staging.free_bytes()
+
+    async def _find(self, owner: DataOwner, mounts: tuple[DataMount, ...]) -> tuple[FoundData, ...]:
+        locator = await self.locator()
+        found = []
+        for mount in sorted({*mounts, *locator.anonymous_mounts(owner)}):
+            location = await asyncio.to_thread(locator.source, owner, mount)
+            locator.check_unused(mount, location.path, slots_of(owner))
+            used = await measure(location.path)
+            sizes = {"size_bytes": used.size_bytes, "files": used.files, "largest_bytes": used.largest_bytes}
+            found.append(
+                FoundData(mount, location.volume, is_file=location.is_file, owner_offset=locator.owner_offset, **sizes)
+            )
+        return tuple(found)
+
+    async def _answer_in_turn(self, request: OfferData | PrepareCopy | CopyData | SwitchToCopy) -> object:
+        self._latest[request.copy] = request
+        async with self._turn(request.copy):
+            match request:
+                case OfferData():
+                    return await self._offer(request)
+                case PrepareCopy():
+                    await self.staging.prepare(request)
+                case CopyData():
+                    await self._pull(request)
+                case SwitchToCopy(copy):
+                    return await self.staging.switch(copy)
+        return None
+
+    @asynccontextmanager
+    async def _turn(self, copy: str) -> AsyncIterator[None]:
+        lock = self._turns.setdefault(copy, asyncio.Lock())
+        ending = asyncio.create_task(self._content.open_cache().end_copy(copy)) if copy in self._pulling else None
+        async with lock:
+            if ending is not None:
+                await ending
+            yield
+
+    async def _offer(self, request: OfferData) -> Ticket | None:
+        sandbox.require(("rsync",))
+        owner, locator, mounts = request.owner, await self.locator(), {}
+        for found in request.data:
+            location = await asyncio.to_thread(locator.source, owner, found.mount, found.volume)
+            locator.check_unused(found.mount, location.path, () if request.is_final else slots_of(owner))
+            mounts[mount_key(found.mount)] = await asyncio.to_thread(_offered, location)
+        offer = DataOffer(request.copy, short_hash(*sorted(mounts)), mounts, request.is_final)
+        tls = self._content.credentials
+        admit = Admit(owner.deployment, (), False, tls.certificate, tls.key, request.ticket_owner, offer)
+        return await self._content.open_cache().copy_data(admit)
+
+    async def _pull(self, request: CopyData) -> None:
+        async with self.staging.filling(request.copy, is_final=request.is_final) as copy:
+            if self._latest.get(copy.id) is not request:
+                raise DataError("the copy was cancelled")
+            stages = {mount_key(stage.mount): StagedMount(str(stage.mount), stage.writable) for stage in copy.stages}
+            pull = PullData(copy.id, short_hash(*sorted(stages)), request.source, stages, request.is_final)
+            self._pulling.add(copy.id)
+            try:
+                await self._content.open_cache().copy_data(pull)
+            finally:
+                self._pulling.remove(copy.id)
+
+    async def _keep(self, copies: frozenset[str]) -> None:
+        """End the copies that exist now. One that a later request begins is not touched."""
+        for copy in (named := self._latest.keys() - copies):
+            del self._latest[copy]
+        ended = [asyncio.create_task(self._end(copy)) for copy in sorted(named)]
+        try:
+            recorded = await asyncio.to_thread(self._records.ids)
+            ended += [asyncio.create_task(self._end(copy)) for copy in recorded if copy not in copies | named]
+        finally:
+            results = await asyncio.gather(*ended, return_exceptions=True)
+        for result in results:
+            if result is not None:
+                raise result
+
+    async def _end(self, copy: str) -> None:
+        if copy in self._latest:
+            return
+        async with self._turn(copy):
+            await self._content.open_cache().end_copy(copy)
+            await self.staging.discard(copy)
+
+
+def _offered(location: Location) -> OfferedMount:
+    # Programs replace a single file by renaming a new one, so only a directory must stay the same.
+    inode = None if location.is_file else location.path.lstat().st_ino
+    return OfferedMount(str(location.mount), location.path, location.volume, inode)

@@ -1,0 +1,118 @@
+"""Run the two ends of an rsync transfer, each in a sandbox and each connected to a socket.
+
+The receiver is rsync's client and the sender its server. Normally the client sends the server's command line. Here
+that is discarded, and each side builds its own from the same table.
+"""
+
+from __future__ import annotations
+
+import re
+import socket
+import subprocess
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Final
+
+from gary.data.errors import DataError
+from gary.data.sandbox import Bind, Sandbox, error_text
+from gary.data.staging import DATA
+
+PARTIAL_STATUSES: Final = (23, 24)
+"""The exit statuses for files that could not be read or that vanished, while all others were copied."""
+
+_SHARED: Final = ("-rlptgoDHAXS", "--numeric-ids")
+# Other attributes belong to the host, such as SELinux labels, or need CAP_SYS_ADMIN.
+_XATTRS: Final = ("--filter=+x user.**", "--filter=+x security.capability", "--filter=-x *")
+_PRECOPY: Final = ("--inplace",)
+"""An interrupted file is resumed. A hard link that was broken in between may get wrong contents."""
+_FINAL: Final = ("--ignore-times",)
+"""Every file is compared and written anew, which also breaks the hard links that the source no longer has."""
+_FEATURES: Final = "-e.iLsfxC"
+"""What the client tells the server that it supports. rsync 3.1.3 has all of these. ``v`` adds faster checksums."""
+_SHELL: Final = '--rsh=sh -c "exec 4<&0; cat <&4 >&3 & exec cat <&3" rsh'
+"""A remote shell that only connects rsync to descriptor 3. Like ssh, it exits when the server has."""
+_PROGRESS: Final = re.compile(rb"\r *(\d+) +\d+% [^\r\n]*")
+_OUTPUT_BYTES_MAX: Final = 2000
+_OUTPUT_PAUSE_S: Final = 0.01
+"""rsync reports its progress after every file. The pause lets one read cover many reports."""
+
+
+class Rsync:
+    """A running rsync. Its protocol is on ``socket``. ``progress`` gets the bytes that it has handled so far."""
+
+    def __init__(self, sandbox: Sandbox, arguments: list[str], progress: Callable[[int], None]) -> None:
+        self.socket, inner = socket.socketpair()
+        self._output = b""
+        try:
+            with inner:
+                self._process = subprocess.Popen(
+                    sandbox.command("sh", "-c", *arguments),
+                    stdin=inner,
+                    stdout=subprocess.PIPE,
+                    stderr=subprocess.STDOUT,
+                    bufsize=0,
+                    **sandbox.options,
+                )
+        except BaseException:
+            self.socket.close()
+            raise
+        self._reader = threading.Thread(target=self._read, args=(progress,), daemon=True)
+        self._reader.start()
+
+    def wait(self) -> tuple[int, str]:
+        """Wait until all processes in the sandbox have ended. Return the exit status and the first messages."""
+        self._reader.join()
+        return self._process.wait(), error_text(self._output)
+
+    def close(self) -> None:
+        self._process.kill()
+        self.socket.close()
+        self.wait()
+
+    def _read(self, progress: Callable[[int], None]) -> None:
+        assert self._process.stdout is not None
+        with self._process.stdout as output:
+            while chunk := output.read(2**16):
+                if counts := _PROGRESS.findall(chunk[-500:]):
+                    progress(int(counts[-1]))
+                if len(self._output) < _OUTPUT_BYTES_MAX and (text := _PROGRESS.sub(b"", chunk).strip()):
+                    self._output += text + b"\n"
+                time.sleep(_OUTPUT_PAUSE_S)
+
+
+@contextmanager
+def sending(data: int, *, negotiates: bool) -> Iterator[Rsync]:
+    """Send the open directory or file ``data``. ``negotiates``: the receiver's ``can_negotiate``."""
+    sandbox = Sandbox(("rsync",), (Bind(data, f"/{DATA}"),))
+    options = ("--server", "--sender", *_SHARED, _FEATURES + "v" * negotiates)
+    rsync = Rsync(sandbox, ['exec rsync "$@" >&0', "sh", *options, ".", f"/{DATA}"], lambda count: None)
+    try:
+        yield rsync
+    finally:
+        rsync.close()
+
+
+@contextmanager
+def receiving(stage: int, progress: Callable[[int], None], *, is_final: bool) -> Iterator[Rsync]:
+    """Make the entry ``DATA`` of the open directory ``stage`` equal to what the sender has."""
+    sandbox = Sandbox(("rsync",), (Bind(stage, "/stage", is_writable=True),))
+    options = (*_SHARED, *_XATTRS, *(_FINAL if is_final else _PRECOPY), "--delete-during", "--force")
+    reporting = ("--info=progress2", "--no-human-readable", "--blocking-io", _SHELL)
+    arguments = ['exec rsync "$@" 3<&0 </dev/null', "sh", *options, *reporting, f"source:/{DATA}", "/stage/"]
+    rsync = Rsync(sandbox, arguments, progress)
+    try:
+        yield rsync
+    finally:
+        rsync.close()
+
+
+def can_negotiate() -> bool:
+    """Whether this host's rsync can negotiate its checksum, as all can from 3.2.0 on. Raises ``DataError``."""
+    sandbox = Sandbox(("rsync",))
+    command = sandbox.command("rsync", "--version")
+    ended = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False, **sandbox.options)
+    if ended.returncode:
+        raise DataError(f"cannot run rsync: {error_text(ended.stderr)}")
+    return b"Checksum list" in ended.stdout

@@ -1,0 +1,170 @@
+"""Send and receive the data of services in the transfer worker: one rsync for each mount, over one connection.
+
+The client asks for a ``mount``. The server starts rsync and answers with an empty message. The ``Relay`` then carries
+rsync's protocol. At its end the server sends rsync's ``status`` and ``output``.
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing, contextmanager, suppress
+from dataclasses import dataclass, field
+from typing import NoReturn
+
+from gary.data import paths, rsync
+from gary.data.errors import DataError
+from gary.printable import printable
+from gary.syscalls import syncfs
+from gary.transfer.engine import Engine
+from gary.transfer.errors import PeerFailed, TransferFailed
+from gary.transfer.ipc import DataOffer, OfferedMount, PullData
+from gary.transfer.protocol import Connection, dial, number
+from gary.transfer.relay import SILENCE_S_MAX, Relay
+
+
+@dataclass(eq=False, slots=True)
+class Pass:
+    """One pass of a copy on this host, in either direction."""
+
+    copy: str
+    copied_bytes: int = 0
+    is_cancelled: bool = False
+    socket: socket.socket | None = None
+    ended: threading.Event = field(default_factory=threading.Event)
+
+
+class DataCopies:
+    """The running passes. Methods raise ``TransferFailed``, ``EngineError`` or ``OSError``."""
+
+    def __init__(self, engine: Engine | None, count: Callable[[str, int], None]) -> None:
+        self._engine = engine
+        self._count = count
+        self._lock = threading.Lock()
+        self._passes: set[Pass] = set()
+
+    @property
+    def is_idle(self) -> bool:
+        return not self._passes
+
+    def progress(self) -> dict[str, int]:
+        with self._lock:
+            return {running.copy: running.copied_bytes for running in self._passes if running.copied_bytes}
+
+    def begin(self, copy: str) -> Pass:
+        """Register a pass for ``pull``, so that a later ``cancel`` finds it before its thread has started."""
+        running = Pass(copy)
+        with self._lock:
+            self._passes.add(running)
+        return running
+
+    def cancel(self, copy: str) -> list[threading.Event]:
+        """Cancel the passes of a copy. Return events that are set once their rsync processes have ended."""
+        with self._lock:
+            passes = [running for running in self._passes if running.copy == copy]
+            for running in passes:
+                running.is_cancelled = True
+                if running.socket is not None:
+                    with suppress(OSError):  # The peer has already closed the connection.
+                        running.socket.shutdown(socket.SHUT_RDWR)
+        return [running.ended for running in passes]
+
+    def serve(self, connection: Connection, offer: DataOffer) -> NoReturn:
+        """Send the mounts that the client asks for, until it disconnects."""
+        with self._running(self.begin(offer.copy)) as running:
+            self._attach(running, connection)
+            while True:
+                connection.socket.settimeout(SILENCE_S_MAX)
+                request = connection.receive_message()
+                if (mount := offer.mounts.get(str(request.get("mount")))) is None:
+                    raise PeerFailed("the transfer ticket does not grant access to the requested data")
+                if request.get("final") is True and not offer.is_final:
+                    raise PeerFailed("the transfer ticket is not for a final pass")
+                self._send(connection, mount, negotiates=request.get("negotiates") is True)
+
+    def pull(self, running: Pass, request: PullData) -> None:
+        """Copy all mounts into their stages, and flush them."""
+        source = request.source
+        with self._running(running), ExitStack() as stack:
+            # Opened first, because syncfs reports only the write errors that occurred since then.
+            stages = {key: stack.enter_context(paths.directory(stage.path)) for key, stage in request.stages.items()}
+            negotiates = rsync.can_negotiate()
+            with closing(dial(source.host, source.ticket, request.key, SILENCE_S_MAX)) as connection:
+                self._attach(running, connection)
+                for key, stage in stages.items():
+                    connection.send_message(mount=key, final=request.is_final, negotiates=negotiates)
+                    connection.receive_message()
+                    if failure := self._receive(running, connection, stage, is_final=request.is_final):
+                        raise TransferFailed(f"cannot copy {request.stages[key].name}: {failure}")
+                self._attach(running, None)
+            for stage in stages.values():
+                syncfs(stage)
+
+    def _send(self, connection: Connection, mount: OfferedMount, *, negotiates: bool) -> None:
+        self._check_present(mount)
+        with paths.opened(mount.path) as data, rsync.sending(data, negotiates=negotiates) as sender:
+            connection.send_message()
+            Relay(connection, sender.socket, self._count_bytes).run()
+            status, output = sender.wait()
+        self._check_present(mount)
+        connection.send_message(status=abs(status), output=output)
+
+    def _check_present(self, mount: OfferedMount) -> None:
+        """Raise if the data was removed. To rsync, a volume that is being removed looks like one with fewer files.
+
+        Docker answers only after a running removal has ended, and Podman forgets a volume before it deletes the files.
+        """
+        is_listed = not mount.volume or (self._engine is not None and self._engine.has_volume(mount.volume))
+        found = paths.status(mount.path)
+        if not is_listed or found is None or mount.inode not in (None, found.st_ino):
+            raise TransferFailed(f"{mount.name} was removed or replaced on the source during the copy")
+
+    def _receive(self, running: Pass, connection: Connection, stage: int, *, is_final: bool) -> str:
+        """Receive one mount. Return why that failed, or an empty string."""
+        before = running.copied_bytes
+
+        def progress(count: int) -> None:
+            running.copied_bytes = max(running.copied_bytes, before + count)
+
+        with rsync.receiving(stage, progress, is_final=is_final) as receiver:
+            Relay(connection, receiver.socket, self._count_bytes).run()
+            status, output = receiver.wait()
+        answer = connection.receive_message()
+        sender_status = number(answer, "status")
+        # A running service deletes and truncates files. If the sender saw none of that, the fault is on this host.
+        is_partial = sender_status in rsync.PARTIAL_STATUSES and status in (0, *rsync.PARTIAL_STATUSES)
+        if status == sender_status == 0 or (is_partial and not is_final):
+            return ""
+        remote = printable(str(answer.get("output"))[:500])
+        return (
+            "; on the source: ".join(filter(None, (output, remote)))
+            or f"rsync exited with status {status or sender_status}"
+        )
+
+    def _count_bytes(self, sent: int, received: int) -> None:
+        self._count("data_sent_bytes" if sent else "data_received_bytes", sent or received)
+
+    def _attach(self, running: Pass, connection: Connection | None) -> None:
+        """Give ``cancel`` a duplicate of the socket, with which it can end the connection without touching TLS."""
+        with self._lock:
+            if running.socket is not None:
+                running.socket.close()
+            running.socket = None if connection is None else socket.socket(fileno=os.dup(connection.socket.fileno()))
+            if running.is_cancelled and connection is not None:
+                raise TransferFailed("the copy was cancelled")
+
+    @contextmanager
+    def _running(self, running: Pass) -> Iterator[Pass]:
+        try:
+            yield running
+        except DataError as error:
+            raise TransferFailed(str(error)) from error
+        except OSError as error:
+            raise TransferFailed(paths.describe(error)) from error
+        finally:
+            self._attach(running, None)
+            with self._lock:
+                self._passes.remove(running)
+            running.ended.set()
