@@ -14,13 +14,16 @@ from posixpath import normpath
 
 from gary.core.data_requests import DataOwner
 from gary.core.host_policy import HostUse, Policy, host_paths
+from gary.daemon.host_access import check_links
 from gary.data import paths
 from gary.data.base import DataKind, DataMount
 from gary.data.errors import DataError
 from gary.mounts.directories import MountDirs
 from gary.runtime.base import VolumeLabels, volume_name
+from gary.runtime.docker_api import is_anonymous
+from gary.runtime.errors import StartRefused
 from gary.runtime.volume_store import EngineStorage
-from gary.spec import MountType
+from gary.spec import Mount, MountType, Service
 from gary.spec.host_data import has_initial_contents
 from gary.spec.limits import CREATE_HOST_PATH
 
@@ -53,7 +56,7 @@ class DataLocator:
         self.storage = storage
         self.owner_offset = storage.owner_offset
         self.volumes_dir = _real(storage.volumes_dir)
-        self._policy = replace(policy, bind_dirs=tuple(map(os.path.realpath, policy.bind_dirs)))
+        self._policy = policy
         self._mounts = [(mount, _real(mount.source)) for mount in storage.mounts]
         engine = (storage.root, storage.volumes_dir, *_ENGINE_DIRS, *_ENGINE_RUN_DIRS)
         self._reserved = {
@@ -81,17 +84,20 @@ class DataLocator:
             name = mount.name if mount.kind is DataKind.VOLUME else self._anonymous_volume(owner, mount, volume)
             if name not in self.storage.volumes:
                 raise DataError(f"cannot find {mount}: the engine has no such volume")
-            path = self.volume_path(name)
+            path = self.volume_path(name, owner.deployment)
         if (found := paths.status(path)) is None:
             raise DataError(f"cannot find {mount}: {path} does not exist")
         if not stat.S_ISDIR(found.st_mode) and not stat.S_ISREG(found.st_mode):
             raise DataError(f"cannot copy {mount}: it is neither a directory nor a regular file")
         return Location(mount, path, name, stat.S_ISREG(found.st_mode))
 
-    def volume_path(self, name: str) -> Path:
+    def volume_path(self, name: str, deployment: str) -> Path:
         """Return the directory that the volume has, or that it will have once it is created."""
         if (volume := self.storage.volumes.get(name)) is None:
             return self.volumes_dir / name / "_data"
+        is_foreign = volume.deployment != deployment and not is_anonymous(name)
+        if is_foreign and (reason := self._policy.objection(HostUse(resources=(f"volume:{name}",)))):
+            raise DataError(f"cannot use the volume {name}: {reason}")
         if not volume.path:
             raise DataError(f"cannot use the volume {name}: it has a volume driver or driver options")
         path = _real(Path(volume.path).parent) / Path(volume.path).name
@@ -103,8 +109,10 @@ class DataLocator:
         """Resolve and check a host path, which need not exist. Containers can also write to the ``written`` paths."""
         writable = [source for mount, source in self._mounts if mount.is_writable]
         path = paths.resolve(name, [*writable, *map(_real, written)])
-        if reason := self._policy.objection(HostUse(paths=(str(path),))):
-            raise DataError(f"cannot use {name}: {reason}")
+        try:
+            check_links(self._policy, Service("", mounts=(Mount(MountType.BIND, str(path), "/"),)))
+        except StartRefused as error:
+            raise DataError(f"cannot use {name}: {error.detail}") from error
         for directory, user in self._reserved.items():
             if path.is_relative_to(directory) or directory.is_relative_to(path):
                 raise DataError(f"cannot use {name}: it overlaps {directory}, which belongs to {user}")
@@ -138,9 +146,16 @@ class DataLocator:
     def _anonymous_volume(self, owner: DataOwner, mount: DataMount, found: str) -> str:
         # A volume of Gary 0.1 has no labels, so only ``found`` names it after its container and the agent have stopped.
         slot = VolumeLabels(owner.deployment, mount.slot, owner.node)
-        name = self.storage.anonymous.get(slot, {}).get(mount.name, found)
-        if found not in ("", name):
-            raise DataError(f"{mount} was replaced with another volume")
+        name = self.storage.anonymous.get(slot, {}).get(mount.name)
+        if (
+            name is None
+            and is_anonymous(found)
+            and (volume := self.storage.volumes.get(found))
+            and not volume.deployment
+        ):
+            return found
+        if name is None or found not in ("", name):
+            raise DataError(f"{mount} was removed, or replaced with another volume")
         return name
 
 

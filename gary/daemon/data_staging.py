@@ -176,7 +176,11 @@ class Staging:
             _check_staged(locator, stage)
             if not stage.is_complete():
                 raise DataError(f"the copy of {stage.mount} is not complete")
-            path = locator.volume_path(stage.volume) if stage.volume else locator.host_path(stage.mount.name)
+            path = (
+                locator.volume_path(stage.volume, copy.deployment)
+                if stage.volume
+                else locator.host_path(stage.mount.name)
+            )
             if path != stage.destination:
                 raise DataError(f"{stage.mount} led to {stage.destination} when the copy began, and now to {path}")
             _check_destination(locator, copy, stage)
@@ -250,7 +254,7 @@ def _new_stage(locator: DataLocator, request: PrepareCopy, found: FoundData) -> 
     # Docker takes every directory among its volumes for a volume when it starts, so stage beside them if possible.
     volumes = locator.volumes_dir
     parent = volumes.parent if _can_rename(volumes.parent, volumes) else volumes
-    path = locator.volume_path(volume)
+    path = locator.volume_path(volume, owner.deployment)
     return Stage(mount, parent / name, path, aside, False, is_former, volume, normpath(written.target), written.labels)
 
 

@@ -22,7 +22,7 @@ from gary.printable import printable
 _SYSTEM_PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _SYSTEM: Final = ("/usr", "/bin", "/sbin", "/lib", "/lib64", "/etc/ld.so.cache", "/etc/alternatives")
 _NETWORK: Final = ("/etc/resolv.conf", "/etc/hosts", "/etc/nsswitch.conf", "/etc/ssl/certs", "/etc/pki/ca-trust")
-_PACKAGES: Final = {"bwrap": "bubblewrap", "find": "findutils", "cmp": "diffutils", "rm": "coreutils"}
+_PACKAGES: Final = {"bwrap": "bubblewrap", "find": "findutils", "cmp": "diffutils"}
 _PROGRAMS: Final = "/programs"
 _TO_READ: Final = ("DAC_OVERRIDE",)
 _TO_WRITE: Final = ("DAC_OVERRIDE", "CHOWN", "FOWNER", "FSETID", "SETFCAP", "MKNOD")

@@ -12,6 +12,7 @@ Functions block unless they are asynchronous, and raise ``DataError`` or ``OSErr
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
 import json
 import os
@@ -87,10 +88,10 @@ class Stage:
         """Delete the staging directory. It needs no free space."""
         if paths.status(self.directory) is None:
             return
-        self.check()
+        await asyncio.to_thread(self.mark, is_complete=False)
         with paths.opened(self.directory) as directory:
-            sandbox = Sandbox(("rm",), (Bind(directory, "/stage", is_writable=True),))
-            await sandbox.run("rm", "-rf", "--one-file-system", f"/stage/{_COMPLETE}", "/stage/new")
+            sandbox = Sandbox(("find",), (Bind(directory, "/stage", is_writable=True),))
+            await sandbox.run("find", "/stage", "-xdev", "-mindepth", "1", "-delete")
         with paths.directory(self.directory.parent) as parent:
             os.rmdir(self.directory.name, dir_fd=parent)
 

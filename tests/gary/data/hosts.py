@@ -157,9 +157,11 @@ class Host:
     async def pull(self, source: Host, data: tuple[FoundData, ...], *, is_final: bool) -> None:
         await self.ask(CopyData(COPY, await source.offer(data, is_final=is_final), is_final))
 
-    async def stage(self, text: str, *data: FoundData, copy: str = COPY, is_final: bool = True) -> None:
+    async def stage(
+        self, text: str, *data: FoundData, copy: str = COPY, is_final: bool = True, is_former: bool = False
+    ) -> None:
         """Prepare a copy, and write ``text`` into it without a source: into each file, or into its entry ``file``."""
-        await self.ask(self.preparing(*data, copy=copy))
+        await self.ask(self.preparing(*data, copy=copy, is_former=is_former))
         async with self.data.host().staging.filling(copy, is_final=is_final) as prepared:
             for stage in prepared.stages:
                 write(stage.data if stage.is_file else stage.data / "file", text)

@@ -35,7 +35,8 @@ setfacl -m u:1:r,g:4321:rw owned; setfacl -d -m u:70:rwx nested
 setfattr -n user.note -v text owned; setfattr -n user.a/b -v 0x00ff nested
 truncate -s 8M sparse; echo end >> sparse
 echo bytes > "$(printf 'not-utf8-\377\nline')"; ln -s "$(printf '/etc/\376')" symlink
-echo rules > .rsync-filter; mkfifo -m 640 fifo; python3 -c "import socket; socket.socket(socket.AF_UNIX).bind('socket')"; mknod whiteout c 0 0
+echo rules > .rsync-filter; mkfifo -m 640 fifo; mknod whiteout c 0 0
+python3 -c "import socket; socket.socket(socket.AF_UNIX).bind('socket')"
 chmod 600 socket whiteout  # Without /proc, rsync 3.5 cannot give these to the group or to others.
 chown 70:71 .; chmod 2710 .; setfattr -n user.root -v yes .
 """

@@ -1,0 +1,43 @@
+"""Tests of what a confined program can and cannot reach."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import pytest
+
+from gary.data.errors import DataError
+from gary.data.paths import opened
+from gary.data.sandbox import Bind, Sandbox
+from tests.engines.requirement import require_copying
+from tests.gary.data.hosts import write
+
+pytestmark = pytest.mark.long
+
+
+@pytest.mark.parametrize("is_writable", [False, True])
+async def test_a_confined_program_reaches_only_its_data(tmp_path: Path, *, is_writable: bool) -> None:
+    require_copying()
+    secret, data = write(tmp_path / "secret", "secret"), write(tmp_path / "data/file", "data").parent
+    (data / "absolute").symlink_to(secret)
+    (data / "relative").symlink_to("../secret")
+    with opened(data) as descriptor:
+        sandbox = Sandbox(("capsh",), (Bind(descriptor, "/data", is_writable),))
+        data.rename(tmp_path / "moved")
+        data.symlink_to(tmp_path)
+        assert await sandbox.run("cat", "/data/file") == "data"
+        for script in ("cat /data/absolute", "cat /data/relative", "ls /proc", "touch /new", "test -w /usr"):
+            with pytest.raises(DataError):
+                await sandbox.run("sh", "-c", script)
+        await sandbox.run("sh", "-c", "echo changed > /data/absolute; echo changed > /data/file; true")
+        await sandbox.run("sh", "-c", f"! kill -0 {os.getpid()}")
+        capabilities = (await sandbox.run("capsh", "--print")).splitlines()
+        assert (await sandbox.run("ip", "-oneline", "link")).count("\n") == 1
+    assert (secret.read_text(), (tmp_path / "moved/file").read_text()) == (
+        "secret",
+        "changed\n" if is_writable else "data",
+    )
+    writing = "cap_chown,cap_dac_override,cap_fowner,cap_fsetid,cap_mknod,cap_setfcap"
+    assert capabilities[0] == f"Current: {writing if is_writable else 'cap_dac_override'}=eip"
+    assert any("no-new-privs=1" in line for line in capabilities)
