@@ -57,6 +57,7 @@ from gary.storage.base import Write
 from gossip import CancelTimer, Lane, Peer, Send, SetTimer, Timer
 from simulations import certificate_issuer
 from simulations.clock import Clock
+from simulations.content.host_data import Run
 from simulations.content.transfer_workers import TransferWorkers
 from simulations.host import WALL_S, AnyAgent, Host, HungRequest
 from simulations.network import SILENT, Endpoint, Network
@@ -356,6 +357,7 @@ class Driver:
     def _start(self, host: Host, request: StartRequest) -> Container:
         container = self._run_container_request(host, request, host.engine.start)
         if container.started_at_s == self._clock.now:  # Otherwise the container was already running.
+            host.data.started(request, Run(host.name, request.labels.slot, self._clock.now))
             for see in self._watching_starts:
                 see(host, request)
         return container

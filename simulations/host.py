@@ -18,6 +18,7 @@ from gossip import VERSIONS, Timer, VersionRange
 from gossip.transport import Credentials
 from simulations.content.files import Files
 from simulations.content.host_content import HostContent
+from simulations.content.host_data import HostData
 from simulations.releases.agent import ReleasedAgent
 from simulations.timing import Timing
 
@@ -51,7 +52,7 @@ class Host:
 
     - ``storage.failing`` makes writes fail, and ``backup`` is an old copy of the disk.
     - ``unwritten``: pending writes, which complete by ``written_at``.
-    - ``content_store``: images and blobs. ``files``: files that containers mount.
+    - ``content_store``: images and blobs. ``files``: files that containers mount. ``data``: what they wrote.
 
     Container engine:
 
@@ -116,6 +117,7 @@ class Host:
     lacks_network: bool = False
     content_store: HostContent = field(default_factory=HostContent)
     files: Files = field(default_factory=Files)
+    data: HostData = field(default_factory=HostData)
 
     def __post_init__(self) -> None:
         self.mark = self.name.encode()

@@ -27,6 +27,7 @@ from simulations.checkers.idle import IdleActivity
 from simulations.checkers.images import ContentScope, without_images
 from simulations.checkers.membership import active_hosts, expelled
 from simulations.checkers.mounts import Mounts
+from simulations.checkers.moved_data import MovedData
 from simulations.content.image_builder import ImageBuilder, as_written
 from simulations.content.images import LOGIN
 from simulations.content.placeholders import FORMS, external
@@ -80,6 +81,7 @@ class Run:
             MaintenanceEnded(self.orders),
             *healed(Acknowledged(self.orders, copy_tracker), disk_log),
             Connections(),
+            MovedData(self.cluster, self.orders),
             ContentScope(self.cluster, disk_log),
         )
         self.checkers = Checkers(watching, judging, IdleActivity(), Crashes())
@@ -228,6 +230,7 @@ class Run:
         while problems and self.cluster.clock.now < until and not self._is_stopped():
             self._undrain()
             self._release()
+            self._cancel_stranded_moves()
             self._redeploy_missing_images()
             yield from self._advance(1.0)
             problems = self._problems()
@@ -246,6 +249,21 @@ class Run:
             if now >= self._released.get((app, slot), -math.inf) + RELEASE_AGAIN_S:
                 self._released[app, slot] = now
                 self.orders.give(self._rng.choice(self._holders(app)), "release", app, {"app": app, "slot": slot})
+
+    def _cancel_stranded_moves(self) -> None:
+        """Force the cancellation of moves whose target is permanently gone, as an operator would."""
+        hosts = active_hosts(self.cluster)
+        there, now = {host.node for host in hosts}, self.cluster.clock.now
+        for host in hosts:
+            assert host.agent is not None
+            for deployment in host.agent.deployments.values():
+                for move in deployment.state.data_moves.unanswered:
+                    key = deployment.state.name, move.id
+                    is_stranded = move.source == host.node and move.target not in there
+                    if is_stranded and now >= self._released.get(key, -math.inf) + RELEASE_AGAIN_S:
+                        self._released[key] = now
+                        arguments = {"app": key[0], "slot": move.slots[0], "force": True}
+                        self.orders.give(host, "cancel_move", key[0], arguments)
 
     def _redeploy_missing_images(self) -> None:
         """Redeploy the applications that have lost an image or never received a private one, as an operator would."""

@@ -175,6 +175,19 @@ ROUTES = (
     Route(
         "POST", "/v1/deployments/{app}/release", "release", body=(Field("slot", _text(512)), Field("to", _text(64), ""))
     ),
+    Route("GET", "/v1/deployments/{app}/moves", "moves"),
+    Route(
+        "POST",
+        "/v1/deployments/{app}/moves",
+        "move",
+        body=(Field("slot", _text(512)), Field("to", _text(64), None), Field("dry_run", _flag, False)),
+    ),
+    Route(
+        "POST",
+        "/v1/deployments/{app}/moves/cancel",
+        "cancel_move",
+        body=(Field("slot", _text(512)), Field("force", _flag, False)),
+    ),
     Route(
         "GET",
         "/v1/deployments/{app}/logs",

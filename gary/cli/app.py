@@ -25,6 +25,7 @@ from gary.cli.commands import (
     key,
     leave,
     logs,
+    move,
     network,
     nodes,
     promises,
@@ -110,6 +111,7 @@ endpoints.add_to(app)
 scale.add_to(app)
 restart.add_to(app)
 rebalance.add_to(app)
+move.add_to(app)
 release.add_to(app)
 remove.add_to(app)
 logs.add_to(app)

@@ -110,6 +110,7 @@ class Agent:
         here.failures.keep_only(here.deployments)
         lost = [id for id in self._stored.documents if id not in here.deployments]
         here.supply.start(lost, has_run_before=here.boot_epoch > 1 or bool(self._stored.set_aside))
+        here.moves.start()
         here.trust.start()
         here.write_upgrade()
         if not self._full_disk.reason:

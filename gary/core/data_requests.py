@@ -101,7 +101,7 @@ class CountCopied(IoRequest[int]):
 
 @dataclass(frozen=True, slots=True)
 class SwitchToCopy(IoRequest[tuple[str, ...]]):
-    """Request to put the staged data where the services mount it, durably, after repeating the checks for existing data.
+    """Request to put the staged data where the services mount it, durably. It repeats the checks for existing data.
 
     Earlier copies are set aside. Returns their new volume names and paths.
     """

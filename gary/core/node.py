@@ -36,6 +36,7 @@ from gary.core.external_secrets import ExternalSecrets
 from gary.core.failure_logs import Failures
 from gary.core.io_requests import IoRequests
 from gary.core.messages import Gone
+from gary.core.moves.manager import MoveManager
 from gary.core.networking import Networking
 from gary.core.orphans import Orphans
 from gary.core.outbox import Outbox
@@ -210,6 +211,7 @@ class Node:
             self.emit,
         )
         self.supply = ContentManager(self)
+        self.moves = MoveManager(self)
         self.commands = Commands(self)
         self._told_too_old = RateLimit(TOO_OLD_AGAIN_S)
 
@@ -537,6 +539,7 @@ class Node:
         self.advertising.reservations.invalidate(deployment)
         self.failures.keep_only(self.deployments)
         self.supply.drop(deployment)
+        self.moves.look_soon(deployment)
         self.secrets.look_soon(deployment)
         self.evaluate(deployment)  # Update its shared networks, since its containers are gone.
         waiting = [] if dropped.pending_deploy is None else [stored_records.drop_waiting(deployment)]
@@ -578,6 +581,7 @@ class Node:
         if not self._touched:
             self.secrets.consider()
             self.supply.consider()
+            self.moves.consider()
         elif len(self._touched) > BURST_DEPLOYMENTS:
             factor = min(BURST_FACTOR_MAX, 1 + (len(self._touched) - BURST_DEPLOYMENTS) / BURST_STEP)
             if factor >= self.burst_factor:
@@ -596,6 +600,7 @@ class Node:
                 self.shared_networks.consider()
                 self.secrets.consider()
                 self.supply.consider()
+                self.moves.consider()
         if not self._touched:
             self.networks.consider()
         elif not self._is_continuing:

@@ -120,6 +120,40 @@ class Requests:
         self._transmit(pending, now)
         return request.id
 
+    def ask_once(
+        self,
+        node: NodeId,
+        operation: str,
+        arguments: Mapping[str, Any],
+        now: float,
+        *,
+        timeout_s: float,
+        answered: Callable[[Mapping[str, Any]], None],
+        failed: Failed,
+    ) -> None:
+        """Send a request that has one response item. Exactly one callback is called, whatever the node sends."""
+        is_open = True
+
+        def end(callback: Callable[[], None]) -> None:
+            nonlocal is_open
+            self.cancel(request)
+            if is_open:
+                is_open = False
+                callback()
+
+        try:
+            request = self.ask(
+                node,
+                operation,
+                arguments,
+                now,
+                timeout_s=timeout_s,
+                heard=lambda item, last: end(lambda: answered(item)),
+                failed=lambda error: end(lambda: failed(error)),
+            )
+        except CommandError as error:
+            failed(error)
+
     def response(self, sender: NodeId, response: Response) -> None:
         pending = self._open.get(response.id)
         if pending is None and not response.last:

@@ -15,6 +15,7 @@ from simulations.checkers.base import Checker
 from simulations.checkers.expected import is_expected
 from simulations.checkers.membership import expelled
 from simulations.cluster import Cluster
+from simulations.content.host_data import TORN, Run
 from simulations.host import Host
 from simulations.operator_commands import CommandLog, IssuedCommand
 
@@ -61,6 +62,7 @@ class DataLoss(Checker):
 
     A start elsewhere is allowed in these cases:
 
+    - ``gary move`` has copied the data, including what the slot's last run wrote.
     - While the data was at that home, an operator ran ``gary release`` (with or without ``--to``) for any slot at that
       home, or ``gary leave --abandon-data`` on that host. A host that has not learned of this may continue with its
       data.
@@ -130,7 +132,7 @@ class DataLoss(Checker):
         elif home.place == place:
             home.node, home.started_s = node, now
             return
-        elif self._is_given_up(host, id, home):
+        elif _has_copy(host, slot, home) or self._is_given_up(host, id, home):
             former = home.former | {home.place}
         elif place in home.former and not _mentions(host, id, slot, home.node):
             return  # The old location may continue until it learns of the move.
@@ -234,6 +236,12 @@ class DataLoss(Checker):
         has_left = any(o.operation == "leave" and o.host == home.place.host and o.error is None for o in commands)
         was_removed = any((order.operation, order.app) == ("remove", home.app) for order in commands)
         return was_removed and (has_left or home.node in expelled(self._cluster))
+
+
+def _has_copy(host: Host, slot: Slot, home: Home) -> bool:
+    """Whether a move has brought all that ``slot`` wrote at ``home`` to ``host``."""
+    contents = host.data.contents.get(home.place.volume, ())
+    return Run(home.place.host, slot, home.started_s) in contents and TORN not in contents
 
 
 def _is_data(mount: Mount) -> bool:

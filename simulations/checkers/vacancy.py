@@ -9,6 +9,7 @@ from gary.core.deployments.document_entries import PROMISES
 from gary.core.deployments.state import Promise, PromiseState
 from gary.core.effects import Effect, Persist
 from gary.identity import Claim, DeploymentId, NodeId, Slot
+from gary.reasons import ReasonCode
 from gary.storage.base import AppendChanges, PutSnapshot
 from simulations.checkers.base import Checker
 from simulations.checkers.documents import active_promises, is_former_member
@@ -59,5 +60,9 @@ def _known_runners(agent: AnyAgent, document: Document, mine: Promise) -> Iterat
         is_rival = other.node != mine.node and other.generation == mine.generation and not other.yielding
         is_well = other.state is PromiseState.HEALTHY and agent.alive.get(other.node) == other.boot_epoch
         is_there = is_rival and is_well and not is_former_member(state, other.node)
-        if is_there and document.knew(place, (PROMISES, f"{other.node}/{other.slot}")):
+        # A finished job counts as healthy. It has no container that a move could stop before the target takes over.
+        is_moved_job = (
+            other.reason_code is ReasonCode.COMPLETED and (other.node, mine.slot) in state.data_moves.moved_away
+        )
+        if is_there and not is_moved_job and document.knew(place, (PROMISES, f"{other.node}/{other.slot}")):
             yield other.node

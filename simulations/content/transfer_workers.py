@@ -6,9 +6,9 @@ Each operation is a generator that yields the virtual time to wait. It is cancel
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from gary.core.content.io_requests import (
     CountUnpacked,
@@ -25,6 +25,7 @@ from gary.core.content.io_requests import (
     QueryRegistry,
     RevokeTickets,
 )
+from gary.core.data_requests import KeepCopies
 from gary.core.io_requests import IoFailure, IoRequest
 from gary.core.path_search import Search, trail
 from gary.identity import DeploymentId
@@ -32,6 +33,7 @@ from gary.runtime.errors import ImageMissing, RuntimeFailure
 from gary.spec import Mount, Pin, Service
 from gary.transfer.base import Blob, Content, Image, Source, Ticket
 from simulations.clock import Clock
+from simulations.content.data_copies import DataCopies, Steps
 from simulations.content.host_content import Permit
 from simulations.content.images import ContentFailed, Registry, variant_of
 from simulations.host import Host
@@ -46,9 +48,6 @@ REGISTRY_WAIT_S: Final = 15.0
 ENGINE_WAIT_S: Final = 30.0
 """The timeouts for an unresponsive transfer source, registry and container engine."""
 ENGINE_BYTES_PER_S: Final = 200e6
-
-T = TypeVar("T")
-Steps = Generator[float, None, T]
 
 
 class TransferWorkers:
@@ -84,6 +83,7 @@ class TransferWorkers:
             GuardFiles: self._guard_files,
             KeepFiles: self._keep_files,
             Search: self._search,
+            **DataCopies(clock, network, counters, self._engine).handlers,
         }
 
     def give(self, host: Host, name: str, pin: Pin) -> None:
@@ -110,7 +110,7 @@ class TransferWorkers:
 
     def ask(self, host: Host, question: IoRequest[Any], on_done: Callable[[object], None]) -> None:
         """Start an IO request, and call ``on_done`` with the result or an ``IoFailure`` when it finishes."""
-        self.is_used |= not isinstance(question, Keep | KeepFiles)
+        self.is_used |= not isinstance(question, Keep | KeepFiles | KeepCopies)
         self._advance(host, host.life, self._handlers[type(question)](host, question), on_done)
 
     def upload(self, host: Host, ticket: Ticket, content: Content, on_done: Callable[[object], None]) -> None:

@@ -84,6 +84,7 @@ KINDS: Final[dict[str, Kind]] = _named(
     Kind(operators.Remove, 1),
     Kind(operators.Redeploy, 1),
     Kind(operators.Release, 1),
+    Kind(operators.Move, 3),
     Kind(operators.Rotate, 1),
     Kind(operators.Drain, 1, stops_agents=True),
     Kind(maintenance.Maintenance, 2, hosts_max=2),

@@ -9,6 +9,7 @@ from typing import ClassVar
 from gossip import VERSIONS, VersionRange
 from simulations.content.files import Files
 from simulations.content.host_content import HostContent
+from simulations.content.host_data import HostData
 from simulations.faults.base import FaultContext, Undo, kill_agents, no_undo
 from simulations.host import Host
 from simulations.units import Seconds, Share
@@ -41,6 +42,7 @@ def _empty(host: Host, now: float) -> None:
     host.backup = None
     host.content_store = HostContent()
     host.files = Files()
+    host.data = HostData()
     host.storage.wipe()
     for container in host.engine.present(now):
         host.engine.vanish(container.id)

@@ -190,15 +190,43 @@ class Release:
 
     def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
         app, holders = chosen_app(world, self.app)
-        spec = _spec(world, app, holders) if holders else None
-        services = () if spec is None else spec.services
-        slots = [f"{s.name}/{number}" for s in services if s.mounts for number in range(1, s.replicas + 1)]
+        slots = _slots_with_mounts(world, app, holders)
         if not slots:
             return None
         to = world.rng.choice(command_hosts(world.cluster))
         slot = world.rng.choice(slots)
         world.order(command_host(world, holders), "release", app, {"app": app, "slot": slot, "to": to.name})
         return no_undo
+
+
+@dataclass(frozen=True, slots=True)
+class Move:
+    """Runs ``gary move`` for a replica with data of ``app`` (default: a random one), to a host that Gary chooses or a
+    random one.
+
+    When the fault ends, the move is cancelled with the probability ``cancel_chance``, if it is still in progress.
+    """
+
+    app: str = ""
+    cancel_chance: float = 0.3
+    about: ClassVar[str] = "a replica is moved to another host with its data"
+    evidence: ClassVar[tuple[str, ...]] = ("commands",)
+
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
+        app, holders = chosen_app(world, self.app)
+        slots = _slots_with_mounts(world, app, holders)
+        if not slots:
+            return None
+        named = {"app": app, "slot": world.rng.choice(slots)}
+        to = world.rng.choice([None, world.rng.choice(command_hosts(world.cluster)).name])
+        world.order(_command_host(world, holders), "move", app, {**named, "to": to})
+
+        def undo() -> None:
+            anywhere = command_hosts(world.cluster)
+            if anywhere and world.rng.random() < self.cancel_chance:
+                world.order(world.rng.choice(anywhere), "cancel_move", app, {**named})
+
+        return undo
 
 
 @dataclass(frozen=True, slots=True)
@@ -278,6 +306,12 @@ def _spec(world: FaultContext, app: str, holders: Sequence[Host]) -> Spec | None
     assert host.agent is not None
     spec = next(d.state.spec for d in host.agent.deployments.values() if d.state.name == app)
     return None if spec is None else as_written(spec)
+
+
+def _slots_with_mounts(world: FaultContext, app: str, holders: Sequence[Host]) -> list[str]:
+    spec = _spec(world, app, holders) if holders else None
+    services = () if spec is None else spec.services
+    return [f"{s.name}/{number}" for s in services if s.mounts for number in range(1, s.replicas + 1)]
 
 
 def _with_image(spec: Spec, image: str) -> Spec:

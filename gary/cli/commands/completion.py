@@ -182,5 +182,5 @@ def _parts(agent: Client, kind: str, prefix: str) -> list[str]:
         return []
     status = brief_status(agent, app)
     if depth == 1:
-        return [f"{app}/{row['name']}{more}" for row in status["services"]]
+        return [f"{app}/{row['name']}{'' if '[' in kind else more}" for row in status["services"]]
     return [f"{app}/{row['slot']}" for row in status["slots"]]

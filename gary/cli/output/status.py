@@ -22,6 +22,7 @@ from gary.cli.output.cells import (
     styled_state,
 )
 from gary.cli.output.images import images_table, replication_line, under_replicated
+from gary.cli.output.moves import slots_of, step_line
 from gary.cli.output.networks import application_networks_table, network_containers_table
 from gary.cli.output.replica_table import problem_lines, slots_table, unlisted_counts
 from gary.cli.output.sizes import format_size
@@ -52,6 +53,9 @@ def status_page(answer: Answer) -> RenderableType:
         parts += ["", application_networks_table(answer)]
     if rows_of(answer, "data"):
         parts += ["", _data_table(answer)]
+    if moves := rows_of(answer, "moves"):
+        lines = [f"{slots_of(move)}: {step_line(cell(answer.get('name')), move)}" for move in moves]
+        parts += ["", Text("Moves", PENDING), *map(indented, lines)]
     if lines := _service_labels(answer):
         parts += ["", Text("Labels"), *map(indented, lines)]
     if keys := list(as_strings(answer.get("operators"))):

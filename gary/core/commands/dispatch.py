@@ -20,6 +20,7 @@ from gary.core.commands.join import JoinCommands
 from gary.core.commands.leave import LeaveCommands
 from gary.core.commands.logs import Logs
 from gary.core.commands.mounts.path_search import SEARCH_PATHS, answer_search
+from gary.core.commands.moves import MoveCommands
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.nodes import NodeCommands
 from gary.core.commands.operators import OperatorCommands
@@ -75,6 +76,7 @@ class Commands:
         upgrade = UpgradeCommands(here)
         doctor = Doctor(here)
         volumes = VolumeCommands(here)
+        moves = MoveCommands(here)
         self._lookup = lookup = DeploymentLookup(here)
         deployments = DeploymentCommands(here, lookup)
         secrets = SecretCommands(here, lookup, deployments)
@@ -113,6 +115,7 @@ class Commands:
             DRAIN_NODE: drain.requested,
             SEARCH_PATHS: partial(answer_search, here),
             "local_events": events.local_events,
+            **moves.for_any_node,
         }
         self._for_members: Mapping[str, DeploymentOperation] = {
             ASK_ENGINE: engines.answer,
@@ -121,6 +124,7 @@ class Commands:
             "local_logs": logs.local_logs,
             LOCAL_PREVIOUS_LOGS: previous.of_this_node,
             **ContentCommands(here).operations,
+            **moves.for_members,
         }
         self._on_deployments: Mapping[str, DeploymentOperation] = {
             "status": status.status,
@@ -136,6 +140,7 @@ class Commands:
             "grant": operators.grant,
             "logs": logs.logs,
             "events": events.of_deployment,
+            **moves.on_deployments,
         }
         ordered = {
             **self._on_deployments,

@@ -20,6 +20,7 @@ from gary.core.events import EventLog
 from gary.core.external_secrets import ExternalSecrets
 from gary.core.failure_logs import Failures
 from gary.core.io_requests import IoRequests
+from gary.core.moves.manager import MoveManager
 from gary.core.networking import Networking
 from gary.core.retained_data import RetainedData
 from gary.core.rpc import Requests
@@ -67,6 +68,7 @@ class CommandedNode(Protocol):
     networks: Networking
     secrets: ExternalSecrets
     supply: ContentManager
+    moves: MoveManager
 
     @property
     def is_expelled(self) -> bool:

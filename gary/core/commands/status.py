@@ -9,6 +9,7 @@ from gary import spec as specs
 from gary.core.commands import content, networks, previous_logs, status_json
 from gary.core.commands.command import Command, Json
 from gary.core.commands.deployment_lookup import ADVERTISEMENT_WAIT_S, DeploymentLookup
+from gary.core.commands.move_json import move_row
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.rebalance import violation_rows
 from gary.core.commands.scatter_gather import OnAnswers, gather
@@ -78,6 +79,7 @@ class StatusCommands:
                 {
                     **status,
                     "images": content.images(state, view, names, reports),
+                    "moves": [move_row(state, view, names, move) for move in state.data_moves.unanswered],
                     "large_files": content.large_files(state, view, names, reports),
                     "networks": networks.overview(state, self._node.networks.shared(state)),
                     "without_network": networks.hosts_without(state.services.values(), networked, self._node.cluster),

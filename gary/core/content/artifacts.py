@@ -9,6 +9,7 @@ from itertools import islice
 from gary.core.capabilities import Capabilities
 from gary.core.deployments.assignment import is_dispensable, resilience, staying_members
 from gary.core.deployments.cluster_view import ClusterView
+from gary.core.deployments.data_moves import incoming_services
 from gary.core.deployments.state import Stage, State
 from gary.identity import NodeId, rendezvous
 from gary.spec import Payload, Service, Spec
@@ -105,14 +106,14 @@ def needed_to_run(service: Service, abilities: Capabilities) -> tuple[Content, .
 
 
 def services_to_run(state: State, node: NodeId) -> list[Service]:
-    """Return the services that ``node`` runs, except finished ones, and the new versions that will replace them."""
+    """Return the services that ``node`` runs, except finished ones, and those that it is about to run."""
     found: list[Service | None] = []
     for promise in state.promises_of(node):
         if state.terminal_status_of(promise) is None:
             found.append(state.promised(promise))
         if not state.is_current(promise):
             found.append(state.service(promise.slot))
-    return [service for service in found if service is not None]
+    return [service for service in (*found, *incoming_services(state, node)) if service is not None]
 
 
 def retained(state: State) -> tuple[Artifact, ...]:

@@ -13,9 +13,9 @@ from typing import Any
 from gary.core.content.artifacts import copy_candidates
 from gary.core.content.node_interface import ContentNode
 from gary.core.deployments.deployment import Deployment
-from gary.errors import CommandError
 from gary.identity import NodeId
 from gary.transfer.base import Source, Ticket
+from gossip import Member
 
 HOLDINGS = "content_holdings"
 TICKET = "content_ticket"
@@ -88,19 +88,11 @@ class PeerRequests:
         name = self._node.cluster.display_name(node)
 
         def answered(response: Mapping[str, Any]) -> None:
-            member = self._node.swim.member(node)
-            match response:
-                case {
-                    "port": int(port),
-                    "certificate": str(certificate),
-                    "secret": str(secret),
-                    "after": str(after),
-                } if member is not None and 0 < port <= _PORT_MAX:
-                    host = member.address.rpartition(":")[0].strip("[]")
-                    is_peer = after != self._node.node and after in self._deployment.state.holders
-                    given(Source(name, host, Ticket(port, certificate, secret)), after if is_peer else "")
-                case _:
-                    failed(f"{name} did not return a valid download ticket")
+            source, after = source_in(response, self._node.swim.member(node), name), response.get("after")
+            if source is None or not isinstance(after, str):
+                failed(f"{name} did not return a valid download ticket")
+            else:
+                given(source, after if after != self._node.node and after in self._deployment.state.holders else "")
 
         self._ask(node, TICKET, {"key": key}, TICKET_WAIT_S, answered, lambda reason: failed(f"{name}: {reason}"))
 
@@ -113,26 +105,23 @@ class PeerRequests:
         answered: Callable[[Mapping[str, Any]], None],
         failed: Callable[[str], None],
     ) -> None:
-        """Send a request to a peer, and call exactly one of ``answered`` and ``failed``, whatever the peer sends."""
-        here, is_open = self._node, True
-        request: int
+        here = self._node
+        here.requests.ask_once(
+            node,
+            operation,
+            {"deployment": self._deployment.id, **arguments},
+            here.clock.now,
+            timeout_s=wait_s * max(1.0, here.pace),
+            answered=answered,
+            failed=lambda error: failed(error.message),
+        )
 
-        def end(callback: Callable[[], None]) -> None:
-            nonlocal is_open
-            here.requests.cancel(request)
-            if is_open:
-                is_open = False
-                callback()
 
-        try:
-            request = here.requests.ask(
-                node,
-                operation,
-                {"deployment": self._deployment.id, **arguments},
-                here.clock.now,
-                timeout_s=wait_s * max(1.0, here.pace),
-                heard=lambda item, last: end(partial(answered, item)),
-                failed=lambda error: end(partial(failed, error.message)),
-            )
-        except CommandError as error:
-            failed(error.message)
+def source_in(response: Mapping[str, Any], member: Member | None, name: str) -> Source | None:
+    """Return the download source in the response of ``member`` to a request for a ticket, or None if it is invalid."""
+    match response:
+        case {"port": int(port), "certificate": str(certificate), "secret": str(secret)} if (
+            member is not None and 0 < port <= _PORT_MAX
+        ):
+            return Source(name, member.address.rpartition(":")[0].strip("[]"), Ticket(port, certificate, secret))
+    return None

@@ -89,12 +89,13 @@ def live_promises(state: State, view: ClusterView, slot: Slot) -> list[Promise]:
     """Return the active promises of live nodes to run ``slot``, the winner first.
 
     A live node that was removed from the members is ignored, because it may have lost the document and with it the
-    record of its promises. It counts again once it makes a new promise.
+    record of its promises. It counts again once it makes a new promise. The source of a finished move is ignored too.
     """
+    moved_away = state.data_moves.moved_away
     return [
         promise
         for promise in state.active_promises.get(slot, ())
-        if promise.node in view.alive and not state.is_gone(promise.node)
+        if promise.node in view.alive and not state.is_gone(promise.node) and (promise.node, slot) not in moved_away
     ]
 
 
@@ -158,6 +159,8 @@ def reason_to_withdraw(state: State, view: ClusterView, own: Promise) -> Withdra
     """
     if state.is_understood(own.slot) and not is_wanted(state, view, own.slot):
         return Withdrawal("no longer part of the deployment")
+    if (own.node, own.slot) in state.data_moves.moved_away:
+        return Withdrawal("the replica was moved to another node with its data")
     if (partner := _partner_elsewhere(state, view, own)) is not None:
         return partner
     for rival in live_promises(state, view, own.slot):
@@ -284,8 +287,8 @@ def witnesses_needed(state: State, view: ClusterView) -> tuple[Slot, ...]:
 
 
 def is_dispensable(state: State, view: ClusterView) -> bool:
-    """Whether this node may leave the deployment: it runs no slot, publishes no port, and enough members remain."""
-    entries = view.entry_nodes
+    """Whether this node may leave the deployment: it runs no slot, has no other task, and enough members remain."""
+    entries = view.entry_nodes | state.data_moves.nodes
     if state.runs_on(view.node) or view.node in entries:
         return False
     members = staying_members(state, view)

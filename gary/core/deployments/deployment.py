@@ -413,6 +413,8 @@ class Deployment:
         self._node.networks.look_soon(self.id)
         self._node.secrets.look_soon(self.id)
         self._node.supply.look_soon(self.id)
+        if self.state.sends:
+            self._node.moves.look_soon(self.id)
 
     def _set_alarm(self, at: float, now: float) -> None:
         at = max(at, now + 0.01)
@@ -529,6 +531,8 @@ class Deployment:
         if not replication.is_synced:
             return  # Another node may have started these slots meanwhile.
         unwanted = frozenset(slot for slot in containers if self.slot_supervisor.is_elsewhere(state, view, slot))
+        if not replication.unwritten:  # If the disk fails, the slots keep running instead of waiting for it.
+            unwanted = unwanted.union(self.slot_supervisor.paused(state))
         self.slot_supervisor.operate(
             state, view, containers, replication.durable_promises, replication.durable_homes, unwanted, now, wake_up
         )
@@ -738,6 +742,7 @@ class Deployment:
         is_in_use = (
             state.runs_on(self._node.node) or bool(self.slot_supervisor.containers()) or self.slot_supervisor.is_busy
         )
+        is_in_use = is_in_use or self._node.node in state.data_moves.nodes
         return not is_in_use and len(others) >= max(1, resilience(state, view))
 
     def leave(self, now: float) -> None:

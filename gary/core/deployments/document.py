@@ -20,6 +20,8 @@ network. The facts are decoded into a ``state.State``.
   formats/<node>                         the format that <node> found all members can read; only by <node>
   homes/<node>/<slot>                    the slot's data is on <node>; only by <node>
   moves/<node>/<slot>                    an operator moved the slot; only by <node>, which received the command
+  sends/<node>/<slot>, receives/<node>/<source>/<slot>
+                                         see ``move_records``; only by <node>
   endings/<node>/<slot>                  the slot's container has exited permanently; only by <node>
   trials/<node>/<slot>                   the status of the slot's update; only by <node>
   rollbacks/<node>/<service>             the service was rolled back, and why; only by <node>, which decided it
@@ -69,9 +71,11 @@ from gary.core.deployments.document_entries import (
     OPERATORS,
     PROMISES,
     RANGES,
+    RECEIVES,
     RELEASES,
     REMOVED,
     ROLLBACKS,
+    SENDS,
     SPECS,
     SUBNETS,
     SUPERSEDED,
@@ -87,6 +91,7 @@ from gary.core.deployments.document_entries import (
     read,
     register,
 )
+from gary.core.deployments.move_records import DataMove, MoveReply, decode_move, decode_reply, encode_move, encode_reply
 from gary.core.deployments.state import (
     DocumentMember,
     Grant,
@@ -244,6 +249,16 @@ class Draft:
 
     def move(self, move: Move) -> None:
         self._writes[MOVES, f"{self._node}/{move.slot}"] = _pack([move.turn, move.to])
+
+    def send_data(self, move: DataMove) -> None:
+        """Record the stage of a move of data from this node."""
+        assert move.source == self._node
+        self._writes[SENDS, f"{move.source}/{move.slots[0]}"] = _pack(encode_move(move))
+
+    def receive_data(self, move: DataMove, reply: MoveReply) -> None:
+        """Record this node's reply to a move. A move from another source does not overwrite it."""
+        assert move.target == reply.target == self._node
+        self._writes[RECEIVES, f"{reply.target}/{move.source}/{move.slots[0]}"] = _pack(encode_reply(reply))
 
     def end(self, status: TerminalStatus) -> None:
         """Record that a slot's container on this node has exited permanently, or clear that record."""
@@ -433,6 +448,8 @@ class Document:
             superseded=frozenset(generation for generation, spec in known.items() if spec is None),
             homes=tuple(registers(HOMES, _home)),
             moves=tuple(registers(MOVES, _move)),
+            sends=tuple(registers(SENDS, lambda key, raw: decode_move(key.partition("/")[0], _unpack(raw)))),
+            receives=tuple(registers(RECEIVES, lambda key, raw: decode_reply(key.partition("/")[0], _unpack(raw)))),
             endings=tuple(registers(ENDINGS, _terminal_status)),
             trials=tuple(registers(TRIALS, _update_status)),
             rollbacks=tuple(registers(ROLLBACKS, _rollback)),

@@ -20,6 +20,9 @@ and every reader passes them on, even if it does not know the kind:
   meta/formats/<node>              the format that this document may use; the highest value wins
   meta/homes/<node>/<slot>         the slot's data is on <node>
   meta/moves/<node>/<slot>         <node> received an operator command to move the slot
+  meta/sends/<node>/<slot>         <node> moves the slot's group and its data to another node
+  meta/receives/<node>/<source>/<slot>
+                                   the reply of <node>, which is the target of that move
   meta/endings/<node>/<slot>       the slot's container on <node> has exited permanently
   meta/trials/<node>/<slot>        the status of the slot's update on <node>
   meta/rollbacks/<node>/<service>  <node> decided to roll back the service
@@ -66,7 +69,9 @@ GUESTS = "guests"
 HOMES = "homes"
 MOVES = "moves"
 RANGES = "ranges"
+RECEIVES = "receives"
 ROLLBACKS = "rollbacks"
+SENDS = "sends"
 SUBNETS = "subnets"
 TRIALS = "trials"
 VIRTUALS = "virtuals"

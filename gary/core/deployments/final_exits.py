@@ -46,6 +46,12 @@ def reset_terminal_status(state: State, node: NodeId, slot: Slot, draft: Draft) 
         _write(state, node, slot, wanted_fingerprint(state, slot) if is_done else "", "", draft)
 
 
+def inherit_completion(state: State, source: NodeId, target: NodeId, slot: Slot, draft: Draft) -> None:
+    """Record that a job which completed on ``source`` need not run on ``target``, which has received its data."""
+    if state.has_completed(slot, source):
+        _write(state, target, slot, wanted_fingerprint(state, slot), "", draft)
+
+
 def _write(state: State, node: NodeId, slot: Slot, fingerprint: str, reason: str, draft: Draft) -> None:
     if state.format >= ENDINGS_SINCE:
         last = state.last_terminal_statuses.get(slot)

@@ -100,7 +100,10 @@ def reserved_for(state: State, view: ClusterView, slot: Slot) -> frozenset[NodeI
 def places(state: State, view: ClusterView, slot: Slot) -> frozenset[NodeId]:
     """Return the only nodes, up or down, on which ``slot`` may start because of its data. Empty means any node."""
     if not uses_data(state, slot):
-        return frozenset()
+        # Anonymous volumes bind a slot to no node, except during a move, which a failover would disturb.
+        node = state.data_moves.bound_to.get(slot)
+        promises = () if node is None or (node, slot) in state.releases else state.active_promises.get(slot, ())
+        return frozenset(promise.node for promise in promises if promise.node == node)
     if view.owners and _may_have_data(state, slot):
         return view.owners
     home = home_of(state, slot)

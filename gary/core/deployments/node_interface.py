@@ -115,6 +115,13 @@ class ContentProvider(Protocol):
         """Schedule a check of the images and files that the deployment needs, because they may have changed."""
 
 
+class Mover(Protocol):
+    """Performs this node's steps of data moves."""
+
+    def look_soon(self, deployment: DeploymentId) -> None:
+        """Schedule a check of the deployment's moves, because the next step may be due."""
+
+
 class MemberNode(Protocol):
     """The services that a node provides to its deployments. ``pace``: the factor that scales timeouts; 1 in a LAN."""
 
@@ -157,6 +164,9 @@ class MemberNode(Protocol):
 
     @property
     def supply(self) -> ContentProvider: ...
+
+    @property
+    def moves(self) -> Mover: ...
 
     def next_number(self) -> int:
         """Return a number that is unique within this process, for use as a message or request id."""

@@ -25,6 +25,7 @@ from gary.core.deployments.addresses import (
     networks_of,
 )
 from gary.core.deployments.external_secret_values import origins
+from gary.core.deployments.move_records import DataMove, DataMoves, MoveReply
 from gary.identity import Claim, Generation, NodeId, Slot, index_of, service_of, slot_order
 from gary.reasons import ReasonCode, code_of
 from gary.spec import FailureAction, Mode, Network, Payload, Service, Spec
@@ -209,6 +210,8 @@ class State:
     superseded: frozenset[Generation] = frozenset()
     homes: tuple[Home, ...] = ()
     moves: tuple[Move, ...] = ()
+    sends: tuple[DataMove, ...] = ()
+    receives: tuple[MoveReply, ...] = ()
     endings: tuple[TerminalStatus, ...] = ()
     trials: tuple[UpdateStatus, ...] = ()
     rollbacks: tuple[Rollback, ...] = ()
@@ -333,6 +336,10 @@ class State:
             if home.slot not in found and home.turn >= self._turn(home.slot):
                 found[home.slot] = home
         return found
+
+    @cached_property
+    def data_moves(self) -> DataMoves:
+        return DataMoves(self.sends, self.receives, self.removed)
 
     def data_at(self, node: NodeId) -> Mapping[Slot, Home]:
         """Return the slots that have valid data on ``node``, even if another node's copy takes precedence."""

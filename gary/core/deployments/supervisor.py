@@ -7,7 +7,7 @@ their results. ``container_operations`` calls the engines, ``updates.slot_update
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from gary import frozen_text
@@ -27,6 +27,7 @@ from gary.core.deployments.attachments import reason_to_decline
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.connection_draining import Drains
 from gary.core.deployments.container_operations import ContainerOperations
+from gary.core.deployments.data_moves import awaits_switch, paused_slots
 from gary.core.deployments.dependencies import awaited_before_start, is_start_awaited
 from gary.core.deployments.document import REASON_LENGTH_MAX, Draft
 from gary.core.deployments.final_exits import record_terminal_status, reset_terminal_status
@@ -110,11 +111,24 @@ class SlotSupervisor:
         """Whether a container is being created, started or stopped."""
         return bool(self._operations.busy) or self._updater.is_busy
 
+    def is_operating(self, slots: Iterable[Slot]) -> bool:
+        """Whether a container of one of ``slots`` is being started or stopped."""
+        return not self._operations.busy.isdisjoint(slots)
+
     def slots_here(self, state: State) -> set[Slot]:
         """Return the slots that have a container on this node, or may have one because their engine is down."""
         own = [promise for promise in state.promises if promise.node == self._node.node]
         unseen = (p.slot for p in own if engine_down_since(self._node, state, p) is not None)
         return {*self.containers(), *self._operations.busy, *unseen}
+
+    def paused(self, state: State) -> dict[Slot, str]:
+        """Return this node's slots whose containers must be stopped for now, each with the reason.
+
+        A container that has exited permanently is left alone, so that a finished job stays finished.
+        """
+        reasons = paused_slots(state, self._node.node)
+        own = state.promises_of(self._node.node) if reasons else ()
+        return {p.slot: reasons[p.slot] for p in own if p.slot in reasons and state.terminal_status_of(p) is None}
 
     # Accepting slots
 
@@ -156,8 +170,11 @@ class SlotSupervisor:
         reason = refusal(needed, room)
         return (reason, room) if reason else (None, after(room, needed))
 
-    def claim(self, draft: Draft, state: State, view: ClusterView, slot: Slot) -> None:
-        """Add this node's promise to run ``slot`` to ``draft``, unless the node already runs the slot."""
+    def claim(self, draft: Draft, state: State, view: ClusterView, slot: Slot, *, once_healthy: bool = False) -> None:
+        """Add this node's promise to run ``slot`` to ``draft``, unless the node already runs the slot.
+
+        ``once_healthy``: the slot has been healthy with the data that it finds here.
+        """
         assert state.effective is not None
         own = state.promise(self._node.node, slot)
         if own is not None and own.state is not PromiseState.WITHDRAWN:
@@ -169,6 +186,7 @@ class SlotSupervisor:
             generation=state.effective,
             boot_epoch=self._node.boot_epoch,
             state=PromiseState.STARTING,
+            once_healthy=once_healthy,
             instead_of=tuple(p.node for p in live_promises(state, view, slot) if p.yielding),
         )
         if own is None and (generation := self._healthy_old_generation(state, slot)) is not None:
@@ -225,10 +243,13 @@ class SlotSupervisor:
 
     def observe_containers(self, state: State, containers: Containers, now: float, wake_up: WakeUp) -> None:
         """Update the restart counters of this node's slots from their containers, and report failed containers."""
-        own_slots = set()
+        own_slots, paused = set(), self.paused(state)
         for promise in state.promises_of(self._node.node):
             own_slots.add(promise.slot)
             policy = restart_policy(state, promise)
+            if promise.slot in paused:
+                self.restart_states.pop(promise.slot, None)  # The exit is neither a failure nor a completion.
+                continue
             if policy is None or promise.slot in self._operations.busy:
                 continue
             restart_state = self.restart_states.get(promise.slot, RestartState())
@@ -327,6 +348,9 @@ class SlotSupervisor:
             withdrawal = reason_not_to_start(state, view, promise)
         if withdrawal is not None:
             return self._withdrawn(promise, withdrawal)
+        if reason := self.paused(state).get(promise.slot):
+            boot_epoch = self._node.boot_epoch
+            return replace(promise, boot_epoch=boot_epoch, state=PromiseState.STARTING, yielding=False, reason=reason)
         if promise.boot_epoch != self._node.boot_epoch:
             restart_state = self.restart_states.get(promise.slot, RestartState())
             restated = self._outages.promise_after_restart(state, view, promise, container, restart_state)
@@ -447,11 +471,12 @@ class SlotSupervisor:
         disk. The containers of ``unwanted`` slots are stopped.
         """
         wanted: dict[Slot, Wanted] = {}
-        seen = dict(containers)
+        seen, paused = dict(containers), self.paused(state)
         for promise in state.promises_of(self._node.node):
             service = state.promised(promise)
             is_durable = promise.slot in durable_promises
             ready = is_durable and promise.boot_epoch == self._node.boot_epoch and not self._node.is_expelled
+            ready = ready and promise.slot not in paused
             if service is None or not state.is_understood(promise.slot, promise.generation):
                 continue  # Leave a service alone if this version of Gary cannot read its spec.
             if ready and self._node.engines.away_since(self._node.engines.runtime_for(service)) is None:
@@ -564,6 +589,8 @@ class SlotSupervisor:
         """Whether the container must wait for a dependency, its image, its files or its network before it starts."""
         promise = state.promise(self._node.node, slot)
         assert promise is not None
+        if slot in paused_slots(state, promise.node) or awaits_switch(state, promise.node, slot):
+            return True
         if self._may_belong_elsewhere(state, slot) or self._missing(state, view, promise, service):
             return True
         return not self._operations.may_start(service, self._operations.attachments(state, slot, service))

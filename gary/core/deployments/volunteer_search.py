@@ -221,10 +221,13 @@ class Recruitment:
     def invite_entries(
         self, state: State, view: ClusterView, draft: Draft, now: float
     ) -> tuple[Mapping[NodeId, tuple[Slot, ...]], float]:
-        """Return the nodes to invite because they must publish a service's ports, and when to call this again."""
+        """Return the nodes to invite because they publish ports or receive data, and when to call this again."""
         members = live_members(state, view)
-        outside = view.entry_nodes - view.departing - view.behind - set(members)
-        due = [node for node in sorted(outside) if rendezvous(node, members)[:1] == [view.node]]
+        own_share = {node for node in view.entry_nodes if rendezvous(node, members)[:1] == [view.node]}
+        own_share.update(
+            m.target for m in state.data_moves.unanswered if m.source == view.node and m.target in view.alive
+        )
+        due = sorted(own_share - view.departing - view.behind - set(members))
         invited = [node for node in due if node not in self._invited_until]
         for node in invited:
             if node not in state.holders:

@@ -1,0 +1,226 @@
+"""Handles ``gary move``: begins, cancels and reports data moves, and answers the requests between their nodes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import asdict
+from typing import Any
+
+from gary.core.commands.command import Command, Json
+from gary.core.commands.move_json import move_row
+from gary.core.commands.node_interface import CommandedNode
+from gary.core.commands.node_names import find_node, listed
+from gary.core.commands.preconditions import check_not_expelled
+from gary.core.commands.scatter_gather import gather
+from gary.core.data_requests import CheckDataHost, CountCopied
+from gary.core.deployments.assignment import assignment_of
+from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.home_nodes import home_of
+from gary.core.deployments.move_records import DataMove
+from gary.core.deployments.state import State
+from gary.core.moves.node_interface import REQUEST_TIMEOUT_S
+from gary.core.moves.planning import DATA_CAPACITY, Outcome, reason_not_to_begin
+from gary.core.moves.target import DATA_TICKET
+from gary.errors import CommandError, ErrorCode
+from gary.identity import NodeId, Slot, service_of
+from gary.spec import Mode
+from gary.transfer.base import Ticket
+
+_BEGIN = "begin_move"
+_CANCEL = "end_move"
+_PROGRESS = "move_progress"
+_STATUS_HINT = "'gary status' shows the state of each replica"
+
+
+class MoveCommands:
+    """Any member takes the operator's commands, and forwards them to the node that has the data."""
+
+    def __init__(self, here: CommandedNode) -> None:
+        self._node = here
+        self.on_deployments = {"move": self.move, "cancel_move": self.cancel, "moves": self.moves}
+        self.for_members = {
+            _BEGIN: self._begin,
+            _CANCEL: self._cancel,
+            _PROGRESS: self._progress,
+            DATA_TICKET: self._ticket,
+        }
+        self.for_any_node = {DATA_CAPACITY: self._capacity}
+
+    # Operators
+
+    def move(self, command: Command, deployment: Deployment) -> None:
+        """Begin a move, or report the one that is in progress. While the data is being measured, ask for a retry."""
+        here, state, names = self._node, deployment.state, self._node.cluster.display_name
+        check_not_expelled(here)
+        slot, to = _slot_named(state, command.text("slot")), ""
+        if command.arguments.get("to"):
+            nodes = (*here.cluster.alive, *here.cluster.away())
+            to = find_node(command.text("to"), {node: names(node) for node in nodes})
+        if (running := state.data_moves.of(slot)) is not None:
+            if to not in ("", running.target):
+                message = f"{slot} is already being moved to {names(running.target)}"
+                raise CommandError(ErrorCode.CONFLICT, message, "wait for that move, or end it with --cancel")
+            command.responder.end(self._row(deployment, running))
+            return
+        holder = assignment_of(state, deployment.view(), slot).holder
+        source = home_of(state, slot) or ("" if holder is None else holder.node)
+        if not source:
+            raise CommandError(ErrorCode.CONFLICT, f"cannot move {slot}: it runs on no node", _STATUS_HINT)
+        if source == to:
+            command.responder.end({"step": "unchanged", "slots": [slot], "from": names(to), "to": names(to)})
+            return
+        if to and to not in here.cluster.alive:
+            raise CommandError(ErrorCode.CONFLICT, f"cannot move {slot}: {names(to)} is down", "choose another node")
+        arguments = {"slot": slot, "to": to, "dry_run": command.has_flag("dry_run")}
+        self._forward(command, deployment, source, _BEGIN, arguments)
+
+    def cancel(self, command: Command, deployment: Deployment) -> None:
+        move = _unanswered_move(deployment.state, command.text("slot"))
+        arguments = {"slot": move.slots[0], "force": command.has_flag("force")}
+        self._forward(command, deployment, move.source, _CANCEL, arguments)
+
+    def moves(self, command: Command, deployment: Deployment) -> None:
+        """Reply with the latest move from each node of each group, and the progress of those that are copying."""
+        here = self._node
+        targets = {move.target for move in deployment.state.data_moves.unanswered if move.target in here.cluster.alive}
+
+        def answer(reports: Mapping[NodeId, Json]) -> None:
+            rows = [self._row(deployment, move, reports.get(move.target)) for move in deployment.state.data_moves.all]
+            command.responder.end({"moves": rows})
+
+        def ask_others(own: Json) -> None:
+            others, arguments = sorted(targets - {here.node}), {"deployment": deployment.id}
+            gather(here, others, _PROGRESS, arguments, lambda reports: answer({**reports, here.node: own}))
+
+        self._own_progress(deployment, ask_others)
+
+    def _forward(
+        self, command: Command, deployment: Deployment, source: NodeId, operation: str, arguments: Json
+    ) -> None:
+        here, responder = self._node, command.responder
+        name = here.cluster.display_name(source)
+        if source == here.node:
+            self.for_members[operation](Command(operation, arguments, responder), deployment)
+            return
+        if source not in here.cluster.alive:
+            message = f"cannot reach {name}, which has the data of {arguments['slot']}"
+            hint = "bring that host back; if it is lost for good, see 'gary release --help'"
+            raise CommandError(ErrorCode.CONFLICT, message, hint)
+
+        def failed(error: CommandError) -> None:
+            # Clients retry some error codes on other members, which would all forward the command to the same node.
+            code = error.code if error.code in (ErrorCode.REFUSED, ErrorCode.TIMEOUT) else ErrorCode.CONFLICT
+            hint = error.hint or f"check that {name} runs the same Gary version and a replica of the service"
+            responder.fail(CommandError(code, error.message if error.hint else f"{name}: {error.message}", hint))
+
+        here.requests.ask_once(
+            source,
+            operation,
+            {**arguments, "deployment": deployment.id},
+            here.clock.now,
+            timeout_s=REQUEST_TIMEOUT_S,
+            answered=responder.end,
+            failed=failed,
+        )
+
+    def _row(self, deployment: Deployment, move: DataMove, progress: Mapping[str, Any] | None = None) -> Json:
+        return move_row(deployment.state, deployment.view(), self._node.cluster.display_name, move, progress)
+
+    # The source
+
+    def _begin(self, command: Command, deployment: Deployment) -> None:
+        here, responder, slot = self._node, command.responder, _slot_named(deployment.state, command.text("slot"))
+        to = command.text("to") if command.arguments.get("to") else ""
+
+        def planned(outcome: Outcome | None) -> None:
+            if outcome is None:
+                responder.end({"step": "planning", "slots": [slot]})
+            elif isinstance(outcome, CommandError):
+                responder.fail(outcome)
+            elif reason := self._reason_not_to_begin(deployment, outcome):
+                responder.fail(CommandError(ErrorCode.CONFLICT, f"cannot move {slot}: {reason}", _STATUS_HINT))
+            elif command.has_flag("dry_run") or responder.is_cancelled:
+                responder.end({**self._row(deployment, outcome), "step": "planned"})
+            else:
+                here.moves.sender.begin(deployment, outcome, lambda move: responder.end(self._row(deployment, move)))
+
+        here.moves.planner.plan(deployment, slot, to, planned)
+
+    def _reason_not_to_begin(self, deployment: Deployment, move: DataMove) -> str:
+        if self._node.deployments.get(deployment.id) is not deployment or deployment.state.is_removed:
+            return "the application was removed"
+        if failure := deployment.replication.failure:
+            return f"its node cannot write to disk: {failure}"
+        return reason_not_to_begin(deployment, move)
+
+    def _cancel(self, command: Command, deployment: Deployment) -> None:
+        move = _unanswered_move(deployment.state, command.text("slot"))
+        if move.source != self._node.node:
+            raise CommandError(ErrorCode.CONFLICT, "the move has another source now", "run the command again")
+
+        def written(at: float) -> None:
+            latest = next((other for other in deployment.state.sends if other.id == move.id), move)
+            command.responder.end(self._row(deployment, latest))
+
+        self._node.moves.sender.cancel(deployment, move, written, is_forced=command.has_flag("force"))
+
+    def _ticket(self, command: Command, deployment: Deployment) -> None:
+        here, responder, wanted = self._node, command.responder, (command.text("move"), self._node.node, command.asker)
+        move = next((m for m in deployment.state.data_moves.unanswered if (m.id, m.source, m.target) == wanted), None)
+        if move is None:
+            raise CommandError(ErrorCode.NOT_FOUND, "no such move from this node to the requesting node")
+
+        def offered(ticket: Ticket | None) -> None:
+            responder.end({"stopping": True} if ticket is None else asdict(ticket))
+
+        here.moves.sender.offer(deployment, move, offered, _fail(command), is_final=command.has_flag("final"))
+
+    # The target
+
+    def _capacity(self, command: Command) -> None:
+        self._node.questions.ask(
+            CheckDataHost(), lambda free_bytes: command.responder.end({"free_bytes": free_bytes}), _fail(command)
+        )
+
+    def _progress(self, command: Command, deployment: Deployment) -> None:
+        self._own_progress(deployment, command.responder.end)
+
+    def _own_progress(self, deployment: Deployment, done: Callable[[Json], None]) -> None:
+        receiver = self._node.moves.receiver(deployment.id)
+        if receiver is None:
+            done({})
+            return
+        report = {"move": receiver.id, "error": receiver.error, "missing": receiver.missing_content()}
+        self._node.questions.ask(CountCopied(receiver.id), lambda count: done({**report, "copied_bytes": count}))
+
+
+def _fail(command: Command) -> Callable[[str], None]:
+    return lambda reason: command.responder.fail(CommandError(ErrorCode.UNAVAILABLE, reason))
+
+
+def _slot_named(state: State, name: str) -> Slot:
+    """Return the slot for ``SERVICE/INDEX``, or for a ``SERVICE`` with one replica. Raises ``CommandError``."""
+    service = state.services.get(service_of(name))
+    if service is None:
+        hint = f"the services of {state.name} are {listed(sorted(state.services))}"
+        raise CommandError(ErrorCode.NOT_FOUND, f"no such service {service_of(name)!r}", hint)
+    if service.mode is Mode.GLOBAL:
+        raise CommandError(ErrorCode.REFUSED, f"cannot move {service.name}: a global service runs on every node")
+    if not service.replicas:
+        raise CommandError(ErrorCode.REFUSED, f"cannot move {service.name}: it has no replicas", "scale it up first")
+    if name == service.name and service.replicas > 1:
+        message = f"{name} has {service.replicas} replicas"
+        raise CommandError(ErrorCode.BAD_REQUEST, message, f"name one of them, such as {state.name}/{name}/1")
+    slot = f"{name}/1" if name == service.name else name
+    if not state.wants(slot):
+        raise CommandError(ErrorCode.NOT_FOUND, f"no such replica {slot!r}", _STATUS_HINT)
+    return slot
+
+
+def _unanswered_move(state: State, name: str) -> DataMove:
+    """Return the move of the named slot, even if a deploy has removed that slot meanwhile."""
+    slot = name if state.data_moves.of(name) else _slot_named(state, name)
+    move = state.data_moves.of(slot)
+    if move is None:
+        raise CommandError(ErrorCode.CONFLICT, f"{slot} is not being moved", "'gary status' shows where it runs")
+    return move

@@ -1,0 +1,217 @@
+"""Plan a data move on its source: find the group of slots, measure their data, and choose the target."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+from gary import formats
+from gary.core.data_requests import FindData
+from gary.core.deployments.data_mounts import data_group, data_mounts, omitted_mounts
+from gary.core.deployments.data_moves import digest_of, obstacle, refusal_to_receive
+from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.home_nodes import HOMES_SINCE
+from gary.core.deployments.move_records import DataMove
+from gary.core.deployments.state import State
+from gary.core.moves.node_interface import REQUEST_TIMEOUT_S, MovingNode, owner_of
+from gary.data.base import DataKind, FoundData
+from gary.errors import CommandError, ErrorCode
+from gary.identity import DeploymentId, NodeId, Slot, rendezvous
+
+DATA_CAPACITY = "data_capacity"
+REPLY_S = 5.0
+"""After this long, the client is told that planning continues, and asks again."""
+PLAN_S = 30.0
+"""How long a finished plan waits for the client's next request."""
+PLANS_MAX = 16
+TARGETS_ASKED_MAX = 8
+REASONS_SHOWN_MAX = 5
+MOUNTS_MAX = 256
+_STATUS_HINT = "nothing was moved; 'gary status' shows the state of each replica"
+
+Outcome = DataMove | CommandError
+_Key = tuple[DeploymentId, Slot, NodeId]
+
+
+@dataclass(eq=False)
+class _Plan:
+    outcome: Outcome | None = None
+    waiting: list[Callable[[Outcome | None], None]] = field(default_factory=list)
+
+
+class Planner:
+    """Plans moves. Measuring can take minutes, so a plan continues between the requests that ask for it."""
+
+    def __init__(self, here: MovingNode) -> None:
+        self._node = here
+        self._plans: dict[_Key, _Plan] = {}
+
+    def plan(self, deployment: Deployment, slot: Slot, to: NodeId, done: Callable[[Outcome | None], None]) -> None:
+        """Pass the plan for moving ``slot`` to ``done``, or None if it is not ready yet. An empty ``to`` is any node.
+
+        The planned move has no ID. Raises ``CommandError``.
+        """
+        key, move = (deployment.id, slot, to), _checked_move(deployment, self._node.node, slot)
+        if key not in self._plans and len(self._plans) >= PLANS_MAX:
+            raise CommandError(ErrorCode.UNAVAILABLE, "too many moves are being planned", "try again in a minute")
+        is_new = key not in self._plans
+        plan = self._plans.setdefault(key, _Plan())
+        plan.waiting.append(done)
+
+        def reply_for_now(now: float) -> None:
+            if done in plan.waiting:
+                plan.waiting.remove(done)
+                done(None)
+
+        self._node.clock.after(REPLY_S, reply_for_now)
+        if is_new:
+            self._measure(deployment, move, to, lambda outcome: self._finish(key, plan, outcome))
+        elif plan.outcome is not None:
+            self._finish(key, plan, plan.outcome)
+
+    def _finish(self, key: _Key, plan: _Plan, outcome: Outcome) -> None:
+        def forget(now: float = 0.0) -> None:
+            if self._plans.get(key) is plan:
+                del self._plans[key]
+
+        plan.outcome, waiting, plan.waiting = outcome, plan.waiting, []
+        if waiting:
+            forget()
+        else:
+            self._node.clock.after(PLAN_S, forget)
+        for done in waiting:
+            done(outcome)
+
+    def _measure(self, deployment: Deployment, move: DataMove, to: NodeId, done: Callable[[Outcome], None]) -> None:
+        here, state = self._node, deployment.state
+
+        def measured(data: tuple[FoundData, ...]) -> None:
+            if not data:
+                hint = "'gary drain' and 'gary rebalance' move stateless replicas, and a constraint chooses their nodes"
+                done(CommandError(ErrorCode.REFUSED, f"cannot move {move.slots[0]}: it has no data", hint))
+            elif len(data) > MOUNTS_MAX:
+                done(_refused(move, f"it has more than {MOUNTS_MAX} volumes and writable paths"))
+            else:
+                self._choose(deployment, replace(move, data=data), to, done)
+
+        request = FindData(owner_of(here, deployment, move.slots), data_mounts(state, move.slots))
+        here.questions.ask(request, measured, lambda reason: done(_refused(move, reason)))
+
+    def _choose(self, deployment: Deployment, move: DataMove, to: NodeId, done: Callable[[Outcome], None]) -> None:
+        """Ask the suitable nodes, the best first, until one has the programs and the space for the copy."""
+        here, state = self._node, deployment.state
+        refusals = {node: self._refusal(state, move, node) for node in sorted(here.cluster.alive) if to in ("", node)}
+        refusals.pop(here.node, None)
+        suitable = [node for node, reason in refusals.items() if not reason]
+        free = {node: room.free_containers for node in suitable if (room := here.cluster.advertised(node))}
+        pending = ranked_targets(state, move.slots, free)[:TARGETS_ASKED_MAX]
+        size_bytes = sum(found.size_bytes for found in move.data if found.mount.kind is not DataKind.PATH)
+
+        def ask_next() -> None:
+            if not pending:
+                done(self._no_target(move, refusals))
+                return
+            here.requests.ask_once(
+                pending[0],
+                DATA_CAPACITY,
+                {},
+                here.clock.now,
+                timeout_s=REQUEST_TIMEOUT_S,
+                answered=heard,
+                failed=failed,
+            )
+
+        def heard(response: Mapping[str, Any]) -> None:
+            match response:
+                case {"free_bytes": int(free_bytes)} if free_bytes >= size_bytes:
+                    done(replace(move, target=pending[0]))
+                case {"free_bytes": int(free_bytes)}:
+                    skip(f"the volumes need {size_bytes / 1e6:,.0f} MB, but {max(0, free_bytes) / 1e6:,.0f} MB is free")
+                case _:
+                    skip("it sent an invalid reply")
+
+        def failed(error: CommandError) -> None:
+            skip(
+                "its Gary version cannot receive data; upgrade it" if error.code is ErrorCode.REFUSED else error.message
+            )
+
+        def skip(reason: str) -> None:
+            refusals[pending.pop(0)] = reason
+            ask_next()
+
+        ask_next()
+
+    def _refusal(self, state: State, move: DataMove, node: NodeId) -> str:
+        room = self._node.cluster.advertised(node)
+        if room is None:
+            return "it has not reported its resources yet"
+        if self._node.cluster.reads(node) < state.format:
+            return "its Gary version is too old for the application"
+        return refusal_to_receive(state, move.slots, room)
+
+    def _no_target(self, move: DataMove, refusals: Mapping[NodeId, str]) -> CommandError:
+        names = self._node.cluster.display_name
+        reasons = sorted(f"{names(node)}: {reason}" for node, reason in refusals.items() if reason)
+        more = len(reasons) - REASONS_SHOWN_MAX
+        shown = "; ".join(reasons[:REASONS_SHOWN_MAX]) + (f"; and {more} more nodes" if more > 0 else "")
+        return _refused(move, shown or "no other node is reachable")
+
+
+def ranked_targets(state: State, slots: Sequence[Slot], free_containers: Mapping[NodeId, int]) -> list[NodeId]:
+    """Return the nodes in ``free_containers``, the best target for ``slots`` first.
+
+    Stateful replicas with the same image stay apart, because they are probably copies of each other. Otherwise an
+    application's data stays together.
+    """
+    homes = {slot: home.node for slot, home in state.home_by_slot.items() if state.wants(slot)}
+    homes |= {slot: move.target for move in state.data_moves.all for slot in _still_there(state, move)}
+    images = {service.image for slot in slots if (service := state.service(slot)) is not None}
+    others = [(node, state.service(slot)) for slot, node in homes.items() if slot not in slots]
+    similar = {node for node, service in others if service is not None and service.image in images}
+    together = {node for node, _ in others}
+    nodes = rendezvous(slots[0], free_containers)
+    return sorted(nodes, key=lambda node: (node in similar, node not in together, -free_containers[node]))
+
+
+def _still_there(state: State, move: DataMove) -> list[Slot]:
+    """Return the slots of ``move`` that are on their way to its target, or run there."""
+    promised = {promise.slot for promise in state.promises_of(move.target)}
+    return [slot for slot in move.slots if slot in promised or move in state.data_moves.unanswered]
+
+
+def _checked_move(deployment: Deployment, node: NodeId, slot: Slot) -> DataMove:
+    """Return the move of the group of ``slot`` from ``node``, without data and target. Raises ``CommandError``."""
+    state = deployment.state
+    assert state.effective is not None
+    slots = data_group(state, node, (slot,))
+    move = DataMove(node, "", "", 0, state.effective.instance, digest_of(state, slots), slots, ())
+    if reason := reason_not_to_begin(deployment, move):
+        raise _refused(move, reason)
+    if state.format < HOMES_SINCE:
+        older = formats.last_version_without(HOMES_SINCE)
+        message = f"cannot move {slot}: {state.name} must stay compatible with Gary {older}"
+        raise CommandError(ErrorCode.REFUSED, message, "'gary upgrade' shows how to finish the upgrade")
+    for omitted in omitted_mounts(state, slots):
+        if omitted.is_data:
+            message = f"cannot move {slot}: cannot copy the volume {omitted.name}, because {omitted.reason}"
+            hint = "if every host sees the same data in it, list it in x-gary.same_everywhere"
+            raise CommandError(ErrorCode.REFUSED, message, hint)
+    return move
+
+
+def reason_not_to_begin(deployment: Deployment, move: DataMove) -> str:
+    """Return why the planned ``move`` cannot begin now, or an empty string if it can."""
+    state = deployment.state
+    if not deployment.replication.is_synced or not deployment.replication.is_synced_with_all:
+        return "its node is still syncing with the other members; try again in a few seconds"
+    if any(m.source == move.source and not set(m.slots).isdisjoint(move.slots) for m in state.data_moves.open):
+        return "another move of it has not ended yet"
+    for promise in state.promises_of(move.source):
+        if promise.slot in move.slots and not (state.is_current(promise) and state.is_understood(promise.slot)):
+            return f"{promise.slot} is not up to date; wait until the update has finished, or deploy again"
+    return obstacle(state, deployment.view(), move)
+
+
+def _refused(move: DataMove, reason: str) -> CommandError:
+    return CommandError(ErrorCode.REFUSED, f"cannot move {', '.join(move.slots)}: {reason}", _STATUS_HINT)

@@ -1,0 +1,184 @@
+"""Simulate the requests that copy services' data between hosts (``gary.core.data_requests``)."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Collection, Generator, Iterable
+from typing import Any, Final, TypeVar
+
+from gary.core.data_requests import (
+    CheckDataHost,
+    CopyData,
+    CountCopied,
+    DataOwner,
+    FindData,
+    KeepCopies,
+    OfferData,
+    PrepareCopy,
+    SwitchToCopy,
+)
+from gary.data.base import DataKind, DataMount, FoundData
+from gary.runtime.base import Container, ContainerState
+from gary.spec.host_data import EMPTY, is_within
+from gary.transfer.base import Ticket
+from simulations.clock import Clock
+from simulations.content.host_data import TORN, Contents, Staged, key_of
+from simulations.content.images import ContentFailed
+from simulations.host import Host
+from simulations.network import Network
+
+PORT: Final = 7948
+SIZE_BYTES: Final = 10**8
+"""The size of every simulated volume."""
+FREE_BYTES: Final = 10**11
+COPY_S: Final = 3.0
+FINAL_COPY_S: Final = 1.0
+STEP_S: Final = 0.1
+
+T = TypeVar("T")
+Steps = Generator[float, None, T]
+
+
+class DataCopies:
+    """The handlers of all hosts. ``engine(host)`` waits for a response of the host's container engine."""
+
+    def __init__(
+        self, clock: Clock, network: Network, counters: defaultdict[str, int], engine: Callable[[Host], Steps[None]]
+    ) -> None:
+        self._clock = clock
+        self._network = network
+        self._counters = counters
+        self._engine = engine
+        self._issuers: dict[str, Host] = {}
+        self.handlers: dict[type, Callable[[Host, Any], Steps[object]]] = {
+            CheckDataHost: self._check,
+            FindData: self._find,
+            OfferData: self._offer,
+            PrepareCopy: self._prepare,
+            CopyData: self._copy,
+            CountCopied: self._count,
+            SwitchToCopy: self._switch,
+            KeepCopies: self._keep,
+        }
+
+    def _check(self, host: Host, request: CheckDataHost) -> Steps[int]:
+        yield from self._engine(host)
+        return FREE_BYTES if host.storage.failing is None else 0
+
+    def _find(self, host: Host, request: FindData) -> Steps[tuple[FoundData, ...]]:
+        yield from self._engine(host)
+        owner = request.owner
+        anonymous = [
+            DataMount(DataKind.ANONYMOUS, key.removeprefix(prefix), slot)
+            for slot in owner.services
+            for key in host.data.contents
+            if key.startswith(prefix := f"{owner.deployment}:{slot}:")
+        ]
+        data = tuple(FoundData(mount, size_bytes=SIZE_BYTES) for mount in sorted((*request.mounts, *anonymous)))
+        for key in _keys(owner, data):
+            if key not in host.data.contents:
+                raise ContentFailed(f"{key} is missing on this host")
+        for container in self._users(host, _keys(owner, data)):
+            if container.labels.deployment != owner.deployment or container.labels.slot not in owner.services:
+                raise ContentFailed(f"the container {container.name} uses its data too")
+        return data
+
+    def _offer(self, host: Host, request: OfferData) -> Steps[Ticket]:
+        yield from self._engine(host)
+        if request.is_final and self._users(host, _keys(request.owner, request.data)):
+            raise ContentFailed("a container still uses the data")
+        self._counters["data_tickets"] += 1
+        secret = f"data ticket {self._counters['data_tickets']}"
+        self._issuers[secret], host.data.offers[secret] = host, (request, host.life)
+        return Ticket(PORT, host.name, secret)
+
+    def _prepare(self, host: Host, request: PrepareCopy) -> Steps[None]:
+        yield from self._engine(host)
+        self._check_destinations(host, request)
+        host.data.staged.setdefault(request.copy, Staged(request))
+
+    def _check_destinations(self, host: Host, request: PrepareCopy) -> None:
+        _check_space(host)
+        data, owner = host.data, request.owner
+        if self._users(host, _keys(owner, request.data)):
+            raise ContentFailed("a container uses the destination")
+        for found in request.data:
+            key = key_of(owner.deployment, found.mount)
+            has_data = key in data.contents or host.files.own.get(key, EMPTY) != EMPTY
+            if has_data and data.owners.get(key) != owner.deployment and found.mount not in request.former:
+                raise ContentFailed(f"{found.mount} already has other data")
+
+    def _copy(self, host: Host, request: CopyData) -> Steps[None]:
+        secret = request.source.ticket.secret
+        source = self._issuers[secret]
+        offer = self._check_transfer(host, source, request)
+        keys = _keys(offer.owner, offer.data)
+        before, was_in_use = _contents(source, keys), bool(self._users(source, keys))
+        host.data.staged[request.copy].contents = dict.fromkeys(before, (TORN,))
+        for _ in range(round((FINAL_COPY_S if request.is_final else COPY_S) / STEP_S)):
+            yield STEP_S
+            self._check_transfer(host, source, request)
+        is_torn = was_in_use or not request.is_final or _contents(source, keys) != before
+        staged = host.data.staged[request.copy]
+        staged.contents = {key: (*runs, TORN) if is_torn else runs for key, runs in before.items()}
+        for key in before.keys() & source.files.own.keys():
+            staged.imprints[key] = source.files.own[key]
+
+    def _check_transfer(self, host: Host, source: Host, request: CopyData) -> OfferData:
+        offer, life = source.data.offers.get(request.source.ticket.secret, (None, 0))
+        if reason := self._network.connect_error(host.address, source.address):
+            raise ContentFailed(f"the transfer connection was lost ({reason})")
+        if offer is None or life != source.life or request.copy not in host.data.staged:
+            raise ContentFailed("the transfer ticket is unknown or has expired")
+        _check_space(host)
+        return offer
+
+    def _count(self, host: Host, request: CountCopied) -> Steps[int]:
+        yield 0.0
+        return 0
+
+    def _switch(self, host: Host, request: SwitchToCopy) -> Steps[tuple[str, ...]]:
+        yield from self._engine(host)
+        data, set_aside = host.data, []
+        if (staged := data.staged.get(request.copy)) is None:
+            raise ContentFailed("the staging area is gone")
+        self._check_destinations(host, staged.request)
+        for key, contents in staged.contents.items():
+            if key in data.contents:
+                data.set_aside.append(data.contents[key])
+                set_aside.append(f"{key}.replaced")
+            data.contents[key], data.owners[key] = contents, staged.request.owner.deployment
+            data.received[key] = request.copy
+            if key in staged.imprints:
+                host.files.own[key] = staged.imprints[key]
+            yield STEP_S  # The agent may die between two volumes.
+        self._counters["data_switched"] += 1
+        return tuple(set_aside)
+
+    def _keep(self, host: Host, request: KeepCopies) -> Steps[None]:
+        data = host.data
+        data.staged = {copy: staged for copy, staged in data.staged.items() if copy in request.copies}
+        data.offers = {secret: offer for secret, offer in data.offers.items() if offer[0].copy in request.copies}
+        yield 0.0
+
+    def _users(self, host: Host, keys: Collection[str]) -> list[Container]:
+        """Return the running containers that mount one of ``keys``, or a path inside one."""
+        return [
+            container
+            for container in host.engine.present(self._clock.now)
+            if container.state is ContainerState.RUNNING
+            and any(is_within(used, key) for used in host.data.users.get(container.name, ()) for key in keys)
+        ]
+
+
+def _keys(owner: DataOwner, data: Iterable[FoundData]) -> list[str]:
+    return [key_of(owner.deployment, found.mount) for found in data]
+
+
+def _contents(host: Host, keys: Collection[str]) -> dict[str, Contents]:
+    return {key: runs for key, runs in sorted(host.data.contents.items()) if any(is_within(key, k) for k in keys)}
+
+
+def _check_space(host: Host) -> None:
+    if host.storage.failing is not None:
+        raise ContentFailed("no space left on device")
