@@ -19,6 +19,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 
 from gary.core.deployments.assignment import live_promises
 from gary.core.deployments.cluster_view import ClusterView
@@ -26,7 +27,7 @@ from gary.core.deployments.data_mounts import data_group, data_mounts, share_dat
 from gary.core.deployments.home_nodes import home_of
 from gary.core.deployments.move_records import DataMove, MoveResult, MoveStage
 from gary.core.deployments.placement import AvailableResources, after, per_node_max, refusal, requirement
-from gary.core.deployments.state import State
+from gary.core.deployments.state import Promise, PromiseState, State
 from gary.core.deployments.updates.replacements import wanted_fingerprint
 from gary.data.base import DataKind, DataMount
 from gary.identity import NodeId, Slot, service_of
@@ -54,8 +55,8 @@ def obstacle(state: State, view: ClusterView, move: DataMove) -> str:
         return "the application was changed during the move"
     promised = {promise.slot for promise in state.promises_of(move.source)}
     for slot in move.slots:
-        is_released = state.has_data(slot) and home_of(state, slot) not in ("", move.source)
-        is_released = is_released or (slot in state.latest_moves and state.has_data(slot) and not home_of(state, slot))
+        home = home_of(state, slot)
+        is_released = state.has_data(slot) and home != move.source and (bool(home) or slot in state.latest_moves)
         has_rival = any(promise.node != move.source for promise in live_promises(state, view, slot))
         if is_released or has_rival or (state.wants(slot) and slot not in promised) or state.is_gone(move.source):
             return f"{slot} no longer runs only on the source"
@@ -95,6 +96,11 @@ def paused_slots(state: State, node: NodeId) -> dict[Slot, str]:
         if move.source == node and move.stage is not MoveStage.COPYING and moves.result(move) is not MoveResult.DECLINED
         for slot in data_group(state, node, move.slots)
     }
+
+
+def as_paused(promise: Promise, boot_epoch: int, reason: str) -> Promise:
+    """Return the promise of a paused slot. It gets no traffic, and no other node takes it."""
+    return replace(promise, boot_epoch=boot_epoch, state=PromiseState.STARTING, yielding=False, reason=reason)
 
 
 def awaits_switch(state: State, node: NodeId, slot: Slot) -> bool:

@@ -27,7 +27,7 @@ from gary.core.deployments.attachments import reason_to_decline
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.connection_draining import Drains
 from gary.core.deployments.container_operations import ContainerOperations
-from gary.core.deployments.data_moves import awaits_switch, paused_slots
+from gary.core.deployments.data_moves import as_paused, awaits_switch, paused_slots
 from gary.core.deployments.dependencies import awaited_before_start, is_start_awaited
 from gary.core.deployments.document import REASON_LENGTH_MAX, Draft
 from gary.core.deployments.final_exits import record_terminal_status, reset_terminal_status
@@ -349,8 +349,7 @@ class SlotSupervisor:
         if withdrawal is not None:
             return self._withdrawn(promise, withdrawal)
         if reason := self.paused(state).get(promise.slot):
-            boot_epoch = self._node.boot_epoch
-            return replace(promise, boot_epoch=boot_epoch, state=PromiseState.STARTING, yielding=False, reason=reason)
+            return as_paused(promise, self._node.boot_epoch, reason)
         if promise.boot_epoch != self._node.boot_epoch:
             restart_state = self.restart_states.get(promise.slot, RestartState())
             restated = self._outages.promise_after_restart(state, view, promise, container, restart_state)

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from gary.core.data_requests import OfferData
-from gary.core.deployments.data_moves import PEER_DOWN_S_MAX, cancelled_stage, next_stage
+from gary.core.deployments.data_moves import PEER_DOWN_S_MAX, STOPPED_FOR_MOVE, as_paused, cancelled_stage, next_stage
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.move_records import ID_SIZE_BYTES, DataMove, MoveResult, MoveStage
 from gary.core.deployments.state import Move
@@ -94,6 +94,11 @@ class Sender:
     def _record(self, deployment: Deployment, move: DataMove, after: After | None = None) -> None:
         here, draft = self._node, deployment.document.draft()
         draft.send_data(move)
+        state = deployment.state
+        for promise in state.promises_of(here.node) if move.stage is MoveStage.STOPPED else ():
+            # In the same change, so that no member knows of the stop and still takes the slots for healthy.
+            if promise.slot in move.slots and state.terminal_status_of(promise) is None:
+                draft.promise(as_paused(promise, here.boot_epoch, STOPPED_FOR_MOVE))
         deployment.write(draft, here.clock.now, after)
         here.events.tell("move", self._describe(deployment, move), deployment=deployment.name, slot=move.slots[0])
         here.evaluate(deployment.id)
