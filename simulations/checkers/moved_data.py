@@ -66,7 +66,9 @@ class MovedData(Checker):
 
     def started(self, host: Host, request: StartRequest) -> None:
         id, slot = request.labels.deployment, request.labels.slot
-        deployment = None if host.agent is None or not self._copies else host.agent.deployments.get(id)
+        deployment = (
+            None if host.agent is None or not (self._copies or host.data.received) else host.agent.deployments.get(id)
+        )
         if deployment is None:
             return
         promise = deployment.state.promise(host.node, slot)

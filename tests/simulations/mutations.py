@@ -104,6 +104,12 @@ SCENARIOS = {
         deployments = [{ replicas = 4, volume = "data" }]
         faults = [{ kind = "drain", at = "15s", abandon-data = false, where = { hosts = ["n0"] } }]
     """,
+    "move": """
+        for = "30s"
+        hosts = [{ count = 4 }]
+        deployments = [{ replicas = 1, volume = "data" }]
+        faults = [{ kind = "move", at = "12s", times = 2, every = "8s", cancel-chance = 0 }]
+    """,
     "local-image": """
         for = "15s"
         hosts = [{ count = 3 }]
@@ -258,6 +264,14 @@ MUTATIONS = (
         old="service_of(slot) in self._with_data",
         new="slot in self._with_data",
         scenario="volume-and-drain",
+    ),
+    Mutation(
+        check="moves",
+        bug="the target switches to the copy that it took while the service ran",
+        file="gary/core/moves/target.py",
+        old="_Step.SWITCH if is_final else _Step.COPY",
+        new="_Step.SWITCH",
+        scenario="move",
     ),
     Mutation(
         check="mounts",

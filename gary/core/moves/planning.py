@@ -88,7 +88,7 @@ class Planner:
 
         def measured(data: tuple[FoundData, ...]) -> None:
             if not data:
-                hint = "'gary drain' and 'gary rebalance' move stateless replicas, and a constraint chooses their nodes"
+                hint = "a placement constraint in the Compose file chooses the nodes of a stateless service"
                 done(CommandError(ErrorCode.REFUSED, f"cannot move {move.slots[0]}: it has no data", hint))
             elif len(data) > MOUNTS_MAX:
                 done(_refused(move, f"it has more than {MOUNTS_MAX} volumes and writable paths"))

@@ -1,0 +1,96 @@
+"""``gary move`` shows the plan, each step and the result, and explains a move that does not finish."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from gary.cli import move_steps
+from gary.errors import CommandError, ErrorCode
+from tests.gary.agent_double import AgentDouble, PreparedCommands
+from tests.gary.cli.support import gary
+
+MOVE = {
+    "id": "1",
+    "slots": ["db/1"],
+    "from": "n1",
+    "to": "n3",
+    "step": "copying",
+    "size_bytes": 2048,
+    "data": [{"kind": "volume", "name": "shop_data", "slot": "db/1", "volume": "shop_data", "size_bytes": 2048}],
+    "left_out": [{"slot": "db/1", "name": "/tmp", "reason": "it is in memory"}],
+}
+PLAN = ["  volume shop_data: 2 KiB", "  not copied: /tmp of db/1, because it is in memory"]
+
+
+@pytest.fixture(autouse=True)
+def _no_delays(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(move_steps, "POLL_S", 0.0)
+
+
+def at(step: str, **more: object) -> dict:
+    return {"moves": [{**MOVE, "id": "0", "step": "failed"}, {**MOVE, "step": step, **more}]}
+
+
+def test_each_step_is_shown_once_and_the_result_says_where_the_old_data_is(
+    agent: AgentDouble, commands: PreparedCommands
+) -> None:
+    away = CommandError(ErrorCode.UNAVAILABLE, "no member is reachable")
+    commands.answers = {
+        "move": [{"step": "planning"}, MOVE],
+        "moves": [at("copying"), away, at("stopped"), at("stopped", down=["n3"]), at("starting"), at("done")],
+    }
+    result = gary(agent, "move", "shop/db")
+    assert result.exit_code == 0
+    assert result.stdout.splitlines() == [
+        *("moving db/1 from n1 to n3", *PLAN, "moved db/1 to n3", "the old data stays on n1 until you remove it:"),
+        "  run 'gary volumes --remove shop_data' there",
+    ]
+    assert result.stderr.splitlines() == [
+        "copying to n3 while the service runs",
+        "stopped the service; copying the rest to n3",
+        "stopped the service; copying the rest to n3; waiting for n3, which is down. If n3 is switched off: "
+        "gary move shop/db/1 --cancel --force",
+        "starting on n3",
+    ]
+
+
+def test_a_dry_run_only_shows_the_plan(agent: AgentDouble, commands: PreparedCommands) -> None:
+    commands.answers = {"move": {**MOVE, "step": "planned"}}
+    result = gary(agent, "move", "shop/db/1", "--dry-run", "--to", "n3")
+    assert result.stdout.splitlines() == ["would move db/1 from n1 to n3", *PLAN]
+    ((_, arguments),) = commands.given
+    assert (arguments["slot"], arguments["to"], arguments["dry_run"]) == ("db/1", "n3", True)
+
+
+@pytest.mark.parametrize(
+    ("last", "message"),
+    [
+        (
+            at("failed", reason="n3 declined: no space"),
+            "n3 declined: no space\n      the service and its data stay on n1",
+        ),
+        (at("failing", reason="db/1: exited"), "or move it back: gary move shop/db/1 --to n1"),
+    ],
+)
+def test_a_move_that_does_not_finish_fails(
+    agent: AgentDouble, commands: PreparedCommands, last: dict, message: str
+) -> None:
+    commands.answers = {"move": MOVE, "moves": last}
+    result = gary(agent, "move", "shop/db")
+    assert (result.exit_code, message in result.stderr) == (1, True)
+    assert "error" in json.loads(gary(agent, "move", "shop/db", "--json").stdout)
+
+
+@pytest.mark.parametrize(("step", "code"), [("failed", 0), ("done", 5)])
+def test_a_cancellation_succeeds_only_if_the_service_stays(
+    agent: AgentDouble, commands: PreparedCommands, step: str, code: int
+) -> None:
+    commands.answers = {"cancel_move": {**MOVE, "step": "cancelling"}, "moves": at(step)}
+    assert gary(agent, "move", "shop/db", "--cancel").exit_code == code
+
+
+@pytest.mark.parametrize("arguments", [["shop"], ["shop/db", "--force"], ["shop/db", "--cancel", "--to", "n3"]])
+def test_contradictory_arguments_are_invalid(agent: AgentDouble, commands: PreparedCommands, arguments: list) -> None:
+    assert (gary(agent, "move", *arguments).exit_code, commands.given) == (2, [])
