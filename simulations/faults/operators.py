@@ -219,7 +219,7 @@ class Move:
             return None
         named = {"app": app, "slot": world.rng.choice(slots)}
         to = world.rng.choice([None, world.rng.choice(command_hosts(world.cluster)).name])
-        world.order(_command_host(world, holders), "move", app, {**named, "to": to})
+        world.order(command_host(world, holders), "move", app, {**named, "to": to})
 
         def undo() -> None:
             anywhere = command_hosts(world.cluster)
