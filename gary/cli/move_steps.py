@@ -12,7 +12,7 @@ from gary.cli.client import Answer, Client
 from gary.cli.exit_codes import TRANSIENT_ERRORS, NotConverged
 from gary.cli.output import moves as output
 from gary.cli.output.cells import as_strings, cell, rows_of
-from gary.cli.terminal import print_stderr, progress_message, wrapped
+from gary.cli.terminal import print_json, print_stderr, print_stdout, progress_message, wrapped
 from gary.errors import CommandError, ErrorCode
 from gary.shell_commands import shell_command
 
@@ -70,6 +70,33 @@ def finish_move(agent: Client, app: str, move: Answer, *, is_quiet: bool) -> Ans
         hint = f"the service and its data stay on {cell(last.get('from'))}"
         raise CommandError(ErrorCode.UNAVAILABLE, message, hint, {"move": last})
     return last
+
+
+def move_staying(agent: Client, drained: Answer, *, as_json: bool) -> None:
+    """Move the stateful replicas that a finished drain has listed, one group at a time.
+
+    A failed move does not stop the others. Raises ``NotConverged`` at the end if any replica stays.
+    """
+    pending = [(cell(row.get("application")), cell(row.get("slot"))) for row in rows_of(drained, "staying")]
+    problems = [f"you have no access to deployment {id[:8]}" for id in as_strings(drained.get("withheld"))]
+    while pending:
+        app, slot = pending.pop(0)
+        try:
+            move = begin_move(agent, app, slot)
+            pending = [other for other in pending if other[0] != app or other[1] not in move.get("slots", ())]
+            if not as_json:
+                print_stdout(*output.plan_lines(app, move))
+            move = finish_move(agent, app, move, is_quiet=as_json)
+        except (CommandError, NotConverged) as error:
+            problems.append(f"{app}: {error.message if isinstance(error, CommandError) else error.lines[0]}")
+            continue
+        if as_json:
+            print_json({"application": app, **move})
+        else:
+            print_stdout(*output.result_lines(app, move))
+    if problems:
+        name = cell(drained.get("name"))
+        raise NotConverged(f"cannot move all data; {name} stays drained:", *(f"  {problem}" for problem in problems))
 
 
 def _states(agent: Client, app: str, move: Answer) -> Iterator[Answer]:

@@ -13,6 +13,9 @@ from gary.cli.key_file import default_key_file
 from gary.config import default_socket
 from gary.identity import normalized_name
 
+MoveData = Annotated[
+    bool, typer.Option("--move-data", help="Also move the stateful replicas, with their data, as 'gary move' does.")
+]
 AsJson = Annotated[bool, typer.Option("--json", help="Print the result as JSON.")]
 App = Annotated[str, typer.Argument(metavar="APP", help="Name of the deployed application.")]
 OptionalApp = Annotated[

@@ -375,3 +375,15 @@ def test_the_checker_detects_a_service_that_runs_on_both_hosts() -> None:
     assert [finding.said for finding in it.checkers[1].findings] == [
         f"web/1 ran on both hosts after its final copy from {it.source.name} began"
     ]
+
+
+def test_a_drained_node_moves_its_data_and_that_of_a_service_without_replicas() -> None:
+    it = Moving(WITH_READER)
+    list(it.cluster.operator(it.source).command("drain", {}))
+    it.ask("scale", services={"web": 0, "reader": 0})
+    it.cluster.run(3.0)
+    it.begin()
+    it.until("done")
+    it.ask("scale", services={"web": 1, "reader": 1})
+    it.ends_on(it.target)
+    assert list(it.cluster.operator(it.source).command("drain", {}))[-1]["staying"] == []

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from gary.api.routes import DRAIN_TIMEOUT_S
 from gary.cli.exit_codes import reports_errors
-from gary.cli.options import AsJson, client, example
+from gary.cli.options import AsJson, MoveData, client, example
 from gary.cli.streamed_result import streamed_result
 from gary.cli.terminal import print_json, print_stderr, print_stdout
 from gary.shell_commands import shell_command
+
+if TYPE_CHECKING:
+    from gary.cli.client import Answer, Client
 
 OptionalNode = Annotated[
     str | None,
@@ -20,7 +23,7 @@ OptionalNode = Annotated[
 
 
 def add_to(app: typer.Typer) -> None:
-    app.command(epilog=example("gary drain", "gary drain node-2 --timeout 300"))(drain)
+    app.command(epilog=example("gary drain", "gary drain node-2 --timeout 300", "gary drain node-2 --move-data"))(drain)
     app.command(epilog=example("gary undrain node-2"))(undrain)
 
 
@@ -33,21 +36,22 @@ def drain(
         typer.Option(
             "--timeout",
             metavar="SECONDS",
-            help="Maximum time to wait for the replicas to move. After a timeout the node stays drained.",
+            help="Maximum time to wait for the stateless replicas to move. After a timeout the node stays drained.",
         ),
     ] = DRAIN_TIMEOUT_S,
+    move_data: MoveData = False,
     as_json: AsJson = False,
 ) -> None:
     """Move a node's stateless replicas away, and give it no new ones.
 
     Each replacement is healthy before the old container stops. Replicas of global services stop, and running jobs
-    finish first. Replicas with data on the node, including anonymous volumes, keep running there and are listed.
+    finish first. Replicas with data on the node, including anonymous volumes, keep running there and are listed,
+    unless you add --move-data.
 
     The node stays drained, also after a reboot, until you run 'gary undrain'.
     """
     try:
-        items = client(context).stream("drain", node=node, timeout_s=timeout_s)
-        result = streamed_result(items, "drained", "the node was drained; check with 'gary nodes'", as_json=as_json)
+        result = drain_node(client(context), node, timeout_s, moves_data=move_data, as_json=as_json)
     except KeyboardInterrupt:
         undo = shell_command("gary undrain {}", [node] if node else [])
         print_stderr(f"interrupted; the node stays drained, and its replicas still move; to undo that, run: {undo}")
@@ -59,6 +63,18 @@ def drain(
     staying += [f"  those of deployment {id[:8]}, to which you have no access" for id in result.get("withheld", ())]
     if staying:
         print_stdout("these stateful replicas stay there, and are down while the host is down:", *staying)
+
+
+def drain_node(agent: Client, node: str | None, timeout_s: float, *, moves_data: bool, as_json: bool) -> Answer:
+    """Drain ``node``, or this node, while showing the progress. Return the result."""
+    items = agent.stream("drain", node=node, timeout_s=timeout_s)
+    result = streamed_result(items, "drained", "the node was drained; check with 'gary nodes'", as_json=as_json)
+    if not moves_data or not (result.get("staying") or result.get("withheld")):
+        return result
+    from gary.cli.move_steps import move_staying
+
+    move_staying(agent, result, as_json=as_json)
+    return drain_node(agent, node, timeout_s, moves_data=False, as_json=as_json)
 
 
 @reports_errors

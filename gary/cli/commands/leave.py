@@ -6,14 +6,15 @@ from typing import Annotated
 
 import typer
 
-from gary.cli.exit_codes import reports_errors
-from gary.cli.options import AsJson, client, example
+from gary.cli.commands.drain import drain_node
+from gary.cli.exit_codes import BadInput, reports_errors
+from gary.cli.options import AsJson, MoveData, client, example
 from gary.cli.streamed_result import streamed_result
 from gary.cli.terminal import print_stdout
 
 
 def add_to(app: typer.Typer) -> None:
-    app.command(epilog=example("gary leave --timeout 300"))(leave)
+    app.command(epilog=example("gary leave --timeout 300", "gary leave --move-data"))(leave)
 
 
 @reports_errors
@@ -33,9 +34,14 @@ def leave(
             "--abandon-data", help="Leave even if services have data on this node. They start EMPTY on other nodes."
         ),
     ] = False,
+    move_data: MoveData = False,
     as_json: AsJson = False,
 ) -> None:
     """Move this node's containers away, then leave the cluster."""
+    if move_data and abandon_data:
+        raise BadInput("--move-data cannot be used with --abandon-data")
+    if move_data:
+        drain_node(client(context), None, timeout_s, moves_data=True, as_json=as_json)
     options = {"abandon_data": True} if abandon_data else {}
     awaited = "the node had left the cluster; check with 'gary nodes' on another node"
     streamed_result(client(context).stream("leave", timeout_s=timeout_s, **options), "left", awaited, as_json=as_json)

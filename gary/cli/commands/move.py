@@ -75,11 +75,13 @@ def _move(agent: Client, app: str, slot: str, to: str, *, is_dry_run: bool, wait
     state = begin_move(agent, app, slot, to, is_dry_run=is_dry_run)
     is_unchanged = state.get("step") == "unchanged"
     if not as_json:
-        print_stdout(*([f"{slots_of(state)} is already on {state.get('to')}"] if is_unchanged else plan_lines(state)))
+        print_stdout(
+            *([f"{slots_of(state)} is already on {state.get('to')}"] if is_unchanged else plan_lines(app, state))
+        )
     if waits and not is_unchanged:
         state = finish_move(agent, app, state, is_quiet=as_json)
         if not as_json:
-            print_stdout(*result_lines(state))
+            print_stdout(*result_lines(app, state))
     if as_json:
         print_json(state)
 

@@ -16,11 +16,11 @@ def slots_of(move: Answer) -> str:
     return ", ".join(as_strings(move.get("slots")))
 
 
-def plan_lines(move: Answer) -> list[str]:
+def plan_lines(app: str, move: Answer) -> list[str]:
     """Return what a move copies and what it leaves out."""
     verb = "would move" if move.get("step") == "planned" else "moving"
     return [
-        f"{verb} {slots_of(move)} from {cell(move.get('from'))} to {cell(move.get('to'))}",
+        f"{verb} {slots_of(move)} of {app} from {cell(move.get('from'))} to {cell(move.get('to'))}",
         *(f"  {_name(row)}: {format_size(row.get('size_bytes'))}" for row in rows_of(move, "data")),
         *(
             f"  not copied: {cell(row.get('name'))} of {cell(row.get('slot'))}, because {cell(row.get('reason'))}"
@@ -64,12 +64,12 @@ def amount(move: Answer) -> str:
     return f"{format_size(min(copied, size))} of {format_size(size)}"
 
 
-def result_lines(move: Answer) -> list[str]:
+def result_lines(app: str, move: Answer) -> list[str]:
     """Return where a finished move has left which data."""
     source, target = cell(move.get("from")), cell(move.get("to"))
     volumes = [cell(row.get("volume")) for row in rows_of(move, "data") if row.get("volume")]
     paths = [cell(row.get("name")) for row in rows_of(move, "data") if not row.get("volume")]
-    lines = [f"moved {slots_of(move)} to {target}"]
+    lines = [f"moved {slots_of(move)} of {app} to {target}"]
     lines += [f"an earlier copy on {target} was set aside as {name}" for name in as_strings(move.get("set_aside"))]
     lines.append(f"the old data stays on {source} until you remove it:")
     lines += [f"  run '{shell_command('gary volumes --remove {}', name)}' there" for name in volumes]

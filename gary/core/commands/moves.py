@@ -110,7 +110,7 @@ class MoveCommands:
         def failed(error: CommandError) -> None:
             # Clients retry some error codes on other members, which would all forward the command to the same node.
             code = error.code if error.code in (ErrorCode.REFUSED, ErrorCode.TIMEOUT) else ErrorCode.CONFLICT
-            hint = error.hint or f"check that {name} runs the same Gary version and a replica of the service"
+            hint = error.hint or f"check that {name} runs Gary 0.7 or later, and that the service is not scaled down"
             responder.fail(CommandError(code, error.message if error.hint else f"{name}: {error.message}", hint))
 
         here.requests.ask_once(
@@ -206,13 +206,11 @@ def _slot_named(state: State, name: str) -> Slot:
         raise CommandError(ErrorCode.NOT_FOUND, f"no such service {service_of(name)!r}", hint)
     if service.mode is Mode.GLOBAL:
         raise CommandError(ErrorCode.REFUSED, f"cannot move {service.name}: a global service runs on every node")
-    if not service.replicas:
-        raise CommandError(ErrorCode.REFUSED, f"cannot move {service.name}: it has no replicas", "scale it up first")
     if name == service.name and service.replicas > 1:
         message = f"{name} has {service.replicas} replicas"
         raise CommandError(ErrorCode.BAD_REQUEST, message, f"name one of them, such as {state.name}/{name}/1")
     slot = f"{name}/1" if name == service.name else name
-    if not state.wants(slot):
+    if not state.wants(slot) and not home_of(state, slot):
         raise CommandError(ErrorCode.NOT_FOUND, f"no such replica {slot!r}", _STATUS_HINT)
     return slot
 

@@ -18,7 +18,6 @@ from gary.core.deployments.placement import refusal, requirement
 from gary.core.deployments.state import Move, PromiseState, State
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, Slot
-from gary.shell_commands import shell_command
 from gary.spec import Mount, Spec
 from gary.spec.host_data import UNKNOWN, has_initial_contents
 
@@ -157,9 +156,5 @@ def check_no_data_left_behind(deployments: Iterable[Deployment], node: NodeId) -
     left = [f"{deployment.name}/{slot}" for deployment in deployments for slot in slots_with_data_on(deployment, node)]
     if left:
         message = f"cannot leave: the data of {listed(left)} would be left behind on this host"
-        release = shell_command("gary release {} --to HOST", left[0])
-        hint = (
-            f"scale the service to 0, copy its data to another host, run '{release}' and scale "
-            "it up again; or add --abandon-data to start the service EMPTY on another host"
-        )
+        hint = "add --move-data to move it to other hosts, or --abandon-data to start the service EMPTY on another host"
         raise CommandError(ErrorCode.REFUSED, message, hint)

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
 from gary import formats
 from gary.core.data_requests import FindData
+from gary.core.deployments.data_affinity import are_counterparts
 from gary.core.deployments.data_mounts import data_group, data_mounts, omitted_mounts
-from gary.core.deployments.data_moves import digest_of, obstacle, refusal_to_receive
+from gary.core.deployments.data_moves import digest_of, obstacle, refusal_to_receive, services_of
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.home_nodes import HOMES_SINCE
 from gary.core.deployments.move_records import DataMove
@@ -161,23 +163,17 @@ class Planner:
 def ranked_targets(state: State, slots: Sequence[Slot], free_containers: Mapping[NodeId, int]) -> list[NodeId]:
     """Return the nodes in ``free_containers``, the best target for ``slots`` first.
 
-    Stateful replicas with the same image stay apart, because they are probably copies of each other. Otherwise an
-    application's data stays together.
+    As for a new service, an application's data stays together, except for services that back each other up.
     """
-    homes = {slot: home.node for slot, home in state.home_by_slot.items() if state.wants(slot)}
-    homes |= {slot: move.target for move in state.data_moves.all for slot in _still_there(state, move)}
-    images = {service.image for slot in slots if (service := state.service(slot)) is not None}
-    others = [(node, state.service(slot)) for slot, node in homes.items() if slot not in slots]
-    similar = {node for node, service in others if service is not None and service.image in images}
-    together = {node for node, _ in others}
+    promises = (promise for promises in state.active_promises.values() for promise in promises)
+    homes = {promise.slot: promise.node for promise in promises if promise.has_anonymous_data}
+    homes |= {slot: home.node for slot, home in state.home_by_slot.items() if state.wants(slot)}
+    homes |= {slot: move.target for move in state.data_moves.unanswered for slot in move.slots}
+    moving, others = services_of(state, slots).values(), services_of(state, homes.keys() - set(slots))
+    together = Counter(homes[slot] for slot in others)
+    avoided = {homes[slot] for slot, other in others.items() if any(are_counterparts(one, other) for one in moving)}
     nodes = rendezvous(slots[0], free_containers)
-    return sorted(nodes, key=lambda node: (node in similar, node not in together, -free_containers[node]))
-
-
-def _still_there(state: State, move: DataMove) -> list[Slot]:
-    """Return the slots of ``move`` that are on their way to its target, or run there."""
-    promised = {promise.slot for promise in state.promises_of(move.target)}
-    return [slot for slot in move.slots if slot in promised or move in state.data_moves.unanswered]
+    return sorted(nodes, key=lambda node: (node in avoided, -together[node], -free_containers[node]))
 
 
 def _checked_move(deployment: Deployment, node: NodeId, slot: Slot) -> DataMove:

@@ -44,7 +44,12 @@ def test_each_step_is_shown_once_and_the_result_says_where_the_old_data_is(
     result = gary(agent, "move", "shop/db")
     assert result.exit_code == 0
     assert result.stdout.splitlines() == [
-        *("moving db/1 from n1 to n3", *PLAN, "moved db/1 to n3", "the old data stays on n1 until you remove it:"),
+        *(
+            "moving db/1 of shop from n1 to n3",
+            *PLAN,
+            "moved db/1 of shop to n3",
+            "the old data stays on n1 until you remove it:",
+        ),
         "  run 'gary volumes --remove shop_data' there",
     ]
     assert result.stderr.splitlines() == [
@@ -59,7 +64,7 @@ def test_each_step_is_shown_once_and_the_result_says_where_the_old_data_is(
 def test_a_dry_run_only_shows_the_plan(agent: AgentDouble, commands: PreparedCommands) -> None:
     commands.answers = {"move": {**MOVE, "step": "planned"}}
     result = gary(agent, "move", "shop/db/1", "--dry-run", "--to", "n3")
-    assert result.stdout.splitlines() == ["would move db/1 from n1 to n3", *PLAN]
+    assert result.stdout.splitlines() == ["would move db/1 of shop from n1 to n3", *PLAN]
     ((_, arguments),) = commands.given
     assert (arguments["slot"], arguments["to"], arguments["dry_run"]) == ("db/1", "n3", True)
 
@@ -94,3 +99,29 @@ def test_a_cancellation_succeeds_only_if_the_service_stays(
 @pytest.mark.parametrize("arguments", [["shop"], ["shop/db", "--force"], ["shop/db", "--cancel", "--to", "n3"]])
 def test_contradictory_arguments_are_invalid(agent: AgentDouble, commands: PreparedCommands, arguments: list) -> None:
     assert (gary(agent, "move", *arguments).exit_code, commands.given) == (2, [])
+
+
+STAYING = [{"application": "shop", "slot": slot} for slot in ("db/1", "reader/1", "uploads/1")]
+GROUP = {**MOVE, "slots": ["db/1", "reader/1"]}
+
+
+def test_leave_with_move_data_drains_moves_each_group_once_and_leaves(
+    agent: AgentDouble, commands: PreparedCommands
+) -> None:
+    drained = {"name": "n1", "drained": True, "staying": STAYING}
+    commands.answers = {"drain": [drained], "move": [GROUP, MOVE], "moves": at("done"), "leave": [{"left": True}]}
+    assert gary(agent, "leave", "--move-data").exit_code == 0
+    steps = [(operation, arguments.get("slot")) for operation, arguments in commands.given if operation != "moves"]
+    assert steps == [("drain", None), ("move", "db/1"), ("move", "uploads/1"), ("drain", None), ("leave", None)]
+
+
+def test_a_move_that_is_refused_does_not_stop_the_others_but_fails_the_command(
+    agent: AgentDouble, commands: PreparedCommands
+) -> None:
+    refused = CommandError(ErrorCode.REFUSED, "cannot move uploads/1: no space")
+    drained = {"name": "n1", "drained": True, "staying": STAYING[::-1]}
+    commands.answers = {"drain": [drained], "move": [refused, GROUP], "moves": at("done")}
+    result = gary(agent, "leave", "--move-data")
+    assert (result.exit_code, "moved db/1" in result.stdout) == (1, True)
+    assert "n1 stays drained:\n  shop: cannot move uploads/1: no space" in result.stderr
+    assert "leave" not in dict(commands.given)
