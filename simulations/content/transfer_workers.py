@@ -224,6 +224,10 @@ class TransferWorkers:
         for secret, permit in list(permits.items()):
             if (permit.deployment, permit.owner) == (question.deployment, question.owner):
                 del permits[secret]
+        offers = host.data.offers
+        for secret, (offer, _) in list(offers.items()):
+            if (offer.owner.deployment, offer.ticket_owner) == (question.deployment, question.owner):
+                del offers[secret]
         yield ANSWER_S
 
     def _keep(self, host: Host, question: Keep) -> Steps[None]:

@@ -387,3 +387,11 @@ def test_a_drained_node_moves_its_data_and_that_of_a_service_without_replicas() 
     it.ask("scale", services={"web": 1, "reader": 1})
     it.ends_on(it.target)
     assert list(it.cluster.operator(it.source).command("drain", {}))[-1]["staying"] == []
+
+
+def test_an_expelled_target_loses_its_ticket() -> None:
+    it = stopped_with_target_cut_off(moment="final copy")
+    assert it.source.data.offers
+    it.cluster.answer(it.other, "expel", {"node": it.target.name})
+    it.cluster.run(5.0)
+    assert not it.source.data.offers

@@ -12,6 +12,7 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import find_node, listed
 from gary.core.commands.preconditions import check_not_expelled
 from gary.core.commands.scatter_gather import gather
+from gary.core.content.tickets import TicketOwner
 from gary.core.data_requests import CheckDataHost, CountCopied
 from gary.core.deployments.assignment import assignment_of
 from gary.core.deployments.deployment import Deployment
@@ -173,7 +174,8 @@ class MoveCommands:
         def offered(ticket: Ticket | None) -> None:
             responder.end({"stopping": True} if ticket is None else asdict(ticket))
 
-        here.moves.sender.offer(deployment, move, offered, _fail(command), is_final=command.has_flag("final"))
+        owner = here.supply.tickets.register(deployment.id, TicketOwner(move.target, b""))
+        here.moves.sender.offer(deployment, move, owner, offered, _fail(command), is_final=command.has_flag("final"))
 
     # The target
 

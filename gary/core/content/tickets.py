@@ -33,9 +33,13 @@ class Tickets:
     def issue(
         self, request: IssueTicket, owner: TicketOwner, issued: Callable[[Ticket], None], failed: Callable[[str], None]
     ) -> None:
+        self._node.questions.ask(replace(request, owner=self.register(request.deployment, owner)), issued, failed)
+
+    def register(self, deployment: DeploymentId, owner: TicketOwner) -> str:
+        """Remember that ``owner`` is about to get a ticket, and return the name under which to issue it."""
         if owner.node:
-            self._owners.setdefault(request.deployment, set()).add(owner)
-        self._node.questions.ask(replace(request, owner=owner.id), issued, failed)
+            self._owners.setdefault(deployment, set()).add(owner)
+        return owner.id
 
     def check(self, deployments: Iterable[DeploymentId]) -> None:
         """Revoke the tickets for ``deployments`` whose owners have lost access, which also ends their transfers."""

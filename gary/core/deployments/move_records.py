@@ -113,10 +113,7 @@ class DataMoves:
 
 
 def encode_move(move: DataMove) -> list[object]:
-    data = [
-        [d.mount.kind, d.mount.name, d.mount.slot, d.volume, d.size_bytes, d.files, d.is_file, d.owner_offset]
-        for d in move.data
-    ]
+    data = [*map(_encode_data, move.data)]
     progress = [move.stage, move.reason[:REASON_LENGTH_MAX], move.is_forced]
     return [move.target, move.id, move.number, move.instance, move.digest, move.slots, data, progress]
 
@@ -141,12 +138,27 @@ def _decode_stage(fields: object) -> tuple[MoveStage, str, bool]:
     raise ValueError("invalid stage in the record of a data move")
 
 
+def _encode_data(found: FoundData) -> list[object]:
+    numbers = [found.size_bytes, found.files, found.largest_bytes, found.owner_offset]
+    return [found.mount.kind, found.mount.name, found.mount.slot, found.volume, found.is_file, *numbers]
+
+
 def _decode_data(fields: object) -> FoundData:
     match fields:
-        case [str(kind), str(name), str(slot), str(volume), int(size), int(files), bool(is_file), int(offset), *_] if (
-            min(size, files, offset) >= 0
-        ):
-            return FoundData(DataMount(DataKind(kind), name, slot), volume, size, files, is_file, offset)
+        case [
+            str(kind),
+            str(name),
+            str(slot),
+            str(volume),
+            bool(is_file),
+            int(size),
+            int(files),
+            int(large),
+            int(uid),
+            *_,
+        ]:
+            if min(size, files, large, uid) >= 0:
+                return FoundData(DataMount(DataKind(kind), name, slot), volume, size, files, is_file, uid, large)
     raise ValueError("invalid volume or path in the record of a data move")
 
 

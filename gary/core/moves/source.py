@@ -74,6 +74,7 @@ class Sender:
         self,
         deployment: Deployment,
         move: DataMove,
+        ticket_owner: str,
         offered: Callable[[Ticket | None], None],
         failed: Callable[[str], None],
         *,
@@ -88,7 +89,7 @@ class Sender:
         elif is_final and (is_running or deployment.slot_supervisor.is_operating(move.slots)):
             offered(None)
         else:
-            request = OfferData(move.id, owner_of(here, deployment, move.slots), move.data, is_final)
+            request = OfferData(move.id, owner_of(here, deployment, move.slots), move.data, is_final, ticket_owner)
             here.questions.ask(request, offered, failed)
 
     def _record(self, deployment: Deployment, move: DataMove, after: After | None = None) -> None:

@@ -26,7 +26,9 @@ from gary.spec import Mount, MountType, Partition
 from tests.gary.facts import G1, INSTANCE, A, B, Copy, promise, service, spec, state, view
 
 DATA = Mount(MountType.VOLUME, "data", "/data")
-FOUND = FoundData(DataMount(DataKind.VOLUME, "shop_data", "web/1"), "shop_data", 10, 2)
+FOUND = FoundData(
+    DataMount(DataKind.VOLUME, "shop_data", "web/1"), "shop_data", 10, 2, is_file=True, owner_offset=3, largest_bytes=4
+)
 
 
 def writer(name: str, *mounts: Mount, **fields):
