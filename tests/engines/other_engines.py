@@ -25,6 +25,7 @@ class Podman(Engine):
             "".join(f'[[registry]]\nlocation = "{address(1)}:{port}"\ninsecure = true\n' for port in (5000, 5001))
         )
         options = [f"--root={self._directory / 'data'}", "--storage-driver=vfs", "--cgroup-manager=cgroupfs"]
+        options.append("--runtime=runc")  # crun does not support hosts that have both versions of cgroups.
         command = ["podman", *options, "--events-backend=none", "system", "service", "--time=0", self.url]
         environment = {"CONTAINERS_REGISTRIES_CONF": str(registries), "HOME": str(self._directory), "TMPDIR": "/run"}
         with self.log.open("ab") as log:

@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-import fcntl
 import mmap
 import os
 import random
 import shutil
 import signal
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 
@@ -19,6 +17,7 @@ import pytest
 from gary.core.content.io_requests import Keep, RevokeTickets
 from gary.core.data_requests import CopyData, CountCopied, KeepCopies, SwitchToCopy
 from gary.data.base import FoundData
+from tests.engines.gates import gate
 from tests.gary.data.hosts import COPY, VOLUME, Host, described, path_mount, rsync_processes, shell, small_disk, write
 from tests.gary.transfer.workers import APP
 
@@ -46,15 +45,6 @@ async def until(condition: Callable[[], object]) -> None:
     async with asyncio.timeout(30):
         while not condition():  # noqa: ASYNC110
             await asyncio.sleep(0.01)
-
-
-@contextmanager
-def gate(path: Path) -> Iterator[Callable[[], bool]]:
-    """Create a file that no other process can open during the block. Yield a test of whether one is waiting to."""
-    with write(path, "gate").open("r+") as file:
-        fcntl.fcntl(file, fcntl.F_SETSIG, signal.SIGURG)  # Unlike the usual signal, this one is ignored.
-        fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_WRLCK)
-        yield lambda: fcntl.fcntl(file, fcntl.F_GETLEASE) != fcntl.F_WRLCK
 
 
 async def prepared(source: Host, target: Host) -> tuple[FoundData, ...]:

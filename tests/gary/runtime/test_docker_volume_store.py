@@ -1,0 +1,69 @@
+"""Tests of switching to copied volumes on real Docker and Podman engines."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import AsyncIterator
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from gary.core.data_requests import FindData, KeepCopies
+from gary.data.base import FoundData
+from gary.runtime.base import StartRequest
+from gary.spec import Mount, MountType, Service
+from tests.engines.engines import IMAGE, Engine, image_archive
+from tests.engines.other_engines import Podman
+from tests.engines.requirement import require_copying, require_programs
+from tests.gary.data.hosts import ANONYMOUS, COPY, VOLUME, Host, write
+
+pytestmark = [pytest.mark.engine, pytest.mark.old_docker]
+
+
+@pytest.fixture(params=["docker", "podman"])
+async def target(request: pytest.FixtureRequest, engine: Engine, tmp_path: Path) -> AsyncIterator[Host]:
+    require_copying()
+    if request.param == "podman":
+        require_programs("podman")
+        engine = Podman(engine.machine, engine.socket.parent / "podman-with-copies", "")
+        engine.start()
+        engine.import_image(image_archive())
+    engine.remove_everything()
+    host = Host(tmp_path / "target", engine.url)
+    yield host
+    await host.close()
+    engine.remove_everything()
+    if request.param == "podman":
+        engine.stop()
+
+
+async def test_the_next_container_gets_the_switched_volumes_unchanged(target: Host, engine: Engine) -> None:
+    # The image has other files and another owner at /etc.
+    target.mounts = (Mount(MountType.VOLUME, "data", "/etc"), Mount(MountType.VOLUME, "", ANONYMOUS.name))
+    service = Service("db", image=IMAGE, command=("sleep", "1000"), mounts=target.mounts, network_mode="host")
+    service = replace(service, settings=(("cgroup_parent", f"/{engine.socket.parents[1].name}"),))
+    request = StartRequest("shop-db-1", "shop", target.labels, service, "1")
+    for round, earlier in (("first", 0), ("second", 2)):
+        await target.ask(target.preparing(FoundData(ANONYMOUS), FoundData(VOLUME), copy=COPY + round))
+        async with target.data.host().staging.filling(COPY + round, is_final=True) as copy:
+            for stage in copy.stages:
+                write(stage.data / "file", round).parent.chmod(0o710)
+                os.chown(stage.data, 70, 71)
+        aside = await target.switch(COPY + round)
+        await target.ask(KeepCopies(frozenset()))
+        container = await target.runtime.start(request)
+        assert container.anonymous_volumes == (copy.stages[0].volume,)
+        for stage in copy.stages:
+            status = stage.destination.stat()
+            assert (status.st_uid, status.st_gid, status.st_mode & 0o777) == (70, 71, 0o710)
+            assert (stage.destination / "file").read_text() == round
+            assert not (stage.destination / "passwd").exists()
+        assert [found.mount for found in await target.find(VOLUME)] == [ANONYMOUS, VOLUME]
+        stranger = replace(target.owner, deployment="other")
+        assert "container shop-db-1 uses shop_data" in await target.refusal(FindData(stranger, (VOLUME,)))
+        await target.runtime.stop(container.id, 0)
+        assert len(aside) == earlier
+    for name in aside:
+        await target.runtime.remove_volume(name)
+    assert len(await target.runtime.volumes()) == 2
