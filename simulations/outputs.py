@@ -65,7 +65,7 @@ def directory(text: str) -> Path:
 def write(what: str, path: Path, text: str) -> int:
     """Write ``text`` to ``path`` and print the path to stderr. Return the exit code: 0, or 2 if writing fails."""
     try:
-        path.write_text(text, encoding="utf-8")
+        path.write_text(text, encoding="utf-8", errors="backslashreplace")
     except OSError as error:
         print_stderr(f"cannot write {what} to {path}: {error.strerror}")
         return 2

@@ -42,17 +42,19 @@ from tests.gary.real_agents import RealAgent
 END = "zq"
 """The last letters of every hostile value, by which it is recognized in a suggested command."""
 STARTS = ("", "", "-", "-f", "--", "A", "=", "~", "shop/", "shop/web/", "web=", "[/x]")
-CONTROLS = ("\x1b[2J", "\x1b]0;t\x07", "\x9b2J", "\x7f", "\r", "\b", "\t", "\nforged", "\u2028", "\u202e", "\u2066")
+CONTROLS = ("\x1b[2J", "\x1b]0;t\x07", "\x9b2J", "\x7f", "\r", "\b", "\t", "\nforged!", "\u2028", "\u202e", "\u2066")
 SYMBOLS = ("[/x]", "[red", "{0}", "%s", "'", '"', "\\", "`echo ran`", "$(echo ran)", "*", "#", "é", "X")
 NOT_UTF8 = "\udcff"
-FROM_PEERS = f"\x1b[2J\x9b\r\nforged\u202e{NOT_UTF8}[/x]'; {END}"
+FROM_PEERS = f"\x1b[2J\x9b\r\nforged!\u202e{NOT_UTF8}[/x]'; {END}"
 MARK = "m" * len(json.dumps(FROM_PEERS)[1:-1])
 """A valid name, which ``Peers`` replaces with ``FROM_PEERS`` in the agent's responses."""
+MARK_OR_HINT = re.compile(rb"(gary [a-z][^\"':;]*)|" + MARK.encode())
+"""A command that the agent suggests is left alone, because the agent has quoted it for the name that it saw."""
 
 OWN_CONTROLS = re.compile(r"\x1b\[(?:[0-9;]*m|\?25[hl]|\?1049[hl]|H|2K|1A)|\r(?!\\n)")
 """Matches Gary's colours and the cursor movements of its live views."""
 SUGGESTION = re.compile(r"(^ *|[:;] |')gary (?=--socket |agent --state-dir |simulate .* --seed \d+$)")
-DOLLAR_QUOTED = re.compile(r"(?<!\S)\$'([^']*)'")
+DOLLAR_QUOTED = re.compile(r"(?<![^ =])\$'([^']*)'")
 ENDLESS = {"--follow", "--watch"}
 LAST = ("leave",)
 """Commands after which the agent no longer serves the others."""
@@ -105,7 +107,7 @@ class Peers(socketserver.ThreadingUnixStreamServer):
     def _copy(self, source: socket.socket, target: socket.socket, replacement: str) -> None:
         with contextlib.suppress(OSError):  # Either side may close first.
             while data := source.recv(1 << 20):
-                target.sendall(data.replace(MARK.encode(), replacement.encode()))
+                target.sendall(MARK_OR_HINT.sub(lambda found: found[1] or replacement.encode(), data))
         with contextlib.suppress(OSError):
             target.shutdown(socket.SHUT_RDWR)
 
@@ -191,7 +193,7 @@ def faults(case: Case, out: str, err: str, seen: Counter[str]) -> Iterator[str]:
         yield f"raw control characters {raw}"
     if case.is_terminal:
         return  # Wrapping may start a line anywhere.
-    if re.search(r"^\W*forged", shown, re.MULTILINE):
+    if re.search(r"^\W*forged!", shown, re.MULTILINE):
         yield "a forged line"
     if "--json" in case.words and "simulate" not in case.words and not out.startswith("Usage:"):
         seen["json"] += sum(isinstance(json.loads(line), dict) for line in out.splitlines())
@@ -224,6 +226,7 @@ class Cases:
     def all(self) -> Iterator[Case]:
         value = hostile(self._chance)
         yield self._case([value], value)
+        yield Case(["--socket", self._socket, "status", "shop"], value, {}, {}, is_terminal=True)
         yield from self._compose_files()
         yield from self._variables()
         yield from self._simulations()
