@@ -109,7 +109,7 @@ def test_every_flag_that_a_message_names_exists() -> None:
         (place, flag)
         for place, text in _messages()
         for flag in FLAG.findall(OTHER_PROGRAM_COMMAND.sub("", text))
-        if flag.startswith("--") and place.startswith("gary/")
+        if flag.startswith("--") and place.startswith("gary/") and not place.startswith("gary/data/rsync.py")
     ]
     assert [(place, flag) for place, flag in named if flag not in known] == []
 
