@@ -63,9 +63,13 @@ def needs_another_node(local: LocalSlot, node: NodeId) -> bool:
     return any(promise.slot == local.slot and promise.yielding for promise in local.deployment.state.promises_of(node))
 
 
+def is_stopping(local: LocalSlot, node: NodeId) -> bool:
+    """Whether ``node`` has given up an unfinished slot, so that only its container remains to be stopped."""
+    return all(promise.slot != local.slot for promise in local.deployment.state.promises_of(node))
+
+
 def is_advancing(local: LocalSlot, node: NodeId) -> bool:
     """Whether an unfinished slot is making progress: its replacement starts, its job runs, or its container stops."""
-    deployment, state = local.deployment, local.deployment.state
-    if all(promise.slot != local.slot for promise in state.promises_of(node)):
-        return True
-    return deployment.handover.is_running_job(local.slot) or has_replacement(state, deployment.view(), local.slot)
+    deployment, slot = local.deployment, local.slot
+    is_replaced = has_replacement(deployment.state, deployment.view(), slot)
+    return is_replaced or deployment.handover.is_running_job(slot) or is_stopping(local, node)

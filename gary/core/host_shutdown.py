@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from gary.core.deployments.connection_draining import DRAIN_S, Wait
-from gary.core.drain_progress import LocalSlot, is_advancing, needs_another_node, unfinished_slots
+from gary.core.drain_progress import LocalSlot, is_advancing, is_stopping, unfinished_slots
 from gary.core.effects import Exit
 from gary.core.node import Node
 
@@ -46,7 +46,7 @@ class HostShutdown:
         here = self._here
         unfinished = awaited = unfinished_slots(here.deployments.values(), here.node)
         if not here.cluster.has_accepting_peer:
-            awaited = [local for local in unfinished if not needs_another_node(local, here.node)]
+            awaited = [local for local in unfinished if is_stopping(local, here.node)]
         if any(is_advancing(local, here.node) for local in awaited):
             self._advanced_at = now
         if awaited and now < min(self._handovers_until, self._advanced_at + STALLED_S * here.pace):

@@ -40,6 +40,9 @@ NODE_OPERATIONS = (
     "summary",
     "hello",
     "ask_engine",
+    "drain_node",
+    "offer_slots",
+    "staying",
 )
 NODE_OPERATION_KEYS = {
     "report": ("deployment",),
@@ -47,6 +50,8 @@ NODE_OPERATION_KEYS = {
     "local_events": ("app", "follow"),
     "ask_engine": ("deployment", "name", "of_registry", "login", "pin", "platform"),
     "order": ("envelope",),
+    "drain_node": ("drained", "signature", "operator", "explain"),
+    "offer_slots": ("deployment", "slots"),
 }
 PATH_KEYS = ("app", "node", "invitation")
 

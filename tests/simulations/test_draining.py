@@ -17,6 +17,7 @@ from gary.spec import (
     Mount,
     MountType,
     Partition,
+    Port,
     RestartCondition,
     RestartPolicy,
     Service,
@@ -102,7 +103,7 @@ def test_a_drained_node_hands_over_its_replicas_and_takes_none_even_after_a_rebo
 
 
 def test_a_drained_replica_stops_only_when_no_host_sends_it_traffic_and_its_replacement_runs() -> None:
-    traffic = traffic_of(app(2, networks=("default",)))
+    traffic = traffic_of(app(2, networks=("default",), ingress=(Port(80, host=8080),)))
     host = traffic.one("web/1").host
 
     traffic.cluster.answer(host, "drain")
@@ -110,8 +111,9 @@ def test_a_drained_replica_stops_only_when_no_host_sends_it_traffic_and_its_repl
     (signal,) = traffic.signals
     assert (signal.slot, signal.routed_by, sorted(signal.beside)) == ("web/1", [], ["web/1", "web/2"])
     traffic.cluster.run(40.0)
-    assert host.agent is not None
-    assert "shop" in [deployment.name for deployment in host.agent.deployments.values()]
+    assert host.private_network is not None
+    (route,) = (route for network in host.private_network.applied.networks for route in network.ingress)
+    assert len(route.replicas) == 2
 
 
 @each_kind_of_data
@@ -228,6 +230,18 @@ def test_a_drain_that_cannot_finish_says_why_and_keeps_the_replica_running() -> 
     for host in (first, third):
         cluster.answer(host, "drain")
     assert "no other node accepts replicas" in error_of(cluster, second, "drain").message
+
+
+def test_a_drained_node_keeps_a_container_that_is_wanted_again_before_it_has_stopped() -> None:
+    traffic = traffic_of(app(2, networks=("default",), constraints=(Constraint("node.hostname", True, "n1"),)))
+    cluster = traffic.cluster
+    cluster.post(cluster.hosts[1], "drain", {})
+    cluster.run(1.0)
+    for replicas in (1, 2):
+        cluster.answer(cluster.hosts[0], "scale", {"app": "shop", "services": {"web": replicas}})
+        cluster.run(0.5)
+    cluster.run(5.0)
+    assert traffic.signals == []
 
 
 def test_a_drain_survives_a_restart_of_the_drained_agent() -> None:

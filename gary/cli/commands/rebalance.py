@@ -13,9 +13,10 @@ from gary.cli.exit_codes import NotConverged, reports_errors
 from gary.cli.options import AsJson, client, example
 from gary.cli.streamed_result import streamed_result
 from gary.cli.terminal import print_stderr, print_stdout
+from gary.errors import CommandError
 
 if TYPE_CHECKING:
-    from gary.cli.client import Answer
+    from gary.cli.client import Answer, Client
 
 
 def add_to(app: typer.Typer) -> None:
@@ -45,22 +46,33 @@ def rebalance(
     if not names:
         print_stderr("no applications found")
     for name in names:
-        with explain_ctrl_c("interrupted; no further replica moves", name):
-            items = agent.stream("rebalance", app=name, dry_run=dry_run, timeout_s=timeout_s)
-            result = streamed_result(items, "moves", f"the rebalance of {name} had finished", as_json=as_json)
-        if not as_json:
-            print_stdout(*_lines(name, result, dry_run=dry_run))
-        failed = {row["slot"]: row for row in result.get("failed", ())}
-        problems += [f"cannot move {name}/{slot} from {row['from']}: {row['reason']}" for slot, row in failed.items()]
-        for row in (row for row in result.get("violations", ()) if row["slot"] not in failed):
-            why = "it is stateful" if row["stateful"] else "no other node can take it now"
-            problem = f"{name}/{row['slot']} stays on {row['node_name']}, where {row['reason']}: {why}"
-            if dry_run or row["stateful"]:
-                print_stderr(f"warning: {problem}")
-            else:
-                problems.append(problem)
+        try:
+            problems += _rebalance(agent, name, timeout_s, dry_run=dry_run, as_json=as_json)
+        except CommandError as error:
+            if len(names) == 1:
+                raise
+            problems.append(f"{name}: {error.message}")
     if problems:
         raise NotConverged(*problems)
+
+
+def _rebalance(agent: Client, name: str, timeout_s: float, *, dry_run: bool, as_json: bool) -> list[str]:
+    """Rebalance one application, and print the result. Return a line for each replica that should move and did not."""
+    with explain_ctrl_c("interrupted; no further replica moves", name):
+        items = agent.stream("rebalance", app=name, dry_run=dry_run, timeout_s=timeout_s)
+        result = streamed_result(items, "moves", f"the rebalance of {name} had finished", as_json=as_json)
+    if not as_json:
+        print_stdout(*_lines(name, result, dry_run=dry_run))
+    failed = {row["slot"]: row for row in result.get("failed", ())}
+    problems = [f"cannot move {name}/{slot} from {row['from']}: {row['reason']}" for slot, row in failed.items()]
+    for row in (row for row in result.get("violations", ()) if row["slot"] not in failed):
+        why = "it is stateful" if row["stateful"] else "no other node can take it now"
+        problem = f"{name}/{row['slot']} stays on {row['node_name']}, where {row['reason']}: {why}"
+        if dry_run or row["stateful"]:
+            print_stderr(f"warning: {problem}")
+        else:
+            problems.append(problem)
+    return problems
 
 
 def _lines(name: str, result: Answer, *, dry_run: bool) -> list[str]:

@@ -13,6 +13,7 @@ from gary.identity import NodeId
 
 Json = dict[str, Any]
 TEXT_SIZE_MAX = 512
+SECONDS_MAX = 86_400
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +47,16 @@ class Command:
         spec = self.arguments.get("spec")
         name = spec.get("name") if isinstance(spec, dict) else self.arguments.get("app")
         return name if isinstance(name, str) and _is_text(name) else ""
+
+    def seconds(self, key: str, default_s: float) -> float:
+        """Return the duration ``key``, or ``default_s`` if it is missing. Raises ``CommandError`` if it is invalid."""
+        value = self.arguments.get(key)
+        if value is None:
+            return default_s
+        if not isinstance(value, int | float) or not 0 <= value <= SECONDS_MAX:
+            message = f"invalid argument {key!r}: expected a number of seconds between 0 and {SECONDS_MAX}"
+            raise CommandError(ErrorCode.BAD_REQUEST, message, "see 'gary --help'")
+        return float(value)
 
     def has_flag(self, key: str) -> bool:
         """Whether the boolean argument ``key`` is true."""

@@ -61,8 +61,7 @@ class DrainCommands:
     # Commands of operators
 
     def drain(self, command: Command) -> None:
-        timeout = command.arguments.get("timeout_s")
-        wait_s = float(timeout) if isinstance(timeout, int | float) else DRAIN_WAIT_S
+        wait_s = command.seconds("timeout_s", DRAIN_WAIT_S)
         _DrainWatch(self._node, self._serve, command, self._target(command), wait_s, is_drained=True).poll()
 
     def undrain(self, command: Command) -> None:

@@ -58,8 +58,7 @@ class RebalanceCommands:
         if services_being_updated(deployment.state, deployment.view()):
             message = f"cannot rebalance {deployment.name}: an update is in progress or has failed"
             raise CommandError(ErrorCode.CONFLICT, message, f"see: {shell_command('gary status {}', deployment.name)}")
-        timeout = command.arguments.get("timeout_s")
-        wait_s = float(timeout) if isinstance(timeout, int | float) else REBALANCE_WAIT_S
+        wait_s = command.seconds("timeout_s", REBALANCE_WAIT_S)
         _Rebalance(here, deployment, command, wait_s).begin()
 
     def offer_slots(self, command: Command, deployment: Deployment) -> None:

@@ -219,14 +219,14 @@ class SlotSupervisor:
         """Return the unassigned slots whose container already runs on this node, so the node can claim them at once.
 
         This happens when the node has withdrawn its promise and the slot becomes unassigned again before the container
-        is stopped.
+        is stopped. A drained node claims such a slot too, and then hands it over without downtime.
         """
         found: list[Slot] = []
         for slot, present in containers.items():
             service = state.service(slot)
             own = state.promise(self._node.node, slot)
             is_barred = own is not None and (
-                self._node.advertising.is_draining or self._node.node in state.failed_at(slot)
+                self._node.advertising.is_leaving or self._node.node in state.failed_at(slot)
             )
             is_open = is_wanted(state, view, slot) and slot not in self._operations.busy and not is_barred
             if service is None or not is_open or not state.is_understood(slot):
