@@ -23,8 +23,9 @@ PARTIAL_STATUSES: Final = (23, 24)
 """The exit statuses for files that could not be read or that vanished, while all others were copied."""
 
 _SHARED: Final = ("-rlptgoDHAXS", "--numeric-ids")
-# Other attributes belong to the host, such as SELinux labels, or need CAP_SYS_ADMIN.
-_XATTRS: Final = ("--filter=+x user.**", "--filter=+x security.capability", "--filter=-x *")
+# Other attributes belong to the host, such as SELinux labels, or need CAP_SYS_ADMIN. The modifier r keeps the rules on
+# the receiver. rsync 3.1.3 would send them without the x, and the sender would then exclude all files.
+_XATTRS: Final = ("--filter=+xr user.**", "--filter=+xr security.capability", "--filter=-xr *")
 _PRECOPY: Final = ("--inplace",)
 """An interrupted file is resumed. A hard link that was broken in between may get wrong contents."""
 _FINAL: Final = ("--ignore-times",)

@@ -64,7 +64,7 @@ async def endless_pass(source: Host, target: Host) -> tuple[CopyData, asyncio.Ta
 
 async def test_a_copy_preserves_every_kind_of_file_and_attribute(source: Host, target: Host) -> None:
     original = source.create_volume(VOLUME.name)
-    shell(original, EVERY_KIND)
+    shell(original, EVERY_KIND + "setfattr -n security.of-the-host -v label capable")
     data = await prepared(source, target)
     await target.pull(source, data, is_final=False)
     assert [stage.stat().st_mode & 0o777 for stage in target.stages()] == [0o700]
@@ -73,6 +73,7 @@ async def test_a_copy_preserves_every_kind_of_file_and_attribute(source: Host, t
     assert await target.switch() == ()
     await target.ask(KeepCopies(frozenset()))
     copy = target.docker.path(VOLUME.name)
+    os.removexattr(original / "capable", "security.of-the-host")
     assert described(copy) == described(original)
     assert (copy / "sparse").stat().st_blocks < 100
     assert not target.stages()
