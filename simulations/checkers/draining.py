@@ -126,7 +126,7 @@ def _runs_on(cluster: Cluster, host: Host, key: _Key) -> bool:
 
 def _runs_alone_with_data(state: State, promise: Promise) -> bool:
     service = state.promised(promise)
-    if service is None or service.mode is Mode.GLOBAL or promise.state is not PromiseState.HEALTHY or promise.yielding:
+    if service is None or service.mode is Mode.GLOBAL or promise.state is not PromiseState.HEALTHY:
         return False
     volumes = [mount for mount in service.mounts if mount.type is MountType.VOLUME and not mount.read_only]
     is_cache = service.partition is not Partition.HOLD and any(mount.source for mount in volumes)

@@ -133,9 +133,10 @@ def test_a_rebalance_leaves_the_replicas_of_an_older_agent_and_says_so() -> None
 def test_an_applications_data_stays_on_one_host_within_a_deploy_and_across_deploys() -> None:
     cluster = Cluster(30, 1)
     cluster.form()
-    services = [stateful(name) for name in ("app", "cache", "db")]
+    pinned = replace(stateful("db"), constraints=(Constraint("node.hostname", True, "n17"),))
+    services = [stateful("app"), stateful("cache"), pinned]
     settled(cluster, Spec("shop", tuple(services)))
     for name in ("files", "mail", "queue"):
         services.append(stateful(name))
         settled(cluster, Spec("shop", tuple(services)))
-    assert list(per_host(cluster).values()) == [6]
+    assert per_host(cluster) == {"n17": 6}
