@@ -17,6 +17,11 @@ def is_former_member(state: State, node: NodeId) -> bool:
     return member is not None and member.role in (Role.LEFT, Role.FORGOTTEN)
 
 
+def finished_moves(state: State, target: NodeId) -> set[str]:
+    """Return the IDs of the data moves for which ``target`` has recorded that it has taken over."""
+    return {reply.id for reply in state.receives if (reply.target, reply.result) == (target, "done")}
+
+
 def move_target(state: State, slot: Slot) -> NodeId:
     """Return the node to which an operator last moved ``slot``, or an empty string."""
     return max(((move.turn, move.to) for move in state.moves if move.slot == slot), default=(0, ""))[1]

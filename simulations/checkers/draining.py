@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from gary.core.agent import Agent
 from gary.core.deployments.state import Promise, PromiseState, State
 from gary.core.effects import Effect, Notify, Persist
-from gary.identity import Claim, DeploymentId, Slot
+from gary.identity import Claim, DeploymentId, Slot, service_of
 from gary.runtime.base import ContainerState
 from gary.spec import Mode, MountType, Partition
 from gary.storage.base import Table, Write
@@ -125,7 +125,8 @@ def _runs_on(cluster: Cluster, host: Host, key: _Key) -> bool:
 
 
 def _runs_alone_with_data(state: State, promise: Promise) -> bool:
-    service = state.promised(promise)
+    spec = state.specs.get(promise.generation)
+    service = None if spec is None else spec.service(service_of(promise.slot))
     if service is None or service.mode is Mode.GLOBAL or promise.state is not PromiseState.HEALTHY:
         return False
     volumes = [mount for mount in service.mounts if mount.type is MountType.VOLUME and not mount.read_only]
@@ -134,6 +135,6 @@ def _runs_alone_with_data(state: State, promise: Promise) -> bool:
 
 
 def _was_handed_over(state: State, promise: Promise) -> bool:
-    is_released = (promise.node, promise.slot) in state.releases or promise.slot in state.latest_moves
+    is_released = (promise.node, promise.slot) in state.releases or any(m.slot == promise.slot for m in state.moves)
     is_replaced = any(promise.node in other.instead_of for other in active_promises(state, promise.slot))
     return promise.state is PromiseState.WITHDRAWN and is_replaced and not is_released

@@ -6,11 +6,11 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from gary.core.data_requests import OfferData
-from gary.core.deployments.move_records import MoveResult
 from gary.core.effects import Effect, RequestIo
 from gary.identity import Claim, DeploymentId, Slot
 from gary.runtime.base import StartRequest
 from simulations.checkers.base import Checker
+from simulations.checkers.documents import finished_moves
 from simulations.checkers.membership import active_hosts
 from simulations.cluster import Cluster
 from simulations.content.host_data import TORN, written_keys
@@ -72,7 +72,7 @@ class MovedData(Checker):
         if deployment is None:
             return
         promise = deployment.state.promise(host.node, slot)
-        taken = {r.id for r in deployment.state.receives if (r.target, r.result) == (host.node, MoveResult.DONE)}
+        taken = finished_moves(deployment.state, host.node)
         for key in written_keys(request):
             contents, copy_id = host.data.contents[key], host.data.received.get(key, "")
             if TORN in contents:

@@ -12,7 +12,7 @@ from gary.identity import Claim, DeploymentId, NodeId, Slot
 from gary.reasons import ReasonCode
 from gary.storage.base import AppendChanges, PutSnapshot
 from simulations.checkers.base import Checker
-from simulations.checkers.documents import active_promises, is_former_member
+from simulations.checkers.documents import active_promises, finished_moves, is_former_member
 from simulations.cluster import Cluster
 from simulations.host import AnyAgent, Host
 
@@ -56,13 +56,12 @@ def _known_runners(agent: AnyAgent, document: Document, mine: Promise) -> Iterat
     the disk, unless it is for a newer generation.
     """
     state, place = document.state, (PROMISES, f"{mine.node}/{mine.slot}")
+    sources = {m.source for m in state.sends if mine.slot in m.slots and m.id in finished_moves(state, mine.node)}
     for other in active_promises(state, mine.slot):
         is_rival = other.node != mine.node and other.generation == mine.generation and not other.yielding
         is_well = other.state is PromiseState.HEALTHY and agent.alive.get(other.node) == other.boot_epoch
         is_there = is_rival and is_well and not is_former_member(state, other.node)
         # A finished job counts as healthy. It has no container that a move could stop before the target takes over.
-        is_moved_job = (
-            other.reason_code is ReasonCode.COMPLETED and (other.node, mine.slot) in state.data_moves.moved_away
-        )
+        is_moved_job = other.reason_code is ReasonCode.COMPLETED and other.node in sources
         if is_there and not is_moved_job and document.knew(place, (PROMISES, f"{other.node}/{other.slot}")):
             yield other.node

@@ -55,6 +55,7 @@ OTHERS = {
     "undrain": 0,
     "join --token none": 2,
     "release shop/web/9": 4,
+    "move shop/web/9": 4,
 }
 SEQUENTIAL = ("deploy {file} --json", "grant shop {key}", "restart shop", "scale shop web=1")
 FINAL = ("remove shop", "rotate --yes")

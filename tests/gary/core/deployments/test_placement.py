@@ -42,7 +42,7 @@ def vacancies(count: int, wanted: Service, barred: frozenset[str] = frozenset())
 
 
 def test_a_container_without_reservations_requires_no_cpu_and_default_memory_capped_by_its_limit() -> None:
-    assert requirement(service()) == Requirement(RuntimeName.DOCKER, 0.0, DEFAULT_MEMORY_BYTES)
+    assert requirement(service()).shown() == Requirement(RuntimeName.DOCKER, 0.0, DEFAULT_MEMORY_BYTES)
     small = requirement(service(resources=Resources(limit_cpus=0.01, limit_memory_bytes=1000)))
     assert (small.cpus, small.memory_bytes) == (0.0, 1000)
     reserved = requirement(service(resources=Resources(reserve_cpus=2.0, reserve_memory_bytes=5, limit_cpus=4.0)))
