@@ -34,7 +34,7 @@ from gary.data import paths, sandbox
 from gary.data.base import DataMount, FoundData
 from gary.data.errors import DataError
 from gary.data.staging import CopyRecords, mount_key, short_hash
-from gary.data.usage import measure
+from gary.data.usage import has_hard_links, measure
 from gary.runtime.base import ContainerRuntime
 from gary.runtime.errors import RuntimeFailure
 from gary.runtime.volume_store import DataRuntime, VolumeStore
@@ -162,9 +162,14 @@ class DataHost:
 
     async def _pull(self, request: CopyData) -> None:
         async with self.staging.filling(request.copy, is_final=request.is_final) as copy:
+            stages = {
+                mount_key(stage.mount): StagedMount(
+                    str(stage.mount), stage.writable, request.is_final and await has_hard_links(stage.writable)
+                )
+                for stage in copy.stages
+            }
             if self._latest.get(copy.id) is not request:
                 raise DataError("the copy was cancelled")
-            stages = {mount_key(stage.mount): StagedMount(str(stage.mount), stage.writable) for stage in copy.stages}
             pull = PullData(copy.id, short_hash(*sorted(stages)), request.source, stages, request.is_final)
             self._pulling.add(copy.id)
             try:

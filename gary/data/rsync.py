@@ -13,6 +13,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from enum import StrEnum
 from typing import Final
 
 from gary.data.errors import DataError
@@ -26,18 +27,30 @@ _SHARED: Final = ("-rlptgoDHAXS", "--numeric-ids")
 # Other attributes belong to the host, such as SELinux labels, or need CAP_SYS_ADMIN. The modifier r keeps the rules on
 # the receiver. rsync 3.1.3 would send them without the x, and the sender would then exclude all files.
 _XATTRS: Final = ("--filter=+xr user.**", "--filter=+xr security.capability", "--filter=-xr *")
-_PRECOPY: Final = ("--inplace",)
-"""An interrupted file is resumed. A hard link that was broken in between may get wrong contents."""
-_FINAL: Final = ("--ignore-times",)
-"""Every file is compared and written anew, which also breaks the hard links that the source no longer has."""
 _FEATURES: Final = "-e.iLsfxC"
 """What the client tells the server that it supports. rsync 3.1.3 has all of these. ``v`` adds faster checksums."""
 _SHELL: Final = '--rsh=sh -c "exec 4<&0; cat <&4 >&3 & exec cat <&3" rsh'
 """A remote shell that only connects rsync to descriptor 3. Like ssh, it exits when the server has."""
 _PROGRESS: Final = re.compile(rb"\r *(\d+) +\d+% [^\r\n]*")
+_BUFFER_BYTES: Final = 2**20
 _OUTPUT_BYTES_MAX: Final = 2000
 _OUTPUT_PAUSE_S: Final = 0.01
 """rsync reports its progress after every file. The pause lets one read cover many reports."""
+
+
+class Comparison(StrEnum):
+    """How a pass finds the files that differ."""
+
+    TIMES = "times"
+    """By size and time, which misses some changes. Files are updated in place, so an interrupted one is resumed."""
+    CHECKSUMS = "checksums"
+    """By their contents. Equal files stay as they are, also as hard links that the source no longer has."""
+    NONE = "none"
+    """Every file is written anew, from the blocks that it already has and those that differ."""
+
+    @property
+    def option(self) -> str:
+        return {"times": "--inplace", "checksums": "--checksum", "none": "--ignore-times"}[self]
 
 
 class Rsync:
@@ -48,6 +61,8 @@ class Rsync:
         self._output = b""
         try:
             with inner:
+                for end in (self.socket, inner):
+                    end.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _BUFFER_BYTES)
                 self._process = subprocess.Popen(
                     sandbox.command("sh", "-c", *arguments),
                     stdin=inner,
@@ -84,10 +99,10 @@ class Rsync:
 
 
 @contextmanager
-def sending(data: int, *, negotiates: bool) -> Iterator[Rsync]:
+def sending(data: int, comparison: Comparison, *, negotiates: bool) -> Iterator[Rsync]:
     """Send the open directory or file ``data``. ``negotiates``: the receiver's ``can_negotiate``."""
     sandbox = Sandbox(("rsync",), (Bind(data, f"/{DATA}"),))
-    options = ("--server", "--sender", *_SHARED, _FEATURES + "v" * negotiates)
+    options = ("--server", "--sender", *_SHARED, comparison.option, _FEATURES + "v" * negotiates)
     rsync = Rsync(sandbox, ['exec rsync "$@" >&0', "sh", *options, ".", f"/{DATA}"], lambda count: None)
     try:
         yield rsync
@@ -96,10 +111,10 @@ def sending(data: int, *, negotiates: bool) -> Iterator[Rsync]:
 
 
 @contextmanager
-def receiving(stage: int, progress: Callable[[int], None], *, is_final: bool) -> Iterator[Rsync]:
+def receiving(stage: int, comparison: Comparison, progress: Callable[[int], None]) -> Iterator[Rsync]:
     """Make the entry ``DATA`` of the open directory ``stage`` equal to what the sender has."""
     sandbox = Sandbox(("rsync",), (Bind(stage, "/stage", is_writable=True),))
-    options = (*_SHARED, *_XATTRS, *(_FINAL if is_final else _PRECOPY), "--delete-during", "--force")
+    options = (*_SHARED, *_XATTRS, comparison.option, "--delete-during", "--force")
     reporting = ("--info=progress2", "--no-human-readable", "--blocking-io", _SHELL)
     arguments = ['exec rsync "$@" 3<&0 </dev/null', "sh", *options, *reporting, f"source:/{DATA}", "/stage/"]
     rsync = Rsync(sandbox, arguments, progress)

@@ -32,6 +32,13 @@ async def measure(path: Path) -> Usage:
     return Usage(*map(int, output.split()))
 
 
+async def has_hard_links(path: Path) -> bool:
+    """Whether any file at or below a resolved path has several names. Raises ``DataError`` or ``OSError``."""
+    with opened(path) as descriptor:
+        sandbox = Sandbox(("find",), (Bind(descriptor, "/data"),))
+        return bool(await sandbox.run("find", "/data", "!", "-type", "d", "-links", "+1", "-print", "-quit"))
+
+
 async def have_same_contents(one: Path, other: Path) -> bool:
     """Whether two regular files are equal. Raises ``DataError`` or ``OSError``."""
     with opened(one) as first, opened(other) as second:

@@ -16,11 +16,12 @@ from typing import NoReturn
 
 from gary.data import paths, rsync
 from gary.data.errors import DataError
+from gary.data.rsync import Comparison
 from gary.printable import printable
 from gary.syscalls import syncfs
 from gary.transfer.engine import Engine
 from gary.transfer.errors import PeerFailed, TransferFailed
-from gary.transfer.ipc import DataOffer, OfferedMount, PullData
+from gary.transfer.ipc import DataOffer, OfferedMount, PullData, StagedMount
 from gary.transfer.protocol import Connection, dial, number
 from gary.transfer.relay import SILENCE_S_MAX, Relay
 
@@ -80,9 +81,11 @@ class DataCopies:
                 request = connection.receive_message()
                 if (mount := offer.mounts.get(str(request.get("mount")))) is None:
                     raise PeerFailed("the transfer ticket does not grant access to the requested data")
-                if request.get("final") is True and not offer.is_final:
+                if (comparison := request.get("comparison")) not in tuple(Comparison):
+                    raise PeerFailed("invalid transfer message: unknown comparison")
+                if comparison != Comparison.TIMES and not offer.is_final:
                     raise PeerFailed("the transfer ticket is not for a final pass")
-                self._send(connection, mount, negotiates=request.get("negotiates") is True)
+                self._send(connection, mount, Comparison(str(comparison)), negotiates=request.get("negotiates") is True)
 
     def pull(self, running: Pass, request: PullData) -> None:
         """Copy all mounts into their stages, and flush them."""
@@ -94,17 +97,18 @@ class DataCopies:
             with closing(dial(source.host, source.ticket, request.key, SILENCE_S_MAX)) as connection:
                 self._attach(running, connection)
                 for key, stage in stages.items():
-                    connection.send_message(mount=key, final=request.is_final, negotiates=negotiates)
+                    comparison = _comparison(request.stages[key], is_final=request.is_final)
+                    connection.send_message(mount=key, comparison=comparison, negotiates=negotiates)
                     connection.receive_message()
-                    if failure := self._receive(running, connection, stage, is_final=request.is_final):
+                    if failure := self._receive(running, connection, stage, comparison):
                         raise TransferFailed(f"cannot copy {request.stages[key].name}: {failure}")
                 self._attach(running, None)
             for stage in stages.values():
                 syncfs(stage)
 
-    def _send(self, connection: Connection, mount: OfferedMount, *, negotiates: bool) -> None:
+    def _send(self, connection: Connection, mount: OfferedMount, comparison: Comparison, *, negotiates: bool) -> None:
         self._check_present(mount)
-        with paths.opened(mount.path) as data, rsync.sending(data, negotiates=negotiates) as sender:
+        with paths.opened(mount.path) as data, rsync.sending(data, comparison, negotiates=negotiates) as sender:
             connection.send_message()
             Relay(connection, sender.socket, self._count_bytes).run()
             status, output = sender.wait()
@@ -121,21 +125,21 @@ class DataCopies:
         if not is_listed or found is None or mount.inode not in (None, found.st_ino):
             raise TransferFailed(f"{mount.name} was removed or replaced on the source during the copy")
 
-    def _receive(self, running: Pass, connection: Connection, stage: int, *, is_final: bool) -> str:
+    def _receive(self, running: Pass, connection: Connection, stage: int, comparison: Comparison) -> str:
         """Receive one mount. Return why that failed, or an empty string."""
         before = running.copied_bytes
 
         def progress(count: int) -> None:
             running.copied_bytes = max(running.copied_bytes, before + count)
 
-        with rsync.receiving(stage, progress, is_final=is_final) as receiver:
+        with rsync.receiving(stage, comparison, progress) as receiver:
             Relay(connection, receiver.socket, self._count_bytes).run()
             status, output = receiver.wait()
         answer = connection.receive_message()
         sender_status = number(answer, "status")
         # A running service deletes and truncates files. If the sender saw none of that, the fault is on this host.
         is_partial = sender_status in rsync.PARTIAL_STATUSES and status in (0, *rsync.PARTIAL_STATUSES)
-        if status == sender_status == 0 or (is_partial and not is_final):
+        if status == sender_status == 0 or (is_partial and comparison is Comparison.TIMES):
             return ""
         remote = printable(str(answer.get("output"))[:500])
         return (
@@ -168,3 +172,9 @@ class DataCopies:
             with self._lock:
                 self._passes.remove(running)
             running.ended.set()
+
+
+def _comparison(stage: StagedMount, *, is_final: bool) -> Comparison:
+    if not is_final:
+        return Comparison.TIMES
+    return Comparison.NONE if stage.has_hard_links else Comparison.CHECKSUMS

@@ -87,6 +87,7 @@ class StagedMount(NamedTuple):
 
     name: str
     path: Path
+    has_hard_links: bool
 
 
 class PullData(NamedTuple):

@@ -25,6 +25,8 @@ from gary.transfer.protocol import CHUNK_BYTES, Connection, peer_errors
 SILENCE_S_MAX = 20.0
 HEARTBEAT_S = 1.0
 WINDOW_BYTES: Final = 16 * CHUNK_BYTES
+_BATCH_S: Final = 0.001
+"""The pause after a wait, in which more data arrives. A round of the loop costs as much as encrypting 100 kB."""
 _HEADER: Final = struct.Struct("!cI")
 _DATA, _ACK, _END = b"D", b"A", b"E"
 _WOULD_BLOCK: Final = (ssl.SSLWantReadError, ssl.SSLWantWriteError, BlockingIOError)
@@ -55,7 +57,6 @@ class Relay:
         """
         self._peer.setblocking(False)
         self._program.setblocking(False)
-        self._program.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, CHUNK_BYTES)
         with peer_errors():
             while True:
                 self._receive()
@@ -162,4 +163,6 @@ class Relay:
         for sock, events in wanted.items():
             if events:
                 poll.register(sock, events)
-        poll.poll(HEARTBEAT_S * 1000)
+        if not poll.poll(0):
+            poll.poll(HEARTBEAT_S * 1000)
+            time.sleep(_BATCH_S)

@@ -80,17 +80,19 @@ async def test_a_copy_preserves_every_kind_of_file_and_attribute(source: Host, t
     assert target.content.counters["data_passes"] == 2
 
 
-async def test_the_final_pass_finds_changes_that_size_and_time_hide(source: Host, target: Host) -> None:
+@pytest.mark.parametrize("link", ["ln", "cp"])
+async def test_the_final_pass_finds_changes_that_size_and_time_hide(source: Host, target: Host, link: str) -> None:
     original = source.create_volume(VOLUME.name)
-    shell(original, "mkdir gone becomes-file; touch gone/file becomes-file/x; echo same > a; ln a b; ln a c")
-    shell(original, "echo 1111 > rewritten; echo 1111 > mapped; setfattr -n user.gone -v x mapped; setfacl -m u:1:r a")
+    shell(original, f"mkdir gone becomes-file; touch gone/file becomes-file/x; echo same > a; {link} a b; {link} a c")
+    shell(original, "echo 1111 > rewritten; echo 1111 > mapped; cp a d; cp a e; setfacl -m u:1:r a")
+    shell(original, "setfattr -n user.gone -v x a; chmod 4755 d; setcap cap_chown=p d")
     data = await prepared(source, target)
     await target.pull(source, data, is_final=False)
     times = {name: (original / name).stat().st_mtime_ns for name in ("rewritten", "mapped", "b", "c")}
     with (original / "mapped").open("r+b") as file, mmap.mmap(file.fileno(), 0) as mapped:
         mapped[:4] = b"2222"
     shell(original, "echo 2222 > rewritten; rm -r gone becomes-file b c; touch becomes-file; echo diff > b; cp a c")
-    shell(original, "setfattr -x user.gone mapped; setfacl -b a")
+    shell(original, "setfattr -x user.gone a; setfacl -b a; chown 7 d; chmod 4755 d; setcap cap_chown=p d; ln -f d e")
     for name, time_ns in times.items():
         os.utime(original / name, ns=(time_ns, time_ns))
     assert "not complete" in await target.refusal(SwitchToCopy(COPY))
@@ -166,6 +168,7 @@ async def test_a_full_disk_fails_the_copy_and_cleanup_frees_it(source: Host, tar
         assert "the copy needs 9 MB" in await target.refusal(target.preparing(*data))
         await target.ask(target.preparing(replace(data[0], largest_bytes=0)))
         await target.pull(source, data, is_final=False)
+        shell(original, "echo more >> big")
         request = CopyData(COPY, await source.offer(data, is_final=True), is_final=True)
         assert "No space left on device" in await target.refusal(request)
         assert "not complete" in await target.refusal(SwitchToCopy(COPY))
