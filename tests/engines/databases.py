@@ -31,7 +31,7 @@ if [ ! -e /data/PG_VERSION ]; then
     su nobody -c 'initdb -D /data -A trust --no-sync --no-locale'
     echo 'host all all all trust' >> /data/pg_hba.conf
 fi
-exec su nobody -c 'exec postgres -D /data -h 0.0.0.0 -k /tmp -c jit=off'
+exec su nobody -c 'exec postgres -D /data -h 0.0.0.0 -k /tmp -c jit=off -c max_wal_size=128MB'
 """
 _SQLITE = """
 {
