@@ -16,6 +16,7 @@ STAMP := $(VENV)/.made-from-lock
 BIN := $(VENV)/bin
 PYTEST := $(BIN)/python -m pytest --dist worksteal
 COMPOSE := build/compose/bin/docker-compose
+BACKUP_TOOLS := build/backup-tools/bin
 DOCKER := current
 ON_ENGINES := engine and not soak
 export PIP_DISABLE_PIP_VERSION_CHECK := 1
@@ -53,7 +54,8 @@ quick: lint test ## Run lint, type checks and the quick tests; use this before e
 
 check soak: export GARY_REQUIRE_ENGINES := 1
 check soak: export GARY_TEST_COMPOSE := $(abspath $(COMPOSE))
-check: $(STAMP) $(COMPOSE) ## Run everything that CI runs; needs root and the packages that .ci/run installs
+check soak: export GARY_TEST_BACKUP_TOOLS := $(abspath $(BACKUP_TOOLS))
+check: $(STAMP) $(COMPOSE) $(BACKUP_TOOLS) ## Run everything that CI runs; needs root and the packages that .ci/run installs
 	@$(MAKE) --jobs=2 check-foreground check-background
 
 check-foreground:
@@ -67,7 +69,7 @@ check-foreground:
 check-background:
 	@output=$$(chrt --idle 0 $(MAKE) simulations 2>&1); status=$$?; echo "$$output"; exit $$status
 
-soak: $(STAMP) $(COMPOSE) ## Run the tests that are too slow for CI: repetitions, all versions, fresh seeds; takes hours
+soak: $(STAMP) $(COMPOSE) $(BACKUP_TOOLS) ## Run the tests that are too slow for CI: repetitions, all versions, fresh seeds; takes hours
 	$(PYTEST) -m soak --numprocesses 2 $(ARGS)
 	$(MAKE) engines DOCKER=classic
 	$(MAKE) engines DOCKER=installed
@@ -134,6 +136,10 @@ LOCK := build/lock/bin/uv pip compile --quiet --universal --python-version 3.11 
 # Tests compare Gary with Docker Compose 2, and Debian 12 has version 1.
 $(COMPOSE):
 	micromamba create --quiet --yes --override-channels --channel conda-forge --prefix $(abspath build/compose) docker-compose=2.40
+
+# Backups are tested with Debian 12's restic and with a current one. rclone serves S3 and SFTP.
+$(BACKUP_TOOLS):
+	micromamba create --quiet --yes --override-channels --channel conda-forge --prefix $(abspath build/backup-tools) restic=0.18 rclone=1.73
 
 lock: ## Update requirements.lock and requirements-agent.lock from pyproject.toml; ARGS=--upgrade takes newer versions
 	$(CHECK_PYTHON)

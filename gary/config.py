@@ -49,6 +49,7 @@ RESOURCE_TYPES = (
     "log-driver",
     "cgroup",
     "annotation",
+    "repository",
 )
 """The types of the foreign resources that ``gary.core.host_policy`` reports."""
 LISTED_MAX = 32

@@ -14,6 +14,7 @@ INTRODUCED_IN: Final[Mapping[int, str]] = {
     1: "0.1",
     2: "0.2",
     3: "0.3",
+    4: "0.7",
 }
 """Maps each format number to the first Gary version that can read it."""
 
@@ -23,11 +24,17 @@ READS: Final = max(INTRODUCED_IN)
 """The newest format that this version of Gary can read."""
 PINS: Final = 2
 """The first format that supports pinned images, ``pull_policy`` and uploaded files."""
+BACKUPS: Final = 4
+"""The first format that supports backups and restores."""
+AUTOMATIC: Final = 3
+"""The highest format that every document gets once the cluster has settled on it. A later one needs a spec that uses
+it."""
 
 
 def last_version_without(format: int) -> str:
-    """Return the Gary version that introduced the format before ``format``, for messages about outdated nodes."""
-    return INTRODUCED_IN[format - 1]
+    """Return the last Gary version that cannot read ``format``, for messages about outdated nodes."""
+    major, minor = INTRODUCED_IN[format].split(".")
+    return f"{major}.{int(minor) - 1}"
 
 
 OLDER: Final = last_version_without(READS)

@@ -42,6 +42,7 @@ ONLY_IN = {
     "nacl": ("gary/core/trust/keys.py",),
     "matplotlib": ("simulations/plots.py",),
     "joblib": ("simulations/trials.py",),
+    "cronsim": ("gary/spec/schedules.py",),
     "dask": ("simulations/trials.py",),
 }
 """The files that may import each third-party package. A path that ends with a slash includes everything under it."""
@@ -176,7 +177,7 @@ def test_there_is_no_import_cycle_between_modules() -> None:
 def test_the_agent_process_does_not_load_modules_that_it_does_not_need() -> None:
     useless = {
         *("typer", "rich", "pydantic", "yaml", "argparse", "gary.cli", "gary.compose"),
-        *("prometheus_client", "tomllib", "frozenlist._frozenlist"),
+        *("prometheus_client", "tomllib", "frozenlist._frozenlist", "cronsim", "gary.backup.restic"),
     }
     code = (
         "import importlib, sys; from gary.daemon import launch; launch.load(); "

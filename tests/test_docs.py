@@ -27,6 +27,7 @@ from gary.cli.app import app
 from gary.cli.demo.cluster import free_ports
 from gary.compose import load
 from gary.config import resolve
+from gary.core.backups.catalog import MANIFEST_FORMAT
 from gary.core.deployments.failover_delay import failover_delay_s
 from gary.core.node_profile import PROTOCOL
 from gary.core.trust import join_request
@@ -112,6 +113,7 @@ def test_documented_format_versions_match_the_code() -> None:
         "gossip/framing.py": framing.VERSION,
         "gary/core/trust/join_request.py": join_request.VERSION,
         "gary/api/routes.py": max(int(route.path[2]) for route in ROUTES),
+        "gary/core/backups/catalog.py": MANIFEST_FORMAT,
         "simulations/trace.py": trace.FORMAT,
         "simulations/result.py": result.FORMAT,
     }

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from gary.config import split_address
 
 TOKEN_LENGTH_MAX = 8192
+SECRET_LENGTH_MAX = 65_536
 LEAVE_TIMEOUT_S = 120.0
 DRAIN_TIMEOUT_S = 120.0
 REBALANCE_TIMEOUT_S = 600.0
@@ -53,6 +54,12 @@ def _text(length_max: int) -> Read:
         return value
 
     return read
+
+
+def _lines(value: object) -> str:
+    if not isinstance(value, str) or not 0 < len(value) <= SECRET_LENGTH_MAX:
+        raise ValueError(f"a string of 1 to {SECRET_LENGTH_MAX} characters")
+    return value
 
 
 def _flag(value: object) -> bool:
@@ -118,6 +125,8 @@ PATH_FIELDS = (
     Field("volume", _text(255)),
 )
 
+_REPOSITORY = (Field("repository", _text(4096), None), Field("secret", _lines, None))
+
 ROUTES = (
     Route("GET", "/v1/version", "version"),
     Route("GET", "/v1/nodes", "nodes"),
@@ -174,6 +183,27 @@ ROUTES = (
     Route("POST", "/v1/deployments/{app}/restart", "restart", body=(Field("service", _text(255), None),)),
     Route(
         "POST", "/v1/deployments/{app}/release", "release", body=(Field("slot", _text(512)), Field("to", _text(64), ""))
+    ),
+    Route("POST", "/v1/deployments/{app}/backup", "backup", streams=True),
+    Route("POST", "/v1/deployments/{app}/backups/list", "backups", body=_REPOSITORY, streams=True),
+    Route(
+        "POST",
+        "/v1/deployments/{app}/backups/read",
+        "read_backup",
+        body=(*_REPOSITORY, Field("id", _text(64), None)),
+        streams=True,
+    ),
+    Route(
+        "POST",
+        "/v1/restore",
+        "restore",
+        body=(
+            Field("spec", _object),
+            Field("content", _text(64), None),
+            Field("replace", _flag, False),
+            Field("operator", _text(255), None),
+        ),
+        streams=True,
     ),
     Route("GET", "/v1/deployments/{app}/moves", "moves"),
     Route(

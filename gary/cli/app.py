@@ -12,6 +12,7 @@ from gary import __version__
 from gary.cli import demo
 from gary.cli.commands import (
     agent,
+    backup,
     completion,
     deploy,
     doctor,
@@ -112,6 +113,7 @@ scale.add_to(app)
 restart.add_to(app)
 rebalance.add_to(app)
 move.add_to(app)
+backup.add_to(app)
 release.add_to(app)
 remove.add_to(app)
 logs.add_to(app)

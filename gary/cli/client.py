@@ -73,6 +73,10 @@ class Client:
         _check_utf8(arguments)
         return self._operator.deploy(arguments, artifacts)
 
+    def use_backups(self, operation: str, app: str, arguments: Mapping[str, Any]) -> Iterator[Answer]:
+        """Run an operation that reads a repository, and yield the items of its response. ``app`` need not exist."""
+        return self._operator.use_backups(operation, app, arguments)
+
     def credential(self, app: str) -> str:
         """Return the credential that another operator passes to ``gary grant`` to give this user access to ``app``."""
         _check_utf8(app)

@@ -10,6 +10,7 @@ from pathlib import Path, PurePath
 
 from gary.compose import keys, values
 from gary.compose.assembly import Assembly
+from gary.compose.backups import read_backup
 from gary.compose.builds import Build, in_build_order, read_build
 from gary.compose.dependencies import with_dependencies
 from gary.compose.errors import ComposeError, ComposeErrors, InvalidValue, Place, Problems, WarnAt, problem
@@ -187,7 +188,7 @@ def _application(
     services, networks = with_ingress_networks(services, networks, tree, warn)
     joined = {network for service in services for network in service.networks}
     special = tuple(networks[key] for key in sorted(joined & networks.keys()) if has_custom_settings(networks[key]))
-    spec = Spec(name, services, resilience, special)
+    spec = Spec(name, services, resilience, special, backup=read_backup(gary, declarations, problems))
     check_network_conflicts(spec, tree, problems)
     return spec, in_build_order(builds, services, problems), declarations
 

@@ -108,6 +108,9 @@ IPAM_CONFIG: Final = "networks.*.ipam.config[]"
 SERVICE_NETWORK: Final = "services.*.networks.*"
 X_GARY: Final = "x-gary"
 SERVICE_X_GARY: Final = "services.*.x-gary"
+BACKUP: Final = "x-gary.backup"
+BACKUP_KEEP: Final = "x-gary.backup.keep"
+SERVICE_BACKUP: Final = "services.*.x-gary.backup"
 
 KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
     TOP: {
@@ -148,6 +151,7 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
             "Volumes and directories, including their subdirectories, that have the same contents on every node, "
             "such as network storage. Writing to them does not tie a service to one node."
         ),
+        "backup": Supported("Where and when to [back up](../operating/backups.md) the application."),
         "runtime": Rejected(
             "this key belongs to a service, not to the top-level x-gary",
             "Put it under x-gary of each service",
@@ -158,6 +162,34 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
             "Put it under x-gary of each service",
             ErrorKind.OTHER,
         ),
+    },
+    BACKUP: {
+        "repository": Supported(
+            "Required. A restic repository: an absolute path, `s3:[https://]HOST[:PORT]/BUCKET[/PATH]`, "
+            "`sftp:USER@HOST:PATH` or `sftp://USER@HOST[:PORT]/PATH`."
+        ),
+        "secret": Supported(
+            "Required. The name of a top-level secret with `RESTIC_PASSWORD=...` and the backend's credentials."
+        ),
+        "schedule": Supported(
+            "Five cron fields in UTC, or `@hourly`, `@daily`, `@weekly` or `@monthly`. Default: only `gary backup` "
+            "makes a backup."
+        ),
+        "keep": Supported("Which backups to keep. Default: all."),
+        "max_downtime": Supported("A backup that keeps services stopped for longer fails. Default: `5m`."),
+    },
+    BACKUP_KEEP: {
+        "last": Supported("The newest backups."),
+        **{
+            key: Supported(f"The newest backup of each of the last so many {period} that have one.")
+            for key, period in (
+                ("hourly", "hours"),
+                ("daily", "days"),
+                ("weekly", "weeks"),
+                ("monthly", "months"),
+                ("yearly", "years"),
+            )
+        },
     },
     VOLUME: {
         "name": Supported("The volume's name in the engine. Default: a name that begins with the application's name."),
@@ -472,6 +504,10 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
             "`true`: all replicas use the same volumes and directories, so they run on one node. By default, each "
             "replica has its own."
         ),
+        "backup": Supported(
+            "How to [back up](../operating/backups.md) the service's data. Default: stop the service while its files "
+            "are read for the last time."
+        ),
         "resilience": Rejected(
             "this key belongs to the application, not to a service",
             "Move it to the top-level x-gary section",
@@ -482,6 +518,14 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
             "Move it to the top-level x-gary section",
             ErrorKind.OTHER,
         ),
+    },
+    SERVICE_BACKUP: {
+        "live": Supported("`true`: its files may be read while it runs. This corrupts the backup of a database."),
+        "dump": Supported(
+            "A command in the container that writes the data to standard output. The service's volumes and "
+            "directories are then not copied. Needs `load` and a `healthcheck`."
+        ),
+        "load": Supported("The command that reads a dump from standard input, in a container with empty volumes."),
     },
     ENV_FILE: {
         "path": Supported(""),

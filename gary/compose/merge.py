@@ -155,7 +155,9 @@ def _service_scopes(*keys: str) -> tuple[str, ...]:
     return tuple(f"services.*.{key}" for key in keys)
 
 
-_REPLACED: Final = _service_scopes("command", "entrypoint", "healthcheck.test", "ulimits.*")
+_REPLACED: Final = _service_scopes(
+    "command", "entrypoint", "healthcheck.test", "ulimits.*", "x-gary.backup.dump", "x-gary.backup.load"
+)
 _PAIRS: Final = (
     *_service_scopes("environment", "labels", "annotations", "sysctls", "deploy.labels"),
     *_service_scopes("build.args", "build.labels", "build.additional_contexts", "build.ssh"),

@@ -11,6 +11,8 @@ from gary.compose.runtimes import CONTAINER_ONLY
 _TITLES: Final = {
     keys.TOP: "Top-level keys",
     keys.X_GARY: "Top-level x-gary",
+    keys.BACKUP: "Top-level x-gary.backup",
+    keys.BACKUP_KEEP: "x-gary.backup.keep",
     keys.VOLUME: "Top-level volumes",
     keys.SECRET: "Top-level secrets",
     keys.CONFIG: "Top-level configs",
@@ -23,6 +25,7 @@ _TITLES: Final = {
     keys.LOGGING: "logging",
     keys.SERVICE_NETWORK: "Service networks",
     keys.SERVICE_X_GARY: "Service x-gary",
+    keys.SERVICE_BACKUP: "Service x-gary.backup",
     keys.ENV_FILE: "env_file, long syntax",
     keys.PORT: "ports, long syntax",
     keys.MOUNT: "Service volumes, long syntax",

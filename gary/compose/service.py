@@ -9,6 +9,7 @@ from pathlib import Path, PurePath
 from typing import Any, Final
 
 from gary.compose import keys, values
+from gary.compose.backups import read_method
 from gary.compose.dotenv import read_dotenv
 from gary.compose.engine_keys import device_requests, engine_fields
 from gary.compose.errors import InvalidValue, Place, Problems
@@ -129,6 +130,7 @@ def read_service(name: str, entry: Entry, service_context: ServiceContext) -> Se
     service = replace(
         _with_ports_for_network_mode(service, entries, service_context), partition=_partition(gary, service, problems)
     )
+    service = replace(service, backup=read_method(gary, service, problems))
     if service.is_job and service.restart.condition is RestartCondition.ANY:  # as in Swarm
         service = replace(service, restart=replace(service.restart, condition=RestartCondition.ON_FAILURE))
     _check_mac_address(service, entries, problems)

@@ -376,6 +376,7 @@ class Agent:
         """Return the current values of the agent's gauge metrics, by name."""
         here, deployments = self.here, self.deployments.values()
         kept = [promise for d in deployments for promise in d.state.promises_of(here.node)]
+        backup_age_s, backups_failing = here.backups.summary()
         return {
             "alive_members": len(here.cluster.alive),
             "known_members": here.swim.known,
@@ -389,4 +390,6 @@ class Agent:
             "unwritten": len(here.write_queue) + sum(d.unwritten for d in deployments),
             "engines_away": len(here.engines.away()),
             "events": len(here.events.past),
+            "backup_age_seconds": backup_age_s,
+            "backups_failing": backups_failing,
         }

@@ -41,11 +41,12 @@ class FindData(IoRequest[tuple[FoundData, ...]]):
     """Request to find and measure ``mounts``, and the anonymous volumes of the owner's slots, sorted by mount.
 
     It fails if one of ``mounts`` is missing or cannot be copied, or if a running container of another slot, application
-    or program uses it.
+    or program uses it. That is allowed with ``may_be_shared``.
     """
 
     owner: DataOwner
     mounts: tuple[DataMount, ...]
+    may_be_shared: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -16,6 +16,7 @@ from gary import formats
 from gary.core import stored_records
 from gary.core.advertising import Advertising, Settings
 from gary.core.agent_restart_grace import WAIT_S, AgentRestartGrace
+from gary.core.backups.manager import BackupManager
 from gary.core.boot import EPOCH_RAISED_MAX, Boot
 from gary.core.clock import Clock
 from gary.core.cluster import Cluster, NodeChange
@@ -211,7 +212,8 @@ class Node:
             self.emit,
         )
         self.supply = ContentManager(self)
-        self.moves = MoveManager(self)
+        self.backups = BackupManager(self)
+        self.moves = MoveManager(self, lambda: self.backups.copies)
         self.commands = Commands(self)
         self._told_too_old = RateLimit(TOO_OLD_AGAIN_S)
 
@@ -539,6 +541,7 @@ class Node:
         self.advertising.reservations.invalidate(deployment)
         self.failures.keep_only(self.deployments)
         self.supply.drop(deployment)
+        self.backups.look_soon(deployment)
         self.moves.look_soon(deployment)
         self.secrets.look_soon(deployment)
         self.evaluate(deployment)  # Update its shared networks, since its containers are gone.
@@ -581,6 +584,7 @@ class Node:
         if not self._touched:
             self.secrets.consider()
             self.supply.consider()
+            self.backups.consider()
             self.moves.consider()
         elif len(self._touched) > BURST_DEPLOYMENTS:
             factor = min(BURST_FACTOR_MAX, 1 + (len(self._touched) - BURST_DEPLOYMENTS) / BURST_STEP)
@@ -600,6 +604,7 @@ class Node:
                 self.shared_networks.consider()
                 self.secrets.consider()
                 self.supply.consider()
+                self.backups.consider()
                 self.moves.consider()
         if not self._touched:
             self.networks.consider()

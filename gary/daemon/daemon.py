@@ -30,6 +30,7 @@ from gary.api.replies import Replies
 from gary.api.server import Api
 from gary.config import AgentConfig, advertised_address, content_ports, local_address, split_address
 from gary.core.agent import Agent, Settings
+from gary.core.backup_requests import BackupRequest
 from gary.core.boot import Boot, boot, refused
 from gary.core.data_requests import DataRequest
 from gary.core.effects import (
@@ -261,6 +262,7 @@ class Daemon:
         self._inputs.close()
         await self._transport.close()
         await self._issuer.close()
+        await self._data.close()
         await self._content.close()
         await self._files.close()
         if self._network is not None:
@@ -460,7 +462,7 @@ class Daemon:
             self._content.credentials = effect.question.credentials
         if isinstance(effect.question, ContentRequest):
             answer = await self._content.answer(effect.question)
-        elif isinstance(effect.question, DataRequest):
+        elif isinstance(effect.question, DataRequest | BackupRequest):
             answer = await self._data.answer(effect.question)
         elif isinstance(effect.question, FilesRequest):
             answer = await self._files.answer(effect.question)

@@ -1,4 +1,4 @@
-"""Pass the core's requests about the data of services to ``DataHost``, which is not imported until it is needed."""
+"""Pass the core's requests about data and backups to their handlers, which are not imported until they are needed."""
 
 from __future__ import annotations
 
@@ -6,13 +6,16 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 from gary.config import AgentConfig
+from gary.core.backup_requests import BackupRequest
 from gary.core.data_requests import CountCopied, DataRequest, KeepCopies
 from gary.core.host_policy import Policy
 from gary.daemon.content import HostContent
 from gary.daemon.mounts import Files
 from gary.runtime.base import ContainerRuntime
+from gary.runtime.images import ImageRuntime
 
 if TYPE_CHECKING:
+    from gary.daemon.backup_jobs import BackupJobs
     from gary.daemon.data_host import DataHost
 
 
@@ -31,14 +34,29 @@ class HostData:
         self._files = files
         self._content = content
         self._host: DataHost | None = None
+        self._backups: BackupJobs | None = None
 
-    async def answer(self, request: DataRequest) -> object:
+    async def answer(self, request: DataRequest | BackupRequest) -> object:
         """Execute a request about data, and return its result or an ``IoFailure`` for ``Agent.answered``."""
+        if isinstance(request, BackupRequest):
+            return await self._backup_jobs().answer(request)
         if self._host is None and isinstance(request, CountCopied):
             return 0
         if self._host is None and isinstance(request, KeepCopies) and not any(self._config.copies_dir.glob("*")):
             return None
         return await self.host().answer(request)
+
+    async def close(self) -> None:
+        if self._backups is not None:
+            await self._backups.close()
+
+    def _backup_jobs(self) -> BackupJobs:
+        if self._backups is None:
+            from gary.daemon.backup_jobs import BackupJobs
+
+            urls = (runtime.engine_url for runtime in self._runtimes.values() if isinstance(runtime, ImageRuntime))
+            self._backups = BackupJobs(self._config, self._policy, self.host(), next(urls, ""))
+        return self._backups
 
     def host(self) -> DataHost:
         if self._host is None:

@@ -73,8 +73,8 @@ class DataHost:
             match request:
                 case CheckDataHost():
                     return await self._check()
-                case FindData(owner, mounts):
-                    return await self._find(owner, mounts)
+                case FindData(owner, mounts, may_be_shared):
+                    return await self._find(owner, mounts, may_be_shared)
                 case CountCopied(copy):
                     return self._content.open_cache().worker.copied.get(copy, 0) if copy in self._pulling else 0
                 case KeepCopies(copies):
@@ -112,12 +112,15 @@ class DataHost:
                 raise DataError(f"cannot run rsync in bubblewrap: {error}; upgrade both packages") from error
         return await self.staging.free_bytes()
 
-    async def _find(self, owner: DataOwner, mounts: tuple[DataMount, ...]) -> tuple[FoundData, ...]:
+    async def _find(
+        self, owner: DataOwner, mounts: tuple[DataMount, ...], may_be_shared: bool
+    ) -> tuple[FoundData, ...]:
         locator = await self.locator()
         found = []
         for mount in sorted({*mounts, *locator.anonymous_mounts(owner)}):
             location = await asyncio.to_thread(locator.source, owner, mount)
-            locator.check_unused(mount, location.path, slots_of(owner))
+            if not may_be_shared:
+                locator.check_unused(mount, location.path, slots_of(owner))
             used = await measure(location.path)
             sizes = {"size_bytes": used.size_bytes, "files": used.files, "largest_bytes": used.largest_bytes}
             found.append(

@@ -126,6 +126,12 @@ class DataLocator:
                 how = "" if source == path else f" through its mount of {used.source}"
                 raise DataError(f"the running container {used.container} uses {mount}{how}")
 
+    def check_unwritten(self, path: Path, allowed: Collection[VolumeLabels]) -> None:
+        """Raise if a running container has a writable mount of ``path`` or a part of it, unless it is ``allowed``."""
+        for used, source in self._mounts:
+            if used.is_running and used.is_writable and source.is_relative_to(path) and used.slot not in allowed:
+                raise DataError(f"the running container {used.container} can write to it")
+
     def check_other_mounts(self, owner: DataOwner, data: Collection[DataMount]) -> None:
         """Raise if the services mount a path or external volume that this host lacks and that is not in ``data``."""
         copied = [mount.name for mount in data if mount.kind is DataKind.PATH]

@@ -22,7 +22,7 @@ from gary.printable import printable
 _SYSTEM_PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _SYSTEM: Final = ("/usr", "/bin", "/sbin", "/lib", "/lib64", "/etc/ld.so.cache", "/etc/alternatives")
 _NETWORK: Final = ("/etc/resolv.conf", "/etc/hosts", "/etc/nsswitch.conf", "/etc/ssl/certs", "/etc/pki/ca-trust")
-_PACKAGES: Final = {"bwrap": "bubblewrap", "find": "findutils", "cmp": "diffutils"}
+_PACKAGES: Final = {"bwrap": "bubblewrap", "find": "findutils", "cmp": "diffutils", "ssh": "openssh-client"}
 _PROGRAMS: Final = "/programs"
 _TO_READ: Final = ("DAC_OVERRIDE",)
 _TO_WRITE: Final = ("DAC_OVERRIDE", "CHOWN", "FOWNER", "FSETID", "SETFCAP", "MKNOD")
@@ -52,6 +52,7 @@ class Sandbox:
     binds: tuple[Bind, ...] = ()
     has_network: bool = False
     environment: Mapping[str, str] = field(default_factory=dict, repr=False)
+    hostname: str = "gary"
 
     def command(self, *arguments: str) -> list[str]:
         """Return the command line that runs ``arguments`` in the sandbox. Start it with ``options``.
@@ -90,6 +91,7 @@ class Sandbox:
 
     def _isolation(self) -> Iterator[str]:
         yield from ("--die-with-parent", "--new-session", "--unshare-pid", "--unshare-ipc", "--unshare-uts")
+        yield from ("--hostname", self.hostname)
         yield from () if self.has_network else ("--unshare-net",)
         yield from ("--cap-drop", "ALL")
         for capability in _TO_WRITE if any(bind.is_writable for bind in self.binds) else _TO_READ:

@@ -10,6 +10,7 @@ top-level keys, each with a default that keeps the earlier behaviour. An older v
 read (``unread``), and ``needed_format`` returns the format that a node needs to read all of them.
 """
 
+from gary.spec.backups import Backup, BackupMethod, BackupPart, PartKind, Restore, Retention
 from gary.spec.changes import Action, Change, changes, scaled
 from gary.spec.codec import (
     decode,
@@ -68,6 +69,9 @@ __all__ = [
     "SIZE_BYTES_MAX",
     "Action",
     "Alias",
+    "Backup",
+    "BackupMethod",
+    "BackupPart",
     "Change",
     "Condition",
     "Constraint",
@@ -87,6 +91,7 @@ __all__ = [
     "NewDirectory",
     "Order",
     "Origin",
+    "PartKind",
     "Partition",
     "Payload",
     "Pin",
@@ -95,6 +100,8 @@ __all__ = [
     "Resources",
     "RestartCondition",
     "RestartPolicy",
+    "Restore",
+    "Retention",
     "RuntimeName",
     "Service",
     "Spec",

@@ -7,6 +7,7 @@ from dataclasses import dataclass, fields, replace
 from enum import StrEnum
 from typing import Any, Final
 
+from gary.spec.backups import Backup
 from gary.spec.codec import fingerprint
 from gary.spec.files import File, FileKind, shown_path
 from gary.spec.limits import REPLICAS_MAX
@@ -106,7 +107,7 @@ def _entries(value: Spec | Service) -> dict[str, Any]:
     """Return the fields of a spec or service to compare, by name. Fields from a newer Gary version stay as packed
     bytes.
     """
-    excluded = ("name", "services", "unread", "edition", "new_directories")
+    excluded = ("name", "services", "unread", "edition", "new_directories", "restore")
     read = {field.name: getattr(value, field.name) for field in fields(value) if field.name not in excluded}
     return read | dict(value.unread)
 
@@ -198,6 +199,7 @@ _UNQUOTED: Final = frozenset(
         "device_requests",
         "post_start",
         "pre_stop",
+        "backup",
     }
 )
 """Fields that are reported only as changed, without values: they are too long for one line, or may contain secrets."""
@@ -205,6 +207,8 @@ _UNQUOTED: Final = frozenset(
 
 def _difference(field: str, old: Any, new: Any) -> str:
     title = _TITLES.get(field, field)
+    if isinstance(old, Backup) and isinstance(new, Backup) and old.is_paused is not new.is_paused:
+        return f"backup schedule {'paused' if new.is_paused else 'resumed'}"
     if field in _UNQUOTED or isinstance(old, bytes) or isinstance(new, bytes):
         return f"{title} {'added' if old is None else 'removed' if new is None else 'changed'}"
     if field == "files":

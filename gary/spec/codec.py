@@ -23,6 +23,7 @@ from typing import Any, Final
 import msgpack
 
 from gary.spec import external, limits
+from gary.spec.backups import Backup, BackupMethod, BackupPart, PartKind, Restore, Retention
 from gary.spec.files import File, FileKind, Payload
 from gary.spec.model import (
     Alias,
@@ -76,6 +77,8 @@ from gary.spec.readers import (
     text,
     word_of,
 )
+from gary.spec.repositories import checked_address
+from gary.spec.schedules import checked_schedule
 from gary.spec.settings import SETTINGS, Kind, Setting
 from gary.spec.templates import host_name
 
@@ -83,7 +86,7 @@ NOT_IN_CONTAINER: Final = frozenset(
     {
         *("mode", "replicas", "constraints", "replicas_per_node_max", "update_parallelism", "partition", "restart"),
         *("share_data", "same_everywhere", "aliases", "links", "endpoint_mode", "ingress"),
-        *("entries", "addresses", "service_labels", "depends_on"),
+        *("entries", "addresses", "service_labels", "depends_on", "backup"),
         *("update", "rollback", "rollback_parallelism", "is_job", "spread", "pull_policy", "healthcheck_defaults"),
     }
 )
@@ -160,6 +163,8 @@ def from_json(value: object) -> Spec:
         raise SpecError(
             "networks", f"too many networks: {len(networks)}, the limit per application is {limits.NETWORKS_MAX}"
         )
+    if spec.restore is not None and spec.backup is None:
+        raise SpecError("restore", "a restore needs backup settings")
     for fault in network_faults(spec):
         raise SpecError(".".join(fault.keys), fault.reason)
     if len(_pack(_spec_out(spec))) > limits.SIZE_BYTES_MAX:
@@ -192,6 +197,27 @@ def pin_from_json(value: object, path: str = "pin") -> Pin:
     if not pin.digest and not all(variant.id for variant in pin.variants):
         raise SpecError(path, "a pinned image needs a registry digest, or an image id for each platform")
     return replace(pin, variants=tuple(sorted(pin.variants, key=lambda variant: variant.platform)))
+
+
+def part_to_json(part: BackupPart) -> dict[str, Any]:
+    """Convert a part of a backup to the JSON form that it has in a spec."""
+    return dict(_value_out(part))
+
+
+def part_from_json(value: object, path: str = "part") -> BackupPart:
+    """Validate and return a part of a backup from parsed JSON. Any invalid value raises ``SpecError``."""
+    part = _PART(value, path)
+    if not part.slots:
+        raise SpecError(f"{path}.slots", "must not be empty")
+    if part.kind is PartKind.VOLUME:
+        is_valid = limits.VOLUME_NAME.fullmatch(part.name) is not None
+    elif part.kind is PartKind.DUMP:
+        is_valid = (part.name,) == part.slots
+    else:
+        is_valid = part.name.startswith("/") and ".." not in part.name.split("/")
+    if not is_valid:
+        raise SpecError(f"{path}.name", f"invalid name for the kind {part.kind}")
+    return part
 
 
 def edition(service: Service) -> str:
@@ -304,6 +330,9 @@ _REQUIRED: Final[Mapping[type, frozenset[str]]] = {
     Variant: frozenset({"platform"}),
     File: frozenset({"kind", "name", "target"}),
     Payload: frozenset({"digest", "size_bytes"}),
+    Backup: frozenset({"repository", "secret"}),
+    BackupPart: frozenset({"kind", "name", "slots"}),
+    Restore: frozenset({"id", "backup"}),
 }
 _PROTOTYPES: Final[Mapping[type, Any]] = {
     Port: Port(0),
@@ -325,6 +354,11 @@ _PROTOTYPES: Final[Mapping[type, Any]] = {
     File: File(FileKind.SECRET, "", ""),
     Payload: Payload("", 0),
     DeviceRequest: DeviceRequest(),
+    Backup: Backup("", File(FileKind.SECRET, "", "")),
+    BackupMethod: BackupMethod(),
+    BackupPart: BackupPart(PartKind.VOLUME, "", ()),
+    Restore: Restore("", ""),
+    Retention: Retention(),
 }
 
 
@@ -586,6 +620,16 @@ def _hook(value: object, path: str) -> Hook:
     return hook
 
 
+_BACKUP_METHOD = instance_of(BackupMethod, Record({"live": flag, "dump": list_of(_LONG), "load": list_of(_LONG)}))
+
+
+def _backup_method(value: object, path: str) -> BackupMethod:
+    method = _BACKUP_METHOD(value, path)
+    if bool(method.dump) != bool(method.load) or (method.live and method.dump):
+        raise SpecError(path, "must have either live, or both dump and load")
+    return method
+
+
 def _setting(setting: Setting) -> Read:
     bounded = integer(setting.low, setting.high)
     others: dict[Kind, Read] = {
@@ -681,6 +725,7 @@ _SERVICE = Record(
         "pin": pin_from_json,
         "edition": _WORD,
         "files": _files,
+        "backup": _backup_method,
     }
 )
 
@@ -740,6 +785,44 @@ def _document_name(value: object, path: str) -> str:
 _NEW_DIRECTORY = instance_of(
     NewDirectory, Record({"path": _NON_EMPTY, "may_create": flag, "nodes": list_of(_NON_EMPTY)}, required=("path",))
 )
+_RETENTION = instance_of(
+    Retention, Record({field.name: integer(0, limits.BACKUPS_KEPT_MAX) for field in fields(Retention)})
+)
+_BACKUP = instance_of(
+    Backup,
+    Record(
+        {
+            "repository": _parsed(checked_address),
+            "secret": _FILE,
+            "schedule": _parsed(checked_schedule),
+            "keep": _RETENTION,
+            "max_downtime_s": _SECONDS,
+            "is_paused": flag,
+        },
+        required=("repository", "secret"),
+    ),
+)
+_PART = instance_of(
+    BackupPart,
+    Record(
+        {
+            "kind": one_of(PartKind),
+            "name": _NON_EMPTY,
+            "slots": list_of(matching(limits.SLOT, "a replica, such as db/1")),
+            "snapshot": matching(limits.SNAPSHOT_ID, "the ID of a restic snapshot"),
+            "size_bytes": _BYTES,
+            "files": _BYTES,
+            "is_file": flag,
+            "owner_offset": integer(0, limits.OWNER_MAX),
+        },
+        required=("kind", "name", "slots", "snapshot"),
+    ),
+)
+_BACKUP_ID = matching(limits.BACKUP_ID, "8 hexadecimal digits")
+_RESTORE = instance_of(
+    Restore,
+    Record({"id": _BACKUP_ID, "backup": _BACKUP_ID, "parts": list_of(part_from_json)}, required=("id", "backup")),
+)
 _SPEC = Record(
     {
         "name": _document_name,
@@ -748,6 +831,8 @@ _SPEC = Record(
         "networks": _networks,
         "value": _payload,
         "new_directories": list_of(_NEW_DIRECTORY),
+        "backup": _BACKUP,
+        "restore": _RESTORE,
     },
     required=("name", "services"),
 )

@@ -28,7 +28,15 @@ def secret(name: str, value: bytes) -> Spec:
 
 
 def external_files(spec: Spec) -> list[File]:
-    return [file for service in spec.services for file in service.files if file.external]
+    mounted = [file for service in spec.services for file in service.files if file.external]
+    return [*mounted, spec.backup.secret] if spec.backup is not None and spec.backup.secret.external else mounted
+
+
+def with_external_backup_secret(spec: Spec, change: Callable[[File], File]) -> Spec:
+    """Return ``spec`` with ``change`` applied to the secret of its backups, if that is external."""
+    if spec.backup is None or not spec.backup.secret.external:
+        return spec
+    return replace(spec, backup=replace(spec.backup, secret=change(spec.backup.secret)))
 
 
 def with_external_files(service: Service, change: Callable[[File], File]) -> Service:
@@ -39,7 +47,8 @@ def with_external_files(service: Service, change: Callable[[File], File]) -> Ser
 def _changed(spec: Spec, change: Callable[[File], File]) -> Spec:
     if not external_files(spec):
         return spec
-    return replace(spec, services=tuple(with_external_files(service, change) for service in spec.services))
+    services = tuple(with_external_files(service, change) for service in spec.services)
+    return with_external_backup_secret(replace(spec, services=services), change)
 
 
 def with_deduplicated_values(spec: Spec) -> Spec:

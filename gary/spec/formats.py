@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import Final
 
-from gary.formats import FIRST
+from gary.formats import BACKUPS, FIRST
 from gary.spec.model import PullPolicy, Service, Spec
 from gary.spec.readers import join
 
@@ -62,6 +62,7 @@ _SINCE: Final[Mapping[str, tuple[int, str]]] = {
     "pre_stop": (2, "pre_stop"),
     "pin": (2, "pin"),
     "edition": (2, "edition"),
+    "backup": (BACKUPS, "x-gary.backup"),
 }
 """For each service field added after the first format: the format that introduced it, and its Compose key."""
 NEW_DIRECTORIES_SINCE: Final = 3
@@ -131,6 +132,8 @@ def _later(spec: Spec) -> Iterator[tuple[int, str]]:
         yield _NETWORKS_SINCE, "networks"
     if spec.new_directories:
         yield NEW_DIRECTORIES_SINCE, "volumes"
+    if spec.backup is not None or spec.restore is not None:
+        yield BACKUPS, "x-gary.backup"
     if spec.value is not None:
         yield _PARTS_SINCE, "secrets"
     yield from ((_UNREAD_IS_KEPT_SINCE, join("", key)) for key, _ in spec.unread)

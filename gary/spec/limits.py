@@ -23,6 +23,12 @@ DEPTH_MAX: Final = 32
 INLINE_BYTES_MAX: Final = 65_536
 """The maximum size of a payload that is stored inline in the spec."""
 
+BACKUPS_KEPT_MAX: Final = 10_000
+BACKUP_ID: Final = re.compile(r"[0-9a-f]{8}")
+SNAPSHOT_ID: Final = re.compile(r"[0-9a-f]{8,64}")
+SLOT: Final = re.compile(r"[a-z0-9][a-z0-9_-]{0,62}/[1-9][0-9]{0,8}")
+VOLUME_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,254}")
+
 OWNER_MAX: Final = (1 << 32) - 2
 FILE_MODE_MAX: Final = 0o777
 FILE_NAME: Final = re.compile(r"(?!\.\.?$)[A-Za-z0-9._-]{1,255}")

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
+from gary.spec.backups import Backup, BackupMethod, Restore
 from gary.spec.files import File, Payload
 from gary.spec.limits import RESILIENCE_DEFAULT
 from gary.spec.pins import Pin
@@ -420,6 +421,7 @@ class Service:
     edition: str = ""
     files: tuple[File, ...] = ()
     unread: Unread = ()
+    backup: BackupMethod = field(default_factory=BackupMethod)
 
     @property
     def fixed_ports(self) -> tuple[Port, ...]:
@@ -468,6 +470,7 @@ class Spec:
     - ``networks``: the networks with non-default settings, sorted by name. Other networks that services list use the
       defaults.
     - ``value``: the value of an external secret; see ``gary.spec.external``.
+    - ``restore``: set by ``gary restore``, and dropped by the first deploy after it has finished.
     """
 
     name: str
@@ -477,6 +480,8 @@ class Spec:
     value: Payload | None = None
     unread: Unread = ()
     new_directories: tuple[NewDirectory, ...] = ()
+    backup: Backup | None = None
+    restore: Restore | None = None
 
     @property
     def is_network(self) -> bool:

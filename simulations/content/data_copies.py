@@ -78,7 +78,7 @@ class DataCopies:
         for key in _keys(owner, data):
             if key not in host.data.contents:
                 raise ContentFailed(f"{key} is missing on this host")
-        for container in self._users(host, _keys(owner, data)):
+        for container in () if request.may_be_shared else self._users(host, _keys(owner, data)):
             if container.labels.deployment != owner.deployment or container.labels.slot not in owner.services:
                 raise ContentFailed(f"the container {container.name} uses its data too")
         return data
@@ -162,13 +162,17 @@ class DataCopies:
         yield 0.0
 
     def _users(self, host: Host, keys: Collection[str]) -> list[Container]:
-        """Return the running containers that mount one of ``keys``, or a path inside one."""
-        return [
-            container
-            for container in host.engine.present(self._clock.now)
-            if container.state is ContainerState.RUNNING
-            and any(is_within(used, key) for used in host.data.users.get(container.name, ()) for key in keys)
-        ]
+        return users_of(host, keys, self._clock.now)
+
+
+def users_of(host: Host, keys: Collection[str], now: float) -> list[Container]:
+    """Return the running containers that mount one of ``keys``, or a path inside one."""
+    return [
+        container
+        for container in host.engine.present(now)
+        if container.state is ContainerState.RUNNING
+        and any(is_within(used, key) for used in host.data.users.get(container.name, ()) for key in keys)
+    ]
 
 
 def _keys(owner: DataOwner, data: Iterable[FoundData]) -> list[str]:

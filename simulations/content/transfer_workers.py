@@ -33,6 +33,7 @@ from gary.runtime.errors import ImageMissing, RuntimeFailure
 from gary.spec import Mount, Pin, Service
 from gary.transfer.base import Blob, Content, Image, Source, Ticket
 from simulations.clock import Clock
+from simulations.content.backup_repositories import BackupRepositories
 from simulations.content.data_copies import DataCopies, Steps
 from simulations.content.host_content import Permit
 from simulations.content.images import ContentFailed, Registry, variant_of
@@ -59,6 +60,7 @@ class TransferWorkers:
 
     def __init__(self, clock: Clock, network: Network, counters: defaultdict[str, int]) -> None:
         self.registry = Registry()
+        self.backups = BackupRepositories(clock, self.registry)
         self.bytes_per_s = 100e6
         self.is_used = False
         self._clock = clock
@@ -84,6 +86,7 @@ class TransferWorkers:
             KeepFiles: self._keep_files,
             Search: self._search,
             **DataCopies(clock, network, counters, self._engine).handlers,
+            **self.backups.handlers,
         }
 
     def give(self, host: Host, name: str, pin: Pin) -> None:

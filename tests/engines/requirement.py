@@ -63,6 +63,15 @@ def docker_compose() -> str:
     return found
 
 
+def backup_tools() -> Path:
+    """Return the directory with a current restic and rclone. Skip or fail the test unless backups can be made."""
+    _require("" if os.geteuid() == 0 else "backups need root")
+    require_programs("restic", "bwrap", "sqlite3", "ssh", "ssh-keygen")
+    found = os.environ.get("GARY_TEST_BACKUP_TOOLS", "")
+    _require("" if found else "GARY_TEST_BACKUP_TOOLS is not set to a directory with a current restic and rclone")
+    return Path(found)
+
+
 def require_debian() -> None:
     """Skip or fail the test if a Debian 12 package cannot be built, or a Debian system cannot be created and booted."""
     _require("" if os.geteuid() == 0 else "booting Debian needs root")

@@ -12,9 +12,10 @@ import pytest
 from gary.core.client.local_artifacts import LocalArtifacts
 from gary.core.effects import Effect
 from gary.core.messages import Message
+from gary.core.stored_records import put_settled
 from gary.spec import Service, Spec, to_json
 from gary.spec.external import external_files
-from gary.storage.base import Write
+from gary.storage.base import Need, Write
 from gossip import Peer, Send
 from simulations.checkers import safety
 from simulations.checkers.disk_records import DiskRecords
@@ -23,6 +24,7 @@ from simulations.checkers.idle import IdleActivity
 from simulations.cluster import Cluster, reply_items
 from simulations.content.placeholders import blobs_of, external, with_files
 from simulations.host import Host
+from simulations.releases.release import format_of
 
 SEEDS = (1, pytest.param(2, marks=pytest.mark.soak))
 """``make soak`` repeats each test with a second seed."""
@@ -121,6 +123,14 @@ def cluster_of(count: int, seed: int, **options: Any) -> Cluster:
     assert cluster.run_until(cluster.sees_all, 30.0)
     cluster.run(1.5)
     return cluster
+
+
+def replace_with_release(cluster: Cluster, host: Host, release: str) -> None:
+    """Restart the agent of ``host`` as ``release``, as if it had joined the cluster with that version."""
+    cluster.kill(host, with_host=False)
+    host.storage.write([put_settled(format_of(release)), Need(format_of(release))])
+    host.release = release
+    cluster.start(host)
 
 
 def wanted(replicas: int, service: str = "web") -> list[str]:

@@ -66,7 +66,7 @@ def test_networks_secrets_files_pins_and_volumes_work_during_and_after_an_upgrad
     for host in cluster.hosts[::2]:
         change(cluster, host, "")
     cluster.answer(entry_host, "finish")
-    assert cluster.run_until(lambda: formats_of(cluster.hosts) == {formats.READS}, 10.0)
+    assert cluster.run_until(lambda: formats_of(cluster.hosts) == {formats.AUTOMATIC}, 10.0)
     assert (cluster.started(), is_whole(cluster, entry_host), all_reach(cluster)) == (running, True, True)
     assert watch.violations == []
 

@@ -16,7 +16,7 @@ from simulations.checkers.moved_data import MovedData
 from simulations.content.host_data import TORN, Run
 from simulations.host import Host
 from simulations.operator_commands import CommandLog
-from tests.simulations.support import Safely, app, cluster_of, is_whole, settled
+from tests.simulations.support import Safely, app, cluster_of, is_whole, replace_with_release, settled
 
 pytestmark = pytest.mark.long
 
@@ -340,8 +340,7 @@ def test_a_target_that_violates_a_constraint_is_refused() -> None:
 
 def test_a_target_with_an_older_release_is_refused() -> None:
     it = Moving()
-    it.target.release = "0.6.0"
-    it.cluster.restart(it.target)
+    replace_with_release(it.cluster, it.target, "0.6.0")
     it.cluster.run(10.0)
     with pytest.raises(CommandError, match="its Gary version cannot receive data"):
         it.begin()
@@ -350,8 +349,7 @@ def test_a_target_with_an_older_release_is_refused() -> None:
 def test_a_member_with_an_older_release_keeps_up_with_a_move() -> None:
     it = Moving(WITH_READER)
     older = next(h for h in it.cluster.hosts if h.agent.deployments and h not in (it.source, it.other))
-    older.release = "0.6.0"
-    it.cluster.restart(older)
+    replace_with_release(it.cluster, older, "0.6.0")
     it.cluster.run(10.0)
     it.begin()
     it.until("done")

@@ -225,8 +225,7 @@ def test_released_and_current_nodes_share_a_network_and_an_upgrade_replaces_no_c
     cluster = Cluster(3, 1, has_private_networks=True)
     for host in cluster.hosts[1:]:
         host.release = "0.3.0"
-    cluster.join_all()
-    assert cluster.run_until(cluster.sees_all, 30.0)
+    cluster.form()
     settled(cluster, shared("shop", service("web", "proxy", mode=Mode.GLOBAL)))
 
     def applications(host: Host) -> list[str | None]:

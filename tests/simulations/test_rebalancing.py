@@ -10,7 +10,7 @@ from gary.errors import ErrorCode
 from gary.runtime.memory import Behaviour
 from gary.spec import Constraint, Mount, MountType, Partition, Service, Spec
 from simulations.cluster import Cluster
-from tests.simulations.support import app, cluster_of, is_whole, per_host, runs, settled
+from tests.simulations.support import app, cluster_of, is_whole, per_host, replace_with_release, runs, settled
 
 SHOP = {"app": "shop"}
 
@@ -120,8 +120,7 @@ def test_a_rebalance_stops_when_the_node_that_runs_it_dies() -> None:
 
 def test_a_rebalance_leaves_the_replicas_of_an_older_agent_and_says_so() -> None:
     cluster = uneven(app(2))
-    cluster.hosts[0].release = "0.6.0"
-    cluster.restart(cluster.hosts[0])
+    replace_with_release(cluster, cluster.hosts[0], "0.6.0")
     cluster.run(5.0)
 
     result = cluster.command(cluster.hosts[1], "rebalance", SHOP, wait_s=60.0).item

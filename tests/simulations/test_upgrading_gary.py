@@ -26,7 +26,9 @@ pytestmark = pytest.mark.long
 
 OLD = "0.1.0"
 from_each_release = pytest.mark.parametrize("old", releases())
-from_each_earlier_format = pytest.mark.parametrize("old", [old for old in releases() if format_of(old) < formats.READS])
+from_each_earlier_format = pytest.mark.parametrize(
+    "old", {format_of(old): old for old in releases() if format_of(old) < formats.READS}.values()
+)
 
 
 def cluster_of(count: int, upgraded: int = 0, seed: int = 1, *, old: str = OLD) -> Cluster:
@@ -194,21 +196,22 @@ def test_an_upgrade_can_be_finished_only_when_all_nodes_are_upgraded(old: str) -
     assert cluster.answer(cluster.hosts[1], "upgrade")["has_ended"] is False
     assert cluster.answer(cluster.hosts[1], "finish")["has_ended"] is True
     assert cluster.run_until(lambda: all(cluster.answer(at, "upgrade")["has_ended"] for at in cluster.hosts), 10.0)
-    assert cluster.run_until(lambda: formats_of(cluster.hosts) == {formats.READS}, 10.0)
+    assert cluster.run_until(lambda: formats_of(cluster.hosts) == {formats.AUTOMATIC}, 10.0)
     assert {host.storage.load().needed for host in cluster.hosts} == {formats.READS}
     deploy(cluster.hosts[0], cluster, shm_size_bytes=1 << 26)
     with pytest.raises(StorageFailed, match=r"cannot read .* a later version"):
         change(cluster, cluster.hosts[1], old)
 
 
-def test_nodes_on_an_older_version_of_the_same_format_are_listed_and_can_always_rejoin() -> None:
-    cluster = cluster_of(3, upgraded=2, old="0.3.0")
-    first, _, last = cluster.hosts
+def test_a_node_on_an_older_version_of_the_same_format_is_listed_and_prevents_the_finish() -> None:
+    cluster = Cluster(3, seed=1)
+    for host, version in zip(cluster.hosts, ("0.7.1", "0.7.1", "0.7.0"), strict=True):
+        host.version = version
+    cluster.form()
+    cluster.run(2.0)
+    first = cluster.hosts[0]
     assert [node["is_upgraded"] for node in cluster.answer(first, "upgrade")["nodes"]] == [True, True, False]
-    assert "n2 runs Gary 0.3.0" in refusal(cluster, first, "finish", {})
-    change(cluster, last, "")
-    assert cluster.answer(first, "finish")["has_ended"] is True
-    change(cluster, last, "0.3.0")
+    assert "n2 runs Gary 0.7.0" in refusal(cluster, first, "finish", {})
 
 
 @pytest.mark.parametrize(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import stat
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -14,7 +15,8 @@ from gary.cli.output.sizes import format_size
 from gary.compose import Application
 from gary.compose.errors import InvalidValue, Problems
 from gary.compose.secrets_and_configs import Declared
-from gary.spec import File, Spec
+from gary.spec import File, FileKind, Spec
+from gary.spec.repositories import repository, secret_file
 from gary.spec.revisions import revised
 
 VALUE_BYTES_MAX: Final = 16 << 20
@@ -32,6 +34,11 @@ def with_values(application: Application, artifacts: PayloadSpool) -> Spec:
     payloads = {
         key: artifacts.add_value(" ".join(key), problems.read(value, declarations[key], b"")) for key in sorted(used)
     }
+    spec = application.spec
+    if spec.backup is not None and not spec.backup.secret.external:
+        name = spec.backup.secret.name
+        data = problems.read(partial(_backup_secret, spec.backup.repository), declarations[FileKind.SECRET, name], b"")
+        spec = replace(spec, backup=replace(spec.backup, secret=secret_file(name, value=data)))
     if problems.errors:
         raise BadInput(
             "cannot read the value of a secret or config; nothing was deployed", tuple(map(str, problems.errors))
@@ -43,7 +50,16 @@ def with_values(application: Application, artifacts: PayloadSpool) -> Spec:
         is_script = file.mode == 0o444 and os.access(declarations[key].path, os.X_OK)
         return replace(file, payload=payloads.get(key), mode=0o555 if is_script else file.mode)
 
-    return revised(application.spec, lambda service: replace(service, files=tuple(map(filled, service.files))))
+    return revised(spec, lambda service: replace(service, files=tuple(map(filled, service.files))))
+
+
+def _backup_secret(address: str, declared: Declared) -> bytes:
+    data = value(declared)
+    try:
+        repository(address, data)
+    except ValueError as error:
+        raise InvalidValue(declared.place, str(error)) from error
+    return data
 
 
 def value(declared: Declared) -> bytes:

@@ -8,6 +8,7 @@ from rich.console import Group, RenderableType
 from rich.text import Text
 
 from gary.cli import failed_container_logs, rolling_update_status
+from gary.cli.output.backups import status_lines
 from gary.cli.output.cells import (
     BAD,
     PENDING,
@@ -56,6 +57,8 @@ def status_page(answer: Answer) -> RenderableType:
     if moves := rows_of(answer, "moves"):
         lines = [f"{slots_of(move)}: {step_line(cell(answer.get('name')), move)}" for move in moves]
         parts += ["", Text("Moves", PENDING), *map(indented, lines)]
+    if lines := status_lines(answer):
+        parts += ["", Text("Backups"), *map(indented, lines)]
     if lines := _service_labels(answer):
         parts += ["", Text("Labels"), *map(indented, lines)]
     if keys := list(as_strings(answer.get("operators"))):

@@ -148,6 +148,26 @@ class Operator:
         }
         return {**answer, **{key: entries for key, entries in more.items() if entries}}
 
+    def use_backups(self, operation: str, name: str, arguments: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
+        """Run an operation that reads the backups of ``name``, and yield the response items.
+
+        Like a deploy, it runs on a member, or on the local agent if the application does not exist.
+        """
+        app = pseudonym(name, self.cluster)
+        if "spec" in arguments:
+            spec, _, _ = self._with_networks(self._with_secrets(arguments["spec"]), is_planned=False)
+            arguments = {**arguments, "spec": spec}
+        (found,) = self._ask("holders", {"app": app})
+        if found.get("here") is True or not found.get("holders"):
+            try:
+                yield from self._ask(operation, {**arguments, "app": name, "operator": self.credential(name)})
+                return
+            except CommandError as error:
+                if error.code is not ErrorCode.ELSEWHERE:
+                    raise
+                found = error.details
+        yield from self._send_to_any(found, operation, app, name, arguments)
+
     def _supports_pins(self, found: Mapping[str, Any]) -> bool:
         """Whether the cluster supports pinned images: the upgrade from Gary 0.1 is finished on all candidate nodes."""
         return _format(self._version.get("settled")) >= PINS and all(holder.reads >= PINS for holder in _holders(found))
@@ -469,6 +489,8 @@ def _external_files(spec: Mapping[str, Any]) -> list[dict[str, Any]]:
     for service in services.values() if isinstance(services, Mapping) else ():
         if isinstance(service, Mapping) and isinstance(service.get("files"), list):
             files += service["files"]
+    if isinstance(backup := spec.get("backup"), Mapping):
+        files.append(backup.get("secret"))
     return [file for file in files if isinstance(file, dict) and isinstance(file.get("external"), str)]
 
 

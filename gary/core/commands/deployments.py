@@ -9,7 +9,8 @@ from functools import partial
 
 from gary import formats
 from gary import spec as specs
-from gary.core.commands import deploy_warnings, networks, status_json, updates
+from gary.core.commands import deploy_warnings, networks, restored_specs, status_json, updates
+from gary.core.commands.backup_json import deploy_notes
 from gary.core.commands.command import Command, Json
 from gary.core.commands.deployment_lookup import DeploymentLookup
 from gary.core.commands.mounts.carry_over import former_sources, with_host_paths, with_sources, writable_relative_mounts
@@ -85,6 +86,11 @@ class DeploymentCommands:
         """
         id, spec = self._lookup.id_of(given.name), given
         state = State() if deployment is None else deployment.state
+        restored_specs.check_backup_secret(spec, command)
+        if command.operation == restored_specs.RESTORE:
+            self._restore(id, spec, deployment, command)
+            return
+        spec = restored_specs.with_unfinished_restore(state, spec)
         if deployment is not None:
             check_name_available(deployment, spec, command)
             spec = with_sources(spec, former_sources(state, spec), state.spec)
@@ -109,6 +115,14 @@ class DeploymentCommands:
             self._create(id, self._with_carried_over(state, spec), command, seeding)
         else:
             self._write(deployment, self._with_carried_over(state, spec), command, seeding)
+
+    def _restore(self, id: DeploymentId, spec: Spec, deployment: Deployment | None, command: Command) -> None:
+        """Deploy the spec of a backup. Its mounts were planned when it was first deployed."""
+        if deployment is None:
+            homes = restored_specs.directory_homes(spec, self._node.node)
+            self._create(id, self._with_carried_over(State(), spec), command, MountPlan(homes=homes))
+        else:
+            self._write(deployment, self._with_carried_over(deployment.state, spec), command, MountPlan())
 
     def _with_carried_over(self, state: State, spec: Spec) -> Spec:
         """Return ``spec`` with the secret versions, image digests and restart labels of earlier deploys."""
@@ -312,9 +326,9 @@ class DeploymentCommands:
         for instance in here.tombstones.instances(id):
             draft.remove(instance, is_second_hand=True)
         generation = Generation(here.random_hex(INSTANCE_SIZE_BYTES), next_clock(here.clock.wall_s(), 0), here.node)
-        if here.upgrade.settled > formats.FIRST:
-            draft.raise_format(here.upgrade.settled)
-        draft.deploy(generation, spec, here.upgrade.settled)
+        if (format := min(here.upgrade.settled, formats.AUTOMATIC)) > formats.FIRST:
+            draft.raise_format(format)
+        draft.deploy(generation, spec, format)
         _record_home_nodes(seeding, draft)
         if operator is not None:
             draft.grant(generation.instance, operator.key, operator.watchword)
@@ -377,6 +391,8 @@ class DeploymentCommands:
         draft = deployment.document.draft()
         draft.deploy(generation, spec, state.format)
         _record_home_nodes(seeding, draft)
+        if command.operation == restored_specs.RESTORE:
+            restored_specs.release_lost_slots(draft, state, deployment.view(), spec, here.node)
         change = deployment.write(draft, now)
         here.events.tell("deploy", f"generation {number} was deployed by {here.settings.name}", deployment=spec.name)
         self._answer_when_durable(deployment, change, {**planned, "stamp": status_json.stamp(generation)}, responder)
@@ -468,9 +484,11 @@ def _differs(old: Spec, new: Spec) -> bool:
     """Whether ``new`` differs enough from ``old`` to need a new generation of the deployment.
 
     In ``new_directories``, a removed entry does not count as a change, but a new permission to create a directory does.
+    Dropping a finished restore does not count either.
     """
     allowed = {directory for directory in new.new_directories if directory.may_create}
-    return replace(new, new_directories=old.new_directories) != old or not allowed.issubset(old.new_directories)
+    kept = replace(new, new_directories=old.new_directories, restore=new.restore or old.restore)
+    return kept != old or not allowed.issubset(old.new_directories)
 
 
 def _add_mount_notes(seeding: MountPlan, planned: Json) -> None:
@@ -513,6 +531,6 @@ def _planned(name: str, id: DeploymentId, old: Spec | None, new: Spec) -> Json:
         "generation": 1,
         "created": old is None,
         "changes": changes,
-        "notes": unshared_data_notes(old, new),
+        "notes": unshared_data_notes(old, new) + deploy_notes(old, new),
         "durable_on": [],
     }

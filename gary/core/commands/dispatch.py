@@ -7,6 +7,7 @@ from functools import partial
 from typing import Any
 
 from gary.core.commands.access import NodeAccess, RunningCommands, SocketAccess
+from gary.core.commands.backups import BackupCommands
 from gary.core.commands.command import Command, LocalResponder
 from gary.core.commands.content import ContentCommands
 from gary.core.commands.deployment_lookup import ADVERTISEMENT_WAIT_S, DeploymentLookup
@@ -80,6 +81,7 @@ class Commands:
         self._lookup = lookup = DeploymentLookup(here)
         deployments = DeploymentCommands(here, lookup)
         secrets = SecretCommands(here, lookup, deployments)
+        backups = BackupCommands(here, lookup, secrets)
         engines = MemberEngines(here)
         resolve = ResolveCommands(here, lookup, engines)
         operators = OperatorCommands(here)
@@ -107,6 +109,7 @@ class Commands:
             "holders": lookup.holders,
             "resolve": resolve.resolve,
             "deploy": secrets.deploy,
+            **backups.for_socket,
         }
         self._for_any_node: Mapping[str, ClusterOperation] = {
             "version": cluster.version,
@@ -125,6 +128,7 @@ class Commands:
             LOCAL_PREVIOUS_LOGS: previous.of_this_node,
             **ContentCommands(here).operations,
             **moves.for_members,
+            **backups.for_members,
         }
         self._on_deployments: Mapping[str, DeploymentOperation] = {
             "status": status.status,
@@ -141,11 +145,13 @@ class Commands:
             "logs": logs.logs,
             "events": events.of_deployment,
             **moves.on_deployments,
+            **backups.on_deployments,
         }
         ordered = {
             **self._on_deployments,
             "resolve": resolve.ordered,
             "deploy": secrets.update,
+            **backups.signed,
             "previous_logs": previous.of_all,
             "hello": operators.hello,
             "summary": status.summary,

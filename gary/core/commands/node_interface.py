@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 from typing import Protocol
 
 from gary.core.advertising import Advertising, Settings
+from gary.core.backups.manager import BackupManager
 from gary.core.clock import Clock
 from gary.core.cluster import Cluster
 from gary.core.content.manager import ContentManager
@@ -69,6 +70,7 @@ class CommandedNode(Protocol):
     secrets: ExternalSecrets
     supply: ContentManager
     moves: MoveManager
+    backups: BackupManager
 
     @property
     def is_expelled(self) -> bool:

@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping
 from gary import formats
 from gary import spec as specs
 from gary.core.commands import content, networks, previous_logs, status_json
+from gary.core.commands.backup_json import backup_status
 from gary.core.commands.command import Command, Json
 from gary.core.commands.deployment_lookup import ADVERTISEMENT_WAIT_S, DeploymentLookup
 from gary.core.commands.move_json import move_row
@@ -80,6 +81,7 @@ class StatusCommands:
                     **status,
                     "images": content.images(state, view, names, reports),
                     "moves": [move_row(state, view, names, move) for move in state.data_moves.unanswered],
+                    **backup_status(state, self._node.clock.wall_s(), names),
                     "large_files": content.large_files(state, view, names, reports),
                     "networks": networks.overview(state, self._node.networks.shared(state)),
                     "without_network": networks.hosts_without(state.services.values(), networked, self._node.cluster),
@@ -171,6 +173,8 @@ class StatusCommands:
             sizes_of(deployment, here.node, sizes),
         )
         report["reasons"] |= here.supply.progress(deployment.id)
+        if restoring := here.backups.progress(deployment.id):
+            report["restoring"] = restoring
         report["failures"] = previous_logs.unresolved(here, deployment)
         is_held = deployment.id in here.deployments
         return {**report, **content.report(here.supply.content_of(deployment.id))} if is_held else report

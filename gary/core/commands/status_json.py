@@ -145,6 +145,7 @@ _REPORT: Json = {
     ],
     "restarts": {...: int},
     "reasons": {...: str},
+    "restoring": {...: str},
     "assessments": {...: str},
     "declined": {...: {...: int}},
     "address": str,
@@ -527,6 +528,7 @@ def _promise_row(state: State, promise: Promise, names: Naming, reports: Mapping
     container = _reported_container(promise.slot, promise.node, reports)
     node_report = reports.get(promise.node, {})
     reason = promise.reason or node_report.get("reasons", {}).get(promise.slot, "")
+    reason = node_report.get("restoring", {}).get(promise.slot) or reason
     restarts = node_report.get("restarts", {}).get(promise.slot, 0)
     keeps_exiting = exit_code_of(reason) == 0 and (restarts > 1 or promise.state is PromiseState.FAILING)
     reasons = (reason, jobs.hint(state, promise) if keeps_exiting else "", *_node_errors(state, promise, node_report))

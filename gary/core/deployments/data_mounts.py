@@ -78,16 +78,17 @@ def share_data(state: State, one: Slot, other: Slot) -> bool:
     return _uses_written(state, one, other) or _uses_written(state, other, one)
 
 
+def uses_mount(state: State, slot: Slot, mount: DataMount, *, writes: bool = False) -> bool:
+    """Whether ``slot`` mounts the named volume or path ``mount``, or a path inside or around it."""
+    if (service := state.service(slot)) is None or mount.kind is DataKind.ANONYMOUS:
+        return False
+    used = (own for own in service.mounts if _is_data(service, own) and not (writes and own.read_only))
+    names = (_place(state.name, own)[1] for own in used)
+    return any(is_within(name, mount.name) or is_within(mount.name, name) for name in names)
+
+
 def _uses_written(state: State, user: Slot, writer: Slot) -> bool:
-    service = state.service(user)
-    used = (
-        [] if service is None else [_place(state.name, mount) for mount in service.mounts if _is_data(service, mount)]
-    )
-    return any(
-        is_within(name, written.name) or is_within(written.name, name)
-        for written in data_mounts(state, (writer,))
-        for _, name in used
-    )
+    return any(uses_mount(state, user, written) for written in data_mounts(state, (writer,)))
 
 
 def _is_data(service: Service, mount: Mount) -> bool:

@@ -27,6 +27,7 @@ from gary.core.deployments.data_mounts import data_group, data_mounts, share_dat
 from gary.core.deployments.home_nodes import home_of
 from gary.core.deployments.move_records import DataMove, MoveResult, MoveStage
 from gary.core.deployments.placement import AvailableResources, after, per_node_max, refusal, requirement
+from gary.core.deployments.restores import unfinished
 from gary.core.deployments.state import Promise, PromiseState, State
 from gary.core.deployments.updates.replacements import wanted_fingerprint
 from gary.data.base import DataKind, DataMount
@@ -51,6 +52,8 @@ def services_of(state: State, slots: Iterable[Slot]) -> dict[Slot, Service]:
 
 def obstacle(state: State, view: ClusterView, move: DataMove) -> str:
     """Return why the document no longer allows ``move``, or an empty string if it does."""
+    if unfinished(state):
+        return "a restore of the application is not finished"
     if digest_of(state, move.slots) != move.digest or data_group(state, move.source, move.slots) != move.slots:
         return "the application was changed during the move"
     promised = {promise.slot for promise in state.promises_of(move.source)}

@@ -55,6 +55,7 @@ from gary.core.deployments.volunteer_search import Placement, Recruitment
 from gary.core.effects import Alarm, SetAlarm
 from gary.core.messages import Acceptance, Dismissed, Gone, Invitation, OrphanQuery, Released, Snapshot, Sync, Without
 from gary.core.write_queue import After
+from gary.formats import AUTOMATIC, BACKUPS
 from gary.identity import DeploymentId, NodeId, Slot, rendezvous, service_of
 from gary.runtime.base import Container
 
@@ -415,6 +416,8 @@ class Deployment:
         self._node.supply.look_soon(self.id)
         if self.state.sends:
             self._node.moves.look_soon(self.id)
+        if self.state.format >= BACKUPS:
+            self._node.backups.look_soon(self.id)
 
     def _set_alarm(self, at: float, now: float) -> None:
         at = max(at, now + 0.01)
@@ -647,7 +650,7 @@ class Deployment:
 
     def _raise_format(self, state: State, view: ClusterView, draft: Draft) -> None:
         """Switch the document to the new format once the cluster upgrade is finished and all members can read it."""
-        settled = self._node.upgrade.settled
+        settled = min(self._node.upgrade.settled, AUTOMATIC)
         if state.format >= settled or self.unable_to_read(settled):
             return
         if rendezvous(str(settled), live_members(state, view))[:1] == [self._node.node]:

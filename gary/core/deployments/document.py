@@ -22,6 +22,7 @@ network. The facts are decoded into a ``state.State``.
   moves/<node>/<slot>                    an operator moved the slot; only by <node>, which received the command
   sends/<node>/<slot>, receives/<node>/<source>/<slot>
                                          see ``move_records``; only by <node>
+  backups/<node>, restores/<node>        see ``backup_records``; only by <node>
   endings/<node>/<slot>                  the slot's container has exited permanently; only by <node>
   trials/<node>/<slot>                   the status of the slot's update; only by <node>
   rollbacks/<node>/<service>             the service was rolled back, and why; only by <node>, which decided it
@@ -43,6 +44,7 @@ import msgpack
 from crdt import Replica
 from gary import formats
 from gary import spec as specs
+from gary.core.deployments import backup_records
 from gary.core.deployments.address_keys import slot_at
 from gary.core.deployments.addresses import (
     MEMBER_SUBNETS,
@@ -55,8 +57,10 @@ from gary.core.deployments.addresses import (
     VirtualClaim,
     parse_range,
 )
+from gary.core.deployments.backup_records import BackupRecord, RestoreRecord
 from gary.core.deployments.document_entries import (
     ADDRESSES,
+    BACKUPS,
     BREAKS,
     CALLING,
     CARRIED,
@@ -74,6 +78,7 @@ from gary.core.deployments.document_entries import (
     RECEIVES,
     RELEASES,
     REMOVED,
+    RESTORES,
     ROLLBACKS,
     SENDS,
     SPECS,
@@ -249,6 +254,14 @@ class Draft:
 
     def move(self, move: Move) -> None:
         self._writes[MOVES, f"{self._node}/{move.slot}"] = _pack([move.turn, move.to])
+
+    def record_backup(self, record: BackupRecord) -> None:
+        assert record.node == self._node
+        self._writes[BACKUPS, record.node] = _pack(backup_records.encode_backup(record))
+
+    def record_restore(self, record: RestoreRecord) -> None:
+        assert record.node == self._node
+        self._writes[RESTORES, record.node] = _pack(backup_records.encode_restore(record))
 
     def send_data(self, move: DataMove) -> None:
         """Record the stage of a move of data from this node."""
@@ -450,6 +463,8 @@ class Document:
             moves=tuple(registers(MOVES, _move)),
             sends=tuple(registers(SENDS, lambda key, raw: decode_move(key.partition("/")[0], _unpack(raw)))),
             receives=tuple(registers(RECEIVES, lambda key, raw: decode_reply(key.partition("/")[0], _unpack(raw)))),
+            backups=tuple(registers(BACKUPS, lambda key, raw: backup_records.decode_backup(key, _unpack(raw)))),
+            restores=tuple(registers(RESTORES, lambda key, raw: backup_records.decode_restore(key, _unpack(raw)))),
             endings=tuple(registers(ENDINGS, _terminal_status)),
             trials=tuple(registers(TRIALS, _update_status)),
             rollbacks=tuple(registers(ROLLBACKS, _rollback)),

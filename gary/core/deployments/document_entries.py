@@ -26,6 +26,8 @@ and every reader passes them on, even if it does not know the kind:
   meta/endings/<node>/<slot>       the slot's container on <node> has exited permanently
   meta/trials/<node>/<slot>        the status of the slot's update on <node>
   meta/rollbacks/<node>/<service>  <node> decided to roll back the service
+  meta/backups/<node>              the result of the last backup that <node> coordinated
+  meta/restores/<node>             what <node> has done for the current restore
   meta/guests/<node>/<slot>        in a shared network: an application's container on <node>
   meta/ranges/<node>/<network>     the address range of a private network of the deployment
   meta/subnets/<node>/<network>    the subnets of that range that <node> uses
@@ -63,6 +65,7 @@ assert list(MAPS) == sorted(MAPS)
 IMMUTABLE = (REMOVED, SPECS, VERDICTS)
 STATED = tuple(name for name in MAPS if name not in (META, CARRIED))
 ADDRESSES = "addresses"
+BACKUPS = "backups"
 ENDINGS = "endings"
 FORMATS = "formats"
 GUESTS = "guests"
@@ -70,6 +73,7 @@ HOMES = "homes"
 MOVES = "moves"
 RANGES = "ranges"
 RECEIVES = "receives"
+RESTORES = "restores"
 ROLLBACKS = "rollbacks"
 SENDS = "sends"
 SUBNETS = "subnets"

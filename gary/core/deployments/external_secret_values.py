@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 
 from gary.identity import Generation
 from gary.spec import File, Payload, Service, Spec
-from gary.spec.external import external_files, with_external_files
+from gary.spec.external import external_files, with_external_backup_secret, with_external_files
 from gary.spec.revisions import revised
 
 _VERSION_CHARACTERS = 32
@@ -72,7 +72,7 @@ def rolled_back_files(before: Service, failed: Service) -> tuple[File, ...]:
 
 
 def _revised(spec: Spec, change: Callable[[File], File]) -> Spec:
-    return revised(spec, lambda service: with_external_files(service, change))
+    return with_external_backup_secret(revised(spec, lambda service: with_external_files(service, change)), change)
 
 
 def _with_value(file: File, value: Value, version: str) -> File:

@@ -115,6 +115,13 @@ class ContentProvider(Protocol):
         """Schedule a check of the images and files that the deployment needs, because they may have changed."""
 
 
+class BackupRunner(Protocol):
+    """Performs this node's steps of backups and restores."""
+
+    def look_soon(self, deployment: DeploymentId) -> None:
+        """Schedule a check of the deployment's backups and its restore, because the next step may be due."""
+
+
 class Mover(Protocol):
     """Performs this node's steps of data moves."""
 
@@ -167,6 +174,9 @@ class MemberNode(Protocol):
 
     @property
     def moves(self) -> Mover: ...
+
+    @property
+    def backups(self) -> BackupRunner: ...
 
     def next_number(self) -> int:
         """Return a number that is unique within this process, for use as a message or request id."""

@@ -24,6 +24,7 @@ from gary.core.deployments.addresses import (
     layout_of,
     networks_of,
 )
+from gary.core.deployments.backup_records import BackupRecord, RestoreRecord
 from gary.core.deployments.external_secret_values import origins
 from gary.core.deployments.move_records import DataMove, DataMoves, MoveReply
 from gary.identity import Claim, Generation, NodeId, Slot, index_of, service_of, slot_order
@@ -212,6 +213,8 @@ class State:
     moves: tuple[Move, ...] = ()
     sends: tuple[DataMove, ...] = ()
     receives: tuple[MoveReply, ...] = ()
+    backups: tuple[BackupRecord, ...] = ()
+    restores: tuple[RestoreRecord, ...] = ()
     endings: tuple[TerminalStatus, ...] = ()
     trials: tuple[UpdateStatus, ...] = ()
     rollbacks: tuple[Rollback, ...] = ()

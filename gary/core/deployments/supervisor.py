@@ -66,6 +66,7 @@ from gary.core.deployments.reconciler import (
 )
 from gary.core.deployments.renumbering import Renumbering
 from gary.core.deployments.restart_backoff import RestartState, failed, observe, settles_at_s
+from gary.core.deployments.restores import waiting_slots, while_restoring
 from gary.core.deployments.state import Promise, PromiseState, State
 from gary.core.deployments.traffic_targets import serves
 from gary.core.deployments.updates.choose_settings import restart_policy
@@ -92,6 +93,8 @@ class SlotSupervisor:
         renumbering: Renumbering,
     ) -> None:
         self.restart_states: dict[Slot, RestartState] = {}
+        self.stopped_for_now: Mapping[Slot, str] = {}
+        """The slots that a backup or restore keeps stopped, with the reasons. A restart of the agent ends that."""
         self._id = id
         self._node = here
         self._is_synced_with_all = is_synced_with_all
@@ -121,12 +124,21 @@ class SlotSupervisor:
         unseen = (p.slot for p in own if engine_down_since(self._node, state, p) is not None)
         return {*self.containers(), *self._operations.busy, *unseen}
 
+    def have_stopped(self, slots: Sequence[Slot]) -> bool:
+        """Whether no container of ``slots`` runs, or is being started or stopped."""
+        containers = self.containers()
+        present = (container for slot in slots for container in containers.get(slot, ()))
+        return not self.is_operating(slots) and all(c.state is not ContainerState.RUNNING for c in present)
+
+    def _reasons_to_pause(self, state: State) -> dict[Slot, str]:
+        return {**self.stopped_for_now, **waiting_slots(state, self._node.node), **paused_slots(state, self._node.node)}
+
     def paused(self, state: State) -> dict[Slot, str]:
         """Return this node's slots whose containers must be stopped for now, each with the reason.
 
         A container that has exited permanently is left alone, so that a finished job stays finished.
         """
-        reasons = paused_slots(state, self._node.node)
+        reasons = self._reasons_to_pause(state)
         own = state.promises_of(self._node.node) if reasons else ()
         return {p.slot: reasons[p.slot] for p in own if p.slot in reasons and state.terminal_status_of(p) is None}
 
@@ -304,7 +316,7 @@ class SlotSupervisor:
         This also records home nodes, permanent failures, finished jobs and the progress of updates.
         """
         for promise in state.promises_of(self._node.node):
-            stated = self._current_promise(state, view, promise, containers, now, wake_up)
+            stated = while_restoring(state, self._current_promise(state, view, promise, containers, now, wake_up))
             home = (
                 demoted_home(state, promise.node, promise.slot)
                 if promise.slot in self._operations.without_data
@@ -588,7 +600,7 @@ class SlotSupervisor:
         """Whether the container must wait for a dependency, its image, its files or its network before it starts."""
         promise = state.promise(self._node.node, slot)
         assert promise is not None
-        if slot in paused_slots(state, promise.node) or awaits_switch(state, promise.node, slot):
+        if slot in self._reasons_to_pause(state) or awaits_switch(state, promise.node, slot):
             return True
         if self._may_belong_elsewhere(state, slot) or self._missing(state, view, promise, service):
             return True

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from gary.core.data_requests import KeepCopies
 from gary.core.deployments.deployment import Deployment
 from gary.core.moves.node_interface import MovingNode
@@ -14,9 +16,13 @@ CLEANUP_RETRY_S = 30.0
 
 
 class MoveManager:
-    """This node's part in data moves. It does nothing for a deployment that has never had one."""
+    """This node's part in data moves. It does nothing for a deployment that has never had one.
 
-    def __init__(self, here: MovingNode) -> None:
+    ``other_copies`` returns the IDs of the staging areas that restores need.
+    """
+
+    def __init__(self, here: MovingNode, other_copies: Callable[[], frozenset[str]]) -> None:
+        self._other_copies = other_copies
         self.planner = Planner(here)
         self.sender = Sender(here)
         self._node = here
@@ -68,7 +74,7 @@ class MoveManager:
         here = self._node
         moves = (move for held in here.deployments.values() for move in held.state.data_moves.unanswered)
         needed = frozenset(move.id for move in moves if here.node in (move.source, move.target))
-        needed |= {receiver.id for receiver in self._receivers.values()}
+        needed |= {receiver.id for receiver in self._receivers.values()} | self._other_copies()
         if needed != self._kept:
             self._kept = needed
             here.questions.ask(KeepCopies(needed), lambda _: None, self._cleanup_failed)

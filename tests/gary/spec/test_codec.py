@@ -14,6 +14,7 @@ from hypothesis import strategies as st
 from gary.spec import (
     SIZE_BYTES_MAX,
     Alias,
+    BackupMethod,
     Condition,
     Constraint,
     Dependency,
@@ -140,6 +141,7 @@ EVERYTHING = replace(
     healthcheck_defaults=("timeout_s",),
     post_start=(Hook(("warm",), "root", True, "/srv", (("A", "1"),)),),
     pre_stop=(Hook(("drain",)),),
+    backup=BackupMethod(dump=("dump",), load=("load",)),
     pin=Pin(Origin.PRIVATE, (Variant("linux/amd64", "sha256:" + "a" * 64, 1024),), "sha256:" + "b" * 64),
     edition="0123456789ab",
     files=(File(FileKind.SECRET, "key", "/key", 1, 2, 0o400, Payload.of(b"\0\xff"), version="a"),),

@@ -32,6 +32,7 @@ CHECKS: tuple[Check, ...] = (
     capacity.drained,
     capacity.capacity,
     deployments.data,
+    deployments.backups,
     peers.names,
     peers.health,
     networks.network,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from gary.core.commands.doctor.facts import HostFacts
-from gary.core.commands.doctor.findings import Finding, Severity
+from gary.core.commands.doctor.findings import Finding, Severity, format_duration
 from gary.core.commands.node_names import listed
 from gary.shell_commands import shell_command
 
@@ -19,6 +19,27 @@ def data(facts: HostFacts) -> Iterable[Finding]:
             f"'{shell_command('gary release {} --to HOST', held.slot)}'; without --to the service starts EMPTY"
         )
         yield Finding("data", Severity.WARNING, what, "Gary does not start a service without its data", remedy)
+
+
+def backups(facts: HostFacts) -> Iterable[Finding]:
+    """Report the age of each application's last complete backup, and why there may be no newer one."""
+    for found in facts.backups:
+        name, now = found.application, shell_command("gary backup {}", found.application)
+        last = f"{name} has no complete backup"
+        if found.age_s is not None:
+            last = f"the last complete backup of {name} is {format_duration(found.age_s)} old"
+        if found.failure:
+            yield Finding("backups", Severity.PROBLEM, last, f"it failed: {found.failure}", f"fix that, and run: {now}")
+        elif found.is_overdue:
+            yield Finding("backups", Severity.PROBLEM, last, "a scheduled backup is overdue", f"run: {now}")
+        elif found.is_paused:
+            remedy = "deploy the application again, once its original no longer runs elsewhere"
+            yield Finding("backups", Severity.WARNING, last, "a restore has paused its schedule", remedy)
+        elif found.warning or found.age_s is None:
+            why = found.warning or "it could not be restored after the loss of a host"
+            yield Finding("backups", Severity.WARNING, last, why, f"run: {now}")
+        else:
+            yield Finding("backups", Severity.OK, last)
 
 
 def transfers(facts: HostFacts) -> Iterable[Finding]:

@@ -9,10 +9,12 @@ from math import isfinite
 from typing import Any
 
 from gary import formats
+from gary.core.backups import history
 from gary.core.certificate_requests import YEARS
 from gary.core.commands.command import Command
 from gary.core.commands.doctor.checks import examine
 from gary.core.commands.doctor.facts import (
+    BackupFacts,
     CapacityFacts,
     ClockFacts,
     DialFacts,
@@ -241,6 +243,7 @@ class _Examination:
             ranges=self._ranges,
             transfer_ports=tuple(sorted(self._transfer_ports.values())),
             failed_downloads=tuple(sorted(set(self._failed_downloads()))),
+            backups=tuple(sorted(self._backups(), key=lambda backups: backups.application)),
             held=tuple(sorted(self._slots_waiting_for_data(), key=lambda held: held.slot)),
             capacities=tuple(self._capacities()),
             drained=tuple(sorted(map(here.cluster.display_name, filter(here.cluster.is_drained, here.cluster.alive)))),
@@ -253,6 +256,20 @@ class _Examination:
                 used = profile.used() if node == self._node.node else profile.used_at_least()
                 is_accepting = profile.room.accepting and bool(profile.room.runtimes)
                 yield CapacityFacts(cluster.display_name(node), profile.total(), used, is_accepting)
+
+    def _backups(self) -> Iterator[BackupFacts]:
+        now_s = self._node.clock.wall_s()
+        for deployment in self._node.deployments.values():
+            if (backup := history.backup_of(deployment.state)) is None:
+                continue
+            if (record := history.last_record(deployment.state, backup)) is None:
+                yield BackupFacts(deployment.name, None, is_paused=backup.is_paused)
+                continue
+            age_s, is_overdue = (
+                history.age_s(record, now_s) if record.good else None,
+                history.is_overdue(backup, record, now_s),
+            )
+            yield BackupFacts(deployment.name, age_s, record.failure, record.warning, is_overdue, backup.is_paused)
 
     def _slots_waiting_for_data(self) -> Iterator[SlotWaitingForData]:
         for deployment in self._node.deployments.values():

@@ -49,6 +49,18 @@ class SlotWaitingForData:
 
 
 @dataclass(frozen=True, slots=True)
+class BackupFacts:
+    """The backups of one application. ``age_s`` is that of the last complete one, or None if there is none."""
+
+    application: str
+    age_s: float | None
+    failure: str = ""
+    warning: str = ""
+    is_overdue: bool = False
+    is_paused: bool = False
+
+
+@dataclass(frozen=True, slots=True)
 class NameFacts:
     """The name, ID and address of a live node, for finding duplicate names."""
 
@@ -220,6 +232,8 @@ class HostFacts:
     """The images and files that this host cannot download, each with the error."""
     transfer_ports: tuple[tuple[str, str], ...] = ()
     """The peers whose transfer port was probed, each with the error or an empty string."""
+    backups: tuple[BackupFacts, ...] = ()
+    """Covers only the deployments that this node is a member of."""
     held: tuple[SlotWaitingForData, ...] = ()
     """Covers only the deployments that this node is a member of."""
     drained: tuple[str, ...] = ()

@@ -1,0 +1,1 @@
+"""Runs restic for backups and restores."""

@@ -1,0 +1,287 @@
+"""Run restic on one repository, confined to the files that it is given. Supports restic 0.14 and later.
+
+restic sees none of the host's variables, home directories or SSH settings. Methods raise ``DataError`` or ``OSError``.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import re
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+from gary.data import paths
+from gary.data.errors import DataError
+from gary.data.sandbox import Bind, Sandbox, error_text, require
+from gary.spec.repositories import CERTIFICATE, SSH_HOSTS, SSH_KEY, Backend, Repository, ssh_destination
+
+OPEN_TIMEOUT_S: Final = 20.0
+"""restic retries an unreachable repository for up to 15 minutes. Listing gives up this long after its first error."""
+LOCK_WAIT_S: Final = 300.0
+LOCK_RETRY_S: Final = 10.0
+OUTPUT_BYTES_MAX: Final = 64 << 20
+_ERRORS_BYTES_MAX: Final = 1 << 20
+_INCOMPLETE, _NO_REPOSITORY, _LOCKED = 3, 10, 11
+"""Exit codes. Before restic 0.17, only the message tells the last two apart from other errors."""
+_NOT_FOUND: Final = re.compile("no such file or directory|does not exist")
+_FILES: Final = {SSH_KEY: "key", SSH_HOSTS: "known_hosts", CERTIFICATE: "ca.pem"}
+_SSH_OPTIONS: Final = (
+    *("BatchMode=yes", "IdentitiesOnly=yes", "StrictHostKeyChecking=yes", "UserKnownHostsFile=/scratch/known_hosts"),
+    *("GlobalKnownHostsFile=/dev/null", "UpdateHostKeys=no", "ConnectTimeout=20", "ServerAliveInterval=30"),
+)
+
+T = TypeVar("T")
+Feed = Callable[[asyncio.subprocess.Process], Awaitable[None]]
+"""Writes the standard input of a restic process, or reads its standard output."""
+
+
+class NoRepository(DataError):
+    """The backend has answered that there is no repository at the address."""
+
+
+class Locked(DataError):
+    """Another restic process has locked the repository."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Result:
+    status: int
+    output: bytes
+    errors: list[str]
+
+
+class Restic:
+    """``work`` is an empty private directory for restic's cache and keys. ``directory`` is the resolved path of a
+    directory repository. ``percents`` has the progress of the running processes.
+    """
+
+    def __init__(self, repository: Repository, work: Path, directory: Path | None) -> None:
+        self.percents: dict[object, float] = {}
+        self._repository = repository
+        self._work = work
+        self._directory = directory
+        self._programs = ("restic", "ssh") if repository.backend is Backend.SFTP else ("restic",)
+        require(self._programs)
+        for name, value in repository.variables:
+            if name in _FILES:
+                (work / _FILES[name]).touch(0o600)
+                (work / _FILES[name]).write_text(value.strip() + "\n")
+        (work / "passwd").write_text("root:x:0:0::/scratch:/bin/sh\n")  # ssh refuses to run for an unknown user.
+
+    async def snapshots(self, tag: str) -> list[tuple[str, tuple[str, ...]]]:
+        """Return the ID and the tags of each snapshot that has ``tag``."""
+        output = await self._run("snapshots", "--json", "--no-lock", "--tag", tag, gives_up=True)
+        try:
+            return [(str(entry["id"]), tuple(map(str, entry["tags"]))) for entry in json.loads(output) or ()]
+        except (ValueError, LookupError, TypeError) as error:
+            raise DataError("restic printed an invalid list of snapshots") from error
+
+    async def create(self) -> None:
+        if (directory := self._directory) is not None:
+            if paths.status(directory.parent) is None:
+                raise DataError(f"cannot create the repository: the directory {directory.parent} does not exist")
+            if not paths.is_vacant(directory):
+                raise DataError(f"cannot create the repository: {directory} is not an empty directory")
+            paths.make_directory(directory, 0o700)
+        await self._run("init", gives_up=True)
+
+    async def save(
+        self, source: Bind, host: str, tags: Sequence[str], *options: str, may_vanish: bool = False
+    ) -> tuple[str, int]:
+        """Save a directory or file, and return the snapshot's ID and size. It fails if any file cannot be read.
+
+        With ``may_vanish``, a file that is deleted meanwhile is no error.
+        """
+        arguments = ("backup", "--json", "--host", host, "--tag", ",".join(tags), *options, source.target)
+        result = await self._start(arguments, (source,))
+        failures = [error for error in result.errors if not error.startswith("Warning: at least one source file")]
+        if not (result.status == _INCOMPLETE and may_vanish and failures and all(map(_NOT_FOUND.search, failures))):
+            self._check(result)
+        return _summary(result.output)
+
+    async def save_stream(self, path: str, host: str, tags: Sequence[str], write: Feed) -> tuple[str, int]:
+        """Save what ``write`` sends as the file ``path``. If it raises, restic is killed before it makes a snapshot."""
+        options = ("--host", host, "--tag", ",".join(tags), "--stdin", "--stdin-filename", path.lstrip("/"))
+        return _summary(self._check(await self._start(("backup", "--json", *options), write=write)))
+
+    async def read(self, snapshot: str, path: str) -> bytes:
+        return await self._run("dump", "--no-lock", snapshot, path)
+
+    async def read_stream(self, snapshot: str, path: str, read: Feed) -> None:
+        self._check(await self._start(("dump", "--no-lock", snapshot, path), read=read))
+
+    async def restore(self, snapshot: str, target: Path, inside: str) -> None:
+        """Restore a snapshot. The entries of its directory ``inside`` are written to ``target``."""
+        sparse = ("--sparse",) if b"--sparse" in await self._run("restore", "--help") else ()
+        root = f"/scratch/restore-{snapshot}"
+        with paths.opened(target) as descriptor:
+            arguments = ("restore", "--json", "--no-lock", "--verify", *sparse, "--target", root, snapshot)
+            self._check(await self._start(arguments, (Bind(descriptor, root + inside, is_writable=True),)))
+
+    async def forget(self, snapshots: Sequence[str]) -> None:
+        await self._run("forget", "--quiet", "--prune", *snapshots)
+
+    async def despite_locks(self, attempt: Callable[[], Awaitable[T]], wait_s: float = LOCK_WAIT_S) -> T:
+        """Repeat ``attempt`` while the repository is locked, and remove the locks that restic considers stale."""
+        for tries in range(1 + int(wait_s / LOCK_RETRY_S)):
+            with suppress(Locked):
+                return await attempt()
+            await asyncio.sleep(LOCK_RETRY_S if tries else 0)
+            await self._run("unlock")
+        return await attempt()
+
+    async def _run(self, *arguments: str, gives_up: bool = False) -> bytes:
+        return self._check(await self._start(arguments, gives_up=gives_up))
+
+    def _check(self, result: _Result) -> bytes:
+        if not result.status:
+            return result.output
+        text = "\n".join(dict.fromkeys(result.errors[-3:]))
+        for _, value in self._repository.variables:
+            text = text.replace(value, "***")
+        text = error_text(text.encode()) or f"exit status {result.status}"
+        everything = "\n".join(result.errors)
+        if result.status == _LOCKED or "repository is already locked" in everything:
+            raise Locked(f"the repository is locked; a lock expires 30 minutes after its process has ended: {text}")
+        is_missing = "unable to open config file" in everything and _NOT_FOUND.search(everything)
+        if result.status == _NO_REPOSITORY or is_missing:
+            raise self._no_repository()
+        raise DataError(f"restic failed: {text}")
+
+    def _no_repository(self) -> NoRepository:
+        return NoRepository(f"there is no restic repository at {self._repository.address}")
+
+    async def _start(
+        self,
+        arguments: Sequence[str],
+        binds: Sequence[Bind] = (),
+        *,
+        write: Feed | None = None,
+        read: Feed | None = None,
+        gives_up: bool = False,
+    ) -> _Result:
+        pipe = asyncio.subprocess.PIPE
+        with ExitStack() as opened:
+            sandbox = self._sandbox(opened, binds)
+            process = await asyncio.create_subprocess_exec(
+                *sandbox.command("restic", *self._options(), *arguments),
+                stdin=asyncio.subprocess.DEVNULL if write is None else pipe,
+                stdout=pipe,
+                stderr=pipe,
+                limit=1 << 20,
+                **sandbox.options,
+            )
+        output = bytearray()
+        errors = asyncio.create_task(_errors_of(process, gives_up=gives_up))
+        reading = asyncio.ensure_future(self._collect(process, output) if read is None else read(process))
+        try:
+            if write is not None:
+                assert process.stdin is not None
+                with suppress(ConnectionError):  # restic has failed, and says why.
+                    await write(process)
+                process.stdin.close()
+            await reading
+            return _Result(await process.wait(), bytes(output), await errors)
+        finally:
+            self.percents.pop(process, None)
+            reading.cancel()
+            with suppress(ProcessLookupError):
+                process.kill()
+            await asyncio.gather(reading, errors, return_exceptions=True)
+            await process.communicate()
+
+    async def _collect(self, process: asyncio.subprocess.Process, output: bytearray) -> None:
+        """Read the standard output into ``output``, except the progress reports."""
+        assert process.stdout is not None
+        line = bytearray()
+        while chunk := await process.stdout.read(1 << 16):
+            for piece in chunk.splitlines(keepends=True):
+                line += piece
+                if not piece.endswith(b"\n"):
+                    continue
+                if (status := _message(line)).get("message_type") == "status":
+                    self.percents[process] = 100 * float(status.get("percent_done", 0))
+                else:
+                    output += line
+                line.clear()
+            if len(output) + len(line) > OUTPUT_BYTES_MAX:
+                raise DataError("restic printed too much")
+        output += line
+
+    def _sandbox(self, opened: ExitStack, binds: Sequence[Bind]) -> Sandbox:
+        own = [
+            Bind(opened.enter_context(paths.opened(self._work)), "/scratch", is_writable=True),
+            Bind(opened.enter_context(paths.opened(self._work / "passwd")), "/etc/passwd"),
+        ]
+        if self._directory is not None:
+            if paths.status(self._directory) is None:
+                raise self._no_repository()
+            own.append(Bind(opened.enter_context(paths.opened(self._directory)), "/repository", is_writable=True))
+        environment = {
+            **{name: value for name, value in self._repository.variables if name not in _FILES},
+            "RESTIC_REPOSITORY": self._repository.address if self._directory is None else "/repository",
+            **dict.fromkeys(("HOME", "TMPDIR"), "/scratch"),
+            "RESTIC_PROGRESS_FPS": "1",
+        }
+        # restic removes a lock of its own host if it cannot see the process, and in the sandbox it sees none.
+        hostname = f"gary-{os.urandom(4).hex()}"
+        return Sandbox(self._programs, (*own, *binds), self._directory is None, environment, hostname)
+
+    def _options(self) -> list[str]:
+        if self._repository.backend is Backend.SFTP:
+            user, host, port = ssh_destination(self._repository.address)
+            options = " ".join(f"-o {option}" for option in _SSH_OPTIONS)
+            return ["-o", f"sftp.command=ssh -F /dev/null -i /scratch/key {options} -l {user} -p {port} -s {host} sftp"]
+        return ["--cacert", "/scratch/ca.pem"] if CERTIFICATE in dict(self._repository.variables) else []
+
+
+async def _errors_of(process: asyncio.subprocess.Process, *, gives_up: bool) -> list[str]:
+    """Return the messages on standard error. With ``gives_up``, kill the process a while after the first one."""
+    assert process.stderr is not None
+    data, is_cut, timer = b"", False, None
+
+    def kill() -> None:
+        with suppress(ProcessLookupError):
+            process.kill()
+
+    while chunk := await process.stderr.read(1 << 16):
+        is_cut = is_cut or len(data) + len(chunk) > _ERRORS_BYTES_MAX
+        data = (data + chunk)[-_ERRORS_BYTES_MAX:]
+        if gives_up and timer is None:
+            timer = asyncio.get_running_loop().call_later(OPEN_TIMEOUT_S, kill)
+    if timer is not None:
+        timer.cancel()
+    messages = [text for line in data.splitlines() if (text := _error_text(line))]
+    return ["too many errors", *messages] if is_cut else messages
+
+
+def _error_text(line: bytes) -> str:
+    match _message(line):
+        case {"error": {"message": str(text)}} | {"message": str(text)}:
+            return text
+        case {"error": error, "item": str(item)}:  # Before restic 0.17, the error has only a number.
+            number = re.search(r"'Err': (\d+)", str(error))
+            return f"{item}: {os.strerror(int(number[1])).lower() if number else 'cannot be read'}"
+    return line.decode(errors="replace").strip()
+
+
+def _message(line: bytes | bytearray) -> Mapping[str, Any]:
+    """Parse a line of ``--json`` output. Any other line gives an empty result."""
+    try:
+        message = json.loads(line[line.index(b'{"message_type"') :])
+    except ValueError:
+        return {}
+    return message if isinstance(message, dict) else {}
+
+
+def _summary(output: bytes) -> tuple[str, int]:
+    for line in reversed(output.splitlines()):
+        match _message(line):
+            case {"message_type": "summary", "snapshot_id": str(id), "total_bytes_processed": int(size_bytes)} if id:
+                return id, size_bytes
+    raise DataError("restic did not report a snapshot")

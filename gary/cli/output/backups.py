@@ -1,0 +1,105 @@
+"""The output of ``gary backup``, ``gary backups`` and ``gary restore``, and their part of ``gary status``."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING
+
+from rich.console import RenderableType
+
+from gary.cli.output.cells import as_mapping, as_strings, cell, rows_of
+from gary.cli.output.sizes import format_size
+from gary.cli.output.tables import TextTable
+from gary.shell_commands import shell_command
+
+if TYPE_CHECKING:
+    from gary.cli.client import Answer
+
+_UNITS = (("days", 86_400, 2), ("h", 3600, 2), ("min", 60, 2), ("s", 1, 0))
+"""Each unit of an age, with its length in seconds and the smallest amount for which it is used."""
+
+
+def _time(value: object) -> str:
+    return time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(value)) if isinstance(value, int) else ""
+
+
+def _age(seconds: object) -> str:
+    if not isinstance(seconds, int):
+        return ""
+    return next((f"{seconds // size} {unit} ago" for unit, size, least in _UNITS if seconds >= least * size), "")
+
+
+def _part_lines(answer: Answer) -> list[str]:
+    lines = []
+    for part in rows_of(answer, "parts"):
+        kind, name = cell(part.get("kind")), cell(part.get("name"))
+        what = {"dump": "dump", "anonymous": f"anonymous volume at {name}"}.get(kind, f"{kind} {name}")
+        lines.append(f"  {', '.join(as_strings(part.get('slots')))}: {what}, {format_size(part.get('size_bytes'))}")
+    return lines
+
+
+def left_out_lines(answer: Answer) -> list[str]:
+    return [f"not in the backup: {line}" for line in as_strings(answer.get("left_out"))]
+
+
+def backup_lines(result: Answer) -> list[str]:
+    name, id = cell(result.get("name")), cell(result.get("id"))
+    size, removed = format_size(result.get("size_bytes")), result.get("removed_backups")
+    return [
+        f"{name}: backup {id} is complete, {size} in {result.get('repository')}",
+        *_part_lines(result),
+        *(f"  {row.get('slot')} was stopped for {row.get('seconds')} s" for row in rows_of(result, "stopped")),
+        *([f"removed {removed} old backup{'' if removed == 1 else 's'}"] if removed else []),
+    ]
+
+
+def backups_table(answer: Answer) -> RenderableType:
+    table = TextTable("ID", "STARTED", "AGE", "SIZE", "CLUSTER", spare=("SIZE", "AGE"))
+    for row in rows_of(answer, "backups"):
+        cluster = "this one" if row.get("is_from_this_cluster") else cell(row.get("cluster"))
+        started, size = _time(row.get("started_at")), format_size(row.get("size_bytes"))
+        table.add(cell(row.get("id")), started, _age(row.get("age_s")), size, cluster)
+    return table
+
+
+def plan_lines(plan: Answer) -> list[str]:
+    origin = "" if plan.get("is_from_this_cluster") else ", from another cluster"
+    when = f"{_time(plan.get('started_at'))} ({_age(plan.get('age_s'))})"
+    return [
+        f"{cell(plan.get('name'))}: backup {cell(plan.get('id'))} of {when}{origin}",
+        *_part_lines(plan),
+        *left_out_lines(plan),
+        *(f"{slot} gets another host, because its own is down" for slot in as_strings(plan.get("released"))),
+    ]
+
+
+def restored_lines(plan: Answer) -> list[str]:
+    name = cell(plan.get("name"))
+    if "set_aside" in plan:
+        lines = [f"{name}: restored from backup {cell(plan.get('id'))}"]
+    else:
+        lines = [f"{name}: the restore has begun; to follow it: {shell_command('gary status {} --watch', name)}"]
+    lines += [f"  previous data on {row.get('node_name')}: {row.get('name')}" for row in rows_of(plan, "set_aside")]
+    if plan.get("pauses_schedule"):
+        lines.append("Scheduled backups are paused until you deploy the application again.")
+    return lines
+
+
+def status_lines(status: Answer) -> list[str]:
+    """Return the lines about backups for ``gary status``, or none if the application has no backup settings."""
+    if not (backup := as_mapping(status.get("backup"))):
+        return []
+    last, restore = as_mapping(backup.get("last")), as_mapping(status.get("restore"))
+    good = f"{cell(last.get('id'))}, {_age(last.get('age_s'))}, {format_size(last.get('size_bytes'))}"
+    upcoming = "paused by a restore, until the next deploy" if backup.get("is_paused") else _time(backup.get("next_at"))
+    lines = [
+        f"repository: {cell(backup.get('repository'))}",
+        f"last complete: {good if last else 'none'}{' (OVERDUE)' if backup.get('is_overdue') else ''}",
+        f"next: {upcoming or 'not scheduled'}",
+        *([f"FAILED: {backup['failure']}"] if backup.get("failure") else []),
+        *([f"warning: {backup['warning']}"] if backup.get("warning") else []),
+    ]
+    if waiting := ", ".join(as_strings(restore.get("waiting"))):
+        lines.append(f"restoring backup {cell(restore.get('backup'))}: waiting for {waiting}")
+    kept = rows_of(restore, "set_aside")
+    return [*lines, *(f"data from before the restore, on {row.get('node_name')}: {row.get('name')}" for row in kept)]

@@ -1,0 +1,181 @@
+"""IO requests that read and write a restic repository. Each may take hours, or fail with a reason for users.
+
+Requests belong to a *job*, which ``EndJob`` ends. A job's programs also end with the agent.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from enum import Enum, auto
+
+from gary.core.data_requests import DataOwner
+from gary.core.io_requests import IoRequest
+from gary.data.base import DataMount, FoundData
+from gary.identity import DeploymentId
+from gary.spec.repositories import Repository
+from gary.transfer.base import Content
+
+
+@dataclass(frozen=True, slots=True)
+class Access:
+    """The job of a request, and the application for which it uses ``repository``."""
+
+    job: str
+    deployment: DeploymentId
+    application: str
+    repository: Repository
+
+
+@dataclass(frozen=True, slots=True)
+class Snapshot:
+    """A restic snapshot, with its full ID."""
+
+    id: str
+    tags: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Saved:
+    """A new snapshot. Before restic 0.15, ``snapshot`` is only the beginning of its ID."""
+
+    snapshot: str
+    size_bytes: int = 0
+
+
+class Reading(Enum):
+    """How data is read. All but ``FIRST`` read every file, because size and time do not reveal every change."""
+
+    FIRST = auto()
+    """Services write meanwhile. The snapshot only serves to shorten a later one, so files may vanish."""
+    LIVE = auto()
+    """Services write meanwhile. A file that vanishes is no error."""
+    STOPPED = auto()
+    """It is an error if a running container can write to the data, unless its service allows live copies."""
+    ROOT = auto()
+    """Only the directory itself is saved, with its owner and mode."""
+
+
+@dataclass(frozen=True, slots=True)
+class ListSnapshots(IoRequest[tuple[Snapshot, ...]]):
+    """Request to list Gary's snapshots. With ``may_create``, the repository is created if restic finds none."""
+
+    access: Access
+    may_create: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class SaveData(IoRequest[Saved]):
+    """Request to save a volume, directory or file. ``path`` is its path in the snapshot, and ends with ``/data``.
+
+    Unless services are stopped for it, it waits a while for a locked repository.
+    """
+
+    access: Access
+    tags: tuple[str, ...]
+    path: str
+    owner: DataOwner
+    data: FoundData
+    reading: Reading
+
+
+@dataclass(frozen=True, slots=True)
+class SaveDump(IoRequest[Saved]):
+    """Request to save the output of ``command`` in a container. It fails unless the command prints and succeeds."""
+
+    access: Access
+    tags: tuple[str, ...]
+    path: str
+    container: str
+    command: tuple[str, ...] = field(repr=False)
+
+
+@dataclass(frozen=True, slots=True)
+class SaveContent(IoRequest[Saved]):
+    """Request to save images and uploaded files. It fails unless the content store has all of them."""
+
+    access: Access
+    tags: tuple[str, ...]
+    contents: tuple[Content, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class SaveManifest(IoRequest[Saved]):
+    access: Access
+    tags: tuple[str, ...]
+    manifest: bytes = field(repr=False)
+
+
+@dataclass(frozen=True, slots=True)
+class ForgetSnapshots(IoRequest[None]):
+    """Request to remove the snapshots with these full IDs, and the data that only they use."""
+
+    access: Access
+    snapshots: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class ReadManifest(IoRequest[bytes]):
+    access: Access
+    snapshot: str
+
+
+@dataclass(frozen=True, slots=True)
+class RestoreContent(IoRequest[None]):
+    """Request to put ``contents`` into the content store, durably, from the snapshot of a ``SaveContent``."""
+
+    access: Access
+    snapshot: str
+    contents: tuple[Content, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class RestoreData(IoRequest[None]):
+    """Request to fill the staging area that a ``PrepareCopy`` with the job's ID has created, and to flush it to disk.
+
+    ``sources`` has the snapshot of each mount, and the path in it.
+    """
+
+    access: Access
+    sources: Mapping[DataMount, tuple[str, str]]
+
+
+@dataclass(frozen=True, slots=True)
+class LoadDump(IoRequest[None]):
+    """Request to feed ``path`` in a snapshot to ``command`` in a container, which must read all of it and succeed."""
+
+    access: Access
+    snapshot: str
+    path: str
+    container: str
+    command: tuple[str, ...] = field(repr=False)
+
+
+@dataclass(frozen=True, slots=True)
+class MeasureJob(IoRequest[int]):
+    """Request for the percentage that the job's running requests have done, or 0. It is quick and never fails."""
+
+    job: str
+
+
+@dataclass(frozen=True, slots=True)
+class EndJob(IoRequest[None]):
+    """Request to make the job's running requests fail, and to delete its temporary files. It never fails."""
+
+    job: str
+
+
+BackupRequest = (
+    ListSnapshots
+    | SaveData
+    | SaveDump
+    | SaveContent
+    | SaveManifest
+    | ForgetSnapshots
+    | ReadManifest
+    | RestoreContent
+    | RestoreData
+    | LoadDump
+    | MeasureJob
+    | EndJob
+)

@@ -1,0 +1,1 @@
+"""This node's part in backups and restores. ``docs/internals/backups.md`` describes both."""

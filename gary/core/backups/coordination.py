@@ -1,0 +1,250 @@
+"""Coordinate one backup: open the repository, have each node save its slots, and write the manifest last."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from typing import Any
+
+from gary.core.backup_requests import Access, ForgetSnapshots, ListSnapshots, SaveContent, SaveManifest, Snapshot
+from gary.core.backups import catalog
+from gary.core.backups.catalog import BackupName, Manifest, Role
+from gary.core.backups.history import last_record, repository_hash
+from gary.core.backups.job import JobFailed, Steps
+from gary.core.backups.node_interface import POLL_S, BackupNode, Json, access_of, new_job, request
+from gary.core.backups.planning import coordinators, left_out, obstacle, slots_by_node
+from gary.core.backups.slot_backup import SAVE_SLOTS
+from gary.core.content.artifacts import artifacts_of, contents_in, key_of
+from gary.core.content.io_requests import Fetch
+from gary.core.content.peer_requests import PeerRequests
+from gary.core.deployments.backup_records import REASON_LENGTH_MAX, BackupRecord
+from gary.core.deployments.deployment import Deployment
+from gary.identity import NodeId, Slot
+from gary.spec import Backup, BackupPart, Origin, Spec, SpecError
+from gary.spec.codec import part_from_json
+from gary.spec.readers import list_of
+from gary.spec.repositories import Backend
+from gary.transfer.base import Content, Source
+
+RUN_BACKUP = "run_backup"
+DURATION_S_MAX = 24 * 3600.0
+"""A dump or a backend that hangs must not prevent all later backups."""
+_ONE_DIRECTORY = "a directory repository must be on storage that all hosts with data share; otherwise use SFTP or S3"
+
+
+def saved_contents(spec: Spec) -> tuple[Content, ...]:
+    """Return the images and uploaded files that a new cluster could not get from a public registry."""
+    return tuple(dict.fromkeys(contents_in(item for item in artifacts_of(spec) if item.origin is not Origin.PUBLIC)))
+
+
+class BackupRun:
+    """One attempt to back up an application. ``save_here`` answers ``SAVE_SLOTS`` for this node.
+
+    While ``only_opens`` is true, the run ends once the repository is open.
+    """
+
+    def __init__(
+        self,
+        here: BackupNode,
+        deployment: Deployment,
+        backup: Backup,
+        save_here: Callable[[Json], Json],
+        *,
+        only_opens: bool,
+    ) -> None:
+        last = last_record(deployment.state, backup)
+        # Backups are ordered by this time, so it must grow even if this host's clock is behind.
+        started_s = max(int(here.clock.wall_s()), 0 if last is None else last.good_at_s + 1)
+        self.name = BackupName(here.random_hex(catalog.ID_SIZE_BYTES), deployment.name, deployment.id, started_s)
+        self.job = new_job(here)
+        self.only_opens = only_opens
+        self._node = here
+        self._deployment = deployment
+        self._backup = backup
+        self._save_here = save_here
+        self._state = deployment.state
+        self._is_opened = last is not None and last.is_opened
+        self._manifest: Manifest | None = None
+        self._size_bytes = 0
+        self._stopped: list[Json] = []
+        self._removed = 0
+        self._warning = ""
+
+    def start(self, ended: Callable[[], None]) -> None:
+        late = f"gave up after {DURATION_S_MAX / 3600:g} hours"
+        deadline = self._node.clock.after(DURATION_S_MAX, lambda now: self.job.abort(late))
+
+        def record() -> None:
+            self._node.clock.forget(deadline)
+            self._record()
+            ended()
+
+        self.job.start(self._run(), record)
+
+    def report(self) -> Json:
+        """Return the response to ``RUN_BACKUP``: the current ``step``, the ``failure``, or the ``result``."""
+        if self.job.is_running:
+            return {"id": self.name.id, "step": self.job.progress()}
+        if self._manifest is None:
+            return {"id": self.name.id, "failure": self.job.failure}
+        result = {
+            "name": self.name.application,
+            "id": self.name.id,
+            "started_at": self.name.started_s,
+            "repository": self._backup.repository,
+            "size_bytes": self._size_bytes,
+            "parts": list(map(describe_part, self._manifest.parts)),
+            "stopped": self._stopped,
+            "left_out": list(self._manifest.left_out),
+            "removed_backups": self._removed,
+            "warnings": list(filter(None, (self._warning,))),
+        }
+        return {"id": self.name.id, "result": result}
+
+    def _run(self) -> Steps[None]:
+        job, state = self.job, self._state
+        access = access_of(job, self._deployment, self._backup)
+        job.step = "opening the repository"
+        # Two hosts that create a repository at once corrupt it. All sides of a partition agree on the first node.
+        may_create = not self._is_opened and coordinators(state)[:1] == [self._node.node]
+        yield from job.ask(ListSnapshots(access, may_create))
+        self._is_opened = True
+        if self.only_opens:
+            return
+        self._state = state = self._deployment.state
+        if state.spec is None or state.spec.backup is None or obstacle(state):
+            raise JobFailed(obstacle(state) or "the application has no backup settings any more")
+        names, spec = self._node.cluster.display_name, replace(state.spec, restore=None)
+        shares = slots_by_node(state, self._deployment.view(), names)
+        content = yield from self._save_content(access, saved_contents(spec))
+        parts = yield from self._save_slots(access, shares)
+        hosts = tuple(sorted(names(node) for node in parts if parts[node]))
+        saved = tuple(part for node in sorted(parts) for part in parts[node])
+        snapshots = yield from self._finish(access, Manifest(spec, saved, content, hosts, left_out(state)))
+        yield from self._apply_retention(access, snapshots)
+
+    def _save_content(self, access: Access, contents: tuple[Content, ...]) -> Steps[str]:
+        if not contents:
+            return ""
+        self.job.step = "saving images and uploaded files"
+        for content in contents:
+            yield from self._fetch(content)
+        saved = yield from self.job.ask(SaveContent(access, self.name.tags(Role.PART), contents))
+        self._size_bytes += saved.size_bytes
+        return saved.snapshot
+
+    def _fetch(self, content: Content) -> Steps[None]:
+        """Get an image or file into this host's content store, from its engine or else from a member."""
+        peers = PeerRequests(self._node, self._deployment)
+
+        def fetch(node: NodeId) -> Steps[None]:
+            sources: list[Source] = []
+            if node != self._node.node:
+                source = yield lambda done, failed: peers.ask_for_ticket(
+                    node, key_of(content), lambda given, after: done(given), failed
+                )
+                sources.append(source)
+            yield from self.job.ask(Fetch(self._deployment.id, content, tuple(sources)))
+
+        reasons = []
+        for node in (self._node.node, *peers.to_ask()):
+            try:
+                return (yield from fetch(node))
+            except JobFailed as error:
+                reasons.append(str(error))
+        raise JobFailed(f"cannot get an image or uploaded file: {'; '.join(reasons)}")
+
+    def _save_slots(
+        self, access: Access, shares: Mapping[NodeId, Sequence[Slot]]
+    ) -> Steps[dict[NodeId, tuple[BackupPart, ...]]]:
+        """Ask the nodes until each has saved its slots. If one fails, tell the others to stop."""
+        here, names = self._node, self._node.cluster.display_name
+        common = {"deployment": self._deployment.id, "id": self.name.id, "started_s": self.name.started_s}
+        parts: dict[NodeId, tuple[BackupPart, ...]] = {}
+        steps: dict[NodeId, str] = {}
+        try:
+            while True:
+                for node in (node for node in shares if node not in parts):
+                    beginning = {"slots": list(shares[node]), "generation": str(self._state.effective)}
+                    arguments = {**common, **({} if node in steps else beginning)}
+                    response = yield from request(here, node, SAVE_SLOTS, arguments, self._save_here)
+                    steps[node] = str(response.get("step", ""))
+                    if "failure" in response:
+                        is_remote = access.repository.backend is Backend.DIRECTORY and node != here.node
+                        hint = f" ({_ONE_DIRECTORY})" if is_remote else ""
+                        raise JobFailed(f"{names(node)}: {response['failure']}{hint}")
+                    if "parts" in response:
+                        parts[node] = self._take(node, response)
+                if len(parts) == len(shares):
+                    return parts
+                self.job.step = "; ".join(f"{names(node)}: {steps[node]}" for node in steps if node not in parts)
+                yield from self.job.sleep(POLL_S)
+        except JobFailed:
+            for node in (node for node in steps if node not in parts and node in here.cluster.alive):
+                cancel = request(here, node, SAVE_SLOTS, {**common, "cancel": True}, self._save_here)
+                next(cancel)(lambda response: None, lambda reason: None)  # Otherwise the node times out.
+            raise
+
+    def _take(self, node: NodeId, response: Mapping[str, Any]) -> tuple[BackupPart, ...]:
+        match response:
+            case {"parts": parts, "stopped": [*slots], "stopped_s": float(stopped_s)}:
+                self._stopped += [{"slot": str(slot), "seconds": round(stopped_s, 1)} for slot in slots]
+                try:
+                    return list_of(part_from_json)(parts, "parts")
+                except SpecError as error:
+                    raise JobFailed(f"{self._node.cluster.display_name(node)}: invalid response: {error}") from error
+        raise JobFailed(f"{self._node.cluster.display_name(node)}: invalid response")
+
+    def _finish(self, access: Access, manifest: Manifest) -> Steps[tuple[Snapshot, ...]]:
+        """Write the manifest, if the repository has all its parts. Return the snapshots from before that."""
+        self.job.step = "writing the manifest"
+        if self._deployment.state.effective != self._state.effective:
+            raise JobFailed("the application was changed during the backup")
+        snapshots = yield from self.job.ask(ListSnapshots(access))
+        ids = {short: catalog.full_id(snapshots, self.name, short) for short in manifest.snapshots}
+        if not all(ids.values()):
+            hint = f" ({_ONE_DIRECTORY})" if access.repository.backend is Backend.DIRECTORY else ""
+            raise JobFailed(f"the repository lacks a snapshot that was just saved{hint}")
+        parts = tuple(replace(part, snapshot=ids[part.snapshot]) for part in manifest.parts)
+        manifest = replace(manifest, parts=parts, content=ids.get(manifest.content, ""))
+        self._size_bytes += sum(part.size_bytes for part in parts)
+        tags = self.name.manifest_tags(len(ids), self._size_bytes)
+        yield from self.job.ask(SaveManifest(access, tags, catalog.encode_manifest(self.name, manifest)))
+        self._manifest = manifest
+        return snapshots
+
+    def _apply_retention(self, access: Access, snapshots: Sequence[Snapshot]) -> Steps[None]:
+        if not (obsolete := catalog.obsolete_snapshots(snapshots, self.name, self._backup.keep)):
+            return
+        self.job.step = "removing old snapshots"
+        try:
+            yield from self.job.ask(ForgetSnapshots(access, obsolete))
+        except JobFailed as error:
+            self._warning = f"cannot remove old snapshots: {error}"
+        else:
+            self._removed = sum(backup.manifest in obsolete for backup in catalog.complete_backups(snapshots))
+
+    def _record(self) -> None:
+        """Write the result to the document, unless it is the same failure as last time, and log it."""
+        here, deployment, now_s = self._node, self._deployment, int(self._node.clock.wall_s())
+        if here.deployments.get(deployment.id) is not deployment or deployment.state.is_removed:
+            return
+        failure, last = self.job.failure[:REASON_LENGTH_MAX], last_record(deployment.state, self._backup)
+        record = last or BackupRecord(here.node, repository_hash(self._backup), now_s, now_s)
+        record = replace(record, is_opened=record.is_opened or self._is_opened, failure=failure)
+        if self._manifest is not None:
+            record = replace(record, good=self.name.id, good_at_s=self.name.started_s, size_bytes=self._size_bytes)
+            record = replace(record, warning=self._warning)
+            message = "; ".join(filter(None, (f"backup {self.name.id} is complete", self._warning)))
+            here.events.tell("backup", message, deployment=deployment.name)
+        elif failure:
+            here.counters["backups_failed"] += 1
+            here.events.tell("backup", f"cannot back up: {failure}", deployment=deployment.name)
+        if record != last:
+            draft = deployment.document.draft()
+            draft.record_backup(replace(record, node=here.node, at_s=max(now_s, record.at_s + (last is not None))))
+            deployment.write(draft, here.clock.now)
+
+
+def describe_part(part: BackupPart) -> Json:
+    return {"kind": part.kind.value, "name": part.name, "slots": list(part.slots), "size_bytes": part.size_bytes}

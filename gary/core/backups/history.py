@@ -1,0 +1,61 @@
+"""What the document says about an application's backups: the last result, and when the next one is due. No IO."""
+
+from __future__ import annotations
+
+import hashlib
+import math
+from dataclasses import replace
+
+from gary.core.deployments.backup_records import BackupRecord
+from gary.core.deployments.state import State
+from gary.spec import Backup
+from gary.spec.schedules import next_time_s
+
+CATCH_UP_S = 3600
+"""How late a scheduled backup may begin. After that it is skipped, or services would stop at any time of day."""
+OVERDUE_S = 6 * 3600
+"""How long after its scheduled time a backup must be complete."""
+
+
+def backup_of(state: State) -> Backup | None:
+    return None if state.spec is None else state.spec.backup
+
+
+def repository_hash(backup: Backup) -> str:
+    return hashlib.blake2b(backup.repository.encode(), digest_size=8).hexdigest()
+
+
+def last_record(state: State, backup: Backup) -> BackupRecord | None:
+    """Return the newest record about the repository of ``backup``, completed with what other records know."""
+    found = [record for record in state.backups if record.repository == repository_hash(backup)]
+    if not found:
+        return None
+    good = max(found, key=lambda record: (record.good_at_s, record.good))
+    return replace(
+        max(found, key=lambda record: (record.at_s, record.node)),
+        since_s=min(record.since_s for record in found),
+        is_opened=any(record.is_opened for record in found),
+        good=good.good,
+        good_at_s=good.good_at_s,
+        size_bytes=good.size_bytes,
+    )
+
+
+def due_at_s(backup: Backup, tried_at_s: float, now_s: float) -> float:
+    """Return when the next scheduled backup is due, or infinity. ``tried_at_s``: the end of the last attempt."""
+    if not backup.schedule or backup.is_paused:
+        return math.inf
+    # An attempt that is dated far in the future, by a host with a wrong clock, must not suspend the schedule.
+    tried_at_s = tried_at_s if tried_at_s <= now_s + CATCH_UP_S else 0
+    return next_time_s(backup.schedule, int(max(0, tried_at_s, now_s - CATCH_UP_S)) // 60 * 60)
+
+
+def age_s(record: BackupRecord, now_s: float) -> float:
+    """Return the age of the last complete backup. If there is none, count from the first attempt."""
+    return max(0.0, now_s - (record.good_at_s or record.since_s))
+
+
+def is_overdue(backup: Backup, record: BackupRecord, now_s: float) -> bool:
+    if not backup.schedule or backup.is_paused:
+        return False
+    return now_s > next_time_s(backup.schedule, record.good_at_s or record.since_s) + OVERDUE_S

@@ -1,0 +1,168 @@
+"""Decide what a backup contains, which node saves it, and which slots stop for it. No IO."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+
+from gary.core.backup_requests import Reading
+from gary.core.backups.job import JobFailed
+from gary.core.deployments.assignment import assignment_of, live_members
+from gary.core.deployments.cluster_view import ClusterView
+from gary.core.deployments.data_mounts import data_mounts, omitted_mounts, uses_mount
+from gary.core.deployments.home_nodes import home_of
+from gary.core.deployments.restores import unfinished
+from gary.core.deployments.state import State
+from gary.data.base import DataKind, DataMount, FoundData
+from gary.identity import NodeId, Slot, rendezvous, service_of
+from gary.spec import Backup, BackupMethod, BackupPart, Mode, PartKind, RuntimeName, sources
+from gary.spec.repositories import Repository, repository
+
+
+@dataclass(frozen=True, slots=True)
+class PlannedPart:
+    """A part without its snapshot, the data that it saves, and the slots that must stop while it is read."""
+
+    part: BackupPart
+    data: FoundData
+    reading: Reading
+    stopped: tuple[Slot, ...] = ()
+
+
+def repository_of(backup: Backup) -> Repository:
+    """Return the repository of an application's settings. Raises ``JobFailed`` if their secret is invalid."""
+    payload = backup.secret.payload
+    try:
+        return repository(backup.repository, b"" if payload is None else payload.data or b"")
+    except ValueError as error:
+        raise JobFailed(str(error)) from error
+
+
+def coordinators(state: State) -> list[NodeId]:
+    """Return the members, up or down, in the order in which they coordinate backups.
+
+    Nodes with data come first, so that a directory repository is on the same host as the data.
+    """
+    homes = {home_of(state, slot) for slot in state.home_by_slot if state.wants(slot)}
+    ranked = rendezvous(state.name, state.holders)
+    return sorted(ranked, key=lambda node: (node not in homes, not state.promises_of(node)))
+
+
+def coordinator(state: State, view: ClusterView) -> NodeId:
+    """Return the live member that coordinates backups."""
+    live = live_members(state, view)
+    return next((node for node in coordinators(state) if node in live), view.node)
+
+
+def obstacle(state: State) -> str:
+    """Return why the application's data cannot be backed up now, or an empty string."""
+    if pending := unfinished(state):
+        return f"the restore of {next(iter(pending))} is not finished"
+    if moves := state.data_moves.unanswered:
+        return f"{moves[0].slots[0]} is being moved"
+    is_understood = state.spec is not None and all(state.is_understood(f"{name}/1") for name in state.services)
+    return "" if is_understood else "the application was removed, or needs a newer version of Gary"
+
+
+def slots_by_node(state: State, view: ClusterView, names: Callable[[NodeId], str]) -> dict[NodeId, list[Slot]]:
+    """Return the slots that each node must save. Raises ``JobFailed`` if the data of a slot is out of reach.
+
+    Only the engine knows whether a slot has anonymous volumes, so only a stateful slot that never ran is left out.
+    """
+    found: dict[NodeId, list[Slot]] = {}
+    for slot in state.current_replicas:
+        assignment, home = assignment_of(state, view, slot), home_of(state, slot)
+        holder = assignment.holder
+        if home and (holder is None or holder.node != home):
+            why = "does not run it" if home in view.alive else "is down"
+            raise JobFailed(f"the data of {slot} is on {names(home)}, which {why}")
+        if holder is None and (assignment.lost or assignment.held):
+            raise JobFailed(f"{slot} was on {names(min(assignment.lost or assignment.places))}, which is down")
+        if holder is not None and (home or not state.has_data(slot)):
+            found.setdefault(holder.node, []).append(slot)
+    return dict(sorted(found.items()))
+
+
+def plan_parts(state: State, node: NodeId, slots: Sequence[Slot], data: Sequence[FoundData]) -> list[PlannedPart]:
+    """Return a part for each volume and path in ``data``, which ``slots`` write to on ``node``."""
+    local = [promise.slot for promise in state.promises_of(node)]
+    planned = []
+    for found in data:
+        mount = found.mount
+        if mount.slot not in slots:
+            continue
+        users = [mount.slot, *(slot for slot in local if slot != mount.slot and uses_mount(state, slot, mount))]
+        writers = [slot for slot in users if slot == mount.slot or uses_mount(state, slot, mount, writes=True)]
+        stopped = tuple(slot for slot in writers if not method_of(state, slot).live)
+        if all(method_of(state, slot).dump for slot in writers):
+            reading, stopped = Reading.LIVE if found.is_file else Reading.ROOT, ()
+        else:
+            reading = Reading.STOPPED if stopped else Reading.LIVE
+        part = BackupPart(
+            PartKind(mount.kind),
+            mount.name,
+            tuple(slot for slot in users if _is_replicated(state, slot)),
+            files=0 if reading is Reading.ROOT else found.files,
+            is_file=found.is_file,
+            owner_offset=found.owner_offset,
+        )
+        planned.append(PlannedPart(part, found, reading, stopped))
+    return planned
+
+
+def data_of(part: BackupPart) -> FoundData:
+    """Return the volume or path that a restore of ``part`` creates."""
+    mount = DataMount(DataKind(part.kind), part.name, part.slots[0])
+    volume = part.name if mount.kind is DataKind.VOLUME else ""
+    return FoundData(mount, volume, part.size_bytes, part.files, part.is_file, part.owner_offset)
+
+
+def replaceable_data(state: State, node: NodeId, parts: Sequence[BackupPart]) -> frozenset[DataMount]:
+    """Return the data that a restore of ``parts`` may set aside on ``node``, even if Gary has not created it.
+
+    Raises ``JobFailed`` for a part that its service does not write, so that the node's policy covers all parts. A
+    volume that is not external must be new or already in use here, because it could belong to another application.
+    """
+    replaceable = set()
+    for part in parts:
+        mount, service = data_of(part).mount, state.service(part.slots[0])
+        if service is None or not (mount.kind is DataKind.ANONYMOUS or mount in data_mounts(state, part.slots[:1])):
+            raise JobFailed(f"{part.slots[0]} does not write to {part} any more; deploy it with that mount")
+        is_external = any(written.is_external and written.external_name == mount.name for written in service.mounts)
+        if mount.kind is DataKind.PATH or is_external or mount.slot in state.data_at(node):
+            replaceable.add(mount)
+    return frozenset(replaceable)
+
+
+def method_of(state: State, slot: Slot) -> BackupMethod:
+    service = state.service(slot)
+    return BackupMethod() if service is None else service.backup
+
+
+def _is_replicated(state: State, slot: Slot) -> bool:
+    return state.wants(slot) and state.services[service_of(slot)].mode is Mode.REPLICATED
+
+
+def left_out(state: State) -> tuple[str, ...]:
+    """Return a sentence about each writable mount, leftover data and image that a backup does not contain."""
+    replicated = [name for name, service in state.services.items() if service.mode is Mode.REPLICATED]
+    omitted = omitted_mounts(state, (f"{name}/1" for name in replicated))
+    lines = [f"{mount.name} of {service_of(mount.slot)}: {mount.reason}" for mount in omitted]
+    for name, service in state.services.items():
+        if name not in replicated:
+            lines += [f"{source} of {name}: the service is global" for source in sources(service)]
+        if service.pin is None and service.runtime is RuntimeName.DOCKER:
+            lines.append(f"the image {service.image} of {name}: it is not pinned, so each host must find it by name")
+    lines += [
+        f"the data of {slot}: it is scaled down or removed" for slot in state.home_by_slot if not state.wants(slot)
+    ]
+    return tuple(lines)
+
+
+def stopping_services(state: State) -> list[str]:
+    """Return the services that a backup stops, apart from those that only have anonymous volumes."""
+    return [
+        name
+        for name, service in state.services.items()
+        if service.mode is Mode.REPLICATED and service.backup == BackupMethod() and data_mounts(state, (f"{name}/1",))
+    ]

@@ -1,0 +1,184 @@
+"""Restore the data of this node's slots. ``gary.core.deployments.restores`` decides what is missing."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+
+from gary.core.backup_requests import LoadDump, RestoreData
+from gary.core.backups.catalog import path_of
+from gary.core.backups.job import Job, JobFailed, Steps
+from gary.core.backups.node_interface import STOP_POLL_S, BackupNode, access_of, new_job
+from gary.core.backups.planning import data_of, method_of, replaceable_data
+from gary.core.data_requests import PrepareCopy, SwitchToCopy
+from gary.core.deployments import restores
+from gary.core.deployments.backup_records import REASON_LENGTH_MAX, RestoreRecord
+from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.reconciler import promised_container
+from gary.core.deployments.state import PromiseState
+from gary.core.moves.node_interface import owner_of
+from gary.core.write_queue import After
+from gary.identity import Slot
+from gary.runtime.base import ContainerState, Health
+from gary.spec import Backup, BackupPart, PartKind
+
+RETRY_S_MIN = 10.0
+RETRY_S_MAX = 600.0
+_INTERRUPTED = "the agent stopped during the load"
+
+
+class Restorer:
+    """This node's part in the restore with the ID ``restore``. It runs one ``job`` at a time.
+
+    A failure to restore files is retried. A failed load is not, because it has left part of the dump in the service.
+    """
+
+    def __init__(self, here: BackupNode, deployment: Deployment, restore: str) -> None:
+        self.restore = restore
+        self.job: Job | None = None
+        self._node = here
+        self._deployment = deployment
+        self._slots: tuple[Slot, ...] = ()
+        self._retry_at = 0.0
+        self._retry_s = RETRY_S_MIN
+
+    def progress(self) -> dict[Slot, str]:
+        return {} if self.job is None else dict.fromkeys(self._slots, self.job.progress())
+
+    def advance(self, backup: Backup) -> None:
+        """Record the slots that are done, and begin the next load or download."""
+        here, state = self._node, self._deployment.state
+        promised = {promise.slot for promise in state.promises_of(here.node)}
+        if self.job is not None and not promised.issuperset(self._slots):
+            self.job.abort("the replica no longer runs on this node")
+        self._record_done()
+        if self.job is not None:
+            return
+        record = self._record()
+        if record.loading:
+            self._write(replace(record, loading="", failed=(*record.failed, (record.loading, _INTERRUPTED))))
+        missing, clashing = restores.missing_files(state, here.node), restores.clashing_slots(state, here.node)
+        for slot, parts in restores.unfinished(state).items():
+            dump, is_new = restores.dump_in(parts), slot not in dict(self._record().failed)
+            if dump is not None and is_new and slot not in missing and (container := self._healthy_container(slot)):
+                self._start((slot,), partial(self._load, backup, dump, container))
+                return
+        due = {slot: parts for slot, parts in missing.items() if slot in promised - clashing}
+        if due and here.clock.now >= self._retry_at:
+            parts = {index: part for parts in due.values() for index, part in parts.items()}
+            self._start(tuple(due), partial(self._place, backup, parts))
+
+    def _start(self, slots: Sequence[Slot], steps: Callable[[Job], Steps[None]]) -> None:
+        here, id = self._node, self._deployment.id
+
+        def ended() -> None:
+            self.job = None
+            here.moves.look_soon(id)  # This removes the staging area of a failed attempt.
+            here.evaluate(id)
+
+        self.job, self._slots = new_job(here), tuple(slots)
+        here.moves.look_soon(id)
+        self.job.start(steps(self.job), ended)
+
+    def _healthy_container(self, slot: Slot) -> str:
+        deployment = self._deployment
+        promise = deployment.state.promise(self._node.node, slot)
+        if (
+            promise is None
+            or promise.state is PromiseState.WITHDRAWN
+            or slot in deployment.slot_supervisor.paused(deployment.state)
+        ):
+            return ""
+        container = promised_container(deployment.state, deployment.slot_supervisor.containers(), promise)
+        is_ready = container is not None and container.state is ContainerState.RUNNING
+        return container.id if container is not None and is_ready and container.health is Health.HEALTHY else ""
+
+    def _record_done(self) -> None:
+        """Record the slots without a dump that now have this node as their home, or have been healthy here."""
+        state, node = self._deployment.state, self._node.node
+        pending, missing = restores.unfinished(state), restores.missing_files(state, node)
+        done = [
+            promise.slot
+            for promise in state.promises_of(node)
+            if promise.slot in pending and promise.slot not in missing and not restores.dump_in(pending[promise.slot])
+            if promise.once_healthy or (state.has_data(promise.slot) and promise.slot in state.data_at(node))
+        ]
+        if done and not self._deployment.slot_supervisor.stopped_for_now:
+            self._write(replace(self._record(), done=(*self._record().done, *done)))
+
+    def _place(self, backup: Backup, parts: Mapping[int, BackupPart], job: Job) -> Steps[None]:
+        here, supervisor = self._node, self._deployment.slot_supervisor
+        try:
+            set_aside = yield from self._download_and_switch(job, backup, list(parts.values()))
+        except JobFailed as error:
+            self._retry_at, self._retry_s = here.clock.now + self._retry_s, min(RETRY_S_MAX, 2 * self._retry_s)
+            here.clock.after(self._retry_at - here.clock.now, lambda now: here.evaluate(self._deployment.id))
+            if self._is_current and not self._record().failure:  # Each new reason would be a write to the document.
+                self._write(replace(self._record(), failure=str(error)[:REASON_LENGTH_MAX]))
+            self._tell(f"cannot restore the data of {', '.join(self._slots)}: {error}")
+            return
+        # If the slots started before the record is on disk, a crash would replace what they wrote.
+        supervisor.stopped_for_now = dict.fromkeys(self._slots, restores.RESTORING)
+        try:
+            record = self._record()
+            placed, names = (*record.placed, *parts), (*record.set_aside, *set_aside)
+            yield from self._write_durably(replace(record, placed=placed, failure="", set_aside=names))
+        finally:
+            supervisor.stopped_for_now = {}
+        kept = f"; the previous data is kept as {', '.join(set_aside)}" if set_aside else ""
+        self._tell(f"restored the files of {', '.join(self._slots)}{kept}")
+
+    def _download_and_switch(self, job: Job, backup: Backup, parts: Sequence[BackupPart]) -> Steps[tuple[str, ...]]:
+        deployment, parts = self._deployment, [part for part in parts if part.kind is not PartKind.DUMP]
+        access, data = access_of(job, deployment, backup), tuple(map(data_of, parts))
+        job.step = restores.RESTORING
+        while not deployment.slot_supervisor.have_stopped(self._slots):
+            yield from job.sleep(STOP_POLL_S)
+        if not parts:
+            return ()
+        owner = owner_of(self._node, deployment, sorted({*self._slots, *(part.slots[0] for part in parts)}))
+        yield from job.ask(PrepareCopy(job.id, owner, data, replaceable_data(deployment.state, self._node.node, parts)))
+        job.step = "restoring its data from a backup"
+        yield from job.ask(RestoreData(access, {data_of(part).mount: (part.snapshot, path_of(part)) for part in parts}))
+        return (yield from job.ask(SwitchToCopy(job.id)))
+
+    def _load(self, backup: Backup, dump: BackupPart, container: str, job: Job) -> Steps[None]:
+        slot, job.step = dump.name, restores.LOADING
+        try:
+            yield from self._write_durably(replace(self._record(), loading=slot))
+            if not (command := method_of(self._deployment.state, slot).load):
+                raise JobFailed("the service has no load command")
+            access = access_of(job, self._deployment, backup)
+            yield from job.ask(LoadDump(access, dump.snapshot, path_of(dump), container, command))
+        except JobFailed as error:
+            if self._is_current:
+                record = self._record()
+                self._write(replace(record, loading="", failed=(*record.failed, (slot, str(error)))))
+            self._tell(f"cannot load the dump of {slot}: {error}")
+            return
+        self._write(replace(self._record(), loading="", done=(*self._record().done, slot)))
+        self._tell(f"loaded the dump of {slot}")
+
+    @property
+    def _is_current(self) -> bool:
+        restore = restores.restore_of(self._deployment.state)
+        is_held = self._node.deployments.get(self._deployment.id) is self._deployment
+        return is_held and restore is not None and restore.id == self.restore
+
+    def _record(self) -> RestoreRecord:
+        if not self._is_current:
+            raise JobFailed("the restore was replaced or removed")
+        return restores.record_of(self._deployment.state, self._node.node)
+
+    def _write(self, record: RestoreRecord, after: After | None = None) -> None:
+        draft = self._deployment.document.draft()
+        draft.record_restore(record)
+        self._deployment.write(draft, self._node.clock.now, after)
+        self._node.evaluate(self._deployment.id)
+
+    def _write_durably(self, record: RestoreRecord) -> Steps[None]:
+        yield lambda done, failed: self._write(record, done)
+
+    def _tell(self, message: str) -> None:
+        self._node.events.tell("restore", message, deployment=self._deployment.name)

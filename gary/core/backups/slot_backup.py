@@ -1,0 +1,170 @@
+"""Save the data of this node's slots for one backup, at the request of its coordinator.
+
+The stop of the slots exists only in memory, and has a deadline. So they start again whatever fails: restic, the
+coordinator, or this agent.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from gary.core.backup_requests import Access, Reading, SaveData, SaveDump
+from gary.core.backups.catalog import BackupName, Role, path_of
+from gary.core.backups.history import backup_of
+from gary.core.backups.job import JobFailed, Steps
+from gary.core.backups.node_interface import STOP_POLL_S, BackupNode, Json, access_of, new_job
+from gary.core.backups.planning import PlannedPart, method_of, obstacle, plan_parts
+from gary.core.data_requests import DataOwner, FindData
+from gary.core.deployments.data_mounts import data_mounts
+from gary.core.deployments.deployment import Deployment
+from gary.core.moves.node_interface import owner_of
+from gary.identity import Slot
+from gary.runtime.base import ContainerState
+from gary.spec import Backup, BackupPart, PartKind
+from gary.spec.codec import part_to_json
+
+SAVE_SLOTS = "backup_slots"
+ABANDONED_S = 30.0
+"""The work ends when the coordinator has not asked about it for this long."""
+STOPPED_FOR_BACKUP = "stopped for a backup"
+
+
+class SlotBackup:
+    """The share of the backup ``name`` that this node saves: the dumps, volumes and paths of ``slots``."""
+
+    def __init__(self, here: BackupNode, deployment: Deployment, name: BackupName, slots: Sequence[Slot]) -> None:
+        self.name = name
+        self.slots = tuple(slots)
+        self.job = new_job(here)
+        self._node = here
+        self._deployment = deployment
+        self._generation = deployment.state.effective
+        self._asked_at = here.clock.now
+        self._parts: list[BackupPart] = []
+        self._stopped: list[Slot] = []
+        self._stopped_s = 0.0
+        self.job.start(self._run(), lambda: None)
+        self._watch(here.clock.now)
+
+    def report(self) -> Json:
+        """Return the response to ``SAVE_SLOTS``: the current ``step``, the ``failure``, or the saved ``parts``."""
+        self._asked_at = self._node.clock.now
+        if self.job.is_running:
+            return {"step": self.job.progress()}
+        if self.job.failure:
+            return {"failure": self.job.failure}
+        return {"parts": list(map(part_to_json, self._parts)), "stopped": self._stopped, "stopped_s": self._stopped_s}
+
+    def check(self) -> None:
+        """Abort if the document no longer allows this work."""
+        if reason := self._obstacle():
+            self.job.abort(reason)
+
+    def _obstacle(self) -> str:
+        state = self._deployment.state
+        if state.effective != self._generation:
+            return "the application was changed during the backup"
+        promised = {promise.slot for promise in state.promises_of(self._node.node)}
+        lost = [slot for slot in self.slots if slot not in promised and _may_have_data(self._deployment, slot)]
+        return f"{lost[0]} no longer runs there" if lost else obstacle(state)
+
+    def _watch(self, now: float) -> None:
+        if now >= self._asked_at + ABANDONED_S:
+            self.job.abort("the node that coordinates the backup has stopped asking for it")
+        elif self.job.is_running:
+            self._node.clock.after(self._asked_at + ABANDONED_S - now, self._watch)
+
+    def _run(self) -> Steps[None]:
+        state, job = self._deployment.state, self.job
+        backup = backup_of(state)
+        if backup is None or self._obstacle():
+            raise JobFailed(self._obstacle() or "the application has no backup settings")
+        self._check_engines()
+        access = access_of(job, self._deployment, backup)
+        job.step = "finding the data"
+        planned = yield from self._plan()
+        for slot in self.slots:
+            if command := method_of(state, slot).dump:
+                yield from self._dump(access, slot, command)
+        final = [item for item in planned if item.stopped]
+        job.step = "reading the files while the services run"
+        yield from self._save(access, [item for item in planned if not item.stopped])
+        yield from job.ask_all([self._request(access, item, Role.FIRST_PASS, Reading.FIRST) for item in final])
+        if final:
+            yield from self._save_stopped(access, backup, final)
+
+    def _plan(self) -> Steps[list[PlannedPart]]:
+        here, deployment = self._node, self._deployment
+        if not any(_may_have_data(deployment, slot) for slot in self.slots):
+            return []
+        data = yield from self.job.ask(
+            FindData(self._owner(), data_mounts(deployment.state, self.slots), may_be_shared=True)
+        )
+        return plan_parts(deployment.state, here.node, self.slots, data)
+
+    def _dump(self, access: Access, slot: Slot, command: tuple[str, ...]) -> Steps[None]:
+        containers = self._deployment.slot_supervisor.containers().get(slot, ())
+        running = next((container for container in containers if container.state is ContainerState.RUNNING), None)
+        if running is None:
+            raise JobFailed(f"cannot dump {slot}: it is not running")
+        self.job.step = f"dumping {slot}"
+        part = BackupPart(PartKind.DUMP, slot, (slot,))
+        try:
+            saved = yield from self.job.ask(
+                SaveDump(access, self.name.tags(Role.PART), path_of(part), running.id, command)
+            )
+        except JobFailed as error:
+            raise JobFailed(f"cannot dump {slot}: {error}") from error
+        self._parts.append(replace(part, snapshot=saved.snapshot, size_bytes=saved.size_bytes))
+
+    def _request(self, access: Access, item: PlannedPart, role: Role, reading: Reading) -> SaveData:
+        return SaveData(access, self.name.tags(role), path_of(item.part), self._owner(), item.data, reading)
+
+    def _owner(self) -> DataOwner:
+        promises = self._deployment.state.promises_of(self._node.node)
+        return owner_of(self._node, self._deployment, (promise.slot for promise in promises))
+
+    def _save(self, access: Access, planned: Sequence[PlannedPart]) -> Steps[None]:
+        results = yield from self.job.ask_all(
+            [self._request(access, item, Role.PART, item.reading) for item in planned]
+        )
+        for item, saved in zip(planned, results, strict=True):
+            # restic counts the holes of sparse files, but a restore needs no space for them.
+            size_bytes = min(saved.size_bytes, item.data.size_bytes)
+            self._parts.append(replace(item.part, snapshot=saved.snapshot, size_bytes=size_bytes))
+
+    def _save_stopped(self, access: Access, backup: Backup, planned: Sequence[PlannedPart]) -> Steps[None]:
+        here, supervisor, job = self._node, self._deployment.slot_supervisor, self.job
+        self._stopped = slots = sorted({slot for item in planned for slot in item.stopped})
+        named, began = ", ".join(slots), here.clock.now
+        late = f"gave up after {named} had been stopped for {backup.max_downtime_s:g} s (max_downtime)"
+        deadline = here.clock.after(backup.max_downtime_s, lambda now: job.abort(late))
+        supervisor.stopped_for_now = dict.fromkeys(slots, STOPPED_FOR_BACKUP)
+        here.evaluate(self._deployment.id)
+        try:
+            job.step = f"stopping {named}"
+            while not supervisor.have_stopped(slots):
+                yield from job.sleep(STOP_POLL_S)
+            self._check_engines()
+            job.step = f"reading the files again while {named} {'are' if slots[1:] else 'is'} stopped"
+            yield from self._save(access, planned)
+        finally:
+            self._stopped_s = here.clock.now - began
+            supervisor.stopped_for_now = {}
+            here.clock.forget(deadline)
+            here.evaluate(self._deployment.id)
+
+    def _check_engines(self) -> None:
+        engines, state = self._node.engines, self._deployment.state
+        services = filter(None, map(state.service, self.slots))
+        if any(engines.away_since(engines.runtime_for(service)) is not None for service in services):
+            raise JobFailed("the container engine is down")
+
+
+def _may_have_data(deployment: Deployment, slot: Slot) -> bool:
+    """Whether the slot writes to a volume or path. Without a container, its anonymous volumes are unknown."""
+    state, containers = deployment.state, deployment.slot_supervisor.containers().get(slot, ())
+    service = state.service(slot)
+    is_unknown = not containers and service is not None and bool(service.image)
+    return is_unknown or bool(data_mounts(state, (slot,))) or any(item.anonymous_volumes for item in containers)

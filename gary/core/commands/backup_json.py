@@ -1,0 +1,87 @@
+"""Describes an application's backups and its restore, for ``gary status``, ``gary doctor`` and ``gary deploy``."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+
+from gary.core.backups.history import age_s, backup_of, due_at_s, is_overdue, last_record
+from gary.core.backups.planning import left_out, stopping_services
+from gary.core.commands.command import Json
+from gary.core.commands.node_names import listed
+from gary.core.deployments import restores
+from gary.core.deployments.state import State
+from gary.identity import Generation, NodeId
+from gary.spec import BackupMethod, Spec
+from gary.spec.repositories import Backend, backend_of
+
+
+def backup_status(state: State, now_s: float, names: Callable[[NodeId], str]) -> Json:
+    """Return the ``backup`` and ``restore`` fields of a status, each only if it applies."""
+    if (backup := backup_of(state)) is None:
+        return {}
+    record, next_s = last_record(state, backup), due_at_s(backup, now_s, now_s)
+    good = None
+    if record is not None and record.good:
+        age = round(age_s(record, now_s))
+        good = {"id": record.good, "started_at": record.good_at_s, "age_s": age, "size_bytes": record.size_bytes}
+    status = {
+        "repository": backup.repository,
+        "schedule": backup.schedule,
+        "is_paused": backup.is_paused,
+        "next_at": None if next_s == math.inf else int(next_s),
+        "last": good,
+        "is_overdue": record is not None and is_overdue(backup, record, now_s),
+        "failure": "" if record is None else record.failure,
+        "warning": "" if record is None else record.warning,
+    }
+    return {"backup": status, **_restore_status(state, names)}
+
+
+def _restore_status(state: State, names: Callable[[NodeId], str]) -> Json:
+    if (restore := restores.restore_of(state)) is None:
+        return {}
+    pending, records = restores.unfinished(state), restores.records(state)
+    failures = []
+    for record in records:
+        own = [promise.slot for promise in state.promises_of(record.node) if promise.slot in pending]
+        missing = restores.missing_files(state, record.node)
+        retried = [(slot, record.failure, True) for slot in own if record.failure and slot in missing]
+        failures += [
+            {"slot": slot, "node_name": names(record.node), "reason": reason, "is_retried": is_retried}
+            for slot, reason, is_retried in (*retried, *((slot, why, False) for slot, why in record.failed))
+            if slot in own
+        ]
+    set_aside = [{"node_name": names(record.node), "name": name} for record in records for name in record.set_aside]
+    clashing = sorted(slot for node in state.holders for slot in restores.clashing_slots(state, node))
+    progress = {"waiting": list(pending), "needs_host": clashing, "failures": failures, "set_aside": set_aside}
+    return {"restore": {"id": restore.id, "backup": restore.backup, **progress}}
+
+
+def deploy_notes(old: Spec | None, new: Spec) -> list[str]:
+    """Return what an operator must know about the backups of ``new``, unless ``old`` had the same notes."""
+    known = [] if old is None else _notes(old)
+    return [note for note in _notes(new) if note not in known]
+
+
+def _notes(spec: Spec) -> list[str]:
+    if spec.backup is None:
+        has_methods = any(service.backup != BackupMethod() for service in spec.services)
+        return ["no backups are made: x-gary.backup is missing at the top of the file"] if has_methods else []
+    state = State({Generation("", 0, "0"): spec})
+    stopped = f"{listed(names)}, and " if (names := stopping_services(state)) else ""
+    notes = [
+        f"keep a copy of the secret {spec.backup.secret.name} outside the cluster: without its password, the backups "
+        f"in {spec.backup.repository} cannot be restored",
+        f"each backup stops {stopped}any service with an anonymous volume, for at most "
+        f"{spec.backup.max_downtime_s:g} s; a service's x-gary.backup can avoid that",
+        *(f"backups leave out {line}" for line in left_out(state)),
+    ]
+    if dumping := [service.name for service in spec.services if service.backup.dump]:
+        notes.append(f"backups have a dump of {listed(dumping)} instead of the writable volumes and directories")
+    if backend_of(spec.backup.repository) is Backend.DIRECTORY:
+        notes.append(
+            f"the backups are in {spec.backup.repository} on the host that has the data, and are lost with its disk "
+            "unless other storage is mounted there; hosts with data must all share that storage"
+        )
+    return notes

@@ -1,0 +1,97 @@
+"""The document entries about backups and restores. Each node has at most one of each kind."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from gary.identity import NodeId, Slot, is_node_id
+
+REASON_LENGTH_MAX = 1000
+
+
+@dataclass(frozen=True, slots=True)
+class BackupRecord:
+    """What a node knew when the last backup that it coordinated ended. Times are Unix time.
+
+    - ``repository``: a hash of the repository's address. ``is_opened``: the repository has existed.
+    - ``since_s``, ``at_s``: the end of the first and of the last attempt with this repository.
+    - ``good``, ``good_at_s``, ``size_bytes``: the last complete backup, if any.
+    - ``failure``: why the last attempt failed. ``warning``: why it could not remove old backups.
+    """
+
+    node: NodeId
+    repository: str
+    since_s: int
+    at_s: int
+    is_opened: bool = False
+    good: str = ""
+    good_at_s: int = 0
+    size_bytes: int = 0
+    failure: str = ""
+    warning: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class RestoreRecord:
+    """A node's progress with the restore that has the ID ``restore``.
+
+    - ``placed``: the indexes of the parts whose files are in place on this node.
+    - ``done``: the slots that have begun to use their restored data, so that no node restores it again.
+    - ``loading``: the slot whose dump is being loaded. ``failed``: the slots whose load failed, with the reasons.
+    - ``failure``: why the last attempt to restore files failed. ``set_aside``: the new names of the replaced data.
+    """
+
+    node: NodeId
+    restore: str
+    placed: tuple[int, ...] = ()
+    done: tuple[Slot, ...] = ()
+    loading: Slot = ""
+    failed: tuple[tuple[Slot, str], ...] = ()
+    failure: str = ""
+    set_aside: tuple[str, ...] = ()
+
+
+def encode_backup(record: BackupRecord) -> list[object]:
+    good = [record.good, record.good_at_s, record.size_bytes]
+    reasons = [record.failure[:REASON_LENGTH_MAX], record.warning[:REASON_LENGTH_MAX]]
+    return [record.repository, record.since_s, record.at_s, record.is_opened, *good, *reasons]
+
+
+def decode_backup(node: str, fields: object) -> BackupRecord:
+    """Decode the result of ``encode_backup``. Raises ``ValueError`` if it is malformed."""
+    match fields:
+        case [
+            str(repository),
+            int(since_s),
+            int(at_s),
+            bool(is_opened),
+            str(good),
+            int(good_at_s),
+            int(size_bytes),
+            str(failure),
+            str(warning),
+            *_,
+        ] if is_node_id(node) and all(0 <= time_s < 2**36 for time_s in (since_s, at_s, good_at_s)):
+            return BackupRecord(
+                node, repository, since_s, at_s, is_opened, good, good_at_s, size_bytes, failure, warning
+            )
+    raise ValueError("invalid record of a backup")
+
+
+def encode_restore(record: RestoreRecord) -> list[object]:
+    failed = {slot: reason[:REASON_LENGTH_MAX] for slot, reason in record.failed}
+    failure = record.failure[:REASON_LENGTH_MAX]
+    return [record.restore, record.placed, record.done, record.loading, failed, failure, record.set_aside]
+
+
+def decode_restore(node: str, fields: object) -> RestoreRecord:
+    """Decode the result of ``encode_restore``. Raises ``ValueError`` if it is malformed."""
+    match fields:
+        case [str(restore), [*placed], [*done], str(loading), dict(failed), str(failure), [*set_aside], *_] if (
+            is_node_id(node)
+        ):
+            indexes = tuple(index for index in placed if isinstance(index, int))
+            reasons = tuple((str(slot), str(reason)) for slot, reason in failed.items())
+            slots, names = tuple(map(str, done)), tuple(map(str, set_aside))
+            return RestoreRecord(node, restore, indexes, slots, loading, reasons, failure, names)
+    raise ValueError("invalid record of a restore")

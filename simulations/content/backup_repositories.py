@@ -1,0 +1,195 @@
+"""Simulate restic repositories, and the requests that use them (``gary.core.backup_requests``)."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from gary.core.backup_requests import (
+    Access,
+    EndJob,
+    ForgetSnapshots,
+    ListSnapshots,
+    LoadDump,
+    MeasureJob,
+    Reading,
+    ReadManifest,
+    RestoreContent,
+    RestoreData,
+    SaveContent,
+    Saved,
+    SaveData,
+    SaveDump,
+    SaveManifest,
+    Snapshot,
+)
+from gary.runtime.base import Container, ContainerState
+from gary.spec.host_data import EMPTY, TREE
+from gary.spec.repositories import PASSWORD, Backend
+from simulations.clock import Clock
+from simulations.content.data_copies import SIZE_BYTES, STEP_S, Steps, users_of
+from simulations.content.host_data import TORN, Contents, Run, key_of
+from simulations.content.images import ContentFailed, Registry
+from simulations.host import Host
+
+OPEN_S: Final = 0.5
+TRANSFER_S: Final = 2.0
+
+
+@dataclass(frozen=True, slots=True)
+class StoredSnapshot:
+    tags: tuple[str, ...]
+    contents: Contents = ()
+    manifest: bytes = b""
+
+
+@dataclass(eq=False)
+class SimulatedRepository:
+    """While ``hangs`` is set, no request ends. While ``error`` is set, every request fails with it."""
+
+    password: str
+    snapshots: dict[str, StoredSnapshot] = field(default_factory=dict)
+    hangs: bool = False
+    error: str = ""
+    saved: int = 0
+
+
+class BackupRepositories:
+    """The handlers of all hosts. ``repositories`` is keyed by address, with the host's name before a directory's.
+
+    ``creators`` lists the hosts that have created one. ``loads`` has each dump that was loaded, with its host.
+    """
+
+    def __init__(self, clock: Clock, registry: Registry) -> None:
+        self.repositories: dict[str, SimulatedRepository] = {}
+        self.creators: list[str] = []
+        self.loads: list[tuple[str, Contents]] = []
+        self._clock = clock
+        self._registry = registry
+        self._jobs: set[str] = set()
+        self.handlers: dict[type, Callable[[Host, Any], Steps[object]]] = {
+            ListSnapshots: self._list,
+            SaveData: self._save_data,
+            SaveDump: self._save_dump,
+            SaveContent: self._save_content,
+            SaveManifest: self._save_manifest,
+            ForgetSnapshots: self._forget,
+            ReadManifest: self._read_manifest,
+            RestoreContent: self._restore_content,
+            RestoreData: self._restore_data,
+            LoadDump: self._load_dump,
+            MeasureJob: self._measure,
+            EndJob: self._end,
+        }
+
+    def _use(self, host: Host, access: Access, duration_s: float) -> Steps[SimulatedRepository]:
+        self._jobs.add(access.job)
+        end_s = self._clock.now + duration_s
+        while True:
+            yield STEP_S
+            found = self.repositories.get(_key(host, access))
+            if access.job not in self._jobs:
+                raise ContentFailed("the job has ended")
+            if found is None:
+                raise ContentFailed(f"there is no restic repository at {access.repository.address}")
+            if found.error or found.password != dict(access.repository.variables)[PASSWORD]:
+                raise ContentFailed(found.error or "wrong password")
+            if self._clock.now >= end_s and not found.hangs:
+                return found
+
+    def _list(self, host: Host, request: ListSnapshots) -> Steps[tuple[Snapshot, ...]]:
+        access = request.access
+        if request.may_create and _key(host, access) not in self.repositories:
+            self.repositories[_key(host, access)] = SimulatedRepository(dict(access.repository.variables)[PASSWORD])
+            self.creators.append(host.name)
+        found = yield from self._use(host, access, OPEN_S)
+        return tuple(Snapshot(id, snapshot.tags) for id, snapshot in found.snapshots.items())
+
+    def _save_data(self, host: Host, request: SaveData) -> Steps[Saved]:
+        key = key_of(request.owner.deployment, request.data.mount)
+        before, was_in_use = host.data.contents.get(key), bool(users_of(host, (key,), self._clock.now))
+        found = yield from self._use(host, request.access, TRANSFER_S)
+        if before is None:
+            raise ContentFailed(f"{key} is missing on this host")
+        contents = (*before, TORN) if was_in_use or host.data.contents.get(key) != before else before
+        return _add(found, StoredSnapshot(request.tags, () if request.reading is Reading.ROOT else contents))
+
+    def _save_dump(self, host: Host, request: SaveDump) -> Steps[Saved]:
+        found = yield from self._use(host, request.access, TRANSFER_S)
+        container = self._running(host, request.container, request.command)
+        return _add(found, StoredSnapshot(request.tags, (Run(host.name, container.labels.slot, self._clock.now),)))
+
+    def _running(self, host: Host, id: str, command: tuple[str, ...]) -> Container:
+        """Return the container in which a command runs. The command ``false`` fails."""
+        for container in host.engine.present(self._clock.now):
+            if container.id == id and container.state is ContainerState.RUNNING and command != ("false",):
+                return container
+        raise ContentFailed("the command exited with code 1")
+
+    def _save_content(self, host: Host, request: SaveContent) -> Steps[Saved]:
+        found = yield from self._use(host, request.access, TRANSFER_S)
+        blobs = map(self._registry.identify, request.contents)
+        if not all(host.content_store.is_stored(request.access.deployment, blob) for blob in blobs):
+            raise ContentFailed("an image or uploaded file was removed from this host")
+        return _add(found, StoredSnapshot(request.tags))
+
+    def _save_manifest(self, host: Host, request: SaveManifest) -> Steps[Saved]:
+        found = yield from self._use(host, request.access, OPEN_S)
+        return _add(found, StoredSnapshot(request.tags, manifest=request.manifest))
+
+    def _forget(self, host: Host, request: ForgetSnapshots) -> Steps[None]:
+        found = yield from self._use(host, request.access, OPEN_S)
+        found.snapshots = {id: snapshot for id, snapshot in found.snapshots.items() if id not in request.snapshots}
+
+    def _read_manifest(self, host: Host, request: ReadManifest) -> Steps[bytes]:
+        found = yield from self._use(host, request.access, OPEN_S)
+        return _get(found, request.snapshot).manifest
+
+    def _restore_content(self, host: Host, request: RestoreContent) -> Steps[None]:
+        _get((yield from self._use(host, request.access, TRANSFER_S)), request.snapshot)
+        for blob in map(self._registry.identify, request.contents):
+            host.content_store.stored[request.access.deployment, blob.digest] = blob.size_bytes
+
+    def _restore_data(self, host: Host, request: RestoreData) -> Steps[None]:
+        found = yield from self._use(host, request.access, TRANSFER_S)
+        if (staged := host.data.staged.get(request.access.job)) is None:
+            raise ContentFailed("this host has no staging area for the copy")
+        for mount, (snapshot, _) in request.sources.items():
+            key = key_of(request.access.deployment, mount)
+            staged.contents[key] = _get(found, snapshot).contents
+            if key.startswith("/"):
+                staged.imprints[key] = TREE + snapshot if staged.contents[key] else EMPTY
+
+    def _load_dump(self, host: Host, request: LoadDump) -> Steps[None]:
+        found = yield from self._use(host, request.access, OPEN_S)
+        self.loads.append((host.name, _get(found, request.snapshot).contents))
+        yield from self._use(host, request.access, TRANSFER_S)
+        self._running(host, request.container, request.command)
+
+    def _measure(self, host: Host, request: MeasureJob) -> Steps[int]:
+        yield 0.0
+        return 0
+
+    def _end(self, host: Host, request: EndJob) -> Steps[None]:
+        self._jobs.discard(request.job)
+        yield 0.0
+
+
+def _key(host: Host, access: Access) -> str:
+    address = access.repository.address
+    return f"{host.name}:{address}" if access.repository.backend is Backend.DIRECTORY else address
+
+
+def _add(repository: SimulatedRepository, snapshot: StoredSnapshot) -> Saved:
+    repository.saved += 1
+    id = hashlib.sha256(str(repository.saved).encode()).hexdigest()
+    repository.snapshots[id] = snapshot
+    return Saved(id[:8], SIZE_BYTES)
+
+
+def _get(repository: SimulatedRepository, id: str) -> StoredSnapshot:
+    if id not in repository.snapshots:
+        raise ContentFailed(f"no snapshot has the ID {id[:8]}")
+    return repository.snapshots[id]

@@ -1,0 +1,252 @@
+"""Tests of backups to a local S3 server and to a directory, and of restores onto new hosts and over existing data."""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import json
+import os
+import shutil
+import signal
+import tarfile
+import tempfile
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.engines.engines import image_archive
+from tests.engines.hosts import Cluster, Host, power_off
+from tests.engines.namespaces import address
+from tests.engines.requirement import backup_tools, postgresql
+
+pytestmark = pytest.mark.engine
+
+IMAGE = "bank:1"
+PASSWORD = "correct-horse-battery"
+SECRET = f"RESTIC_PASSWORD={PASSWORD}\nAWS_ACCESS_KEY_ID=tester\nAWS_SECRET_ACCESS_KEY=not-so-secret\n"
+READY_WITHIN_S = 60.0
+
+POSTGRES = """
+[ -d /data/db ] || { initdb -A trust -N /data/db && echo 'host all all all trust' >> /data/db/pg_hba.conf; } || exit
+exec postgres -D /data/db -k /tmp -c listen_addresses='*' -c max_wal_size=32MB -c shared_buffers=16MB
+"""
+PSQL = ("psql", "-h", "127.0.0.1", "-U", "nobody", "-v", "ON_ERROR_STOP=1", "-qAt", "postgres")
+PGBENCH = """
+trap exit TERM
+psql -h db -U nobody -c 'table pgbench_branches' postgres || pgbench -h db -U nobody -i postgres || exit
+while true; do pgbench -h db -U nobody -n -c 2 -R 100 -T 1000 postgres & wait; sleep 0.2; done
+"""
+BALANCES = """select (select sum(abalance) from pgbench_accounts), (select sum(tbalance) from pgbench_tellers),
+(select sum(bbalance) from pgbench_branches), sum(delta), count(*) from pgbench_history"""
+# One connection stays open and never checkpoints, so the transactions are only in the WAL when it is killed.
+SQLITE = """
+trap exit TERM
+{ echo "pragma journal_mode=wal; pragma wal_autocheckpoint=0; pragma busy_timeout=5000; begin;
+  create table if not exists account(id integer primary key, balance);
+  insert or ignore into account values (1, 0), (2, 0); commit;"
+  while true; do
+    echo "begin; update account set balance = balance + 1 where id = 1;
+      update account set balance = balance - 1 where id = 2; commit;"
+    sleep 0.05
+  done; } | sqlite3 /data/bank.db & wait
+"""
+ACCOUNTS = "select sum(balance), max(balance) from account"
+
+
+def check(*command: str) -> dict[str, Any]:
+    return {"test": ["CMD", *command], "interval": "1s", "start_period": "60s"}
+
+
+def service(line: str, **keys: Any) -> dict[str, Any]:
+    return {"image": IMAGE, "pull_policy": "never", "command": ["sh", "-c", line.replace("$", "$$")], **keys}
+
+
+def data_directory_of_nobody() -> bytes:
+    """Return a layer with ``/data``. A new volume gets its owner, and a restored one must keep it."""
+    buffer, entry = io.BytesIO(), tarfile.TarInfo("data")
+    entry.type, entry.mode, entry.uid = tarfile.DIRTYPE, 0o700, 65534
+    with tarfile.open(fileobj=buffer, mode="w") as archive:
+        archive.addfile(entry)
+    return buffer.getvalue()
+
+
+def run_in(everyone: list[Host], slot: str, *command: str) -> str:
+    ((host, id),) = [(host, found.id) for host in everyone for found in host.running() if found.slot == slot]
+    return host.docker("exec", id, *command).strip()
+
+
+def numbers(everyone: list[Host], slot: str, *command: str) -> list[int]:
+    return [int(number or 0) for number in run_in(everyone, slot, *command).split("|")]
+
+
+def sql(everyone: list[Host], slot: str, query: str) -> list[int]:
+    return numbers(everyone, slot, "sqlite3", "-cmd", ".timeout 5000", "/data/bank.db", query)
+
+
+@pytest.fixture
+def project() -> Iterator[Path]:
+    """A directory for a Compose file and what it refers to, which every host can read."""
+    with tempfile.TemporaryDirectory(dir="/var/tmp") as directory:
+        (Path(directory) / "backup.env").write_text(SECRET)
+        yield Path(directory)
+
+
+@contextlib.contextmanager
+def s3_server(hosts: Cluster, project: Path) -> Iterator[tuple[str, Host]]:
+    """Serve S3 on the last host. Yield a repository address and that host."""
+    host, root = hosts.hosts[-1], project / "s3"
+    (root / "bucket").mkdir(parents=True)
+    endpoint = f"{address(host.number)}:9000"
+    command = [str(backup_tools() / "rclone"), "serve", "s3", "--config", "/dev/null", "--addr", endpoint]
+    with (project / "s3.log").open("wb") as log:
+        server = host.machine.spawn([*command, "--auth-key", "tester,not-so-secret", str(root)], log, {})
+    try:
+        yield f"s3:http://{endpoint}/bucket/shop", host
+    finally:
+        server.send(signal.SIGKILL)
+        server.wait(10.0)
+
+
+@contextlib.contextmanager
+def with_restic(everyone: list[Host], version: str) -> Iterator[None]:
+    with contextlib.ExitStack() as mounts:
+        for host in everyone if version == "current" else ():
+            mounts.enter_context(host.having(backup_tools() / "restic", Path(str(shutil.which("restic")))))
+        yield
+
+
+def new_cluster(hosts: Cluster, everyone: list[Host]) -> None:
+    first, *others = everyone
+    for host in everyone:
+        host.agent.start()
+    for host in others:
+        host.agent.gary("join", first.agent.invite())
+    hosts.eventually(lambda: all(hosts.sees(host, everyone) for host in everyone), READY_WITHIN_S, "a new cluster")
+
+
+def deploy(host: Host, project: Path, repository: str, services: dict[str, Any], **settings: Any) -> Any:
+    file = {
+        "name": "shop",
+        "x-gary": {"backup": {"repository": repository, "secret": "backup", **settings}},
+        "secrets": {"backup": {"file": "backup.env"}, "token": {"external": True}},
+        "volumes": {"data": {}},
+        "services": services,
+    }
+    (project / "compose.yaml").write_text(json.dumps(file))
+    return host.agent.gary("deploy", str(project / "compose.yaml"))
+
+
+@pytest.mark.parametrize(
+    ("saving", "restoring"), [("debian", "current"), pytest.param("current", "debian", marks=pytest.mark.soak)]
+)
+def test_one_restore_brings_an_application_back_after_every_host_is_lost(
+    hosts: Cluster, project: Path, saving: str, restoring: str
+) -> None:
+    old, new = hosts.hosts[:2], hosts.hosts[2:3]
+    (project / "site").mkdir()
+    (project / "site" / "large").write_bytes(os.urandom(200_000))
+    dump = {"dump": ["sqlite3", "/data/bank.db", ".dump --data-only"], "load": ["sqlite3", "-bail", "/data/bank.db"]}
+    services = {
+        "db": service(POSTGRES, user="nobody", volumes=["data:/data"], stop_signal="SIGINT")
+        | {"healthcheck": check(*PSQL, "-c", "select")},
+        "bench": service(PGBENCH, secrets=["token"], volumes=["./site:/site:ro"])
+        | {"depends_on": {"db": {"condition": "service_healthy"}}}
+        | {"healthcheck": check(*PSQL, "-h", "db", "-c", "select 1 / count(*) from pgbench_history")},
+        "lite": service(SQLITE, volumes=["/data"], deploy={"placement": {"constraints": ["node.hostname != h1"]}}),
+        "notes": service("sqlite3 /data/bank.db 'create table if not exists note(n)'; exec sleep 1000", init=True)
+        | {"volumes": ["/data"], "healthcheck": check("sqlite3", "/data/bank.db", "select * from note")}
+        | {"x-gary": {"backup": dump}},
+    }
+    with s3_server(hosts, project) as (repository, _), with_restic(old, saving), with_restic(new, restoring):
+        hosts.start_agents(2)
+        old[0].engine.import_image(image_archive(*postgresql(), "sqlite3"), IMAGE, above=[data_directory_of_nobody()])
+        assert old[0].agent.run("secret", "set", "token", stdin="open sesame").exit_code == 0
+        notes = " ".join(deploy(old[0], project, repository, services, schedule="0 3 1 1 *")["notes"])
+        assert "outside the cluster" in notes
+        assert "each backup stops db" in notes
+        run_in(old, "notes/1", "sqlite3", "/data/bank.db", "insert into note values (42)")
+        transactions, transfers = numbers(old, "db/1", *PSQL, "-c", BALANCES)[-1], sql(old, "lite/1", ACCOUNTS)[1]
+
+        made = old[1].agent.gary("backup", "shop")
+        assert sorted(row["slot"] for row in made["stopped"]) == ["db/1", "lite/1"]
+        assert old[0].agent.gary("status", "shop")["backup"]["last"]["id"] == made["id"]
+        hosts.eventually(lambda: hosts.count(old) == len(services), READY_WITHIN_S, "the services run again")
+        assert all(PASSWORD not in host.agent.log.read_text() for host in old)
+        power_off(old)
+
+        new_cluster(hosts, new)
+        found = ("--repository", repository, "--secret-file", str(project / "backup.env"))
+        assert new[0].agent.gary("restore", "shop", *found)["id"] == made["id"]
+        *sums, count = numbers(new, "db/1", *PSQL, "-c", BALANCES)
+        assert len(set(sums)) == 1
+        assert count > transactions > 0
+        total, moved = sql(new, "lite/1", ACCOUNTS)
+        assert total == 0
+        assert moved > transfers > 0
+        assert sql(new, "notes/1", "select count(*), max(n) from note") == [1, 42]
+        assert run_in(new, "bench/1", "sh", "-c", "cat /run/secrets/token; wc -c < /site/large") == "open sesame200000"
+        assert new[0].agent.gary("status", "shop")["backup"]["is_paused"]
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("version", ["debian", "current"])
+def test_a_restore_over_existing_data_keeps_it_and_old_backups_expire(
+    hosts: Cluster, project: Path, version: str
+) -> None:
+    with hosts.own_directories() as own, with_restic(hosts.hosts[:2], version):
+        everyone = hosts.start_agents(2)
+        everyone[0].engine.import_image(image_archive(), IMAGE)
+        mounts = ["data:/data", "/anonymous", f"{own}/files:/files"]
+        services = {"db": service("exec sleep 1000", init=True, volumes=mounts)}
+        deploy(everyone[0], project, f"{own}/repository", services, keep={"last": 2})
+        (home,) = [host for host in everyone if host.running()]
+        (other,) = [host for host in everyone if host is not home]
+
+        def write(word: str) -> None:
+            hosts.eventually(lambda: home.running(), READY_WITHIN_S, "db runs")
+            run_in(everyone, "db/1", "sh", "-c", f"echo {word} | tee /data/f /anonymous/f /files/f")
+
+        ids = []
+        for word in ("one", "two", "three"):
+            write(word)
+            done = other.agent.run("backup")
+            assert done.exit_code == 0, done.talk
+            ids.append(done.output.split()[2])
+        assert [row["id"] for row in other.agent.gary("backups", "shop")["backups"]] == [ids[2], ids[1]]
+        assert other.agent.run("restore", "shop", "--backup", ids[0]).exit_code == 4
+        write("four")
+        done = other.agent.run("restore", "shop", "--backup", ids[1])
+        assert done.exit_code == 0, done.talk
+        assert run_in(everyone, "db/1", "cat", "/data/f", "/anonymous/f", "/files/f").split() == ["two"] * 3
+        kept = [row["name"] for row in other.agent.gary("status", "shop")["restore"]["set_aside"]]
+        paths = [
+            name if name.startswith("/") else home.engine.ask("GET", f"/volumes/{name}")["Mountpoint"] for name in kept
+        ]
+        assert home.machine.run(["cat", *(f"{path}/f" for path in paths)]).split() == ["four"] * 3
+        assert b"gary_node_backups_failing 0" in other.agent.read("/metrics")
+
+
+@pytest.mark.soak
+def test_a_repository_that_vanishes_during_the_stop_does_not_keep_the_service_down(
+    hosts: Cluster, project: Path
+) -> None:
+    with s3_server(hosts, project) as (repository, server), with_restic(hosts.hosts[:1], "current"):
+        (home,) = everyone = hosts.start_agents(1)
+        home.engine.import_image(image_archive(), IMAGE)
+        slow = service("trap 'touch /data/stopping; sleep 2; exit' TERM; sleep 1000 & wait", volumes=["data:/data"])
+        deploy(home, project, repository, {"db": slow}, max_downtime="8s")
+        marker = Path(home.engine.ask("GET", "/volumes/shop_data")["Mountpoint"]) / "stopping"
+        with ThreadPoolExecutor() as pool:
+            backup = pool.submit(home.agent.run, "backup")
+            hosts.eventually(marker.exists, READY_WITHIN_S, "db is being stopped")
+            server.cut()
+            done = backup.result()
+        assert (done.exit_code, "max_downtime" in done.talk) == (1, True), done.talk
+        hosts.eventually(lambda: hosts.count(everyone) == 1, 10.0, "db runs again")
+        assert b"gary_node_backups_failing 1" in home.agent.read("/metrics")
+        assert "max_downtime" in home.agent.run("doctor").output
+        server.restore()
+        assert home.agent.gary("backups", "shop")["backups"] == []

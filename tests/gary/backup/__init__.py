@@ -1,0 +1,1 @@
+"""Tests of finding, copying and replacing the data of services."""

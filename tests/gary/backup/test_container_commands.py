@@ -1,0 +1,88 @@
+"""A dump or load counts only if its command ran to the end and succeeded. The engine is a small imitation."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+import pytest
+
+from gary.backup.container_commands import ContainerCommand
+from gary.data.errors import DataError
+
+
+def frame(stream: int, data: bytes) -> bytes:
+    return bytes([stream, 0, 0, 0]) + len(data).to_bytes(4) + data
+
+
+class Sink(bytearray):
+    write = bytearray.extend
+
+    async def drain(self) -> None:
+        pass
+
+
+@asynccontextmanager
+async def command(output: bytes, code: int, received: Sink | None = None) -> AsyncIterator[ContainerCommand]:
+    """Yield a command that reads its input into ``received``, if that is given, prints ``output`` and exits."""
+
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        head = (await reader.readuntil(b"\r\n\r\n")).decode()
+        await reader.readexactly(int(head.split()[-1]))
+        if "/start" in head:
+            writer.write(b"HTTP/1.1 101 UPGRADED\r\n\r\n")
+            if received is not None:
+                received.write(await reader.read())
+            writer.write(output)
+        else:
+            writer.write(b"HTTP/1.0 200 OK\r\n\r\n" + json.dumps({"Id": "1", "ExitCode": code}).encode())
+        writer.close()
+
+    async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
+        yield ContainerCommand(f"tcp://127.0.0.1:{server.sockets[0].getsockname()[1]}", "db", ("tool",))
+
+
+def source(data: bytes) -> asyncio.StreamReader:
+    reader = asyncio.StreamReader()
+    reader.feed_data(data)
+    reader.feed_eof()
+    return reader
+
+
+async def test_a_dump_is_the_standard_output_alone() -> None:
+    sink = Sink()
+    async with command(frame(1, b"one") + frame(2, b"notice") + frame(1, b"two"), 0) as dump:
+        await dump.dump(sink)
+    assert sink == b"onetwo"
+
+
+@pytest.mark.parametrize(
+    ("output", "code", "reason"),
+    [
+        (frame(1, b"half") + frame(2, b"connection lost\n"), 2, "exited with code 2: connection lost"),
+        (frame(1, b"half a dump")[:-3], 0, "cut off"),
+        (frame(2, b"usage"), 0, "printed nothing"),
+    ],
+)
+async def test_a_failed_truncated_or_empty_dump_is_an_error(output: bytes, code: int, reason: str) -> None:
+    async with command(output, code) as dump:
+        with pytest.raises(DataError, match=reason):
+            await dump.dump(Sink())
+
+
+async def test_a_load_gets_the_whole_dump_and_its_end() -> None:
+    received = Sink()
+    async with command(frame(1, b"COPY 1"), 0, received) as load:
+        await load.load(source(b"rows" * 100_000))
+    assert received == b"rows" * 100_000
+
+
+async def test_a_load_that_fails_or_exits_early_is_an_error() -> None:
+    async with command(frame(2, b"syntax error"), 3, Sink()) as load:
+        with pytest.raises(DataError, match="code 3: syntax error"):
+            await load.load(source(b"rows"))
+    async with command(b"", 0) as load:
+        with pytest.raises(DataError, match=r"before it had read the whole dump|cut off"):
+            await load.load(source(b"rows" * 10_000_000))

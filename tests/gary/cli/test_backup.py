@@ -1,0 +1,72 @@
+"""``gary backup`` and ``gary restore`` show progress and results, explain failures, and never print a secret."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+from gary.cli import backup_steps
+from gary.errors import CommandError, ErrorCode
+from gary.spec import Backup, Restore, Service, Spec, to_json
+from gary.spec.repositories import secret_file
+from tests.gary.agent_double import AgentDouble, PreparedCommands
+from tests.gary.cli.support import gary
+
+PARTS = [{"kind": "volume", "name": "shop_data", "slots": ["db/1"], "size_bytes": 2048}]
+SETTINGS = Backup("/srv/backups", secret_file("backup", value=b"RESTIC_PASSWORD=hunter2"))
+SPEC = Spec("shop", (Service("db", image="db"),), backup=SETTINGS, restore=Restore("0000000a", "3fa9c2d1"))
+FOUND = {"name": "shop", "id": "3fa9c2d1", "started_at": 0, "age_s": 7200, "parts": PARTS, "spec": to_json(SPEC)}
+
+
+@pytest.fixture(autouse=True)
+def _no_delays(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(backup_steps, "POLL_S", 0.0)
+
+
+def test_a_backup_shows_its_steps_its_parts_and_what_it_lacks(agent: AgentDouble, commands: PreparedCommands) -> None:
+    made = {"name": "shop", "id": "3fa9c2d1", "repository": "/srv/backups", "size_bytes": 2048, "parts": PARTS}
+    made |= {"stopped": [{"slot": "db/1", "seconds": 1.5}], "left_out": ["/tmp of db: it is in memory"]}
+    commands.answers = {"backup": [{"progress": "opening the repository"}, made]}
+    result = gary(agent, "backup", "shop")
+    assert result.stdout.splitlines() == [
+        "shop: backup 3fa9c2d1 is complete, 2 KiB in /srv/backups",
+        "  db/1: volume shop_data, 2 KiB",
+        "  db/1 was stopped for 1.5 s",
+    ]
+    assert result.stderr.splitlines() == ["opening the repository", "not in the backup: /tmp of db: it is in memory"]
+
+
+@pytest.mark.parametrize("end", [[], [CommandError(ErrorCode.UNAVAILABLE, "cannot back up shop")]])
+def test_a_backup_without_a_result_fails(agent: AgentDouble, commands: PreparedCommands, end: list[object]) -> None:
+    commands.answers = {"backup": [{"progress": "opening the repository"}, *end]}
+    assert gary(agent, "backup", "shop").exit_code == 1
+
+
+def test_a_dry_run_changes_nothing_and_hides_the_spec(agent: AgentDouble, commands: PreparedCommands) -> None:
+    commands.answers = {"read_backup": [FOUND]}
+    shown = json.loads(gary(agent, "restore", "shop", "--dry-run", "--json").stdout)
+    assert (shown["id"], "spec" in shown, [op for op, _ in commands.given]) == ("3fa9c2d1", False, ["read_backup"])
+
+
+def test_a_failed_load_ends_the_wait_with_its_reason(agent: AgentDouble, commands: PreparedCommands) -> None:
+    waiting = {"id": "0000000a", "waiting": ["db/1"]}
+    failure = {"slot": "db/1", "node_name": "n1", "reason": "the command exited with code 3", "is_retried": False}
+    commands.answers = {
+        "read_backup": [FOUND],
+        "restore": [{"name": "shop", "generation": 2}],
+        "status": [{"state": "whole"}, {"restore": waiting}, {"restore": {**waiting, "failures": [failure]}}],
+    }
+    result = gary(agent, "restore", "shop")
+    assert result.exit_code == 1
+    assert "db/1 on n1: the command exited with code 3" in result.stderr
+    assert "A failed load is not repeated" in result.stderr
+
+
+def test_invalid_arguments_reach_no_agent(agent: AgentDouble, commands: PreparedCommands, tmp_path: Path) -> None:
+    (secret := tmp_path / "backup.env").write_text("RESTIC_PASSWORD_COMMAND=hunter2")
+    repository = ("shop", "--repository", "/srv/backups")
+    for arguments in (("shop/db",), repository, (*repository, "--secret-file", str(secret))):
+        result = gary(agent, "restore", *arguments)
+        assert (result.exit_code, "hunter2" in result.stderr, commands.given) == (2, False, [])

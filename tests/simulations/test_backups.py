@@ -1,0 +1,431 @@
+"""Backups are complete or do not count, never leave a service stopped, and restore before any service starts."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from gary import formats
+from gary.core.backups.history import OVERDUE_S
+from gary.core.backups.planning import coordinator
+from gary.core.backups.slot_backup import ABANDONED_S
+from gary.core.deployments.state import State
+from gary.errors import CommandError, ErrorCode
+from gary.runtime.base import StartRequest
+from gary.spec import (
+    Backup,
+    BackupMethod,
+    Constraint,
+    Dependency,
+    Healthcheck,
+    Mount,
+    MountType,
+    Partition,
+    Retention,
+    Service,
+    Spec,
+    external,
+    to_json,
+)
+from gary.spec.repositories import secret_file
+from simulations.cluster import Cluster
+from simulations.content.backup_repositories import SimulatedRepository
+from simulations.content.host_data import TORN, Contents, written_keys
+from simulations.host import Host
+from tests.simulations.support import Safely, app, cluster_of, is_whole, settled
+from tests.simulations.test_content import ONE
+from tests.simulations.test_upgrading_gary import change, formats_of
+
+pytestmark = pytest.mark.long
+
+ADDRESS = "s3:storage.test/backups"
+SECRET = "RESTIC_PASSWORD=one\nAWS_ACCESS_KEY_ID=key\nAWS_SECRET_ACCESS_KEY=secret\n"
+GIVEN = {"repository": ADDRESS, "secret": SECRET}
+SETTINGS = Backup(ADDRESS, secret_file("backup", value=SECRET.encode()), max_downtime_s=60.0)
+VOLUME = Mount(MountType.VOLUME, "data", "/data")
+DB = Service("db", image="db", mounts=(VOLUME,), partition=Partition.HOLD)
+BARE = Service("bare", image="db", mounts=(Mount(MountType.VOLUME, "", "/data"),))
+WEB = Service("web", image="web", depends_on=(Dependency("db"),))
+DUMPING = replace(DB, healthcheck=Healthcheck(("CMD", "true")), backup=BackupMethod(dump=("dump",), load=("load",)))
+
+
+def shop(*services: Service, **settings: Any) -> Spec:
+    return Spec("shop", services or (DB, WEB), backup=replace(SETTINGS, **settings))
+
+
+def on(service: Service, host: str) -> Service:
+    return replace(service, constraints=(Constraint("node.hostname", True, host),))
+
+
+class Site:
+    """A watched cluster. ``starts`` has each container start, with the data that it found."""
+
+    def __init__(self, spec: Spec | None, *, hosts: int = 3, seed: int = 1, after: Site | None = None) -> None:
+        self.cluster = cluster = cluster_of(hosts, seed)
+        self.store = cluster.transfer_service.backups
+        self.safely = Safely(b"shop")
+        self.starts: list[tuple[str, Contents]] = []
+        cluster.watch(self.safely)
+        cluster.driver.watch_starts(self._started)
+        if after is not None:
+            self.store.repositories = after.store.repositories
+        if spec is not None:
+            cluster.transfer_service.give(cluster.hosts[0], "local", ONE)
+            settled(cluster, spec)
+
+    def _started(self, host: Host, request: StartRequest) -> None:
+        found = tuple(run for key in written_keys(request) for run in host.data.contents[key][:-1])
+        self.starts.append((request.labels.slot, found))
+
+    @property
+    def repository(self) -> SimulatedRepository:
+        return self.store.repositories[ADDRESS]
+
+    @property
+    def member(self) -> Host:
+        return next(host for host in self.cluster.live() if host.agent.deployments)
+
+    @property
+    def state(self) -> State:
+        return next(iter(self.member.agent.deployments.values())).state
+
+    @property
+    def coordinator(self) -> Host:
+        (deployment,) = self.member.agent.deployments.values()
+        return self.cluster.host_of(coordinator(deployment.state, deployment.view()))
+
+    def host(self, slot: str) -> Host:
+        return next(host for host in self.cluster.hosts if [host.name] == self.cluster.running()[slot])
+
+    def data(self, slot: str) -> Contents:
+        return tuple(run for runs in self.host(slot).data.contents.values() for run in runs if run.slot == slot)
+
+    def status(self) -> Any:
+        return self.cluster.answer(self.member, "status", {"app": "shop"})
+
+    def backup(self, at: Host | None = None) -> Any:
+        *_, result = self.cluster.operator(at or self.member, wait_s=120.0).command("backup", {"app": "shop"})
+        assert self.cluster.run_until(lambda: is_whole(self.cluster, self.member), 30.0, 0.5)
+        return result
+
+    def ask(self, operation: str, at: Host | None = None, **arguments: Any) -> Any:
+        items: Iterator[Mapping[str, Any]]
+        items = self.cluster.operator(at or self.cluster.live()[0]).use_backups(operation, "shop", arguments)
+        return list(items)[-1]
+
+    def ids(self, **arguments: Any) -> list[str]:
+        return [row["id"] for row in self.ask("backups", **arguments)["backups"]]
+
+    def restore(self, at: Host | None = None, **arguments: Any) -> Any:
+        found = self.ask("read_backup", at, **arguments)
+        self.starts.clear()
+        self.ask("restore", at, spec=found["spec"], content=found["content"])
+        return found
+
+    def until(self, condition: Callable[[], object], within_s: float = 60.0) -> None:
+        assert self.cluster.run_until(lambda: bool(condition()), within_s, 0.1), self.status()["slots"]
+
+    def is_restored(self) -> bool:
+        status = self.status()
+        return status["state"] == "whole" and status.get("restore", {}).get("waiting") == []
+
+    def begin_backup_and_wait_for_the_stop(self, slot: str = "db/1") -> None:
+        self.cluster.post(self.member, "backup", {"app": "shop"})
+        self.until(lambda: slot not in self.cluster.running())
+
+
+def test_a_new_cluster_gets_the_application_with_its_data_and_its_local_image() -> None:
+    old = Site(shop(BARE, DB, replace(WEB, image="local", pin=ONE), schedule="0 3 * * *"))
+    saved = {slot: old.data(slot) for slot in ("bare/1", "db/1")}
+    assert [row["slot"] for row in sorted(old.backup()["stopped"], key=str)] == ["bare/1", "db/1"]
+    assert [slot for slot, _ in old.starts].count("web/1") == 1
+
+    new = Site(None, hosts=5, seed=2, after=old)
+    assert new.restore(**GIVEN)["pauses_schedule"]
+    assert "API reply of n0" in new.safely.pop(), "it replies with the backup before it is the first member"
+    new.until(new.is_restored)
+    assert sorted(new.starts) == [*saved.items(), ("web/1", ())]
+    assert (new.status()["backup"]["next_at"], old.safely.violations, new.safely.violations) == (None, [], [])
+    assert not any(host.data.staged for host in new.cluster.hosts)
+
+    new.cluster.answer(new.member, "deploy", {"spec": to_json(old.state.spec)})
+    assert new.status()["backup"]["next_at"] is not None
+    assert "restore" not in new.status()
+    assert len(new.starts) == 3
+
+
+def test_a_live_service_is_not_stopped() -> None:
+    it = Site(shop(replace(DB, backup=BackupMethod(live=True))))
+    started = it.cluster.started()
+    assert (it.backup()["stopped"], it.cluster.started()) == ([], started)
+
+
+def test_a_restore_sets_the_present_data_aside_and_runs_only_the_restored_version() -> None:
+    it = Site(shop(), hosts=5)
+    saved, home = it.data("db/1"), it.host("db/1")
+    outsider = next(host for host in it.cluster.hosts if not host.agent.deployments)
+    it.cluster.answer(it.member, "grant", {"app": "shop", "operator": it.cluster.operator(outsider).credential("shop")})
+    it.backup(outsider)
+    settled(it.cluster, shop(replace(DB, image="db:2"), WEB))
+    present, images = it.data("db/1"), []
+    it.cluster.driver.watch_starts(lambda host, request: images.append(request.service.image))
+    assert not it.restore(outsider)["pauses_schedule"]
+    it.until(it.is_restored)
+    assert (it.starts, images) == ([("db/1", saved), ("web/1", ())], ["db", "web"])
+    assert home.data.set_aside == [present]
+    assert it.safely.violations == []
+
+
+def test_a_restore_replaces_a_lost_host_which_does_not_take_its_slot_back() -> None:
+    it = Site(shop(), hosts=4)
+    saved, home = it.data("db/1"), it.host("db/1")
+    it.backup()
+    it.cluster.kill(home)
+    it.cluster.run(30.0)
+    with pytest.raises(CommandError, match=f"the data of db/1 is on {home.name}, which is down"):
+        it.backup()
+    assert it.restore(it.member)["released"] == ["db/1"]
+    it.until(it.is_restored)
+    it.cluster.start(home)
+    it.cluster.run(30.0)
+    assert [found for slot, found in it.starts if slot == "db/1"] == [saved]
+    assert it.host("db/1") is not home
+
+
+@pytest.mark.parametrize("with_host", [False, True], ids=["agent", "host"])
+@pytest.mark.parametrize("after_s", [0.3, 1.5, 2.3, 2.5, 3.0])
+def test_a_restore_continues_after_a_crash(after_s: float, with_host: bool) -> None:
+    old = Site(shop(), hosts=1)
+    saved = old.data("db/1")
+    old.backup()
+    new = Site(None, hosts=1, seed=2, after=old)
+    new.restore(**GIVEN)
+    new.cluster.run(after_s)
+    new.cluster.kill(new.cluster.hosts[0], with_host)
+    new.cluster.start(new.cluster.hosts[0])
+    new.until(new.is_restored)
+    found = [found for slot, found in new.starts if slot == "db/1"]
+    assert [(runs[: len(saved)], len(runs)) for runs in found] == [(saved, len(saved) + n) for n in range(len(found))]
+
+
+def test_nothing_starts_while_the_repository_fails_even_after_another_deploy() -> None:
+    old = Site(shop())
+    saved = old.data("db/1")
+    old.backup()
+    new = Site(None, seed=2, after=old)
+    new.restore(**GIVEN)
+    new.repository.error = "access denied"
+    new.until(lambda: new.status()["restore"]["failures"])
+    new.cluster.answer(new.member, "deploy", {"spec": to_json(shop(DB, replace(WEB, replicas=2)))})
+    assert new.cluster.deploy(new.member, replace(shop(), backup=None)).error is not None
+    new.cluster.run(10.0)
+    heads = new.member.agent.gauges()["documents_changes"]
+    new.cluster.run(100.0)
+    assert (new.starts, new.member.agent.gauges()["documents_changes"]) == ([], heads)
+    with pytest.raises(CommandError, match="a restore of the application is not finished"):
+        list(new.cluster.operator(new.member).command("move", {"app": "shop", "slot": "db"}))
+    new.repository.error = ""
+    with pytest.raises(CommandError, match="the restore of db/1 is not finished"):
+        new.backup()
+    new.until(new.is_restored, 200.0)
+    assert new.starts[0] == ("db/1", saved)
+
+
+def test_replicas_with_different_data_never_share_a_restored_volume() -> None:
+    old = Site(shop(replace(DB, replicas=2)))
+    saved = {slot: old.data(slot) for slot in ("db/1", "db/2")}
+    old.backup()
+    new = Site(None, hosts=1, seed=2, after=old)
+    new.restore(**GIVEN)
+    new.cluster.run(20.0)
+    assert (new.starts, new.status()["restore"]["needs_host"]) == ([("db/1", saved["db/1"])], ["db/2"])
+    added = new.cluster.add()
+    new.cluster.start(added)
+    new.cluster.run(2.0)
+    assert new.cluster.join(added, new.cluster.hosts[0]).error is None
+    new.until(new.is_restored, 120.0)
+    assert new.starts == list(saved.items())
+
+
+def test_a_dump_needs_no_stop_and_dependants_wait_for_its_load() -> None:
+    it = Site(shop(DUMPING, WEB))
+    started = it.cluster.started()
+    assert [part["kind"] for part in it.backup()["parts"]] == ["dump", "volume"]
+    assert it.cluster.started() == started
+    it.restore()
+    it.until(lambda: it.store.loads)
+    it.repository.hangs = True
+    it.cluster.run(20.0)
+    assert (list(it.cluster.running()), it.starts) == (["db/1"], [("db/1", ())])
+    assert {slot["state"] for slot in it.status()["slots"]} == {"starting"}
+    it.repository.hangs = False
+    it.until(it.is_restored)
+    assert len(it.store.loads) == 1
+
+
+def test_an_interrupted_load_is_not_repeated_on_the_same_data() -> None:
+    it = Site(shop(DUMPING, WEB))
+    it.backup()
+    it.restore()
+    it.until(lambda: it.store.loads)
+    it.cluster.restart(it.host("db/1"))
+    it.cluster.run(60.0)
+    (failure,) = it.status()["restore"]["failures"]
+    assert (failure["is_retried"], len(it.store.loads), list(it.cluster.running())) == (False, 1, ["db/1"])
+    it.restore()
+    it.until(it.is_restored)
+    assert (it.starts[0], len(it.store.loads)) == (("db/1", ()), 2)
+
+
+def test_a_failed_dump_is_loud_and_does_not_count() -> None:
+    it = Site(shop(replace(DUMPING, backup=BackupMethod(dump=("false",), load=("load",)))))
+    changes = []
+    for _ in range(2):
+        with pytest.raises(CommandError, match="cannot dump db/1"):
+            it.backup()
+        it.cluster.run(2.0)
+        changes.append(it.member.agent.gauges()["documents_changes"])
+    assert (it.ids(), changes[0], it.member.agent.gauges()["backups_failing"]) == ([], changes[1], 1)
+    assert "cannot dump db/1" in it.status()["backup"]["failure"]
+    findings = it.cluster.answer(it.member, "doctor")["findings"]
+    assert "cannot dump db/1" in str([finding for finding in findings if finding["check"] == "backups"])
+
+
+FAULTS: dict[str, tuple[Callable[[Site, Host], object], float]] = {
+    "the repository hangs": (lambda it, home: setattr(it.repository, "hangs", True), SETTINGS.max_downtime_s),
+    "the repository is locked": (lambda it, home: setattr(it.repository, "error", "locked"), 0.0),
+    "the agent crashes": (lambda it, home: it.cluster.restart(home), 5.0),
+    "the coordinator dies": (
+        lambda it, home: (setattr(it.repository, "hangs", True), it.cluster.kill(it.coordinator)),
+        ABANDONED_S,
+    ),
+    "a deploy arrives": (lambda it, home: it.cluster.deploy(home, replace(it.state.spec, resilience=4)), 0.0),
+}
+
+
+@pytest.mark.parametrize("fault", FAULTS)
+def test_a_failure_during_the_stop_ends_it_and_leaves_no_backup(fault: str) -> None:
+    it = Site(shop(on(DB, "n1"), on(replace(DB, name="files", mounts=(replace(VOLUME, source="files"),)), "n2")))
+    slot = next(slot for slot in ("db/1", "files/1") if it.host(slot) is not it.coordinator)
+    home, (inject, limit_s) = it.host(slot), FAULTS[fault]
+    it.begin_backup_and_wait_for_the_stop(slot)
+    inject(it, home)
+    it.until(lambda: slot in it.cluster.running(), limit_s + 3.0)
+    it.repository.hangs, it.repository.error = False, ""
+    it.cluster.run(20.0)
+    assert it.ids() == []
+
+
+def test_a_move_and_a_backup_exclude_each_other() -> None:
+    it = Site(shop(), hosts=4)
+    it.begin_backup_and_wait_for_the_stop()
+    operator = it.cluster.operator(it.member)
+    with pytest.raises(CommandError, match="a backup of the application is running"):
+        list(operator.command("move", {"app": "shop", "slot": "db"}))
+    it.cluster.run(10.0)
+    list(operator.command("move", {"app": "shop", "slot": "db"}))
+    with pytest.raises(CommandError, match="db/1 is being moved"):
+        it.backup()
+    with pytest.raises(CommandError, match="db/1 is being moved"):
+        it.restore()
+
+
+def test_a_schedule_makes_each_backup_once_and_retention_spares_other_clusters() -> None:
+    other = Site(shop(), hosts=1, seed=3)
+    foreign = other.backup()["id"]
+    it = Site(shop(schedule="*/2 * * * *", keep=Retention(last=2)), after=other)
+    before = it.repository.saved
+    it.cluster.run(it.status()["backup"]["next_at"] - it.member.agent.here.clock.wall_s() + 2 * 120 + 30)
+    assert it.repository.saved - before == 3 * 3, "a first pass, a part and a manifest, three times"
+    assert (len(it.ids()), foreign in it.ids(), len(it.repository.snapshots)) == (3, True, 3 * 2)
+    assert not any(TORN in snapshot.contents for snapshot in it.repository.snapshots.values())
+    assert it.member.agent.gauges()["backup_age_seconds"] == pytest.approx(30, abs=2)
+    assert it.ask("read_backup")["is_from_this_cluster"]
+    with pytest.raises(CommandError, match="several clusters"):
+        Site(None, hosts=1, seed=4, after=it).restore(**GIVEN)
+
+    assert not it.status()["backup"]["is_overdue"]
+    it.cluster.kill(it.coordinator)
+    it.member.wall_skew_s += OVERDUE_S + 120
+    it.cluster.restart(it.member)
+    assert it.status()["backup"]["is_overdue"]
+
+
+def test_one_host_creates_the_repository_once() -> None:
+    it = Site(shop(on(DB, "n1"), on(BARE, "n2")))
+    it.backup()
+    del it.store.repositories[ADDRESS]
+    with pytest.raises(CommandError, match="there is no restic repository"):
+        it.backup()
+    assert it.store.creators == ["n1"]
+
+
+def test_a_backup_that_lacks_a_part_is_neither_listed_nor_restored() -> None:
+    it = Site(shop())
+    first, second = it.backup()["id"], it.backup()["id"]
+    snapshots = it.repository.snapshots
+    del snapshots[next(id for id, found in snapshots.items() if {f"backup={second}", "role=part"} <= set(found.tags))]
+    assert (it.ids(), it.ask("read_backup")["id"]) == ([first], first)
+    with pytest.raises(CommandError) as raised:
+        it.restore(id=second)
+    assert raised.value.code is ErrorCode.NOT_FOUND
+
+
+def test_a_directory_repository_is_on_the_host_with_the_data_and_fails_for_two() -> None:
+    spec = shop(on(DB, "n1"), WEB, repository="/srv/backups")
+    it = Site(spec)
+    first = it.cluster.hosts[0]
+    it.cluster.answer(first, "grant", {"app": "shop", "operator": it.cluster.operator(first).credential("shop")})
+    made = it.backup(first)["id"]
+    assert (list(it.store.repositories), it.restore(first)["id"]) == (["n1:/srv/backups"], made)
+    it.until(it.is_restored)
+    settled(it.cluster, replace(spec, services=(on(BARE, "n2"), *spec.services)))
+    with pytest.raises(CommandError, match="must be on storage that all hosts with data share"):
+        it.backup()
+    assert [slot for slot, _ in it.starts].count("bare/1") == 1
+
+
+def test_a_restore_from_a_directory_puts_the_data_on_the_host_that_has_it() -> None:
+    old = Site(shop(repository="/srv/backups"), hosts=1)
+    old.backup()
+    new = Site(None, hosts=4, seed=2)
+    new.store.repositories["n2:/srv/backups"] = old.store.repositories["n0:/srv/backups"]
+    new.restore(new.cluster.hosts[2], repository="/srv/backups", secret=SECRET)
+    new.until(new.is_restored)
+    assert new.host("db/1").name == "n2"
+
+
+def test_a_changed_external_secret_is_used_and_restarts_nothing() -> None:
+    it = Site(None)
+    operator = it.cluster.operator(it.cluster.hosts[0])
+
+    def deploy(spec: Spec) -> None:
+        list(operator.command("deploy", {"spec": to_json(spec)}))
+        it.cluster.run(10.0)
+
+    deploy(external.secret("backup", SECRET.encode()))
+    deploy(shop(secret=secret_file("backup", external="backup")))
+    it.repository.password, started = "two", it.cluster.started()
+    deploy(external.secret("backup", SECRET.replace("=one", "=two").encode()))
+    assert it.cluster.started() == started
+    assert it.ids() == []
+
+
+def test_only_an_application_with_backups_needs_the_new_format() -> None:
+    cluster = Cluster(2, seed=1)
+    for host in cluster.hosts:
+        host.release = "0.6.0"
+    cluster.form()
+    first, second = cluster.hosts
+    change(cluster, first, "")
+    refused = cluster.deploy(first, shop()).error
+    assert "cannot use x-gary.backup: not supported by Gary 0.6" in str(refused)
+    change(cluster, second, "")
+    cluster.answer(first, "finish")
+    settled(cluster, app(2))
+    assert formats_of(cluster.hosts) == {formats.AUTOMATIC}
+    settled(cluster, shop(*app(2).services))
+    assert formats_of(cluster.hosts) == {formats.BACKUPS}
