@@ -51,7 +51,7 @@ RESOURCE_TYPES = (
     "annotation",
     "repository",
 )
-"""The types of the foreign resources that ``gary.core.host_policy`` reports."""
+"""The types of the foreign resources that ``gary.core.host_policy`` reports, and that of backup repositories."""
 LISTED_MAX = 32
 """The maximum length of the lists that a node publishes: allowed directories and resources, and emulated platforms."""
 LOG_FORMATS = ("text", "json")
