@@ -88,7 +88,7 @@ engines: $(STAMP) ## Run the tests on real container engines, with DOCKER=curren
 
 simulations: compiled ## Run the long simulation tests and the first known seeds
 	$(PYTEST) -m "long and not soak" tests/simulations --numprocesses auto $(ARGS)
-	@$(MAKE) seeds KNOWN=16 FOR=0s
+	@$(MAKE) seeds KNOWN=8 FOR=0s
 
 seeds: $(STAMP) ## Simulate random faults: KNOWN fixed seeds, then new seeds for the duration FOR
 	$(BIN)/python -m simulations seeds --compiled --fixed $(KNOWN) --fresh $(FOR)

@@ -56,6 +56,9 @@ OTHERS = {
     "join --token none": 2,
     "release shop/web/9": 4,
     "move shop/web/9": 4,
+    "backup shop": 5,
+    "backups shop": 5,
+    "restore shop --dry-run": 5,
 }
 SEQUENTIAL = ("deploy {file} --json", "grant shop {key}", "restart shop", "scale shop web=1")
 FINAL = ("remove shop", "rotate --yes")
