@@ -163,20 +163,32 @@ def test_a_live_service_is_not_stopped() -> None:
     assert (it.backup()["stopped"], it.cluster.started()) == ([], started)
 
 
-def test_a_restore_sets_the_present_data_aside_and_runs_only_the_restored_version() -> None:
+def test_a_restore_sets_the_present_data_aside() -> None:
     it = Site(shop(), hosts=5)
     saved, home = it.data("db/1"), it.host("db/1")
     outsider = next(host for host in it.cluster.hosts if not host.agent.deployments)
     it.cluster.answer(it.member, "grant", {"app": "shop", "operator": it.cluster.operator(outsider).credential("shop")})
     it.backup(outsider)
     settled(it.cluster, shop(replace(DB, image="db:2"), WEB))
-    present, images = it.data("db/1"), []
-    it.cluster.driver.watch_starts(lambda host, request: images.append(request.service.image))
+    present = it.data("db/1")
     assert not it.restore(outsider)["pauses_schedule"]
     it.until(it.is_restored)
-    assert (it.starts, images) == ([("db/1", saved), ("web/1", ())], ["db", "web"])
+    assert it.starts == [("db/1", saved), ("web/1", ())]
     assert home.data.set_aside == [present]
     assert it.safely.violations == []
+
+
+def test_only_the_restored_version_runs_on_the_restored_data() -> None:
+    """A rolling update would reach ``db`` only after all replicas of ``cache``."""
+    cache, db = Service("cache", image="cache", replicas=6), replace(DB, depends_on=(Dependency("cache"),))
+    it = Site(shop(cache, db))
+    it.backup()
+    settled(it.cluster, shop(replace(cache, image="cache:2"), replace(db, image="db:2")))
+    images: list[str] = []
+    it.cluster.driver.watch_starts(lambda host, request: images.append(request.service.image))
+    it.restore()
+    it.until(it.is_restored)
+    assert [image for image in images if image.startswith("db")] == ["db"]
 
 
 def test_a_restore_replaces_a_lost_host_which_does_not_take_its_slot_back() -> None:
