@@ -65,7 +65,7 @@ class Rsync:
                     end.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _BUFFER_BYTES)
                 self._process = subprocess.Popen(
                     sandbox.command("sh", "-c", *arguments),
-                    stdin=inner,
+                    stdin=inner.fileno(),
                     stdout=subprocess.PIPE,
                     stderr=subprocess.STDOUT,
                     bufsize=0,
