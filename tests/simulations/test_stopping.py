@@ -11,6 +11,7 @@ import pytest
 from gary.core.deployments.removal import SLACK_S
 from gary.spec import DEFAULT_NETWORK, Constraint, Dependency, Network, Order, Service, Spec, Update
 from simulations.releases.archive import releases
+from tests.simulations.support import replace_with_release
 from tests.simulations.traffic import EDGE, Traffic, traffic_of
 
 STOP_S = 5.0
@@ -153,9 +154,7 @@ def test_a_dependent_that_never_exits_delays_a_removal_only_for_the_grace_period
 
 def test_a_removal_waits_for_the_containers_of_a_member_that_runs_an_older_release() -> None:
     traffic = traffic_of(chain(), stop_s=STOP_S)
-    older = traffic.cluster.hosts[2]
-    older.release = max(releases())
-    traffic.cluster.restart(older)
+    replace_with_release(traffic.cluster, traffic.cluster.hosts[2], max(releases()))
     traffic.cluster.run(10.0)
     remove(traffic)
     assert traffic.cluster.run_until(lambda: is_gone(traffic), 3 * STOP_S + 3.0)
