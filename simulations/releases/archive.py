@@ -20,8 +20,6 @@ from importlib.resources import files
 from pathlib import Path
 from typing import Final
 
-from gary.cli.terminal import print_stdout
-
 PACKAGES: Final = ("crdt", "gary", "gossip")
 ROOTS: Final = ("gary.core.agent", "gary.agent")
 """The modules that the simulator loads from a release, in their past and present locations. Their imports follow."""
@@ -101,6 +99,8 @@ def _imported(node: ast.AST) -> Iterator[str]:
 
 
 def main() -> None:
+    from gary.cli.terminal import print_stdout  # Reading a release must work without the current version.
+
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("commit", metavar="COMMIT", help="the release's commit: a hash, tag or other git revision")
     archive = make(parser.parse_args().commit)
