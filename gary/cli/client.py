@@ -75,6 +75,7 @@ class Client:
 
     def use_backups(self, operation: str, app: str, arguments: Mapping[str, Any]) -> Iterator[Answer]:
         """Run an operation that reads a repository, and yield the items of its response. ``app`` need not exist."""
+        _check_utf8([app, arguments])
         return self._operator.use_backups(operation, app, arguments)
 
     def credential(self, app: str) -> str:
