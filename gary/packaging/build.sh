@@ -40,8 +40,10 @@ add_environment() {
     pip --python "$environment/bin/python" install --no-compile --only-binary :all: \
         --require-hashes --requirement requirements-agent.lock
     pip --python "$environment/bin/python" install --no-compile --no-deps --no-index --find-links "$dist" "gary==$version"
+    rm -rf "$environment"/lib/*/site-packages/joblib/test
     # Precompile, so that dpkg tracks every file and Gary starts quickly for users who cannot write bytecode there.
-    "$python" -m compileall -q -f -s "$root" -p / "$environment/lib"
+    # Gary highlights no source code, so it never imports the lexers that Rich depends on.
+    "$python" -m compileall -q -f -x '/pygments/lexers/[a-z]' -s "$root" -p / "$environment/lib"
 }
 
 add_completion() {
