@@ -55,6 +55,7 @@ volumes:
 """
 
 
+@pytest.mark.soak
 def test_etcd_forms_a_cluster_survives_the_loss_of_the_leaders_host_and_recovers(
     hosts: Cluster, tmp_path: Path
 ) -> None:

@@ -24,6 +24,7 @@ LARGE_BYTES = 2_000_000
 """Too large for the document, so the transfer workers send it over their own TLS connections."""
 
 
+@pytest.mark.soak
 def test_hosts_with_python_3_13_and_3_14_work_in_a_cluster_that_a_release_founded(
     hosts: Cluster, tmp_path: Path
 ) -> None:

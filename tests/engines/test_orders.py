@@ -56,6 +56,7 @@ def test_the_same_file_runs_with_docker_compose(hosts: Cluster, directory) -> No
         run([*compose, "down", "--volumes", "--timeout", "0"], timeout_s=180)
 
 
+@pytest.mark.soak
 def test_the_application_is_built_updated_and_rolled_back_and_survives_each_host(hosts: Cluster, directory) -> None:
     orders = Orders(hosts, directory, release=with_python("3.13"))
     first = orders.hosts[0]

@@ -79,6 +79,7 @@ def test_06_an_agent_that_lost_its_state_leaves_no_duplicate_or_orphaned_contain
     hosts.eventually(lambda: hosts.count() == 0, TAKE_OVER_TIMEOUT_S, "every container is removed")
 
 
+@pytest.mark.soak
 def test_a_replica_on_a_hanging_engine_fails_over_only_when_its_process_exits(hosts: Cluster) -> None:
     everyone = hosts.start_agents(3)
     hosts.deploy(everyone[0], application(1))

@@ -187,7 +187,7 @@ def finish_and_try_to_downgrade(hosts: Cluster, everyone: Sequence[Host], versio
     hosts.eventually(lambda: late.ask("/v1/upgrade")["has_ended"], SETTLED_WITHIN_S, "the last node sees the finish")
     late.stop()
     if format_of(version) < formats.READS:
-        with pytest.raises(AgentError, match="a later version of Gary has written here"):
+        with pytest.raises(AgentError, match="nothing was changed: install the later version again"):
             late.start(release=released(version))
     else:
         late.start(release=released(version))
