@@ -46,7 +46,7 @@ class Comparison(StrEnum):
     CHECKSUMS = "checksums"
     """By their contents. Equal files stay as they are, also as hard links that the source no longer has."""
     NONE = "none"
-    """Every file is written anew, from the blocks that it already has and those that differ."""
+    """Every file is rewritten, from the blocks that it already has and those that differ."""
 
     @property
     def option(self) -> str:
