@@ -46,9 +46,10 @@ def has_home(service: Service) -> bool:
     """Whether each replica of the service is tied to the host that stores its data (its home node).
 
     A global service is excluded, because each replica is tied to its host anyway. So is a service with
-    ``partition: heal``, whose data is treated as a cache.
+    ``partition: heal``, whose data is treated as a cache, unless that data is replicated.
     """
-    return service.mode is Mode.REPLICATED and service.partition is Partition.HOLD and sources(service) != ()
+    is_held = service.partition is Partition.HOLD and sources(service) != ()
+    return service.mode is Mode.REPLICATED and (is_held or service.replicate is not None)
 
 
 def is_choosy(service: Service) -> bool:

@@ -9,6 +9,7 @@ from gary.spec.backups import Backup, BackupMethod, Restore
 from gary.spec.files import File, Payload
 from gary.spec.limits import RESILIENCE_DEFAULT
 from gary.spec.pins import Pin
+from gary.spec.replication import Replicate
 
 Unread = tuple[tuple[str, bytes], ...]
 """Entries from a newer Gary version that this version cannot read, as sorted pairs of key and packed value.
@@ -47,6 +48,7 @@ class Partition(StrEnum):
 
     HEAL = "heal"
     HOLD = "hold"
+    FAILOVER = "failover"
 
 
 @dataclass(frozen=True, slots=True)
@@ -422,6 +424,7 @@ class Service:
     files: tuple[File, ...] = ()
     unread: Unread = ()
     backup: BackupMethod = field(default_factory=BackupMethod)
+    replicate: Replicate | None = None
 
     @property
     def fixed_ports(self) -> tuple[Port, ...]:

@@ -1,0 +1,265 @@
+"""The lease and election protocol of one replicated group, as pure functions of one node's durable state.
+
+A group's *home* runs its services. It writes the group's ``Record``, which every message carries. The record lists the
+*voters*. Each voter stores a ``Voter``, and answers only once that is on disk.
+
+- **Lease.** The home starts a kernel timer, and then asks for grants. With a majority it activates the timer. The
+  kernel drops the services' traffic when the timer ends.
+- **Election.** A voter votes only when its last grant has expired. Any two majorities share a voter, so the old home is
+  fenced before a new one is elected.
+- **Changing voters.** The record first lists the old and the new set, and needs a majority of each.
+- **Force.** A node declares itself the only voter, in a term that outranks all elected ones. That is not safe.
+
+A group without ``partition: failover`` has its home as the only voter, so no other node can win an election.
+``docs/internals/failover.md`` gives the reasons for each rule.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import dataclass, replace
+from typing import Final, NamedTuple
+
+from gary.identity import NodeId
+
+RENEW_S: Final = 3.0
+LEASE_S: Final = 15.0
+WAIT_S: Final = 17.0
+"""How long after its last grant, and after the start of its agent, a voter refuses to vote."""
+BOOT_WAIT_S: Final = 120.0
+"""The same after a boot, until the first grant. Hosts that boot together then cause no failover."""
+ANCESTORS_MAX: Final = 32
+_LIVE: Final = 2**62
+
+
+class Term(NamedTuple):
+    """The period of one home. No two nodes use the same term, and no node uses one twice."""
+
+    force: int = 0
+    forced_by: NodeId = ""
+    number: int = 0
+    candidate: NodeId = ""
+
+
+class Position(NamedTuple):
+    """The place of a snapshot in the order of all copies of a group's data."""
+
+    term: Term = Term()
+    sequence: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Record:
+    """What the home of ``term`` has decided. No other node writes a record of that term.
+
+    - ``voters``: one set, or the old and the new one during a change.
+    - ``minimum``: the sequence number of the oldest snapshot from which a node may take over automatically.
+    - ``holders``: the other nodes that are asked to keep copies.
+    - ``ancestors``: where each earlier term ended, as far as this term's data descends from it; oldest first.
+    - ``successor``: the home has stopped for good, and asks this node to take over.
+    - ``is_ended``: the data is no longer replicated.
+    """
+
+    term: Term = Term()
+    version: int = 0
+    voters: tuple[frozenset[NodeId], ...] = ()
+    minimum: int = 0
+    holders: frozenset[NodeId] = frozenset()
+    ancestors: tuple[Position, ...] = ()
+    successor: NodeId = ""
+    is_ended: bool = False
+
+    @property
+    def home(self) -> NodeId:
+        return self.term.candidate
+
+    @property
+    def rank(self) -> tuple[Term, int]:
+        return self.term, self.version
+
+    @property
+    def all_voters(self) -> frozenset[NodeId]:
+        return frozenset().union(*self.voters)
+
+    @property
+    def nodes(self) -> frozenset[NodeId]:
+        return (self.all_voters | self.holders | {self.home, self.successor}) - {""}
+
+    def has_majority(self, nodes: Collection[NodeId]) -> bool:
+        return bool(self.voters) and all(2 * len(each.intersection(nodes)) > len(each) for each in self.voters)
+
+
+@dataclass(frozen=True, slots=True)
+class Voter:
+    """One node's durable state for a group. A node that only holds copies has one too.
+
+    - ``term``: the highest term that it has voted in, or seen a record of. ``attempt``: its last own candidacy.
+    - ``grantee``: the last node to which it granted a lease.
+    - ``live``: the term of its live data. It is None once the services are stopped and fenced, and all that they wrote
+      is in a snapshot.
+    """
+
+    node: NodeId
+    term: Term = Term()
+    attempt: Term = Term()
+    grantee: NodeId = ""
+    record: Record = Record()
+    live: Term | None = None
+
+    @property
+    def is_home(self) -> bool:
+        return self.live == self.record.term and self.record.home == self.node
+
+    @property
+    def is_deposed(self) -> bool:
+        """Whether it still has live data of a term that has ended."""
+        return self.live is not None and not self.is_home
+
+
+@dataclass(frozen=True, slots=True)
+class Election:
+    """A candidacy for ``term``, with the candidate's record and its newest copy. ``votes`` does not include its own."""
+
+    term: Term
+    record: Record
+    copy: Position
+    votes: frozenset[NodeId] = frozenset()
+
+
+def learn(voter: Voter, record: Record) -> Voter:
+    """Adopt ``record`` if it is newer. Call this first for every message."""
+    if record.rank <= voter.record.rank:
+        return voter
+    return replace(voter, record=record, term=max(voter.term, record.term))
+
+
+# Leases
+
+
+def grant(voter: Voter, term: Term) -> Voter | None:
+    """Grant a lease to the home of ``term``, or return None to refuse. The caller restarts the voter's wait."""
+    return None if voter.term > term else replace(voter, grantee=term.candidate)
+
+
+def holds_lease(voter: Voter, record: Record, grants: Collection[NodeId]) -> bool:
+    """Whether the home may activate the timer that it started before it asked for ``grants`` with ``record``."""
+    return voter.is_home and voter.live == record.term and voter.node in grants and record.has_majority(grants)
+
+
+def revise(voter: Voter, record: Record) -> Voter:
+    """Return the home's state with ``record`` as the next version of its record, if that differs."""
+    assert voter.is_home and record.rank == voter.record.rank and record.minimum >= voter.record.minimum
+    return voter if record == voter.record else replace(voter, record=replace(record, version=record.version + 1))
+
+
+def change_voters(voter: Voter, leased: Record, wanted: frozenset[NodeId]) -> Voter:
+    """Take the home's next step towards the voters ``wanted``. ``leased``: the record of its latest lease."""
+    record = voter.record
+    if (leased.term, leased.voters) != (record.term, record.voters) or record.voters == (wanted,):
+        return voter
+    assert voter.node in wanted
+    if len(record.voters) == 1:
+        return revise(voter, replace(record, voters=(*record.voters, wanted)))
+    old, new = record.voters
+    return revise(voter, replace(record, voters=(new if voter.node in new else old,)))
+
+
+# Elections
+
+
+def copy_of(voter: Voter, newest: Position | None) -> Position | None:
+    """Return the rank of the node's data. ``newest``: its newest snapshot. Live data outranks its snapshots."""
+    return newest if voter.live is None else Position(voter.live, _LIVE)
+
+
+def reaches_minimum(record: Record, copy: Position | None) -> bool:
+    return copy is not None and copy >= Position(record.term, record.minimum)
+
+
+def stand(voter: Voter, heard: Term, newest: Position | None, *, accepts_loss: bool = False) -> Election | None:
+    """Return a new candidacy, or None if the node may not stand. Store its term as ``attempt`` before sending it.
+
+    ``heard``: the highest term that other nodes have reported. ``accepts_loss``: an operator has waived the minimum.
+    """
+    record, copy = voter.record, copy_of(voter, newest)
+    if copy is None or voter.is_deposed or record.is_ended or voter.node not in record.all_voters:
+        return None
+    if not accepts_loss and not reaches_minimum(record, copy):
+        return None
+    known = (term for term in (voter.term, voter.attempt, heard) if term[:2] == record.term[:2])
+    term = record.term._replace(number=1 + max(term.number for term in (record.term, *known)), candidate=voter.node)
+    return Election(term, record, copy)
+
+
+def vote(voter: Voter, election: Election, newest: Position | None, *, has_waited: bool) -> Voter | None:
+    """Vote in ``election``, or return None to refuse. ``has_waited``: the voter's wait is over.
+
+    The candidate counts every node that reports ``election.term`` as its ``term``.
+    """
+    candidate, copy = election.term.candidate, copy_of(voter, newest)
+    if election.term <= voter.term or election.record.rank < voter.record.rank:
+        return None
+    if voter.live is not None and not (voter.is_home and candidate == voter.node):
+        return None
+    if copy is not None and election.copy < copy:
+        return None
+    # The grantee votes only after it has closed its fence, so its lease is no obstacle then.
+    if not has_waited and (voter.grantee or voter.record.home) not in {candidate, voter.node, *election.votes}:
+        return None
+    return replace(voter, term=election.term)
+
+
+def win(
+    voter: Voter, election: Election, newest: Position | None, ancestors: tuple[Position, ...], *, has_waited: bool
+) -> Voter | None:
+    """Cast the candidate's own vote if that completes a majority, and return its state as the new home.
+
+    ``ancestors``: those of the data that it starts from, followed by the position of that data.
+    """
+    if election.record != voter.record or election.copy != copy_of(voter, newest):
+        return None
+    if not election.record.has_majority({voter.node, *election.votes}):
+        return None
+    if vote(voter, election, newest, has_waited=has_waited) is None:
+        return None
+    return _as_home(voter, election.term, election.record.voters, ancestors)
+
+
+def force(voter: Voter, at_least: int, ancestors: tuple[Position, ...]) -> Voter:
+    """Make the node the home and the only voter, without asking. ``at_least``: a lower bound for the force count."""
+    term = Term(max(at_least, voter.term.force + 1), voter.node, 1, voter.node)
+    return _as_home(voter, term, (frozenset({voter.node}),), ancestors)
+
+
+def _as_home(voter: Voter, term: Term, voters: tuple[frozenset[NodeId], ...], ancestors: tuple[Position, ...]) -> Voter:
+    before = voter.record
+    holders = frozenset() if before.is_ended else (before.holders | {before.home}) - {voter.node, ""}
+    record = Record(term, 0, voters, 0, holders, ancestors[-ANCESTORS_MAX:])
+    return replace(voter, term=term, record=record, live=term)
+
+
+# Giving up the live data. The services are stopped, the fence is closed, and the last snapshot is taken.
+
+
+def step_down(voter: Voter) -> Voter:
+    return replace(voter, live=None)
+
+
+def hand_over(voter: Voter, successor: NodeId, final: int) -> Voter:
+    """Ask ``successor``, which has the snapshot with the sequence number ``final``, to take over.
+
+    A home that is the only voter passes that role on, because no lease could stop the successor if both elected
+    themselves. Otherwise the successor is a voter, and the old home may win again if the successor does not.
+    """
+    record = voter.record
+    voters = (frozenset({successor}),) if record.all_voters == {voter.node} else record.voters
+    minimum = max(record.minimum, final)
+    return step_down(revise(voter, replace(record, voters=voters, minimum=minimum, successor=successor)))
+
+
+# Lineage
+
+
+def descends(position: Position, ancestors: Collection[Position], earlier: Position) -> bool:
+    """Whether the data at ``position``, which has these ``ancestors``, developed from the snapshot ``earlier``."""
+    return any(earlier.term == end.term and earlier.sequence <= end.sequence for end in (position, *ancestors))

@@ -1,0 +1,145 @@
+"""IO requests for replicated data. Each may fail, with a reason that can be shown to users.
+
+A request that changes a store answers once the change is durable, with the store's new contents. Every request may be
+repeated, also after the agent or the host has crashed. The core sends one at a time for each store, except for
+``OfferSnapshot``, and begins with ``OpenStore`` after each start of the agent.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from gary.core.data_requests import DataOwner
+from gary.core.io_requests import IoRequest
+from gary.data.base import DataMount
+from gary.data.snapshots import PulledSnapshot, Store, StoreContents
+from gary.transfer.base import Source, Ticket
+
+
+@dataclass(frozen=True, slots=True)
+class OpenStore(IoRequest[StoreContents]):
+    """Request to create and mount the store if necessary, to grow it if it is getting full, and to list it.
+
+    It fails, and names the cause, if this host cannot keep snapshots. The home node repeats it every few seconds, so it
+    starts no program when there is nothing to do.
+    """
+
+    store: Store
+
+
+@dataclass(frozen=True, slots=True)
+class ReserveSpace(IoRequest[StoreContents]):
+    """Request to check, while the services still run, that ``ImportData`` can work, and to make room for it."""
+
+    store: Store
+    owner: DataOwner
+    mounts: tuple[DataMount, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class ImportData(IoRequest[StoreContents]):
+    """Request to create the live data from this host's ordinary volumes and paths, and to set those aside.
+
+    It covers ``mounts`` and the anonymous volumes of the owner's slots. A mount that this host lacks is left out. A
+    mount that the live data already has is replaced if the host also has an ordinary one. No container uses the data.
+    """
+
+    store: Store
+    owner: DataOwner
+    mounts: tuple[DataMount, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class ExportData(IoRequest[StoreContents]):
+    """Request to copy each mount of the live data to its ordinary volume or path. No container uses the data.
+
+    What is there is set aside. The live data stays as it is. ``owner`` lacks the services that were removed.
+    """
+
+    store: Store
+    owner: DataOwner
+
+
+@dataclass(frozen=True, slots=True)
+class TakeSnapshot(IoRequest[StoreContents]):
+    """Request for a crash-consistent snapshot of the live data, unless one with this name exists.
+
+    It fails if the snapshot would be incomplete.
+    """
+
+    store: Store
+    name: str
+    note: str
+
+
+@dataclass(frozen=True, slots=True)
+class StartFromSnapshot(IoRequest[StoreContents]):
+    """Request to replace the live data, if any, with a writable copy of a snapshot. No container uses the data."""
+
+    store: Store
+    name: str
+
+
+@dataclass(frozen=True, slots=True)
+class DiscardLiveData(IoRequest[StoreContents]):
+    """Request to delete the live data, of which the core has taken a snapshot. No container uses the data."""
+
+    store: Store
+
+
+@dataclass(frozen=True, slots=True)
+class DeleteSnapshots(IoRequest[StoreContents]):
+    """Request to delete snapshots. One that is being sent stays, and that is no failure."""
+
+    store: Store
+    names: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class RemoveStore(IoRequest[None]):
+    """Request to remove a store and free its disk space. It fails if the store has snapshots or live data."""
+
+    store: Store
+
+
+@dataclass(frozen=True, slots=True)
+class OfferSnapshot(IoRequest[Ticket]):
+    """Request for a ticket with which a member may read the snapshot ``name``, and nothing else.
+
+    ``parent``: a snapshot that both hosts have, so that only the differences are sent, or an empty string.
+    ``ticket_owner`` names the ticket in ``RevokeTickets``.
+    """
+
+    store: Store
+    name: str
+    parent: str
+    ticket_owner: str
+
+
+@dataclass(frozen=True, slots=True)
+class PullSnapshot(IoRequest[PulledSnapshot]):
+    """Request to receive the snapshot that ``source`` has offered. A failure leaves the store as it was.
+
+    ``size_bytes``: the approximate space that it needs. The request fails within seconds if the source stops answering.
+    """
+
+    store: Store
+    name: str
+    parent: str
+    source: Source
+    size_bytes: int
+
+
+SnapshotRequest = (
+    OpenStore
+    | ReserveSpace
+    | ImportData
+    | ExportData
+    | TakeSnapshot
+    | StartFromSnapshot
+    | DiscardLiveData
+    | DeleteSnapshots
+    | RemoveStore
+    | OfferSnapshot
+    | PullSnapshot
+)
