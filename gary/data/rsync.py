@@ -11,7 +11,7 @@ import socket
 import subprocess
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 from enum import StrEnum
 from typing import Final
@@ -23,7 +23,7 @@ from gary.data.staging import DATA
 PARTIAL_STATUSES: Final = (23, 24)
 """The exit statuses for files that could not be read or that vanished, while all others were copied."""
 
-_SHARED: Final = ("-rlptgoDHAXS", "--numeric-ids")
+_SHARED: Final = ("-rlptgoDHAX", "--numeric-ids")
 # Other attributes belong to the host, such as SELinux labels, or need CAP_SYS_ADMIN. The modifier r keeps the rules on
 # the receiver. rsync 3.1.3 would send them without the x, and the sender would then exclude all files.
 _XATTRS: Final = ("--filter=+xr user.**", "--filter=+xr security.capability", "--filter=-xr *")
@@ -32,6 +32,12 @@ _FEATURES: Final = "-e.iLsfxC"
 _SHELL: Final = '--rsh=sh -c "exec 4<&0; cat <&4 >&3 & exec cat <&3" rsh'
 """A remote shell that only connects rsync to descriptor 3. Like ssh, it exits when the server has."""
 _PROGRESS: Final = re.compile(rb"\r *(\d+) +\d+% [^\r\n]*")
+_SMALL_BLOCKS_FILE_BYTES_MAX: Final = 2**34
+"""rsync keeps about 40 bytes in memory for each block of the file that it compares."""
+_SURVEY: Final = r"""find /data -type f -printf '%s %b\n' | awk '
+    $1 > largest { largest = $1 }
+    $1 >= $2 * 512 + 4096 { sparse++ }
+    END { printf "%.0f %.0f", largest, sparse }'"""
 _BUFFER_BYTES: Final = 2**20
 _OUTPUT_BYTES_MAX: Final = 2000
 _OUTPUT_PAUSE_S: Final = 0.01
@@ -51,6 +57,26 @@ class Comparison(StrEnum):
     @property
     def option(self) -> str:
         return {"times": "--inplace", "checksums": "--checksum", "none": "--ignore-times"}[self]
+
+
+class Speedup(StrEnum):
+    """An option that a pass uses only if both hosts agree on it. Gary 0.7 knows none."""
+
+    ZSTD = "zstd"
+    """Compression, which costs less CPU time than it saves in TLS for most databases."""
+    IN_PLACE = "in-place"
+    """Only changed blocks are written. That would change all names of a file that has several."""
+    SMALL_BLOCKS = "small-blocks"
+    """Blocks of the size of a database's pages. rsync searches slowly, byte by byte, through each changed block."""
+    DENSE = "dense"
+    """rsync does not look for zeros to turn into holes. In place, that would also write to unchanged blocks."""
+
+
+_SPEEDUP_OPTIONS: Final = {
+    Speedup.ZSTD: ("--compress-choice=zstd", "--compress-level=1"),
+    Speedup.IN_PLACE: ("--inplace",),
+    Speedup.SMALL_BLOCKS: ("--block-size=8192",),
+}
 
 
 class Rsync:
@@ -99,10 +125,12 @@ class Rsync:
 
 
 @contextmanager
-def sending(data: int, comparison: Comparison, *, negotiates: bool) -> Iterator[Rsync]:
+def sending(
+    data: int, comparison: Comparison, *, negotiates: bool, speedups: Collection[Speedup] = ()
+) -> Iterator[Rsync]:
     """Send the open directory or file ``data``. ``negotiates``: the receiver's ``can_negotiate``."""
     sandbox = Sandbox(("rsync",), (Bind(data, f"/{DATA}"),))
-    options = ("--server", "--sender", *_SHARED, comparison.option, _FEATURES + "v" * negotiates)
+    options = ("--server", "--sender", *_options(comparison, speedups), _FEATURES + "v" * negotiates)
     rsync = Rsync(sandbox, ['exec rsync "$@" >&0', "sh", *options, ".", f"/{DATA}"], lambda count: None)
     try:
         yield rsync
@@ -111,10 +139,13 @@ def sending(data: int, comparison: Comparison, *, negotiates: bool) -> Iterator[
 
 
 @contextmanager
-def receiving(stage: int, comparison: Comparison, progress: Callable[[int], None]) -> Iterator[Rsync]:
+def receiving(
+    stage: int, comparison: Comparison, progress: Callable[[int], None], speedups: Collection[Speedup] = ()
+) -> Iterator[Rsync]:
     """Make the entry ``DATA`` of the open directory ``stage`` equal to what the sender has."""
     sandbox = Sandbox(("rsync",), (Bind(stage, "/stage", is_writable=True),))
-    options = (*_SHARED, *_XATTRS, comparison.option, "--delete-during", "--force")
+    # Before 3.2.4, rsync can damage a sparse file that it updates in place, unless it is given --no-whole-file.
+    options = (*_options(comparison, speedups), *_XATTRS, "--no-whole-file", "--delete-during", "--force")
     reporting = ("--info=progress2", "--no-human-readable", "--blocking-io", _SHELL)
     arguments = ['exec rsync "$@" 3<&0 </dev/null', "sh", *options, *reporting, f"source:/{DATA}", "/stage/"]
     rsync = Rsync(sandbox, arguments, progress)
@@ -126,9 +157,44 @@ def receiving(stage: int, comparison: Comparison, progress: Callable[[int], None
 
 def can_negotiate() -> bool:
     """Whether this host's rsync can negotiate its checksum, as all can from 3.2.0 on. Raises ``DataError``."""
-    sandbox = Sandbox(("rsync",))
-    command = sandbox.command("rsync", "--version")
+    return b"Checksum list" in _version()
+
+
+def possible_speedups(comparison: Comparison) -> set[Speedup]:
+    """Return the speedups that this host's rsync has for a kind of pass. Raises ``DataError``."""
+    possible = {Speedup.ZSTD} if b" zstd " in _version() else set()
+    if comparison is not Comparison.TIMES:
+        possible |= {Speedup.SMALL_BLOCKS, Speedup.DENSE}
+    if comparison is Comparison.CHECKSUMS:
+        possible.add(Speedup.IN_PLACE)
+    return possible
+
+
+def agreed_speedups(data: int, comparison: Comparison, proposed: Collection[str]) -> set[Speedup]:
+    """Return those of the receiver's ``proposed`` speedups that suit this host and ``data``. Raises ``DataError``."""
+    agreed = {speedup for speedup in possible_speedups(comparison) if speedup in proposed}
+    if agreed & {Speedup.SMALL_BLOCKS, Speedup.DENSE}:
+        survey = _output(Sandbox(("find",), (Bind(data, "/data"),)), "sh", "-c", _SURVEY)
+        largest_bytes, sparse_files = map(int, survey.split())
+        if largest_bytes > _SMALL_BLOCKS_FILE_BYTES_MAX:
+            agreed.discard(Speedup.SMALL_BLOCKS)
+        if sparse_files:
+            agreed.discard(Speedup.DENSE)
+    return agreed
+
+
+def _options(comparison: Comparison, speedups: Collection[Speedup]) -> tuple[str, ...]:
+    added = (option for speedup in sorted(speedups) for option in _SPEEDUP_OPTIONS.get(speedup, ()))
+    return (*_SHARED, comparison.option, *(() if Speedup.DENSE in speedups else ("--sparse",)), *added)
+
+
+def _version() -> bytes:
+    return _output(Sandbox(("rsync",)), "rsync", "--version")
+
+
+def _output(sandbox: Sandbox, *arguments: str) -> bytes:
+    command = sandbox.command(*arguments)
     ended = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False, **sandbox.options)
     if ended.returncode:
-        raise DataError(f"cannot run rsync: {error_text(ended.stderr)}")
-    return b"Checksum list" in ended.stdout
+        raise DataError(f"cannot run {sandbox.programs[0]}: {error_text(ended.stderr)}")
+    return ended.stdout

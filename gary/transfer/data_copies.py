@@ -1,7 +1,7 @@
 """Send and receive the data of services in the transfer worker: one rsync for each mount, over one connection.
 
-The client asks for a ``mount``. The server starts rsync and answers with an empty message. The ``Relay`` then carries
-rsync's protocol. At its end the server sends rsync's ``status`` and ``output``.
+The client asks for a ``mount`` and proposes ``speedups``. The server starts rsync and answers with those that it
+accepts. The ``Relay`` then carries rsync's protocol. At its end the server sends rsync's ``status`` and ``output``.
 """
 
 from __future__ import annotations
@@ -9,21 +9,24 @@ from __future__ import annotations
 import os
 import socket
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import NoReturn
 
 from gary.data import paths, rsync
 from gary.data.errors import DataError
-from gary.data.rsync import Comparison
+from gary.data.rsync import Comparison, Speedup
 from gary.printable import printable
 from gary.syscalls import syncfs
 from gary.transfer.engine import Engine
 from gary.transfer.errors import PeerFailed, TransferFailed
 from gary.transfer.ipc import DataOffer, OfferedMount, PullData, StagedMount
-from gary.transfer.protocol import Connection, dial, number
+from gary.transfer.protocol import Connection, Message, dial, number, string_list
 from gary.transfer.relay import SILENCE_S_MAX, Relay
+
+_FLUSH_PAUSE_S = 0.5
 
 
 @dataclass(eq=False, slots=True)
@@ -85,7 +88,7 @@ class DataCopies:
                     raise PeerFailed("invalid transfer message: unknown comparison")
                 if comparison != Comparison.TIMES and not offer.is_final:
                     raise PeerFailed("the transfer ticket is not for a final pass")
-                self._send(connection, mount, Comparison(str(comparison)), negotiates=request.get("negotiates") is True)
+                self._send(connection, mount, Comparison(str(comparison)), request)
 
     def pull(self, running: Pass, request: PullData) -> None:
         """Copy all mounts into their stages, and flush them."""
@@ -94,24 +97,27 @@ class DataCopies:
             # Opened first, because syncfs reports only the write errors that occurred since then.
             stages = {key: stack.enter_context(paths.directory(stage.path)) for key, stage in request.stages.items()}
             negotiates = rsync.can_negotiate()
-            with closing(dial(source.host, source.ticket, request.key, SILENCE_S_MAX)) as connection:
+            with (
+                _flushing(stages.values()),
+                closing(dial(source.host, source.ticket, request.key, SILENCE_S_MAX)) as connection,
+            ):
                 self._attach(running, connection)
                 for key, stage in stages.items():
                     comparison = _comparison(request.stages[key], is_final=request.is_final)
-                    connection.send_message(mount=key, comparison=comparison, negotiates=negotiates)
-                    connection.receive_message()
-                    if failure := self._receive(running, connection, stage, comparison):
+                    speedups = _ask(connection, key, comparison, negotiates=negotiates)
+                    if failure := self._receive(running, connection, stage, comparison, speedups):
                         raise TransferFailed(f"cannot copy {request.stages[key].name}: {failure}")
                 self._attach(running, None)
-            for stage in stages.values():
-                syncfs(stage)
 
-    def _send(self, connection: Connection, mount: OfferedMount, comparison: Comparison, *, negotiates: bool) -> None:
+    def _send(self, connection: Connection, mount: OfferedMount, comparison: Comparison, request: Message) -> None:
         self._check_present(mount)
-        with paths.opened(mount.path) as data, rsync.sending(data, comparison, negotiates=negotiates) as sender:
-            connection.send_message()
-            Relay(connection, sender.socket, self._count_bytes).run()
-            status, output = sender.wait()
+        with paths.opened(mount.path) as data:
+            speedups = rsync.agreed_speedups(data, comparison, _speedups_in(request))
+            negotiates = request.get("negotiates") is True
+            with rsync.sending(data, comparison, negotiates=negotiates, speedups=speedups) as sender:
+                connection.send_message(speedups=sorted(speedups))
+                Relay(connection, sender.socket, self._count_bytes).run()
+                status, output = sender.wait()
         self._check_present(mount)
         connection.send_message(status=abs(status), output=output)
 
@@ -125,14 +131,16 @@ class DataCopies:
         if not is_listed or found is None or mount.inode not in (None, found.st_ino):
             raise TransferFailed(f"{mount.name} was removed or replaced on the source during the copy")
 
-    def _receive(self, running: Pass, connection: Connection, stage: int, comparison: Comparison) -> str:
+    def _receive(
+        self, running: Pass, connection: Connection, stage: int, comparison: Comparison, speedups: set[Speedup]
+    ) -> str:
         """Receive one mount. Return why that failed, or an empty string."""
         before = running.copied_bytes
 
         def progress(count: int) -> None:
             running.copied_bytes = max(running.copied_bytes, before + count)
 
-        with rsync.receiving(stage, comparison, progress) as receiver:
+        with rsync.receiving(stage, comparison, progress, speedups) as receiver:
             Relay(connection, receiver.socket, self._count_bytes).run()
             status, output = receiver.wait()
         answer = connection.receive_message()
@@ -172,6 +180,41 @@ class DataCopies:
             with self._lock:
                 self._passes.remove(running)
             running.ended.set()
+
+
+@contextmanager
+def _flushing(directories: Collection[int]) -> Iterator[None]:
+    """Flush file systems after the block, and also during it, so that the disk works while the data arrives."""
+    is_over = threading.Event()
+
+    def flush() -> None:
+        for directory in directories:
+            syncfs(directory)
+
+    def flush_repeatedly() -> None:
+        while not is_over.wait(_FLUSH_PAUSE_S):
+            flush()
+
+    with ThreadPoolExecutor(1) as thread:
+        flushed = thread.submit(flush_repeatedly)
+        try:
+            yield
+        finally:
+            is_over.set()
+    flushed.result()  # Each write error is reported only once.
+    flush()
+
+
+def _ask(connection: Connection, mount: str, comparison: Comparison, *, negotiates: bool) -> set[Speedup]:
+    """Ask the server to send a mount. Return the speedups that it has accepted."""
+    proposed = rsync.possible_speedups(comparison)
+    connection.send_message(mount=mount, comparison=comparison, negotiates=negotiates, speedups=sorted(proposed))
+    accepted = _speedups_in(connection.receive_message())
+    return {speedup for speedup in proposed if speedup in accepted}
+
+
+def _speedups_in(message: Message) -> list[str]:
+    return string_list(message, "speedups") if "speedups" in message else []
 
 
 def _comparison(stage: StagedMount, *, is_final: bool) -> Comparison:

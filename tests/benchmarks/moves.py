@@ -98,7 +98,9 @@ def note_answer(shop: Databases, client: Host, times: list[float]) -> None:
 def database(hosts: Cluster) -> Iterator[str]:
     source, target, client = hosts.hosts
     with databases(hosts, SCALE) as shop:
-        client.machine.run([shop.program("psql"), "-c", "CHECKPOINT", shop.url], timeout_s=TIMEOUT_S)
+        # Otherwise autovacuum rewrites the whole new table at some time, during only one of the two measurements.
+        settling = ("-c", "VACUUM ANALYZE", "-c", "CHECKPOINT")
+        client.machine.run([shop.program("psql"), *settling, shop.url], timeout_s=TIMEOUT_S)
         size_mb = sum(path.stat().st_size for path in volume_of(source).rglob("*")) / 1e6
         with shop.under_load(per_s=100):
             shop.check(source)
