@@ -197,4 +197,4 @@ def _output(sandbox: Sandbox, *arguments: str) -> bytes:
     ended = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False, **sandbox.options)
     if ended.returncode:
         raise DataError(f"cannot run {sandbox.programs[0]}: {error_text(ended.stderr)}")
-    return ended.stdout
+    return bytes(ended.stdout)

@@ -101,6 +101,24 @@ async def test_the_final_pass_finds_changes_that_size_and_time_hide(source: Host
     assert described(target.docker.path(VOLUME.name)) == described(original)
 
 
+@pytest.mark.parametrize("holes", ["", "truncate -s 8M sparse; echo end >> sparse"])
+async def test_the_final_pass_sends_and_writes_little_of_a_large_file(source: Host, target: Host, holes: str) -> None:
+    original = source.create_volume(VOLUME.name)
+    shell(original, "seq 1000000 > pages; head -c 99999 /dev/zero >> pages; cp pages shrinks")
+    data = await prepared(source, target)
+    await target.pull(source, data, is_final=False)
+    staged = next(target.stages()[0].rglob("pages")).stat().st_ino
+    shell(original, "dd if=/dev/zero of=pages bs=8k seek=9 count=3 conv=notrunc; truncate -s 12345 shrinks")
+    shell(original, f"echo end >> pages; {holes}")
+    await target.pull(source, data, is_final=True)
+    await target.switch()
+    copy = target.docker.path(VOLUME.name)
+    assert described(copy) == described(original)
+    assert (copy / "pages").stat().st_ino == staged
+    assert not holes or (copy / "sparse").stat().st_blocks < 100
+    assert target.content.counters["data_received_bytes"] < (original / "pages").stat().st_size
+
+
 async def test_bind_mounts_of_a_directory_and_of_a_single_file_are_copied(source: Host, target: Host) -> None:
     directory, file = write(source.files / "a/b/file", "data").parent, write(source.files / "single.db", "single")
     shell(source.files, "chown 70:71 single.db a/b; chmod 640 single.db; setfattr -n user.x -v y single.db")
@@ -168,7 +186,7 @@ async def test_a_full_disk_fails_the_copy_and_cleanup_frees_it(source: Host, tar
         assert "the copy needs 9 MB" in await target.refusal(target.preparing(*data))
         await target.ask(target.preparing(replace(data[0], largest_bytes=0)))
         await target.pull(source, data, is_final=False)
-        shell(original, "echo more >> big")
+        shell(original, "cp big more")
         request = CopyData(COPY, await source.offer(data, is_final=True), is_final=True)
         assert "No space left on device" in await target.refusal(request)
         assert "not complete" in await target.refusal(SwitchToCopy(COPY))
