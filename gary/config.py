@@ -166,6 +166,11 @@ class AgentConfig:
         """Return the directory in which the agent records the unfinished copies of services' data."""
         return self.state_dir / "copies"
 
+    @property
+    def holds_dir(self) -> Path:
+        """Return the directory in which the agent records the containers that protect volumes from pruning."""
+        return self.state_dir / "holds"
+
 
 def resolve(flags: Mapping[str, object], environment: Mapping[str, str]) -> AgentConfig:
     """Build the agent's configuration from flags, environment variables and the config file. Raises ``ConfigError``.

@@ -30,7 +30,7 @@ from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.pending_deploy import pending_deploy_in
 from gary.core.deployments.state import PromiseState, State
-from gary.core.effects import Alarm, Effect, Event, Reply, SetAlarm
+from gary.core.effects import Alarm, Effect, Event, Exit, Reply, SetAlarm
 from gary.core.full_disk_start import FullDiskStart
 from gary.core.gossip import Gossip
 from gary.core.host_shutdown import HostShutdown
@@ -141,6 +141,12 @@ class Agent:
         """Tell peers that this agent is about to restart. This must be the last input of the process."""
         self.here.clock.now = now
         self._gossip.take(self.swim.pause(now))
+        return self._finish()
+
+    def prepare_exit(self, now: float) -> list[Effect]:
+        """Start the replicas that a backup has stopped, so that they run without the agent. ``Exit`` follows."""
+        self.here.clock.now = now
+        self.here.backups.prepare_exit(lambda: self.here.emit([Exit()]))
         return self._finish()
 
     def shut_down(self, limit_s: float, now: float) -> list[Effect]:

@@ -114,11 +114,15 @@ class SwitchToCopy(IoRequest[tuple[str, ...]]):
 class KeepCopies(IoRequest[None]):
     """Request to end all copies except ``copies``: their tickets, running transfers and staging areas.
 
+    Offering, switching and saving a volume also protect it from the engine's prune. That ends too, except for the
+    ``held`` slots, which are given with their deployments.
+
     It never touches data that ``SwitchToCopy`` has put in place or set aside. On a host that has no copies, it loads no
     code and does not call the engine.
     """
 
     copies: frozenset[str]
+    held: frozenset[tuple[str, str]] = frozenset()
 
 
 DataRequest = CheckDataHost | FindData | OfferData | PrepareCopy | CopyData | CountCopied | SwitchToCopy | KeepCopies

@@ -213,7 +213,7 @@ class Node:
         )
         self.supply = ContentManager(self)
         self.backups = BackupManager(self)
-        self.moves = MoveManager(self, lambda: self.backups.copies)
+        self.moves = MoveManager(self, lambda: self.backups.copies, lambda: self.backups.slots)
         self.commands = Commands(self)
         self._told_too_old = RateLimit(TOO_OLD_AGAIN_S)
 

@@ -173,7 +173,10 @@ class BackupJobs:
 
     async def _save_data(self, job: _Job, restic: Restic, request: SaveData) -> Saved:
         mount, reading, locator = request.data.mount, request.reading, await self._data.locator()
-        path = (await asyncio.to_thread(locator.source, request.owner, mount, request.data.volume)).path
+        location = await asyncio.to_thread(locator.source, request.owner, mount, request.data.volume)
+        path = location.path
+        if location.volume and reading is Reading.FIRST:  # The writers will be stopped for the final pass.
+            await self._data.holds.hold(request.owner.deployment, mount.slot, location.volume)
         if job.repository is not None and job.repository.is_relative_to(path):
             raise DataError(f"the repository is inside {mount}, which is part of the backup")
         live = [slot for slot in slots_of(request.owner) if request.owner.services[slot.slot].backup.live]

@@ -251,6 +251,12 @@ class Daemon:
         self._input(lambda agent, now: agent.shut_down(self._config.shutdown_timeout_s, now))
         await self.finished.wait()
 
+    async def prepare_exit(self) -> None:
+        """Start the replicas that a backup has stopped. Setting ``finished`` ends the wait."""
+        self.finished.clear()
+        self._input(lambda agent, now: agent.prepare_exit(now))
+        await self.finished.wait()
+
     async def close(self) -> None:
         """Shut down the agent. Containers keep running. Unless the host is shutting down, peers wait for a restart."""
         if self._agent is not None and not self._is_host_shutting_down:
@@ -663,6 +669,8 @@ async def _serve(config: AgentConfig) -> int:
     await daemon.finished.wait()
     if signal.SIGUSR1 in received:
         await daemon.hand_over()
+    elif received:
+        await daemon.prepare_exit()
     await daemon.close()
     return 0
 

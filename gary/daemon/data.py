@@ -42,13 +42,16 @@ class HostData:
             return await self._backup_jobs().answer(request)
         if self._host is None and isinstance(request, CountCopied):
             return 0
-        if self._host is None and isinstance(request, KeepCopies) and not any(self._config.copies_dir.glob("*")):
+        if self._host is None and isinstance(request, KeepCopies) and not self._has_records():
             return None
         return await self.host().answer(request)
 
     async def close(self) -> None:
         if self._backups is not None:
             await self._backups.close()
+
+    def _has_records(self) -> bool:
+        return any(self._config.copies_dir.glob("*")) or any(self._config.holds_dir.glob("*"))
 
     def _backup_jobs(self) -> BackupJobs:
         if self._backups is None:

@@ -30,6 +30,7 @@ from gary.daemon.content import HostContent
 from gary.daemon.data_locations import DataLocator, Location, slots_of
 from gary.daemon.data_staging import Staging
 from gary.daemon.mounts import Files
+from gary.daemon.volume_holds import VolumeHolds
 from gary.data import paths, sandbox
 from gary.data.base import DataMount, FoundData
 from gary.data.errors import DataError
@@ -62,7 +63,9 @@ class DataHost:
         self._content = content
         copies = config.copies_dir.resolve()
         self._records = CopyRecords(copies, copies.with_name("placed"))
-        self.staging = Staging(self._records, self._volume_store, self.locator, config.disk_free_mb * 10**6)
+        self.holds = VolumeHolds(config.holds_dir, self._volume_store)
+        self._held: frozenset[tuple[str, str]] = frozenset()
+        self.staging = Staging(self._records, self._volume_store, self.holds, self.locator, config.disk_free_mb * 10**6)
         self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._latest: dict[str, object] = {}
         """For each copy that a request has named since the last ``KeepCopies`` that dropped it, the latest request."""
@@ -77,8 +80,10 @@ class DataHost:
                     return await self._find(owner, mounts, may_be_shared)
                 case CountCopied(copy):
                     return self._content.open_cache().worker.copied.get(copy, 0) if copy in self._pulling else 0
-                case KeepCopies(copies):
+                case KeepCopies(copies, held):
+                    self._held = held
                     await self._keep(copies)
+                    await self.holds.keep(lambda: self._held)
                     return None
                 case _:
                     return await self._answer_in_turn(request)
@@ -158,6 +163,8 @@ class DataHost:
             location = await asyncio.to_thread(locator.source, owner, found.mount, found.volume)
             locator.check_unused(found.mount, location.path, () if request.is_final else slots_of(owner))
             mounts[mount_key(found.mount)] = await asyncio.to_thread(_offered, location)
+            if location.volume:
+                await self.holds.hold(owner.deployment, found.mount.slot, location.volume)
         offer = DataOffer(request.copy, short_hash(*sorted(mounts)), mounts, request.is_final)
         tls = self._content.credentials
         admit = Admit(owner.deployment, (), False, tls.certificate, tls.key, request.ticket_owner, offer)

@@ -19,6 +19,7 @@ from posixpath import normpath
 
 from gary.core.data_requests import DataOwner, PrepareCopy
 from gary.daemon.data_locations import DataLocator
+from gary.daemon.volume_holds import VolumeHolds
 from gary.data import paths
 from gary.data.base import DataKind, FoundData
 from gary.data.errors import DataError
@@ -36,11 +37,13 @@ class Staging:
         self,
         records: CopyRecords,
         volumes: Callable[[], VolumeStore],
+        holds: VolumeHolds,
         locate: Callable[[], Awaitable[DataLocator]],
         reserve_bytes: int,
     ) -> None:
         self._records = records
         self._volumes = volumes
+        self._holds = holds
         self._locate = locate
         self._reserve_bytes = reserve_bytes
 
@@ -203,8 +206,10 @@ class Staging:
             if stage.volume:
                 aside = await self._provide(copy, stage, stage.aside, like=stage.destination)
             await asyncio.to_thread(_set_aside, stage, aside)
-        if stage.volume and await self._provide(copy, stage, stage.volume, like=stage.data) != stage.destination:
-            raise DataError(f"the engine did not create the volume {stage.volume} at {stage.destination}")
+        if stage.volume:
+            if await self._provide(copy, stage, stage.volume, like=stage.data) != stage.destination:
+                raise DataError(f"the engine did not create the volume {stage.volume} at {stage.destination}")
+            await self._holds.hold(copy.deployment, stage.mount.slot, stage.volume)
         await asyncio.to_thread(self._rename_staged, copy, stage)
 
     async def _provide(self, copy: Copy, stage: Stage, name: str, like: Path) -> Path:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import secrets
+import tarfile
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from posixpath import dirname, normpath
 from typing import Any, Final
@@ -11,6 +12,7 @@ from urllib.parse import quote
 
 from aiodocker.exceptions import DockerError
 
+from gary.data.errors import DataError
 from gary.runtime.base import VolumeLabels
 from gary.runtime.docker_api import LABEL_DEPLOYMENT, LABEL_NODE, LABEL_SLOT, is_anonymous, summary_of
 from gary.runtime.docker_connection import NAME, REQUEST_S_MAX, Connection
@@ -22,6 +24,8 @@ from gary.spec import Mount
 _STOPPED: Final = ("created", "configured", "initialized", "exited", "stopped", "dead")
 _OWNER_OPTION: Final = re.compile(r"o=uid=\d+,gid=\d+|[UG]ID=\d+")
 """The options that Podman reports for a volume with a given owner. Such a volume is a plain directory."""
+_HOLD_IMAGE: Final = "localhost/gary-hold:empty"
+"""An image without files. A service's own image could add volumes to a container, or copy files into one."""
 
 
 class DockerVolumeStore:
@@ -74,14 +78,46 @@ class DockerVolumeStore:
         return str(volume["Mountpoint"])
 
     async def remove(self, name: str) -> None:
+        await self._attempt("DELETE", f"volumes/{quote(name)}")
+
+    async def hold(self, name: str, volume: str) -> None:
+        if await self._attempt("GET", f"containers/{name}/json", 404):
+            return
+        if not await self._attempt("GET", f"images/{_HOLD_IMAGE}/json", 404):
+            source, headers = {"fromSrc": "-", "repo": _HOLD_IMAGE}, {"Content-Type": "application/x-tar"}
+            await self._attempt("POST", "images/create", params=source, data=bytes(tarfile.RECORDSIZE), headers=headers)
+        mount = {"Type": "volume", "Source": volume, "Target": "/held", "ReadOnly": True}
+        settings = {"NetworkMode": "none", "Mounts": [mount | {"VolumeOptions": {"NoCopy": True}}]}
+        body = {"Image": _HOLD_IMAGE, "Cmd": ["/never-started"], "HostConfig": settings}
+        if (labels := await self._labels(volume)) is not None:
+            await self._request("POST", "containers/create", params={"name": name}, data=body)
+        # The engine creates a missing volume for the container, without labels.
+        if labels is None or labels != await self._labels(volume):
+            raise DataError(f"the volume {volume} was removed")
+
+    async def release(self, name: str) -> None:
+        await self._attempt("DELETE", f"containers/{name}", 404)
+        containers = await self._request("GET", "containers/json", params={"all": "1"})
+        if all(entry.get("Image") != _HOLD_IMAGE for entry in containers):
+            await self._attempt("DELETE", f"images/{_HOLD_IMAGE}", 404, 409)
+
+    async def _labels(self, volume: str) -> Mapping[str, str] | None:
+        volumes = (await self._request("GET", "volumes"))["Volumes"] or ()
+        return next((entry.get("Labels") or {} for entry in volumes if entry["Name"] == volume), None)
+
+    async def _attempt(self, method: str, path: str, *harmless: int, **arguments: Any) -> bool:
+        """Make a request, and discard its response. Return False if it fails with one of the ``harmless`` statuses."""
         try:
             async with (
                 self._connection.engine(REQUEST_S_MAX) as docker,
-                docker._query(f"volumes/{quote(name)}", "DELETE"),
+                docker._query(path, method, **arguments) as response,
             ):
-                pass
+                await response.read()
         except DockerError as error:
+            if error.status in harmless:
+                return False
             raise EngineUnavailable(NAME, error.message) from error
+        return True
 
     async def _probe(self) -> str:
         """Return the path of a temporary volume. The API has no other way to tell where volumes are."""

@@ -75,6 +75,15 @@ class VolumeStore(Protocol):
     async def remove(self, name: str) -> None:
         """Delete a volume, whoever created it."""
 
+    async def hold(self, name: str, volume: str) -> None:
+        """Create the container ``name``, unless it exists. It mounts ``volume``, so that a prune does not delete that.
+
+        Raises ``DataError`` if the volume was deleted before.
+        """
+
+    async def release(self, name: str) -> None:
+        """Remove the container that ``hold`` has created, if it exists."""
+
 
 @runtime_checkable
 class DataRuntime(Protocol):

@@ -159,6 +159,7 @@ class DataCopies:
         data = host.data
         data.staged = {copy: staged for copy, staged in data.staged.items() if copy in request.copies}
         data.offers = {secret: offer for secret, offer in data.offers.items() if offer[0].copy in request.copies}
+        data.held = request.held
         yield 0.0
 
     def _users(self, host: Host, keys: Collection[str]) -> list[Container]:

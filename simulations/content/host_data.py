@@ -42,6 +42,7 @@ class HostData:
     - ``owners``: the deployment for which each was created. ``users``: what each container mounts, by container name.
     - ``staged``: the copies that this host is receiving. ``offers``: its tickets, each with the agent's ``life``.
     - ``received``: for data that a switch has put in place, the ID of the copy. ``set_aside``: what it replaced.
+    - ``held``: the slots whose volumes may stay protected from a prune, with their deployments.
     """
 
     contents: dict[str, Contents] = field(default_factory=dict)
@@ -51,6 +52,7 @@ class HostData:
     offers: dict[str, tuple[OfferData, int]] = field(default_factory=dict)
     received: dict[str, str] = field(default_factory=dict)
     set_aside: list[Contents] = field(default_factory=list)
+    held: frozenset[tuple[str, str]] = frozenset()
 
     def started(self, request: StartRequest, run: Run) -> None:
         """Record that a container has started, and may write to its writable mounts from now on."""

@@ -261,6 +261,14 @@ class Engine:
         found = self.ask("GET", "/volumes")["Volumes"] or []
         return sorted(volume["Name"] for volume in found)
 
+    def prune_volumes(self) -> list[str]:
+        """Do what ``docker volume prune --all`` does, and return the names of the deleted volumes."""
+        filters = urlencode({"filters": json.dumps({"all": ["true"]})})
+        status, answer = request(self.socket, "POST", f"/volumes/prune?{filters}")
+        # Before Docker 23 there is no such filter, and a prune always includes named volumes.
+        pruned = json.loads(answer) if status < 400 else self.ask("POST", "/volumes/prune")
+        return list(pruned["VolumesDeleted"] or ())
+
     def remove_everything(self) -> None:
         """Remove all containers and volumes, Gary's networks, and the images from Gary or a test registry."""
         for container in self.containers(running=False):

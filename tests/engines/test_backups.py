@@ -18,6 +18,7 @@ from typing import Any
 import pytest
 
 from tests.engines.engines import image_archive
+from tests.engines.gates import gate
 from tests.engines.hosts import Cluster, Host, power_off
 from tests.engines.namespaces import address
 from tests.engines.requirement import backup_tools, postgresql
@@ -250,3 +251,24 @@ def test_a_repository_that_vanishes_during_the_stop_does_not_keep_the_service_do
         assert "max_downtime" in home.agent.run("doctor").output
         server.restore()
         assert home.agent.gary("backups", "shop")["backups"] == []
+
+
+@pytest.mark.soak
+def test_a_prune_and_a_stop_of_the_agent_during_the_final_pass_do_no_harm(hosts: Cluster, project: Path) -> None:
+    (home,) = everyone = hosts.start_agents(1)
+    home.engine.import_image(image_archive(), IMAGE)
+    line = "trap 'touch /data/stopping; sleep 2; exit' TERM; sleep 1000 & wait"
+    deploy(home, project, str(project / "repository"), {"db": service(line, volumes=["data:/data"])})
+    data = Path(home.engine.ask("GET", "/volumes/shop_data")["Mountpoint"])
+    (data / "gate").write_text("data")
+    with ThreadPoolExecutor() as pool:
+        backup = pool.submit(home.agent.run, "backup")
+        hosts.eventually((data / "stopping").exists, READY_WITHIN_S, "db is being stopped")
+        with gate(data / "gate") as is_reached:
+            hosts.eventually(is_reached, READY_WITHIN_S, "the final pass has begun")
+            assert not home.running()
+            assert not home.engine.prune_volumes()
+            home.agent.stop()
+        assert backup.result().exit_code
+    assert run_in(everyone, "db/1", "cat", "/data/gate") == "data"
+    assert len(home.engine.containers(running=False)) == 1

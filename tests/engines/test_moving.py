@@ -7,6 +7,7 @@ import signal
 import time
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -19,9 +20,8 @@ from tests.engines.releases import PRESENT
 pytestmark = pytest.mark.engine
 
 
-def move(through: Host, target: Host) -> dict[str, list[str]]:
-    moved: dict[str, list[str]] = through.agent.gary("move", "shop/db", "--to", target.name)
-    return moved
+def move(through: Host, target: Host) -> Any:
+    return through.agent.gary("move", "shop/db", "--to", target.name)
 
 
 def leftovers(host: Host, shop: Databases) -> list[Path]:
@@ -62,12 +62,15 @@ def move_held_at(step: str, hosts: Cluster, shop: Databases, source: Host, targe
         yield process
 
 
-def test_busy_databases_move_there_and_back_and_lose_nothing(hosts: Cluster) -> None:
+def test_busy_databases_move_there_and_back_and_lose_nothing_even_to_a_prune(hosts: Cluster) -> None:
     first, second = hosts.hosts[:2]
     with databases(hosts) as shop, shop.under_load():
         shop.check(first)
-        assert move(first, second)["set_aside"] == []
+        with move_held_at("stopped", hosts, shop, first, second):
+            assert not first.engine.prune_volumes()
+        move(first, second)
         shop.check(second)
+        hosts.eventually(lambda: not first.engine.containers(running=False), TIMEOUT_S, "the volume is released")
         volume, path = move(first, first)["set_aside"]
         shop.check(first)
         assert (first.machine.outside(Path(path)) / "ledger.db").exists()

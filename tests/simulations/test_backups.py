@@ -12,7 +12,7 @@ from gary import formats
 from gary.core.backups.history import OVERDUE_S
 from gary.core.backups.planning import coordinator
 from gary.core.backups.slot_backup import ABANDONED_S
-from gary.core.deployments.state import State
+from gary.core.deployments.state import PromiseState, State
 from gary.errors import CommandError, ErrorCode
 from gary.runtime.base import StartRequest
 from gary.spec import (
@@ -329,6 +329,16 @@ def test_a_failure_during_the_stop_ends_it_and_leaves_no_backup(fault: str) -> N
     it.repository.hangs, it.repository.error = False, ""
     it.cluster.run(20.0)
     assert it.ids() == []
+
+
+def test_an_agent_that_is_told_to_exit_during_the_stop_starts_the_service_first() -> None:
+    it = Site(shop())
+    home = it.host("db/1")
+    it.begin_backup_and_wait_for_the_stop()
+    it.repository.hangs = True
+    it.cluster.act(home, lambda agent, now: agent.prepare_exit(now))
+    assert it.cluster.run_until(lambda: home not in it.cluster.live(), 10.0, 0.1)
+    assert [promise.state for promise in it.state.by_slot["db/1"]] == [PromiseState.HEALTHY]
 
 
 def test_a_move_and_a_backup_exclude_each_other() -> None:

@@ -99,6 +99,19 @@ def test_a_service_moves_with_its_data_and_back(spec: Spec) -> None:
     assert it.target.data.set_aside == list(before.values())
 
 
+@pytest.mark.parametrize("is_cancelled", [False, True])
+def test_volumes_are_protected_from_a_prune_until_they_have_a_container_again(is_cancelled: bool) -> None:
+    it, were_held = Moving(), []
+    it.cluster.driver.watch_starts(lambda host, request: were_held.append(bool(host.data.held)))
+    it.begin()
+    assert it.cluster.run_until(lambda: not it.cluster.running(), 60.0, 0.01)
+    if is_cancelled:
+        it.ask("cancel_move", slot="web")
+    it.ends_on(it.source if is_cancelled else it.target)
+    assert were_held == [True]
+    assert not any(host.data.held for host in it.cluster.hosts)
+
+
 def test_a_moved_service_waits_for_its_new_host() -> None:
     it = Moving()
     it.begin()
@@ -139,7 +152,9 @@ def test_a_move_survives_a_crash_at_any_step(spec: Spec, with_host: bool, victim
     it.begin()
     assert it.cluster.run_until(lambda: MOMENTS[moment](it), 30.0, 0.002)
     it.cluster.kill(getattr(it, victim), with_host=with_host)
-    it.cluster.run(15.0)
+    # Until the stop is recorded, a slot with only anonymous volumes fails over if its host stays down.
+    may_fail_over = (spec, with_host, victim) == (BARE, True, "source") and moment in ("copying", "stopping")
+    it.cluster.run(1.0 if may_fail_over else 15.0)
     it.cluster.start(getattr(it, victim))
     it.until("done")
     it.ends_on(it.target)

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 
 from gary.core.backups.catalog import BackupName
 from gary.core.backups.coordination import BackupRun
 from gary.core.backups.history import age_s, backup_of, due_at_s, is_overdue, last_record
-from gary.core.backups.node_interface import BackupNode, Json
+from gary.core.backups.node_interface import POLL_S, BackupNode, Json
 from gary.core.backups.planning import coordinator, obstacle
 from gary.core.backups.restoring import Restorer
 from gary.core.backups.slot_backup import SlotBackup
@@ -20,6 +21,8 @@ from gary.errors import CommandError, ErrorCode
 from gary.identity import DeploymentId, Slot
 from gary.spec import Backup
 from gary.spec.limits import BACKUP_ID
+
+_EXITING = "the agent was stopped during the backup"
 
 
 @dataclass(slots=True)
@@ -47,12 +50,26 @@ class BackupManager:
         self._node = here
         self._work: dict[DeploymentId, _Work] = {}
         self._touched: dict[DeploymentId, None] = {}
+        self._is_exiting = False
 
     @property
     def copies(self) -> frozenset[str]:
         """The IDs of the staging areas that restores are filling."""
         restorers = (work.restorer for work in self._work.values() if work.restorer is not None)
         return frozenset(restorer.job.id for restorer in restorers if restorer.job is not None)
+
+    @property
+    def slots(self) -> frozenset[tuple[DeploymentId, Slot]]:
+        """This node's slots in the deployments whose data it is saving or restoring."""
+        return frozenset(
+            (id, promise.slot)
+            for id, work in self._work.items()
+            if any(
+                task is not None and task.job is not None and task.job.is_running
+                for task in (work.slots, work.restorer)
+            )
+            for promise in work.deployment.state.promises_of(self._node.node)
+        )
 
     def is_saving(self, deployment: DeploymentId) -> bool:
         """Whether this node is reading the deployment's data for a backup, or coordinating one."""
@@ -74,6 +91,22 @@ class BackupManager:
                 ages.append(age_s(record, now_s))
                 failing += bool(record.failure) or is_overdue(backup, record, now_s)
         return int(max(ages)), failing
+
+    def prepare_exit(self, ready: Callable[[], None]) -> None:
+        """Abort this node's share of all backups. Call ``ready`` once the slots that they had stopped serve again."""
+        self._is_exiting = True
+        shares = [work.slots for work in self._work.values() if work.slots is not None]
+        for share in shares:
+            share.job.abort(_EXITING)
+
+        def check(was_resuming: bool, now: float) -> None:
+            is_resuming = any(share.is_resuming() for share in shares)
+            if is_resuming or was_resuming:  # The last pause lets the other members learn that the slots are back.
+                self._node.clock.after(POLL_S, partial(check, is_resuming))
+            else:
+                ready()
+
+        check(False, self._node.clock.now)
 
     def look_soon(self, deployment: DeploymentId) -> None:
         held = self._node.deployments.get(deployment)
@@ -192,6 +225,8 @@ class BackupManager:
         return work.slots.report()
 
     def _begin_slots(self, deployment: Deployment, arguments: Json) -> SlotBackup:
+        if self._is_exiting:
+            raise CommandError(ErrorCode.CONFLICT, _EXITING)
         match arguments:
             case {"id": str(id), "started_s": int(started_s), "slots": [*slots], "generation": generation} if (
                 BACKUP_ID.fullmatch(id) and all(isinstance(slot, str) for slot in slots)

@@ -6,6 +6,7 @@ coordinator, or this agent.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from dataclasses import replace
 
@@ -18,6 +19,7 @@ from gary.core.backups.planning import PlannedPart, method_of, obstacle, plan_pa
 from gary.core.data_requests import DataOwner, FindData
 from gary.core.deployments.data_mounts import data_mounts
 from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.state import PromiseState
 from gary.core.moves.node_interface import owner_of
 from gary.identity import Slot
 from gary.runtime.base import ContainerState
@@ -27,6 +29,8 @@ from gary.spec.codec import part_to_json
 SAVE_SLOTS = "backup_slots"
 ABANDONED_S = 30.0
 """The work ends when the coordinator has not asked about it for this long."""
+RESUME_S_MAX = 30.0
+"""How long after the end of the stop an agent that is told to exit still waits for the slots to start."""
 STOPPED_FOR_BACKUP = "stopped for a backup"
 
 
@@ -44,7 +48,9 @@ class SlotBackup:
         self._parts: list[BackupPart] = []
         self._stopped: list[Slot] = []
         self._stopped_s = 0.0
-        self.job.start(self._run(), lambda: None)
+        self._resumed_at = -math.inf
+        here.moves.look_soon(deployment.id)  # This keeps the volumes protected, until the slots have containers again.
+        self.job.start(self._run(), lambda: here.moves.look_soon(deployment.id))
         self._watch(here.clock.now)
 
     def report(self) -> Json:
@@ -60,6 +66,12 @@ class SlotBackup:
         """Abort if the document no longer allows this work."""
         if reason := self._obstacle():
             self.job.abort(reason)
+
+    def is_resuming(self) -> bool:
+        """Whether slots that were stopped for this backup are starting again."""
+        own = self._deployment.state.promises_of(self._node.node)
+        is_starting = any(p.slot in self._stopped and p.state is PromiseState.STARTING for p in own)
+        return is_starting and self._node.clock.now < self._resumed_at + RESUME_S_MAX
 
     def _obstacle(self) -> str:
         state = self._deployment.state
@@ -150,7 +162,7 @@ class SlotBackup:
             job.step = f"reading the files again while {named} {'are' if slots[1:] else 'is'} stopped"
             yield from self._save(access, planned)
         finally:
-            self._stopped_s = here.clock.now - began
+            self._stopped_s, self._resumed_at = here.clock.now - began, here.clock.now
             supervisor.stopped_for_now = {}
             here.clock.forget(deadline)
             here.evaluate(self._deployment.id)

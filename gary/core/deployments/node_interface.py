@@ -128,6 +128,9 @@ class Mover(Protocol):
     def look_soon(self, deployment: DeploymentId) -> None:
         """Schedule a check of the deployment's moves, because the next step may be due."""
 
+    def holds_volumes(self, deployment: DeploymentId) -> bool:
+        """Whether volumes of the deployment are protected, which must end when their slots have containers again."""
+
 
 class MemberNode(Protocol):
     """The services that a node provides to its deployments. ``pace``: the factor that scales timeouts; 1 in a LAN."""

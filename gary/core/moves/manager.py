@@ -10,19 +10,25 @@ from gary.core.moves.node_interface import MovingNode
 from gary.core.moves.planning import Planner
 from gary.core.moves.source import Sender
 from gary.core.moves.target import Receiver, record_started
-from gary.identity import DeploymentId
+from gary.identity import DeploymentId, Slot
 
 CLEANUP_RETRY_S = 30.0
+
+Slots = frozenset[tuple[DeploymentId, Slot]]
 
 
 class MoveManager:
     """This node's part in data moves. It does nothing for a deployment that has never had one.
 
-    ``other_copies`` returns the IDs of the staging areas that restores need.
+    ``other_copies`` returns the IDs of the staging areas that restores need, and ``other_slots`` the slots that are
+    being backed up or restored.
     """
 
-    def __init__(self, here: MovingNode, other_copies: Callable[[], frozenset[str]]) -> None:
+    def __init__(
+        self, here: MovingNode, other_copies: Callable[[], frozenset[str]], other_slots: Callable[[], Slots]
+    ) -> None:
         self._other_copies = other_copies
+        self._other_slots = other_slots
         self.planner = Planner(here)
         self.sender = Sender(here)
         self._node = here
@@ -30,13 +36,26 @@ class MoveManager:
         self._touched: dict[DeploymentId, None] = {}
         self._kept: frozenset[str] | None = frozenset()
         """The moves in the last ``KeepCopies`` request, or None if the host may have leftovers of others."""
+        self._held: Slots = frozenset()
+        """The slots whose volumes stay protected from the engine's prune."""
         self._cleanup_error = ""
 
     def start(self) -> None:
         """Remove the staging areas of moves that ended while the agent was down."""
         if self._node.boot_epoch > 1:
             self._kept = None
+            self._held = frozenset(
+                (id, promise.slot)
+                for id, deployment in self._node.deployments.items()
+                if deployment.state.sends
+                or (deployment.state.spec is not None and deployment.state.spec.backup is not None)
+                for promise in deployment.state.promises_of(self._node.node)
+            )
             self._clean_up()
+
+    def holds_volumes(self, deployment: DeploymentId) -> bool:
+        """Whether volumes of the deployment are protected, which must end when their slots have containers again."""
+        return any(id == deployment for id, _ in self._held)
 
     def receiver(self, deployment: DeploymentId) -> Receiver | None:
         """Return the move of the deployment that this node is receiving now, if any."""
@@ -72,12 +91,29 @@ class MoveManager:
 
     def _clean_up(self) -> None:
         here = self._node
-        moves = (move for held in here.deployments.values() for move in held.state.data_moves.unanswered)
-        needed = frozenset(move.id for move in moves if here.node in (move.source, move.target))
+        moves = [
+            (id, move)
+            for id, deployment in here.deployments.items()
+            for move in deployment.state.data_moves.unanswered
+            if here.node in (move.source, move.target)
+        ]
+        needed = frozenset(move.id for _, move in moves)
         needed |= {receiver.id for receiver in self._receivers.values()} | self._other_copies()
-        if needed != self._kept:
-            self._kept = needed
-            here.questions.ask(KeepCopies(needed), lambda _: None, self._cleanup_failed)
+        held = self._other_slots() | {(id, slot) for id, move in moves for slot in move.slots}
+        held |= {(id, slot) for id, slot in self._held if self._awaits_container(id, slot)}
+        if (needed, held) != (self._kept, self._held):
+            self._kept, self._held = needed, held
+            here.questions.ask(KeepCopies(needed, held), lambda _: None, self._cleanup_failed)
+
+    def _awaits_container(self, id: DeploymentId, slot: Slot) -> bool:
+        """Whether this node will run the slot, but has no container for it that is certain to stay."""
+        deployment = self._node.deployments.get(id)
+        if deployment is None or deployment.state.is_removed:
+            return False
+        state, supervisor = deployment.state, deployment.slot_supervisor
+        promises = (promise for promise in state.promises_of(self._node.node) if promise.slot == slot)
+        is_due = any(state.terminal_status_of(promise) is None for promise in promises)
+        return is_due and (not supervisor.containers().get(slot) or supervisor.is_operating((slot,)))
 
     def _cleanup_failed(self, reason: str) -> None:
         def retry(now: float) -> None:

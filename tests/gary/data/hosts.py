@@ -80,6 +80,10 @@ class FakeDocker:
                 return web.json_response(self.info)
             case "GET", ["containers", "json"]:
                 return web.json_response(self.containers)
+            case "GET", ["images", "localhost", "gary-hold:empty", "json"]:
+                return web.json_response({})
+            case "POST", ["containers", "create"] if "name" in request.query:
+                return web.json_response({"Id": request.query["name"]})
             case "GET", ["volumes"]:
                 return web.json_response({"Volumes": list(self.volumes.values())})
             case "POST", ["volumes", "create"]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 from dataclasses import replace
 from pathlib import Path
 
@@ -13,16 +13,17 @@ from gary.core.data_requests import FindData, KeepCopies
 from gary.data.base import FoundData
 from gary.runtime.base import StartRequest
 from gary.spec import Mount, MountType, Service
-from tests.engines.engines import IMAGE, Engine, image_archive
+from tests.engines.engines import IMAGE, Engine, EngineError, image_archive
 from tests.engines.other_engines import Podman
 from tests.engines.requirement import require_copying, require_programs
-from tests.gary.data.hosts import ANONYMOUS, COPY, VOLUME, Host, write
+from tests.gary.data.hosts import ANONYMOUS, COPY, SLOT, VOLUME, Host, write
+from tests.gary.transfer.workers import APP
 
 pytestmark = [pytest.mark.engine, pytest.mark.old_docker]
 
 
 @pytest.fixture(params=["docker", "podman"])
-async def target(request: pytest.FixtureRequest, engine: Engine, tmp_path: Path) -> AsyncIterator[Host]:
+def chosen(request: pytest.FixtureRequest, engine: Engine) -> Iterator[Engine]:
     require_copying()
     if request.param == "podman":
         require_programs("podman")
@@ -30,19 +31,24 @@ async def target(request: pytest.FixtureRequest, engine: Engine, tmp_path: Path)
         engine.start()
         engine.import_image(image_archive())
     engine.remove_everything()
-    host = Host(tmp_path / "target", engine.url)
-    yield host
-    await host.close()
+    yield engine
     engine.remove_everything()
     if request.param == "podman":
         engine.stop()
 
 
-async def test_the_next_container_gets_the_switched_volumes_unchanged(target: Host, engine: Engine) -> None:
+@pytest.fixture
+async def target(chosen: Engine, tmp_path: Path) -> AsyncIterator[Host]:
+    host = Host(tmp_path / "target", chosen.url)
+    yield host
+    await host.close()
+
+
+async def test_the_next_container_gets_the_switched_volumes_unchanged(target: Host, chosen: Engine) -> None:
     # The image has other files and another owner at /etc.
     target.mounts = (Mount(MountType.VOLUME, "data", "/etc"), Mount(MountType.VOLUME, "", ANONYMOUS.name))
     service = Service("db", image=IMAGE, command=("sleep", "1000"), mounts=target.mounts, network_mode="host")
-    service = replace(service, settings=(("cgroup_parent", f"/{engine.socket.parents[1].name}"),))
+    service = replace(service, settings=(("cgroup_parent", f"/{chosen.socket.parents[1].name}"),))
     request = StartRequest("shop-db-1", "shop", target.labels, service, "1")
     for round, earlier in (("first", 0), ("second", 2)):
         await target.ask(target.preparing(FoundData(ANONYMOUS), FoundData(VOLUME), copy=COPY + round))
@@ -51,8 +57,15 @@ async def test_the_next_container_gets_the_switched_volumes_unchanged(target: Ho
                 write(stage.data / "file", round).parent.chmod(0o710)
                 os.chown(stage.data, 70, 71)
         aside = await target.switch(COPY + round)
-        await target.ask(KeepCopies(frozenset()))
+        await target.ask(KeepCopies(frozenset(), frozenset({(APP, SLOT)})))
+        for stage in copy.stages:
+            with pytest.raises(EngineError, match="409"):  # A prune deletes only the volumes that can be removed.
+                chosen.ask("DELETE", f"/volumes/{stage.volume}")
         container = await target.runtime.start(request)
+        await target.restart()
+        await target.ask(KeepCopies(frozenset()))
+        assert [found.id for found in chosen.containers(running=False)] == [container.id]
+        assert not any("gary-hold" in name for name in chosen.image_names())
         assert container.anonymous_volumes == (copy.stages[0].volume,)
         for stage in copy.stages:
             status = stage.destination.stat()

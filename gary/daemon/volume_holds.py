@@ -1,0 +1,55 @@
+"""Keep ``docker volume prune`` from deleting a slot's volumes while a move or backup has removed its container.
+
+A *hold* is a container that mounts one volume and is never started. A file with its name, which is written first,
+records its deployment and slot.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Collection
+from pathlib import Path
+
+from gary.data.staging import short_hash
+from gary.runtime.errors import EngineUnavailable
+from gary.runtime.volume_store import VolumeStore
+
+_log = logging.getLogger("gary")
+
+
+class VolumeHolds:
+    """The holds of this agent. ``directory`` has their records."""
+
+    def __init__(self, directory: Path, volumes: Callable[[], VolumeStore]) -> None:
+        self._directory = directory
+        self._volumes = volumes
+        self._lock = asyncio.Lock()
+
+    async def hold(self, deployment: str, slot: str, volume: str) -> None:
+        """Hold a volume. Raises ``DataError`` if it no longer exists.
+
+        Other failures are only logged, because a move or backup must still work if this host's disk is full.
+        """
+        name = f"gary-hold-{short_hash(str(self._directory), deployment, slot, volume)}"
+        async with self._lock:
+            try:
+                await asyncio.to_thread(self._record, name, f"{deployment} {slot}")
+                await self._volumes().hold(name, volume)
+            except (EngineUnavailable, OSError) as error:
+                _log.warning("cannot protect the volume %s from 'docker volume prune': %s", volume, error)
+
+    async def keep(self, slots: Callable[[], Collection[tuple[str, str]]]) -> None:
+        """Release the holds of all but the current ``slots()``. Raises ``EngineUnavailable`` or ``OSError``."""
+        async with self._lock:
+            for record, owner in await asyncio.to_thread(self._records):
+                if owner not in slots():
+                    await self._volumes().release(record.name)
+                    await asyncio.to_thread(record.unlink)
+
+    def _record(self, name: str, owner: str) -> None:
+        self._directory.mkdir(0o700, exist_ok=True)
+        (self._directory / name).write_text(owner)
+
+    def _records(self) -> list[tuple[Path, tuple[str, str]]]:
+        return [(path, path.read_text(errors="replace").partition(" ")[::2]) for path in self._directory.glob("*")]
