@@ -26,6 +26,8 @@ PINS: Final = 2
 """The first format that supports pinned images, ``pull_policy`` and uploaded files."""
 BACKUPS: Final = 4
 """The first format that supports backups and restores."""
+REPLICATION: Final = 5
+"""The first format that supports ``x-gary.replicate``."""
 AUTOMATIC: Final = 3
 """The highest format that every document gets once the cluster has settled on it. A later one needs a spec that uses
 it."""

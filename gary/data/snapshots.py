@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from gary.data.base import DataMount
 from gary.identity import DeploymentId
 
 
@@ -18,6 +19,18 @@ class Store:
     application: str
     group: str
     name: str
+
+
+@dataclass(frozen=True, slots=True)
+class ReplicatedMounts:
+    """Tells a container's start to use the live data of ``store`` for its anonymous volumes and for ``mounts``.
+
+    ``mounts``: the named volumes and paths that the whole group writes. The container may use some of them, read-only
+    too, or paths inside them.
+    """
+
+    store: Store
+    mounts: tuple[DataMount, ...]
 
 
 @dataclass(frozen=True, slots=True)

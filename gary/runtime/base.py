@@ -16,6 +16,7 @@ from enum import StrEnum
 from importlib.metadata import entry_points
 from typing import Protocol, runtime_checkable
 
+from gary.data.snapshots import ReplicatedMounts
 from gary.frozen_text import HEALTH_CHECK_FAILED
 from gary.runtime.errors import RegistryTrouble as RegistryTrouble
 from gary.runtime.errors import UnknownRuntime
@@ -202,6 +203,7 @@ class StartRequest:
     - ``service``: the service's spec. The runtime must apply all of it.
     - ``index``: the replica's index, such as ``1`` for the slot ``web/1``.
     - ``attachments``: one for each private network. Only a ``NetworkRuntime`` has to apply them.
+    - ``replicated``: the mounts whose data is replicated. The agent redirects them before it calls a runtime.
     """
 
     name: str
@@ -210,6 +212,7 @@ class StartRequest:
     service: Service
     index: str
     attachments: tuple[Attachment, ...] = ()
+    replicated: ReplicatedMounts | None = None
 
 
 def unread_reason(service: Service) -> str:
