@@ -79,10 +79,10 @@ def _has_secret(agent: Client, name: str) -> bool:
 
 def finish_restore(agent: Client, answer: Answer, timeout_s: float, *, as_json: bool) -> list[Answer]:
     """Wait until all data is back, however long that takes, and then as for a deploy. Return what was set aside."""
-    app = str(answer.get("name"))
+    app, started = str(answer.get("name")), time.monotonic()
     with explain_ctrl_c("interrupted; the restore continues in the cluster", app):
         restore = _wait_for_data(agent, app, answer["restore"], is_quiet=as_json)
-    wait_and_report(agent, answer, timeout_s, as_json, "")
+    wait_and_report(agent, answer, timeout_s, as_json, "", waited_s=time.monotonic() - started)
     return rows_of(restore, "set_aside")
 
 

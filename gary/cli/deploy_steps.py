@@ -79,7 +79,9 @@ def wait_for_replication(client: Client, answer: Answer, timeout_s: float) -> No
             wait_for_copies(client, answer, timeout_s)
 
 
-def wait_and_report(client: Client, answer: Answer, timeout_s: float, as_json: bool, rollback_plan: str) -> None:
+def wait_and_report(
+    client: Client, answer: Answer, timeout_s: float, as_json: bool, rollback_plan: str, waited_s: float = 0.0
+) -> None:
     from gary.cli.deploy_wait import wait_until_converged
 
     started, name = time.monotonic(), str(answer.get("name"))
@@ -93,7 +95,7 @@ def wait_and_report(client: Client, answer: Answer, timeout_s: float, as_json: b
     completed = sum(slot.get("job") == "completed" for slot in status.get("slots", ()))
     counts = f"{healthy - completed} healthy" + (f", {completed} completed" if completed else "")
     if not as_json:
-        print_stdout(f"{name}: whole, {counts} after {time.monotonic() - started:.1f} s")
+        print_stdout(f"{name}: whole, {counts} after {waited_s + time.monotonic() - started:.1f} s")
         _print_addresses(client, name, status)
 
 

@@ -119,15 +119,6 @@ def with_restic(everyone: list[Host], version: str) -> Iterator[None]:
         yield
 
 
-def new_cluster(hosts: Cluster, everyone: list[Host]) -> None:
-    first, *others = everyone
-    for host in everyone:
-        host.agent.start()
-    for host in others:
-        host.agent.gary("join", first.agent.invite())
-    hosts.eventually(lambda: all(hosts.sees(host, everyone) for host in everyone), READY_WITHIN_S, "a new cluster")
-
-
 def deploy(host: Host, project: Path, repository: str, services: dict[str, Any], **settings: Any) -> Any:
     file = {
         "name": "shop",
@@ -178,7 +169,7 @@ def test_one_restore_brings_an_application_back_after_every_host_is_lost(
         assert all(PASSWORD not in host.agent.log.read_text() for host in old)
         power_off(old)
 
-        new_cluster(hosts, new)
+        new[0].agent.start()
         found = ("--repository", repository, "--secret-file", str(project / "backup.env"))
         assert new[0].agent.gary("restore", "shop", *found)["id"] == made["id"]
         *sums, count = numbers(new, "db/1", *PSQL, "-c", BALANCES)
