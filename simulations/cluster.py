@@ -324,6 +324,7 @@ class Cluster:
             host.boots += 1
             host.files.lose(IN_MEMORY)
             host.engine.lose_power(self.clock.now)
+            host.fences.clear()
 
     def pause(self, host: Host) -> None:
         """Pause the agent's process, as SIGSTOP does. Its containers keep running."""

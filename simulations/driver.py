@@ -52,7 +52,7 @@ from gary.identity import NodeId
 from gary.network.base import NetworkFailed, Wanted
 from gary.network.memory import MemoryNetwork
 from gary.runtime.base import Container, StartRequest
-from gary.runtime.errors import RuntimeFailure
+from gary.runtime.errors import RuntimeFailure, StartRefused
 from gary.storage.base import Write
 from gossip import CancelTimer, Lane, Peer, Send, SetTimer, Timer
 from simulations import certificate_issuer
@@ -347,7 +347,10 @@ class Driver:
         self, host: Host, request: StartRequest, make: Callable[[StartRequest, float], Container]
     ) -> Container:
         image = self.transfer_service.image_for(host, request.service)
+        if request.replicated is not None and host.data.live(request.replicated.store) is None:
+            raise StartRefused("this host has no live data of the service")
         container = make(request, self._clock.now)
+        host.data.requests.setdefault(container.id, request)
         if request.service.mounts:
             host.files.mounted.setdefault(container.id, request.service.mounts)
         if image:
@@ -357,7 +360,7 @@ class Driver:
     def _start(self, host: Host, request: StartRequest) -> Container:
         container = self._run_container_request(host, request, host.engine.start)
         if container.started_at_s == self._clock.now:  # Otherwise the container was already running.
-            host.data.started(request, Run(host.name, request.labels.slot, self._clock.now))
+            host.data.started(container.id, Run(host.name, request.labels.slot, self._clock.now))
             for see in self._watching_starts:
                 see(host, request)
         return container

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 
@@ -16,6 +17,7 @@ from gary.storage.base import Write
 from gary.storage.memory import MemoryStorage
 from gossip import VERSIONS, Timer, VersionRange
 from gossip.transport import Credentials
+from simulations.content.fences import Fence
 from simulations.content.files import Files
 from simulations.content.host_content import HostContent
 from simulations.content.host_data import HostData
@@ -53,6 +55,7 @@ class Host:
     - ``storage.failing`` makes writes fail, and ``backup`` is an old copy of the disk.
     - ``unwritten``: pending writes, which complete by ``written_at``.
     - ``content_store``: images and blobs. ``files``: files that containers mount. ``data``: what they wrote.
+    - ``lacks_btrfs``: the host cannot keep snapshots.
 
     Container engine:
 
@@ -72,6 +75,7 @@ class Host:
 
     - ``private_network``: the driver that connects its containers to those of other hosts, if any.
     - ``lacks_network``: the host does not support private networks.
+    - ``fences``: the fences in its kernel, by ID.
     """
 
     name: str
@@ -118,6 +122,8 @@ class Host:
     content_store: HostContent = field(default_factory=HostContent)
     files: Files = field(default_factory=Files)
     data: HostData = field(default_factory=HostData)
+    lacks_btrfs: bool = False
+    fences: dict[str, Fence] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         self.mark = self.name.encode()
@@ -140,6 +146,13 @@ class Host:
         """Make the host's clock advance ``rate`` seconds per virtual second, starting at ``now``."""
         self.clock_ahead_s = self.local_s(now) - now * rate
         self.clock_rate = rate
+
+    def fenced_from_s(self, container_id: str) -> float:
+        """Return the virtual time from which a fence drops the container's traffic, unless something changes."""
+        addresses = {attachment.address for attachment in self.data.requests[container_id].attachments}
+        ends = {address: fence.ends_s for fence in self.fences.values() for address in fence.addresses}
+        end_s = max((ends.get(address, math.inf) for address in addresses), default=math.inf)
+        return (end_s - self.clock_ahead_s) / self.clock_rate
 
     @property
     def node(self) -> NodeId:

@@ -74,7 +74,7 @@ class MovedData(Checker):
         promise = deployment.state.promise(host.node, slot)
         taken = finished_moves(deployment.state, host.node)
         for key in written_keys(request):
-            contents, copy_id = host.data.contents[key], host.data.received.get(key, "")
+            contents, copy_id = host.data.contents_for(request, key).get(key, ()), host.data.received.get(key, "")
             if TORN in contents:
                 self.found(self._cluster, f"{host.name} started {slot} on an inconsistent copy of {key}")
             if copy_id in taken and copy_id in self._copies:

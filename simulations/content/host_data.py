@@ -2,22 +2,30 @@
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from gary.core.data_requests import OfferData, PrepareCopy
+from gary.core.snapshot_requests import OfferSnapshot
 from gary.data.base import DataKind, DataMount
+from gary.data.snapshots import Store, StoredSnapshot
 from gary.identity import DeploymentId, Slot
 from gary.runtime.base import StartRequest, volume_name
 from gary.spec import Mount, MountType
+from gary.spec.host_data import is_within
 
 
 class Run(NamedTuple):
-    """One run of a container that could write to a volume or path."""
+    """One run of a container that could write to a volume or path. It writes all the time.
+
+    ``until_s``: the data lacks the run's later writes, because it comes from a snapshot that was taken then.
+    """
 
     host: str
     slot: Slot
     started_s: float
+    until_s: float = math.inf
 
 
 TORN: Final = Run("", "", 0.0)
@@ -36,6 +44,23 @@ class Staged:
 
 
 @dataclass(eq=False)
+class Tree:
+    """The live data of a store, or one snapshot. ``imprints``: the content hashes of its paths, as in ``Files.own``."""
+
+    contents: dict[str, Contents] = field(default_factory=dict)
+    imprints: dict[str, str] = field(default_factory=dict)
+
+
+@dataclass(eq=False)
+class SimulatedStore:
+    """One group's store. ``opened_in``: the ``life`` of the last agent that has opened it."""
+
+    live: Tree | None = None
+    snapshots: dict[str, tuple[StoredSnapshot, Tree]] = field(default_factory=dict)
+    opened_in: int = 0
+
+
+@dataclass(eq=False)
 class HostData:
     """The volumes and writable paths of one host, by the name that ``key_of`` gives them.
 
@@ -43,6 +68,8 @@ class HostData:
     - ``staged``: the copies that this host is receiving. ``offers``: its tickets, each with the agent's ``life``.
     - ``received``: for data that a switch has put in place, the ID of the copy. ``set_aside``: what it replaced.
     - ``held``: the slots whose volumes may stay protected from a prune, with their deployments.
+    - ``stores``: the replicated data. ``snapshot_offers``: its tickets, each with the agent's ``life``.
+    - ``requests``: the request with which each container was created, and ``runs``: its latest run, by container ID.
     """
 
     contents: dict[str, Contents] = field(default_factory=dict)
@@ -53,14 +80,32 @@ class HostData:
     received: dict[str, str] = field(default_factory=dict)
     set_aside: list[Contents] = field(default_factory=list)
     held: frozenset[tuple[str, str]] = frozenset()
+    stores: dict[Store, SimulatedStore] = field(default_factory=dict)
+    snapshot_offers: dict[str, tuple[OfferSnapshot, int]] = field(default_factory=dict)
+    requests: dict[str, StartRequest] = field(default_factory=dict)
+    runs: dict[str, Run] = field(default_factory=dict)
 
-    def started(self, request: StartRequest, run: Run) -> None:
+    def live(self, store: Store) -> Tree | None:
+        return self.stores[store].live if store in self.stores else None
+
+    def contents_for(self, request: StartRequest, key: str) -> dict[str, Contents]:
+        """Return the place that has ``key`` for a container of ``request``: a store's live data, or this host's own."""
+        if request.replicated is None or key not in replicated_keys(request):
+            return self.contents
+        live = self.live(request.replicated.store)
+        assert live is not None
+        return live.contents
+
+    def started(self, container_id: str, run: Run) -> None:
         """Record that a container has started, and may write to its writable mounts from now on."""
+        request, self.runs[container_id] = self.requests[container_id], run
         if not request.service.mounts:
             return
-        self.users[request.name] = frozenset(mount_key(request, mount) for mount in request.service.mounts)
+        keys = frozenset(mount_key(request, mount) for mount in request.service.mounts)
+        self.users[request.name] = keys.difference(replicated_keys(request))
         for key in written_keys(request):
-            self.contents[key] = (*self.contents.get(key, ()), run)
+            contents = self.contents_for(request, key)
+            contents[key] = (*contents.get(key, ()), run)
             self.owners.setdefault(key, request.labels.deployment)
 
 
@@ -71,6 +116,16 @@ def key_of(deployment: DeploymentId, mount: DataMount) -> str:
 def mount_key(request: StartRequest, mount: Mount) -> str:
     name = mount.source if mount.type is MountType.BIND else volume_name(request.application, mount)
     return name or key_of(request.labels.deployment, DataMount(DataKind.ANONYMOUS, mount.target, request.labels.slot))
+
+
+def replicated_keys(request: StartRequest) -> list[str]:
+    """Return the mounts that the container gets from a store's live data."""
+    if request.replicated is None:
+        return []
+    id = request.labels.deployment
+    roots = [key_of(id, mount) for mount in request.replicated.mounts]
+    keys = {mount_key(request, mount) for mount in request.service.mounts if mount.type is not MountType.TMPFS}
+    return sorted(key for key in keys if key.startswith(f"{id}:") or any(is_within(key, root) for root in roots))
 
 
 def written_keys(request: StartRequest) -> list[str]:

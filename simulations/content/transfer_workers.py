@@ -35,8 +35,10 @@ from gary.transfer.base import Blob, Content, Image, Source, Ticket
 from simulations.clock import Clock
 from simulations.content.backup_repositories import BackupRepositories
 from simulations.content.data_copies import DataCopies, Steps
+from simulations.content.fence_workers import FenceWorkers
 from simulations.content.host_content import Permit
 from simulations.content.images import ContentFailed, Registry, variant_of
+from simulations.content.snapshot_stores import SnapshotStores
 from simulations.host import Host
 from simulations.network import SILENT, Network
 
@@ -61,6 +63,8 @@ class TransferWorkers:
     def __init__(self, clock: Clock, network: Network, counters: defaultdict[str, int]) -> None:
         self.registry = Registry()
         self.backups = BackupRepositories(clock, self.registry)
+        self.fences = FenceWorkers(clock, counters)
+        self.stores = SnapshotStores(clock, network, counters)
         self.bytes_per_s = 100e6
         self.is_used = False
         self._clock = clock
@@ -87,6 +91,8 @@ class TransferWorkers:
             Search: self._search,
             **DataCopies(clock, network, counters, self._engine).handlers,
             **self.backups.handlers,
+            **self.stores.handlers,
+            **self.fences.handlers,
         }
 
     def give(self, host: Host, name: str, pin: Pin) -> None:
@@ -231,6 +237,9 @@ class TransferWorkers:
         for secret, (offer, _) in list(offers.items()):
             if (offer.owner.deployment, offer.ticket_owner) == (question.deployment, question.owner):
                 del offers[secret]
+        for secret, (snapshot, _) in list(host.data.snapshot_offers.items()):
+            if (snapshot.store.deployment, snapshot.ticket_owner) == (question.deployment, question.owner):
+                del host.data.snapshot_offers[secret]
         yield ANSWER_S
 
     def _keep(self, host: Host, question: Keep) -> Steps[None]:

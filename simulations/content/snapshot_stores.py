@@ -1,0 +1,244 @@
+"""Simulate the requests for replicated data (``gary.core.snapshot_requests``)."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final
+
+from gary.core.snapshot_requests import (
+    DeleteSnapshots,
+    DiscardLiveData,
+    ExportData,
+    ImportData,
+    OfferSnapshot,
+    OpenStore,
+    PullSnapshot,
+    RemoveStore,
+    ReserveSpace,
+    SnapshotRequest,
+    StartFromSnapshot,
+    TakeSnapshot,
+)
+from gary.data.snapshots import PulledSnapshot, Store, StoreContents, StoredSnapshot
+from gary.runtime.base import ContainerState
+from gary.spec.host_data import is_within
+from gary.transfer.base import Ticket
+from simulations.clock import Clock
+from simulations.content.data_copies import PORT, SIZE_BYTES, Steps, users_of
+from simulations.content.host_data import Run, SimulatedStore, Tree, key_of
+from simulations.content.images import ContentFailed
+from simulations.host import Host
+from simulations.network import SILENT, Network
+
+CHANGE_S: Final = 0.05
+"""The time before a change of a store takes effect, and again before it is answered. The agent may die in between."""
+STEP_S: Final = 0.25
+FULL_PULL_S: Final = 3.0
+INCREMENTAL_PULL_S: Final = 0.5
+SILENCE_S: Final = 5.0
+"""How long a pull waits for a source that does not answer."""
+CHANGED_BYTES: Final = 10**6
+"""The difference between any two successive snapshots."""
+NO_SPACE: Final = "no space left on device"
+
+
+class SnapshotStores:
+    """The handlers of all hosts."""
+
+    def __init__(self, clock: Clock, network: Network, counters: defaultdict[str, int]) -> None:
+        self._clock = clock
+        self._network = network
+        self._counters = counters
+        self._issuers: dict[str, Host] = {}
+        self._being_sent: Counter[tuple[Host, Store, str]] = Counter()
+        self._watching: list[Callable[[Host, SnapshotRequest], None]] = []
+        changes: dict[type, Callable[[Host, SimulatedStore, Any], None]] = {
+            ReserveSpace: lambda host, store, request: _check_space(host),
+            ImportData: self._import,
+            ExportData: self._export,
+            TakeSnapshot: self._take,
+            StartFromSnapshot: self._start_from,
+            DiscardLiveData: self._discard,
+            DeleteSnapshots: self._delete,
+        }
+        self.handlers: dict[type, Callable[[Host, Any], Steps[object]]] = {
+            OpenStore: self._open,
+            RemoveStore: self._remove,
+            OfferSnapshot: self._offer,
+            PullSnapshot: self._pull,
+            **{kind: partial(self._change, apply) for kind, apply in changes.items()},
+        }
+
+    def watch(self, see: Callable[[Host, SnapshotRequest], None]) -> None:
+        """Call ``see(host, request)`` each time a request has changed a store."""
+        self._watching.append(see)
+
+    def _open(self, host: Host, request: OpenStore) -> Steps[StoreContents]:
+        yield CHANGE_S
+        if host.lacks_btrfs:
+            raise ContentFailed("btrfs is not installed; install the package btrfs-progs")
+        if request.store not in host.data.stores:
+            _check_space(host)
+        host.data.stores.setdefault(request.store, SimulatedStore()).opened_in = host.life
+        return _listing(host, request.store)
+
+    def _change(
+        self, apply: Callable[[Host, SimulatedStore, Any], None], host: Host, request: SnapshotRequest
+    ) -> Steps[StoreContents]:
+        yield CHANGE_S + host.timing.write()
+        apply(host, _opened(host, request.store), request)
+        self._changed(host, request)
+        listing = _listing(host, request.store)
+        yield CHANGE_S
+        return listing
+
+    def _changed(self, host: Host, request: SnapshotRequest) -> None:
+        for see in self._watching:
+            see(host, request)
+
+    def _import(self, host: Host, store: SimulatedStore, request: ImportData) -> None:
+        _check_space(host)
+        self._check_unused(host, request.store)
+        data, id = host.data, request.owner.deployment
+        roots = [key_of(id, mount) for mount in request.mounts]
+        anonymous = tuple(f"{id}:{slot}:" for slot in request.owner.services)
+        keys = [k for k in data.contents if k.startswith(anonymous) or any(is_within(k, root) for root in roots)]
+        if users_of(host, keys, self._clock.now):
+            raise ContentFailed("a container still uses the data")
+        store.live = live = store.live or Tree()
+        for key in keys:
+            live.contents[key] = data.contents.pop(key)
+            data.set_aside.append(live.contents[key])
+        live.imprints.update({root: host.files.own.pop(root) for root in roots if root in host.files.own})
+
+    def _export(self, host: Host, store: SimulatedStore, request: ExportData) -> None:
+        _check_space(host)
+        self._check_unused(host, request.store)
+        data, live = host.data, _live(store)
+        if users_of(host, live.contents, self._clock.now):
+            raise ContentFailed("a container uses the destination")
+        data.set_aside += [data.contents[key] for key in live.contents if key in data.contents]
+        data.contents.update(live.contents)
+        data.owners.update(dict.fromkeys(live.contents, request.store.deployment))
+        host.files.own.update(live.imprints)
+
+    def _take(self, host: Host, store: SimulatedStore, request: TakeSnapshot) -> None:
+        if request.name in store.snapshots:
+            return
+        _check_space(host)
+        live, writing, now = _live(store), self._runs(host, request.store), self._clock.now
+        contents = {
+            key: tuple(run._replace(until_s=now) if run in writing else run for run in runs)
+            for key, runs in live.contents.items()
+        }
+        written_bytes = CHANGED_BYTES + max((each.written_bytes for each, _ in store.snapshots.values()), default=0)
+        snapshot = StoredSnapshot(request.name, request.note, SIZE_BYTES, written_bytes)
+        store.snapshots[request.name] = snapshot, Tree(contents, dict(live.imprints))
+        self._counters["snapshots_taken"] += 1
+
+    def _start_from(self, host: Host, store: SimulatedStore, request: StartFromSnapshot) -> None:
+        _check_space(host)
+        self._check_unused(host, request.store)
+        _, tree = _snapshot(store, request.name)
+        store.live = Tree(dict(tree.contents), dict(tree.imprints))
+
+    def _discard(self, host: Host, store: SimulatedStore, request: DiscardLiveData) -> None:
+        self._check_unused(host, request.store)
+        store.live = None
+
+    def _delete(self, host: Host, store: SimulatedStore, request: DeleteSnapshots) -> None:
+        for name in request.names:
+            if not self._being_sent[host, request.store, name]:
+                store.snapshots.pop(name, None)
+
+    def _remove(self, host: Host, request: RemoveStore) -> Steps[None]:
+        yield CHANGE_S
+        store = host.data.stores.get(request.store)
+        if store is not None and (store.live is not None or store.snapshots):
+            raise ContentFailed("the store is not empty")
+        host.data.stores.pop(request.store, None)
+
+    def _offer(self, host: Host, request: OfferSnapshot) -> Steps[Ticket]:
+        yield CHANGE_S
+        for name in filter(None, (request.name, request.parent)):
+            _snapshot(_opened(host, request.store), name)
+        secret = f"snapshot ticket {len(self._issuers)}"
+        self._issuers[secret], host.data.snapshot_offers[secret] = host, (request, host.life)
+        return Ticket(PORT, host.name, secret)
+
+    def _pull(self, host: Host, request: PullSnapshot) -> Steps[PulledSnapshot]:
+        yield CHANGE_S
+        store, source = _opened(host, request.store), self._issuers[request.source.ticket.secret]
+        if request.name in store.snapshots:
+            return PulledSnapshot(_listing(host, request.store), 0)
+        if request.parent:
+            _snapshot(store, request.parent)
+        sent = [(source, request.store, name) for name in (request.name, request.parent)]
+        self._being_sent.update(sent)
+        try:
+            for _ in range(round((INCREMENTAL_PULL_S if request.parent else FULL_PULL_S) / STEP_S)):
+                yield from self._check_transfer(host, source, request)
+                yield STEP_S
+            yield from self._check_transfer(host, source, request)
+        finally:
+            self._being_sent.subtract(sent)
+        store.snapshots[request.name] = _snapshot(source.data.stores[request.store], request.name)
+        self._counters["snapshots_pulled"] += 1
+        self._changed(host, request)
+        listing = _listing(host, request.store)
+        yield CHANGE_S
+        return PulledSnapshot(listing, CHANGED_BYTES if request.parent else SIZE_BYTES)
+
+    def _check_transfer(self, host: Host, source: Host, request: PullSnapshot) -> Steps[None]:
+        if reason := self._network.connect_error(host.address, source.address):
+            yield SILENCE_S if reason == SILENT else 0.0
+            raise ContentFailed(f"the transfer connection was lost ({reason})")
+        offer, life = source.data.snapshot_offers.get(request.source.ticket.secret, (None, 0))
+        if offer is None or life != source.life or (offer.name, offer.parent) != (request.name, request.parent):
+            raise ContentFailed("the transfer ticket is unknown or has expired")
+        for name in filter(None, (request.name, request.parent)):
+            _snapshot(_opened(source, request.store), name)
+        _check_space(host)
+
+    def _check_unused(self, host: Host, store: Store) -> None:
+        if self._runs(host, store):
+            raise ContentFailed("a container still uses the data")
+
+    def _runs(self, host: Host, store: Store) -> set[Run]:
+        """Return the runs of the containers that use the store's live data now."""
+        running = (c.id for c in host.engine.present(self._clock.now) if c.state is ContainerState.RUNNING)
+        mounts = ((id, host.data.requests[id].replicated) for id in running if id in host.data.runs)
+        return {host.data.runs[id] for id, replicated in mounts if replicated and replicated.store == store}
+
+
+def _opened(host: Host, store: Store) -> SimulatedStore:
+    found = host.data.stores.get(store)
+    if found is None or found.opened_in != host.life:
+        raise ContentFailed("the store is not open")
+    return found
+
+
+def _live(store: SimulatedStore) -> Tree:
+    if store.live is None:
+        raise ContentFailed("the store has no live data")
+    return store.live
+
+
+def _snapshot(store: SimulatedStore, name: str) -> tuple[StoredSnapshot, Tree]:
+    if name not in store.snapshots:
+        raise ContentFailed(f"the store has no snapshot {name}")
+    return store.snapshots[name]
+
+
+def _listing(host: Host, store: Store) -> StoreContents:
+    found = host.data.stores[store]
+    snapshots = tuple(found.snapshots[name][0] for name in sorted(found.snapshots))
+    write_error = "" if host.storage.failing is None else NO_SPACE
+    return StoreContents(f"/stores/{store.group}", found.live is not None, snapshots, write_error, bool(write_error))
+
+
+def _check_space(host: Host) -> None:
+    if host.storage.failing is not None:
+        raise ContentFailed(NO_SPACE)
