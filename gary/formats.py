@@ -15,6 +15,7 @@ INTRODUCED_IN: Final[Mapping[int, str]] = {
     2: "0.2",
     3: "0.3",
     4: "0.7",
+    5: "0.8",
 }
 """Maps each format number to the first Gary version that can read it."""
 

@@ -19,7 +19,6 @@ from gary.compose.mounts import read_volumes, short_syntax_paths, table_of
 from gary.compose.names import WRITTEN_NAME_RULE, with_normalized_names, with_original_name_alias
 from gary.compose.networks import (
     Names,
-    check_network_conflicts,
     has_custom_settings,
     read_networks,
     with_ingress_networks,
@@ -27,6 +26,7 @@ from gary.compose.networks import (
 from gary.compose.readers import host_path, is_null, parsed, read_list, table
 from gary.compose.readers import text as text_of
 from gary.compose.redaction import FileValue
+from gary.compose.replication import with_replication
 from gary.compose.secrets_and_configs import Declarations, read_declarations
 from gary.compose.service import ServiceContext, read_service
 from gary.compose.sources import Source, default_env_files, variables
@@ -44,6 +44,8 @@ from gary.spec.limits import (
     SERVICES_MAX,
 )
 from gary.spec.model import Mount
+from gary.spec.networks import network_faults
+from gary.spec.replication_faults import replication_faults
 
 Warn = Callable[[ComposeError], None]
 
@@ -177,6 +179,7 @@ def _application(
     declarations = read_declarations(entries, directory, assembly.variables, problems)
     context = ServiceContext(directory, lookup, volumes, tuple(everywhere), names, problems, warn, {}, declarations)
     services, builds = _services(name, entries, left_out, tree, context, renamed, assembly.lookups)
+    services = with_replication(services, entries_under(tree, "services"), gary, problems)
     used = {source for service in services for source in service.same_everywhere}
     for source, place in everywhere.items():
         if not left_out and not any(PurePath(path).is_relative_to(source) for path in used):
@@ -189,8 +192,19 @@ def _application(
     joined = {network for service in services for network in service.networks}
     special = tuple(networks[key] for key in sorted(joined & networks.keys()) if has_custom_settings(networks[key]))
     spec = Spec(name, services, resilience, special, backup=read_backup(gary, declarations, problems))
-    check_network_conflicts(spec, tree, problems)
+    _check_conflicts(spec, tree, problems)
     return spec, in_build_order(builds, services, problems), declarations
+
+
+def _check_conflicts(spec: Spec, tree: Table, problems: Problems) -> None:
+    """Record the conflicts between the spec's settings, each at the position of its Compose key."""
+    for fault in (*network_faults(spec), *replication_faults(spec)):
+        node: Node = tree
+        place = tree.place
+        for key in fault.keys:
+            if isinstance(node, Table) and key in node.entries:
+                place, node = node.entries[key].place, node.entries[key].value
+        problems.add_conflict(place, fault.reason, fault.hint)
 
 
 def _read_same_everywhere(

@@ -108,6 +108,7 @@ IPAM_CONFIG: Final = "networks.*.ipam.config[]"
 SERVICE_NETWORK: Final = "services.*.networks.*"
 X_GARY: Final = "x-gary"
 SERVICE_X_GARY: Final = "services.*.x-gary"
+REPLICATE: Final = "x-gary.replicate"
 BACKUP: Final = "x-gary.backup"
 BACKUP_KEEP: Final = "x-gary.backup.keep"
 SERVICE_BACKUP: Final = "services.*.x-gary.backup"
@@ -157,11 +158,20 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
             "Put it under x-gary of each service",
             ErrorKind.OTHER,
         ),
-        "partition": Rejected(
-            "this key belongs to a service, not to the top-level x-gary",
-            "Put it under x-gary of each service",
-            ErrorKind.OTHER,
+        "replicate": Supported(
+            "The default `replicate` of each service that writes a named volume, a bind mount or a declared anonymous "
+            "volume. Global services are not covered."
         ),
+        "partition": Supported("The default `partition` of the same services, except those with `replicate: false`."),
+    },
+    REPLICATE: {
+        "copies": Supported("How many other hosts keep a copy, from 1 to 5. Default: 2."),
+        "every": Supported("The time between two snapshots, at least `1s`. Default: `1m`."),
+        "max_data_loss": Supported(
+            "With `partition: failover`, an older copy does not take over automatically. It must be longer than "
+            "`every`. Default: three times `every`."
+        ),
+        "history": Supported("The disk space that older snapshots may use on each host. Default: `1g`."),
     },
     BACKUP: {
         "repository": Supported(
@@ -493,8 +503,14 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         ),
         "partition": Supported(
             "What happens to the replicas on a node that fails or is unreachable. `heal` replaces them on other "
-            "nodes, and `hold` waits for the node to return. Default: `hold` if the service writes to named volumes "
-            "or bind mounts, otherwise `heal`."
+            "nodes, and `hold` waits for the node to return. `failover` needs `replicate` and a private network: it "
+            "fences the node, and starts them from a copy of their data. Default: `hold` if the service has "
+            "`replicate` or writes to named volumes or bind mounts, otherwise `heal`."
+        ),
+        "replicate": Supported(
+            "`true`, or a mapping of [settings](#x-garyreplicate): other hosts keep copies of the service's data. "
+            "`false` overrides the top-level setting. Services that write the same data or share a network namespace "
+            "get the same `replicate` and `partition`, and one of them must have one replica or `share_data`."
         ),
         "entries": Supported(
             "Constraints, written as in `placement`, that select the nodes that listen on the ports with `mode: "

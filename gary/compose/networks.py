@@ -18,8 +18,8 @@ from gary.compose.tree import Entry, Items, Node, Table, Text, under
 from gary.compose.values import flag, integer
 from gary.identity import normalized_name
 from gary.spec.limits import COUNT_MAX, DEFAULT_NETWORK, HOST_NAME, HOST_NAME_RULE, NAME, NETWORK_MODES
-from gary.spec.model import Alias, EndpointMode, Network, RuntimeName, Service, Spec
-from gary.spec.networks import network_faults, parse_subnet
+from gary.spec.model import Alias, EndpointMode, Network, RuntimeName, Service
+from gary.spec.networks import parse_subnet
 
 Entries = Mapping[str, Entry]
 
@@ -479,14 +479,3 @@ def with_ingress_networks(
         else:
             found.append(service)
     return tuple(found), networks
-
-
-def check_network_conflicts(spec: Spec, tree: Table, problems: Problems) -> None:
-    """Record the conflicts between the spec's networks and services, each at the position of its Compose key."""
-    for fault in network_faults(spec):
-        node: Node = tree
-        place = tree.place
-        for key in fault.keys:
-            if isinstance(node, Table) and key in node.entries:
-                place, node = node.entries[key].place, node.entries[key].value
-        problems.add_conflict(place, fault.reason, fault.hint)

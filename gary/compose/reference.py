@@ -11,6 +11,7 @@ from gary.compose.runtimes import CONTAINER_ONLY
 _TITLES: Final = {
     keys.TOP: "Top-level keys",
     keys.X_GARY: "Top-level x-gary",
+    keys.REPLICATE: "x-gary.replicate",
     keys.BACKUP: "Top-level x-gary.backup",
     keys.BACKUP_KEEP: "x-gary.backup.keep",
     keys.VOLUME: "Top-level volumes",

@@ -37,7 +37,7 @@ from gary.compose.settings import read_settings
 from gary.compose.swarm_spellings import normalized_deploy
 from gary.compose.tree import Entry, Items, Node, Table, Text
 from gary.spec import templates
-from gary.spec.host_data import is_network_volume, source_of, sources
+from gary.spec.host_data import is_network_volume, source_of
 from gary.spec.limits import COUNT_MAX, REPLICAS_MAX
 from gary.spec.model import (
     Constraint,
@@ -48,7 +48,6 @@ from gary.spec.model import (
     Mode,
     Mount,
     Order,
-    Partition,
     Port,
     Resources,
     RestartCondition,
@@ -127,9 +126,7 @@ def read_service(name: str, entry: Entry, service_context: ServiceContext) -> Se
             sorted({source_of(mount) for mount in mounts if _is_same_everywhere(mount, service_context)})
         ),
     )
-    service = replace(
-        _with_ports_for_network_mode(service, entries, service_context), partition=_partition(gary, service, problems)
-    )
+    service = _with_ports_for_network_mode(service, entries, service_context)
     service = replace(service, backup=read_method(gary, service, problems))
     if service.is_job and service.restart.condition is RestartCondition.ANY:  # as in Swarm
         service = replace(service, restart=replace(service.restart, condition=RestartCondition.ON_FAILURE))
@@ -426,12 +423,6 @@ def _mounts(entries: Entries, service_context: ServiceContext) -> tuple[Mount, .
         if mount is not None:
             found[mount.target] = mount  # As in Compose, the last mount for a target wins.
     return tuple(found.values())
-
-
-def _partition(gary: Entries, service: Service, problems: Problems) -> Partition:
-    if "partition" in gary:
-        return Partition(problems.read(one_of(*Partition), gary["partition"].value, "heal"))
-    return Partition.HOLD if sources(service) else Partition.HEAL
 
 
 def _with_ports_for_network_mode(service: Service, entries: Entries, service_context: ServiceContext) -> Service:

@@ -58,6 +58,7 @@ from gary.spec.model import (
 )
 from gary.spec.networks import needs_network, shared_network
 from gary.spec.pins import Origin, Pin, Variant
+from gary.spec.replication import Replicate
 from gary.spec.restarts import restarted, with_restarts_of
 from gary.spec.templates import has_template, on_host
 
@@ -97,6 +98,7 @@ __all__ = [
     "Pin",
     "Port",
     "PullPolicy",
+    "Replicate",
     "Resources",
     "RestartCondition",
     "RestartPolicy",

@@ -27,6 +27,7 @@ from gary.spec.model import (
     Ulimit,
 )
 from gary.spec.pins import Pin
+from gary.spec.replication_faults import replica_count_faults
 from gary.spec.restarts import is_restart
 
 
@@ -88,7 +89,10 @@ def scaled(spec: Spec, replicas: Mapping[str, int]) -> Spec:
         if isinstance(count, bool) or not isinstance(count, int) or not 0 <= count <= REPLICAS_MAX:
             raise SpecError(f"services.{name}.replicas", f"must be a whole number from 0 to {REPLICAS_MAX}")
     services = (replace(service, replicas=replicas.get(service.name, service.replicas)) for service in spec.services)
-    return replace(spec, services=tuple(services))
+    result = replace(spec, services=tuple(services))
+    for fault in replica_count_faults(result):
+        raise SpecError(".".join(fault.keys), fault.reason)
+    return result
 
 
 def _change(name: str, old: Service | None, new: Service | None) -> Change:
@@ -200,6 +204,7 @@ _UNQUOTED: Final = frozenset(
         "post_start",
         "pre_stop",
         "backup",
+        "replicate",
     }
 )
 """Fields that are reported only as changed, without values: they are too long for one line, or may contain secrets."""

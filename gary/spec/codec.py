@@ -77,6 +77,8 @@ from gary.spec.readers import (
     text,
     word_of,
 )
+from gary.spec.replication import Replicate
+from gary.spec.replication_faults import replication_faults
 from gary.spec.repositories import checked_address
 from gary.spec.schedules import checked_schedule
 from gary.spec.settings import SETTINGS, Kind, Setting
@@ -86,7 +88,7 @@ NOT_IN_CONTAINER: Final = frozenset(
     {
         *("mode", "replicas", "constraints", "replicas_per_node_max", "update_parallelism", "partition", "restart"),
         *("share_data", "same_everywhere", "aliases", "links", "endpoint_mode", "ingress"),
-        *("entries", "addresses", "service_labels", "depends_on", "backup"),
+        *("entries", "addresses", "service_labels", "depends_on", "backup", "replicate"),
         *("update", "rollback", "rollback_parallelism", "is_job", "spread", "pull_policy", "healthcheck_defaults"),
     }
 )
@@ -165,7 +167,7 @@ def from_json(value: object) -> Spec:
         )
     if spec.restore is not None and spec.backup is None:
         raise SpecError("restore", "a restore needs backup settings")
-    for fault in network_faults(spec):
+    for fault in (*network_faults(spec), *replication_faults(spec)):
         raise SpecError(".".join(fault.keys), fault.reason)
     if len(_pack(_spec_out(spec))) > limits.SIZE_BYTES_MAX:
         raise SpecError("", f"the spec is too large: the limit is {limits.SIZE_BYTES_MAX} bytes")
@@ -357,6 +359,7 @@ _PROTOTYPES: Final[Mapping[type, Any]] = {
     Backup: Backup("", File(FileKind.SECRET, "", "")),
     BackupMethod: BackupMethod(),
     BackupPart: BackupPart(PartKind.VOLUME, "", ()),
+    Replicate: Replicate(),
     Restore: Restore("", ""),
     Retention: Retention(),
 }
@@ -630,6 +633,28 @@ def _backup_method(value: object, path: str) -> BackupMethod:
     return method
 
 
+_REPLICATE = instance_of(
+    Replicate,
+    Record(
+        {
+            "copies": integer(1, limits.COPIES_MAX),
+            "every_s": _SECONDS,
+            "max_data_loss_s": _SECONDS,
+            "history_bytes": _BYTES,
+        }
+    ),
+)
+
+
+def _replicate(value: object, path: str) -> Replicate:
+    replicate = _REPLICATE(value, path)
+    if replicate.every_s < limits.SNAPSHOT_INTERVAL_MIN_S:
+        raise SpecError(f"{path}.every_s", f"must be at least {limits.SNAPSHOT_INTERVAL_MIN_S:g}")
+    if replicate.max_data_loss_s <= replicate.every_s:
+        raise SpecError(f"{path}.max_data_loss_s", "must be greater than every_s")
+    return replicate
+
+
 def _setting(setting: Setting) -> Read:
     bounded = integer(setting.low, setting.high)
     others: dict[Kind, Read] = {
@@ -726,6 +751,7 @@ _SERVICE = Record(
         "edition": _WORD,
         "files": _files,
         "backup": _backup_method,
+        "replicate": _replicate,
     }
 )
 

@@ -6,8 +6,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import Final
 
-from gary.formats import BACKUPS, FIRST
-from gary.spec.model import PullPolicy, Service, Spec
+from gary.formats import BACKUPS, FIRST, REPLICATION
+from gary.spec.model import Partition, PullPolicy, Service, Spec
 from gary.spec.readers import join
 
 _SINCE: Final[Mapping[str, tuple[int, str]]] = {
@@ -63,6 +63,7 @@ _SINCE: Final[Mapping[str, tuple[int, str]]] = {
     "pin": (2, "pin"),
     "edition": (2, "edition"),
     "backup": (BACKUPS, "x-gary.backup"),
+    "replicate": (REPLICATION, "x-gary.replicate"),
 }
 """For each service field added after the first format: the format that introduced it, and its Compose key."""
 NEW_DIRECTORIES_SINCE: Final = 3
@@ -126,6 +127,8 @@ def _later(spec: Spec) -> Iterator[tuple[int, str]]:
         for field, (since, key) in _SINCE.items():
             if getattr(service, field) != getattr(plain, field):
                 yield since, join(path, key)
+        if service.partition is Partition.FAILOVER:
+            yield REPLICATION, join(path, "x-gary.partition")
         yield from ((_PARTS_SINCE, join(path, key)) for key in _later_parts(service))
         yield from ((_UNREAD_IS_KEPT_SINCE, join(path, key)) for key, _ in service.unread)
     if spec.networks:

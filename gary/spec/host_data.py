@@ -52,6 +52,11 @@ def has_home(service: Service) -> bool:
     return service.mode is Mode.REPLICATED and (is_held or service.replicate is not None)
 
 
+def is_anonymous(mount: Mount) -> bool:
+    """Whether the mount is a writable volume without a name."""
+    return mount.type is MountType.VOLUME and not mount.read_only and not source_of(mount)
+
+
 def is_choosy(service: Service) -> bool:
     """Whether the service mounts something that must already exist on its host.
 

@@ -53,6 +53,9 @@ HOST_NAME_RULE: Final = (
     "a host name of 1 to 253 letters, digits, '_', '-' and '.', not beginning or ending with '-' or '.'"
 )
 PROTOCOLS: Final = ("tcp", "udp", "sctp")
+COPIES_MAX: Final = 5
+SNAPSHOT_INTERVAL_MIN_S: Final = 1.0
+"""The bounds of ``copies`` and ``every`` in ``x-gary.replicate``."""
 NETWORK_MODES: Final = ("bridge", "host", "none")
 PORT_RANGE: Final = re.compile(r"[0-9]{1,5}-[0-9]{1,5}")
 DIGEST: Final = re.compile(r"sha256:[0-9a-f]{64}")

@@ -28,6 +28,15 @@ class SpecError(Exception):
         self.reason = reason
 
 
+@dataclass(frozen=True, slots=True)
+class Fault:
+    """A conflict between the settings of a spec. ``keys`` is the path of the offending key in the Compose file."""
+
+    keys: tuple[str, ...]
+    reason: str
+    hint: str
+
+
 class RuntimeName(StrEnum):
     """The runtime that runs a service: Docker containers, plain host processes, or either."""
 
@@ -44,7 +53,11 @@ class Mode(StrEnum):
 
 
 class Partition(StrEnum):
-    """The policy for replicas on an unreachable node: replace them elsewhere (heal), or wait for the node (hold)."""
+    """The policy for replicas on an unreachable node.
+
+    ``HEAL`` replaces them elsewhere, and ``HOLD`` waits for the node. ``FAILOVER`` starts them from a copy of their
+    replicated data once the node is fenced.
+    """
 
     HEAL = "heal"
     HOLD = "hold"
@@ -336,6 +349,7 @@ class Service:
     - ``edition``: represents that image in the fingerprint if the containers are older than the pin. It is the identity
       of an earlier pin of the same image, or ``UNPINNED``.
     - ``files``: the secrets and configs, sorted by target.
+    - ``replicate``: how the data that the service writes is copied to other hosts, or None if it is not.
     """
 
     name: str

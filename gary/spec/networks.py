@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv4Network
 from itertools import combinations
 from typing import Final
 
 from gary.spec.limits import DEFAULT_NETWORK
-from gary.spec.model import EndpointMode, Network, RuntimeName, Service, Spec
+from gary.spec.model import EndpointMode, Fault, Network, RuntimeName, Service, Spec
 
 PRIVATE: Final = tuple(map(IPv4Network, ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16")))
 """The private IPv4 ranges of RFC 1918."""
@@ -50,71 +49,60 @@ def parse_subnet(written: str) -> IPv4Network:
     return found
 
 
-@dataclass(frozen=True, slots=True)
-class NetworkFault:
-    """An error in a spec's network settings. ``keys`` is the path of the offending key in the Compose file."""
-
-    keys: tuple[str, ...]
-    reason: str
-    hint: str
-
-
-def network_faults(spec: Spec) -> Iterator[NetworkFault]:
+def network_faults(spec: Spec) -> Iterator[Fault]:
     """Yield the conflicts in a spec's network settings, such as overlapping subnets or duplicate addresses."""
     yield from _subnet_faults(spec)
     yield from _address_faults(spec)
     for service in spec.services:
         if service.network_of and (reason := _unfit_owner(service, spec.service(service.network_of))):
             keys = ("services", service.name, "network_mode")
-            yield NetworkFault(
+            yield Fault(
                 keys, f"cannot use the network of service {service.network_of!r}: {reason}", "Choose another service"
             )
         if any(port.host_ip for port in service.ingress):
             reason = "an ingress port cannot have a host_ip, because it is open on all addresses"
-            yield NetworkFault(("services", service.name, "ports"), reason, "Use mode: host")
+            yield Fault(("services", service.name, "ports"), reason, "Use mode: host")
         if service.entries and not service.ingress:
             reason = "x-gary.entries requires a port with mode: ingress"
-            yield NetworkFault(
-                ("services", service.name, "x-gary", "entries"), reason, "Remove entries, or add such a port"
-            )
+            yield Fault(("services", service.name, "x-gary", "entries"), reason, "Remove entries, or add such a port")
 
 
-def _subnet_faults(spec: Spec) -> Iterator[NetworkFault]:
+def _subnet_faults(spec: Spec) -> Iterator[Fault]:
     chosen = [network for network in spec.networks if network.subnet]
     for network in chosen:
         if network.external_name:
             reason = "cannot set a subnet for a network that applications share: Gary chooses its addresses"
-            yield NetworkFault(("networks", network.name, "ipam", "config"), reason, "Remove ipam.config")
+            yield Fault(("networks", network.name, "ipam", "config"), reason, "Remove ipam.config")
     for first, second in combinations(chosen, 2):
         if IPv4Network(first.subnet).overlaps(IPv4Network(second.subnet)):
             reason = f"subnet {second.subnet} overlaps subnet {first.subnet} of network {first.name}"
-            yield NetworkFault(("networks", second.name, "ipam", "config"), reason, "Give each network its own range")
+            yield Fault(("networks", second.name, "ipam", "config"), reason, "Give each network its own range")
 
 
-def _address_faults(spec: Spec) -> Iterator[NetworkFault]:
+def _address_faults(spec: Spec) -> Iterator[Fault]:
     subnets = {network.name: IPv4Network(network.subnet) for network in spec.networks if network.subnet}
     owners: dict[str, str] = {}
     for service in spec.services:
         for network, address in service.addresses:
             keys, subnet = ("services", service.name, "networks", network, "ipv4_address"), subnets.get(network)
             if subnet is None:
-                yield NetworkFault(
+                yield Fault(
                     keys,
                     f"a fixed address requires a subnet for network {network}",
                     "Add a subnet under the network's ipam.config",
                 )
             elif not subnet[0] < IPv4Address(address) < subnet[-1]:
-                yield NetworkFault(
+                yield Fault(
                     keys,
                     f"address {address} is outside the range {subnet[1]} to {subnet[-2]}",
                     "Choose an address in that range",
                 )
             elif owners.setdefault(address, service.name) != service.name:
-                yield NetworkFault(
+                yield Fault(
                     keys, f"address {address} is already used by service {owners[address]}", "Choose another address"
                 )
             elif service.endpoint_mode is EndpointMode.DNSRR:
-                yield NetworkFault(
+                yield Fault(
                     keys, "a fixed address cannot be combined with endpoint_mode: dnsrr", "Remove one of the two"
                 )
 

@@ -89,7 +89,7 @@ def with_host_paths(application: Application) -> Spec:
 
     def plain(service: Service) -> Service:
         service = replace(service, mounts=tuple(mount.of_the_host() for mount in service.mounts))
-        is_as_before = service.name in application.with_partition or sources(service)
+        is_as_before = service.name in application.with_partition or sources(service) or service.replicate is not None
         return service if is_as_before else replace(service, partition=Partition.HEAL)
 
     return revised(application.spec, plain)

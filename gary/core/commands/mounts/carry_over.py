@@ -119,7 +119,7 @@ def with_host_paths(state: State, spec: Spec, completed: Callable[[Spec], Spec])
     # A host path below /tmp or /etc does not count as data, so it does not imply ``partition: hold``.
     services = (
         replace(service, partition=same[service.name].partition)
-        if specs.sources(given) and not specs.sources(service)
+        if specs.sources(given) and not specs.sources(service) and given.replicate is None
         else service
         for service, given in zip(stripped(same).services, spec.services, strict=True)
     )

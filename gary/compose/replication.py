@@ -1,0 +1,94 @@
+"""Parse ``x-gary.replicate`` and ``x-gary.partition``, and apply them to the services that they cover."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from typing import Final, TypeVar
+
+from gary.compose import keys, values
+from gary.compose.errors import InvalidValue, Problems
+from gary.compose.readers import one_of, parsed
+from gary.compose.tree import Entry, Node, Table, entries_under
+from gary.spec import Mode, Partition, Replicate, RuntimeName, Service, Spec, sharing, sources
+from gary.spec.host_data import is_anonymous
+from gary.spec.limits import COPIES_MAX, SECONDS_MAX, SNAPSHOT_INTERVAL_MIN_S
+
+_INTERVALS_OF_LOSS: Final = 3
+
+T = TypeVar("T")
+
+
+def with_replication(
+    services: Sequence[Service], written: Mapping[str, Entry], top: Mapping[str, Entry], problems: Problems
+) -> tuple[Service, ...]:
+    """Return ``services`` with ``replicate`` and ``partition`` set. ``top`` is the top-level ``x-gary``.
+
+    A service's own setting comes first, then that of a service with which it shares data, then the top-level one.
+    Settings that contradict each other are kept, so that ``replication_faults`` reports them.
+    """
+    own = {service.name: entries_under(written[service.name].value, "x-gary") for service in services}
+    replicates = {name: _read_replicate(gary, problems) for name, gary in own.items() if "replicate" in gary}
+    partitions = {name: _read_partition(gary, problems) for name, gary in own.items() if "partition" in gary}
+    top_replicate = _read_replicate(top, problems) if "replicate" in top else None
+    top_partition = _read_partition(top, problems) if "partition" in top else None
+    writers = {service.name for service in services if _declares_data(service) or replicates.get(service.name)}
+    shared = sharing(Spec("", tuple(replace(service, partition=Partition.HOLD) for service in services)))
+
+    def resolved(service: Service) -> Service:
+        name = service.name
+        replicate, partition = replicates.get(name), Partition.HOLD if sources(service) else Partition.HEAL
+        if name in writers and (replicate or name not in replicates):
+            group = sorted(shared.get(name, {name}) & writers)
+            replicate = replicate or _first(replicates, group) or top_replicate
+            if replicate:
+                partition = _first(partitions, group) or top_partition or Partition.HOLD
+            else:
+                partition = top_partition or partition
+        return replace(service, replicate=replicate, partition=partitions.get(name, partition))
+
+    return tuple(map(resolved, services))
+
+
+def _declares_data(service: Service) -> bool:
+    is_container = service.mode is Mode.REPLICATED and service.runtime is RuntimeName.DOCKER
+    return is_container and (bool(sources(service)) or any(map(is_anonymous, service.mounts)))
+
+
+def _first(settings: Mapping[str, T], names: Sequence[str]) -> T | None:
+    return next((settings[name] for name in names if settings.get(name)), None)
+
+
+def _read_partition(gary: Mapping[str, Entry], problems: Problems) -> Partition:
+    return Partition(problems.read(one_of(*Partition), gary["partition"].value, "heal"))
+
+
+def _read_replicate(gary: Mapping[str, Entry], problems: Problems) -> Replicate | None:
+    return problems.read(lambda node: _replicate(node, problems), gary["replicate"].value, None)
+
+
+def _replicate(node: Node, problems: Problems) -> Replicate | None:
+    default = Replicate()
+    if not isinstance(node, Table):
+        return default if parsed(values.flag)(node) else None
+    entries = keys.supported_entries(node, keys.REPLICATE, problems)
+
+    def read(key: str, parse: Callable[[str], T], otherwise: T) -> T:
+        return problems.read(parsed(parse), entries[key].value, otherwise) if key in entries else otherwise
+
+    copies = read("copies", lambda written: values.integer(written, 1, COPIES_MAX), default.copies)
+    history_bytes = read("history", values.size_bytes, default.history_bytes)
+    every_s = parsed(_interval_s)(entries["every"].value) if "every" in entries else default.every_s
+    max_data_loss_s = read("max_data_loss", values.duration_s, round(_INTERVALS_OF_LOSS * every_s, 9))
+    if max_data_loss_s <= every_s:
+        reason = f"must be longer than every ({every_s:g}s), because a copy is that old before the next one is made"
+        raise InvalidValue(entries["max_data_loss"].value.place, reason, "Remove it to allow three intervals")
+    return Replicate(copies, every_s, max_data_loss_s, history_bytes)
+
+
+def _interval_s(written: str) -> float:
+    longest_s = SECONDS_MAX / _INTERVALS_OF_LOSS
+    if not SNAPSHOT_INTERVAL_MIN_S <= (seconds := values.duration_s(written)) <= longest_s:
+        bounds = f"{SNAPSHOT_INTERVAL_MIN_S:g}s and {longest_s // 3600:g}h"
+        raise ValueError(f"invalid duration {written[:64]!r}: must be between {bounds}")
+    return seconds

@@ -1,0 +1,94 @@
+"""Validate ``x-gary.replicate`` and ``partition: failover`` across the services of a spec."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from gary.spec.host_data import sharing, sources
+from gary.spec.model import Fault, Mode, Partition, RuntimeName, Service, Spec
+
+
+def replicated_groups(spec: Spec) -> list[tuple[Service, ...]]:
+    """Return each set of services that run together and replicate data. It includes those that only read the data."""
+    shared = sharing(spec)
+    groups = (shared.get(service.name, {service.name}) for service in spec.services if service.replicate is not None)
+    names = sorted({tuple(sorted(group)) for group in groups})
+    return [tuple(service for service in spec.services if service.name in group) for group in names]
+
+
+def replication_faults(spec: Spec) -> Iterator[Fault]:
+    """Yield the settings of ``spec`` that replication or failover cannot honour."""
+    for service in spec.services:
+        yield from _service_faults(service, spec)
+    for group in replicated_groups(spec):
+        first = next(service for service in group if service.replicate is not None)
+        yield from _difference_faults(first, group)
+        if first.partition is Partition.FAILOVER:
+            yield from _fence_faults(group)
+    yield from replica_count_faults(spec)
+
+
+def replica_count_faults(spec: Spec) -> Iterator[Fault]:
+    """Yield a fault if services that share replicated data would be divided into several groups of replicas.
+
+    Scaling one of these services would then move replicas of the others to a group with different data.
+    """
+    for group in replicated_groups(spec):
+        running = [service for service in group if service.replicas]
+        if len(group) > 1 and running and all(service.replicas > 1 and not service.share_data for service in running):
+            names = ", ".join(service.name for service in group)
+            yield Fault(
+                _key(running[0], "deploy", "replicas"),
+                f"services {names} run together with replicated data, so one of them must have exactly one replica",
+                "Give one of them one replica, or set x-gary.share_data: true if all replicas may use the same data",
+            )
+
+
+def _key(service: Service, *keys: str) -> tuple[str, ...]:
+    return ("services", service.name, *keys)
+
+
+def _service_faults(service: Service, spec: Spec) -> Iterator[Fault]:
+    key = _key(service, "x-gary", "replicate")
+    if service.replicate is None:
+        if service.partition is Partition.FAILOVER:
+            reason = "partition: failover needs replicate, because another host takes over from a copy of the data"
+            yield Fault(_key(service, "x-gary", "partition"), reason, "Add replicate: true to x-gary")
+        return
+    if service.mode is Mode.GLOBAL:
+        reason = "cannot replicate a global service, because each of its replicas belongs to its host"
+        yield Fault(key, reason, "Remove replicate, or remove deploy.mode")
+    if service.runtime is not RuntimeName.DOCKER:
+        reason = f"cannot replicate with x-gary.runtime: {service.runtime}, because only containers have volumes"
+        yield Fault(key, reason, "Remove replicate, or use x-gary.runtime: docker")
+    for other in spec.services:
+        unreplicated = other.replicate is None and other.mode is Mode.REPLICATED
+        for source in sorted({*sources(service)} & {*sources(other)}) if unreplicated else ():
+            reason = f"also writes {source}, which service {service.name} replicates"
+            yield Fault(_key(other, "x-gary", "replicate"), reason, "Replicate both services, or neither")
+
+
+def _difference_faults(first: Service, group: Sequence[Service]) -> Iterator[Fault]:
+    """A service without data has ``heal`` by default, and follows the others. ``hold`` would keep it behind."""
+    for service in group:
+        has_data = service.replicate is not None or (service.partition is Partition.HOLD and sources(service))
+        if has_data and service.replicate != first.replicate:
+            key = "replicate"
+        elif service.partition is not first.partition and (has_data or service.partition is Partition.HOLD):
+            key = "partition"
+        else:
+            continue
+        reason = f"differs from {key} of service {first.name}, but the two share data or a network namespace"
+        yield Fault(_key(service, "x-gary", key), reason, f"Give both services the same {key}")
+
+
+def _fence_faults(group: Sequence[Service]) -> Iterator[Fault]:
+    names = {service.name for service in group}
+    for service in group:
+        if service.network_of in names or (service.network_mode == "bridge" and service.runtime is RuntimeName.DOCKER):
+            continue
+        yield Fault(
+            _key(service, "network_mode"),
+            "partition: failover needs a private network, where Gary can cut off a host that has been replaced",
+            "Run the service in a container without network_mode, or use partition: hold",
+        )

@@ -1,0 +1,208 @@
+"""``x-gary.replicate`` and ``partition: failover``, from a Compose file to the stored spec."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+from typing import Any
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from gary import formats
+from gary.compose import ComposeErrors, load
+from gary.spec import (
+    Action,
+    Partition,
+    Replicate,
+    Spec,
+    SpecError,
+    changes,
+    decode,
+    encode,
+    from_json,
+    needed_format,
+    needs,
+    scaled,
+    to_json,
+)
+from gary.spec.replication_faults import replicated_groups
+
+HOLD, HEAL, FAILOVER = Partition.HOLD, Partition.HEAL, Partition.FAILOVER
+DEFAULT = Replicate()
+Yaml = dict[str, Any]
+
+
+def service(*volumes: str, other: Yaml | None = None, **gary: object) -> Yaml:
+    return {"image": "img", "volumes": list(volumes), "x-gary": gary, **(other or {})}
+
+
+def parse(top: Yaml | None = None, **services: Yaml) -> Spec:
+    file = {"name": "shop", "services": services, "volumes": {"data": {}, "more": {}}, "x-gary": top or {}}
+    return load(None, {}, text=json.dumps(file))
+
+
+def settings(spec: Spec) -> dict[str, tuple[Replicate | None, Partition]]:
+    return {service.name: (service.replicate, service.partition) for service in spec.services}
+
+
+def replicas(count: int) -> Yaml:
+    return {"deploy": {"replicas": count}}
+
+
+@pytest.mark.parametrize(
+    ("written", "expected"),
+    [
+        (True, DEFAULT),
+        ({}, DEFAULT),
+        ({"every": "10s"}, Replicate(every_s=10, max_data_loss_s=30)),
+        ({"copies": 5, "every": "1s", "max_data_loss": "1m", "history": "2g"}, Replicate(5, 1, 60, 2**31)),
+    ],
+)
+def test_a_service_without_declared_mounts_replicates_if_it_says_so_and_holds(
+    written: object, expected: Replicate
+) -> None:
+    spec = parse(db=service(replicate=written))
+    assert settings(spec) == {"db": (expected, HOLD)}
+    assert (decode(encode(spec)), needed_format(spec)) == (spec, formats.REPLICATION)
+
+
+def test_the_top_level_settings_cover_only_the_services_that_write_data() -> None:
+    spec = parse(
+        {"replicate": True, "partition": "failover"},
+        named=service("data:/d"),
+        path=service("/srv/a:/d"),
+        anonymous=service("/d"),
+        own=service("/srv/b:/d", replicate={"copies": 1}, partition="heal"),
+        reader=service("data:/d:ro"),
+        stateless=service("/var/run/docker.sock:/s"),
+        everywhere=service("more:/d", other={"deploy": {"mode": "global"}}),
+        excepted=service("/srv/c:/d", replicate=False),
+    )
+    assert settings(spec) == {
+        **dict.fromkeys(("named", "path", "anonymous"), (DEFAULT, FAILOVER)),
+        "own": (Replicate(copies=1), HEAL),
+        **dict.fromkeys(("reader", "stateless"), (None, HEAL)),
+        **dict.fromkeys(("everywhere", "excepted"), (None, HOLD)),
+    }
+    assert "services.named.x-gary.partition" in needs(spec, formats.BACKUPS)
+
+
+def test_the_top_level_partition_applies_without_replication_and_needs_no_new_format() -> None:
+    spec = parse({"partition": "heal"}, cache=service("data:/d"))
+    assert (settings(spec), needed_format(spec)) == ({"cache": (None, HEAL)}, formats.FIRST)
+
+
+def test_services_that_share_data_get_the_settings_of_the_one_that_has_them() -> None:
+    spec = parse(
+        {"replicate": {"copies": 3}},
+        a=service("data:/d"),
+        b=service("data:/d", "more:/m", replicate=True, partition="failover"),
+        c=service("more:/m"),
+        sidecar=service("/cache", other={"network_mode": "service:a"}),
+    )
+    assert set(settings(spec).values()) == {(DEFAULT, FAILOVER)}
+
+
+@pytest.mark.parametrize(
+    ("services", "key", "reason"),
+    [
+        ({"a": service(replicate="maybe")}, "a.x-gary.replicate", "expected true or false"),
+        ({"a": service(replicate={"copies": 0})}, "a.x-gary.replicate.copies", "between 1 and 5"),
+        ({"a": service(replicate={"copies": 6})}, "a.x-gary.replicate.copies", "between 1 and 5"),
+        ({"a": service(replicate={"every": "999ms"})}, "a.x-gary.replicate.every", "between 1s and"),
+        ({"a": service(replicate={"max_data_loss": "1m"})}, "a.x-gary.replicate.max_data_loss", "longer than every"),
+        ({"a": service(replicate={"history": "much"})}, "a.x-gary.replicate.history", "invalid size"),
+        ({"a": service(replicate={"evry": "1s"})}, "a.x-gary.replicate.evry", "unknown"),
+        ({"a": service("data:/d", partition="failover")}, "a.x-gary.partition", "needs replicate"),
+        ({"a": service(replicate=True, other={"deploy": {"mode": "global"}})}, "a.x-gary.replicate", "global service"),
+        (
+            {"a": {"command": "true", "x-gary": {"runtime": "process", "replicate": True}}},
+            "a.x-gary.replicate",
+            "only containers",
+        ),
+        (
+            {
+                "a": service("data:/d", replicate=True, partition="failover"),
+                "b": service("data:/d:ro", other={"network_mode": "host"}),
+            },
+            "b.network_mode",
+            "needs a private network",
+        ),
+        (
+            {"a": service("data:/d", replicate=True), "b": service("data:/d", replicate={"copies": 1})},
+            "b.x-gary.replicate",
+            "differs from replicate of service a",
+        ),
+        (
+            {"a": service("data:/d", replicate=True), "b": service("data:/d", replicate=False, partition="heal")},
+            "b.x-gary.replicate",
+            "also writes data",
+        ),
+        (
+            {"a": service("data:/d", replicate=True, partition="heal"), "b": service("data:/d:ro", partition="hold")},
+            "b.x-gary.partition",
+            "differs from partition of service a",
+        ),
+        (
+            {"a": service("data:/d", replicate=True, other=replicas(2)), "b": service("data:/d", other=replicas(2))},
+            "a.deploy.replicas",
+            "exactly one replica",
+        ),
+    ],
+)
+def test_invalid_settings_are_refused_at_their_key(services: dict[str, Yaml], key: str, reason: str) -> None:
+    with pytest.raises(ComposeErrors) as raised:
+        parse(None, **services)
+    (error,) = raised.value.errors
+    assert (error.key, reason in error.reason) == (f"services.{key}", True), error
+
+
+def test_scaling_cannot_regroup_services_that_share_replicated_data() -> None:
+    spec = parse({"replicate": True}, a=service("data:/d"), b=service("data:/d"), alone=service("more:/d"))
+    spec = scaled(spec, {"b": 3, "alone": 3})
+    for count in (0, 2):
+        with pytest.raises(SpecError, match="exactly one replica"):
+            scaled(spec, {"a": count})
+    assert scaled(spec, {"a": 0, "b": 0}) != spec
+
+
+def test_changing_the_settings_replaces_no_container() -> None:
+    before, after = (parse(db=service("data:/d", replicate={"copies": copies})) for copies in (1, 2))
+    assert [change.action for change in changes(before, after)] == [Action.UPDATE]
+
+
+@pytest.mark.parametrize("wrong", [Replicate(copies=0), Replicate(every_s=0.5), Replicate(max_data_loss_s=60), None])
+def test_the_api_refuses_what_the_parser_refuses(wrong: Replicate | None) -> None:
+    spec = parse(db=service(replicate=True, partition="failover"))
+    with pytest.raises(SpecError, match="replicate"):
+        from_json(to_json(replace(spec, services=(replace(spec.services[0], replicate=wrong),))))
+
+
+GARY = st.fixed_dictionaries(
+    {},
+    optional={
+        "replicate": st.sampled_from([True, False, {"every": "1.1s"}]),
+        "partition": st.sampled_from(["heal", "hold", "failover"]),
+    },
+)
+VOLUMES = st.lists(st.sampled_from(["data:/d", "data:/r:ro", "more:/m", "more:/s:ro", "/anonymous"]), unique=True)
+
+
+@given(GARY, st.dictionaries(st.sampled_from("abc"), st.tuples(VOLUMES, GARY), min_size=1))
+def test_an_accepted_file_keeps_explicit_settings_and_gives_each_group_one_setting(
+    top: Yaml, written: dict[str, tuple[list[str], Yaml]]
+) -> None:
+    try:
+        spec, errors = parse(top, **{name: service(*mounts, **own) for name, (mounts, own) in written.items()}), ()
+    except ComposeErrors as refusal:
+        spec, errors = Spec("shop", ()), refusal.errors
+    assert all(error.hint for error in errors)
+    assert decode(encode(spec)) == spec
+    for each in spec.services:
+        own = written[each.name][1]
+        assert each.partition == own.get("partition", each.partition)
+        assert bool(each.replicate) == bool(own.get("replicate", each.replicate))
+    for group in replicated_groups(spec):
+        assert len({(each.replicate, each.partition) for each in group if each.replicate}) == 1
