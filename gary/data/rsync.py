@@ -34,6 +34,8 @@ _SHELL: Final = '--rsh=sh -c "exec 4<&0; cat <&4 >&3 & exec cat <&3" rsh'
 _PROGRESS: Final = re.compile(rb"\r *(\d+) +\d+% [^\r\n]*")
 _SMALL_BLOCKS_FILE_BYTES_MAX: Final = 2**34
 """rsync keeps about 40 bytes in memory for each block of the file that it compares."""
+_SURVEY_S_MAX: Final = 1.0
+"""The service is down meanwhile, and the receiver waits. Data with more files than that gains little from a survey."""
 _SURVEY: Final = r"""find /data -type f -printf '%s %b\n' | awk '
     $1 > largest { largest = $1 }
     $1 >= $2 * 512 + 4096 { sparse++ }
@@ -173,8 +175,11 @@ def possible_speedups(comparison: Comparison) -> set[Speedup]:
 def agreed_speedups(data: int, comparison: Comparison, proposed: Collection[str]) -> set[Speedup]:
     """Return those of the receiver's ``proposed`` speedups that suit this host and ``data``. Raises ``DataError``."""
     agreed = {speedup for speedup in possible_speedups(comparison) if speedup in proposed}
-    if agreed & {Speedup.SMALL_BLOCKS, Speedup.DENSE}:
-        survey = _output(Sandbox(("find",), (Bind(data, "/data"),)), "sh", "-c", _SURVEY)
+    if surveyed := agreed & {Speedup.SMALL_BLOCKS, Speedup.DENSE}:
+        try:
+            survey = _output(Sandbox(("find",), (Bind(data, "/data"),)), "sh", "-c", _SURVEY, timeout_s=_SURVEY_S_MAX)
+        except subprocess.TimeoutExpired:
+            return agreed - surveyed
         largest_bytes, sparse_files = map(int, survey.split())
         if largest_bytes > _SMALL_BLOCKS_FILE_BYTES_MAX:
             agreed.discard(Speedup.SMALL_BLOCKS)
@@ -192,9 +197,11 @@ def _version() -> bytes:
     return _output(Sandbox(("rsync",)), "rsync", "--version")
 
 
-def _output(sandbox: Sandbox, *arguments: str) -> bytes:
+def _output(sandbox: Sandbox, *arguments: str, timeout_s: float | None = None) -> bytes:
     command = sandbox.command(*arguments)
-    ended = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False, **sandbox.options)
+    ended = subprocess.run(
+        command, stdin=subprocess.DEVNULL, capture_output=True, check=False, timeout=timeout_s, **sandbox.options
+    )
     if ended.returncode:
         raise DataError(f"cannot run {sandbox.programs[0]}: {error_text(ended.stderr)}")
     return bytes(ended.stdout)

@@ -16,7 +16,9 @@ import pytest
 
 from gary.core.content.io_requests import Keep, RevokeTickets
 from gary.core.data_requests import CopyData, CountCopied, KeepCopies, SwitchToCopy
+from gary.data import paths, rsync
 from gary.data.base import FoundData
+from gary.data.rsync import Comparison, Speedup
 from tests.engines.gates import gate
 from tests.gary.data.hosts import COPY, VOLUME, Host, described, path_mount, rsync_processes, shell, small_disk, write
 from tests.gary.transfer.workers import APP
@@ -117,6 +119,15 @@ async def test_the_final_pass_sends_and_writes_little_of_a_large_file(source: Ho
     assert (copy / "pages").stat().st_ino == staged
     assert not holes or (copy / "sparse").stat().st_blocks < 100
     assert target.content.counters["data_received_bytes"] < (original / "pages").stat().st_size
+
+
+def test_a_source_that_cannot_list_its_files_in_time_assumes_large_and_sparse_ones(
+    source: Host, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for limit_s, expected in ((60.0, {Speedup.DENSE, Speedup.SMALL_BLOCKS}), (0.0, set())):
+        monkeypatch.setattr(rsync, "_SURVEY_S_MAX", limit_s)
+        with paths.opened(source.files) as data:
+            assert rsync.agreed_speedups(data, Comparison.NONE, ["dense", "small-blocks", "unknown"]) == expected
 
 
 async def test_bind_mounts_of_a_directory_and_of_a_single_file_are_copied(source: Host, target: Host) -> None:
