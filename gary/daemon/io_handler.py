@@ -1,4 +1,4 @@
-"""Execute the core's IO requests (``gary.core.io_requests``) for joins, certificates, networks and volumes."""
+"""Execute the core's IO requests (``gary.core.io_requests``) for joins, certificates, networks, fences and volumes."""
 
 from __future__ import annotations
 
@@ -6,8 +6,9 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
+from gary.core.fence_requests import ActivateLease, CloseFence, FenceRequest, PrepareLease, RemoveFence
 from gary.core.io_requests import (
     AnswerNames,
     ApplyNetwork,
@@ -33,6 +34,9 @@ from gary.runtime.base import ContainerRuntime, NetworkRuntime, Volume, VolumeRu
 from gary.runtime.errors import RuntimeFailure
 from gossip import GossipError, Transport, TransportFactory
 
+if TYPE_CHECKING:
+    from gary.network.fence import Fences
+
 
 class IoHandler:
     """Dispatches IO requests to the transport, certificate issuer, host network and container runtimes.
@@ -56,6 +60,7 @@ class IoHandler:
         self._runtimes = runtimes
         self._network = network
         self._endpoints = Endpoints()
+        self._fences: Fences | None = None
         self._cleaned_for: Wanted | None = None
         """The last applied network configuration, unless the engines still have networks to remove for it."""
 
@@ -92,10 +97,22 @@ class IoHandler:
                 case ListRoutes():
                     assert self._network is not None
                     return await self._network.taken()
+                case PrepareLease() | ActivateLease() | CloseFence() | RemoveFence():
+                    await self._change_fence(request)
+                    return None
                 case _:
                     return await self._issuer.ask(request)
         except (IssuerFailed, JoinConnectionFailed, GossipError, NetworkFailed, RuntimeFailure) as error:
             return IoFailure(str(error))
+
+    async def _change_fence(self, request: FenceRequest) -> None:
+        if self._network is None and isinstance(request, PrepareLease):
+            raise NetworkFailed("cannot fence containers: this host has no private networks; run 'gary doctor'")
+        if self._fences is None:
+            from gary.network.fence import Fences
+
+            self._fences = Fences(self._state_dir)
+        await self._fences.answer(request)
 
     async def _volumes(self, *, with_sizes: bool) -> VolumesSeen:
         found: dict[str, Sequence[Volume]] = {}
@@ -124,6 +141,8 @@ class IoHandler:
         failures += await self._remove_unused_networks(wanted)
         if failures:
             raise NetworkFailed("; ".join(failures))
+        if self._fences is not None and not wanted.networks:
+            await self._fences.remove_unused()
 
     async def _remove_unused_networks(self, wanted: Wanted) -> list[str]:
         """Remove the engines' networks that ``wanted`` lacks, and return the error messages.

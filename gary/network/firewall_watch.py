@@ -22,7 +22,10 @@ _SIZE_BYTES: Final = 65536
 # linux/netlink.h, linux/netfilter/nfnetlink.h and linux/netfilter/nf_tables.h
 _NETLINK_NETFILTER: Final = 12
 _NFTABLES_GROUP: Final = 1 << 6
-_HEADER: Final = struct.Struct("=IH")
+_HEADER: Final = struct.Struct("=IH10xB")
+"""A message's size and type, and the family of its table."""
+_BRIDGE_FAMILY: Final = 7
+"""Changes in this family are ignored too. Fences use it, and rewrite their rules every few seconds."""
 _IGNORED: Final = frozenset({0x0A0C, 0x0A0E, 0x0A0F})
 """The nftables events to ignore: added or deleted set elements (frequent with ban lists) and transaction ends."""
 
@@ -74,8 +77,8 @@ class FirewallWatch:
 def _has_rule_changes(messages: bytes) -> bool:
     offset = 0
     while offset < len(messages):
-        size, kind = _HEADER.unpack_from(messages, offset)
-        if kind not in _IGNORED:
+        size, kind, family = _HEADER.unpack_from(messages, offset)
+        if kind not in _IGNORED and family != _BRIDGE_FAMILY:
             return True
         offset += (size + 3) & ~3
     return False

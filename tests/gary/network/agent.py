@@ -1,7 +1,7 @@
 """A minimal agent that only manages its host's network. It reads one request per line and prints each result.
 
 A ``Wanted`` is applied. None returns the obstacles to having a network, and ``Taken`` the IP ranges in use. A pair is
-the name of another method, and its argument.
+the name of another method, and its argument. Fence requests and ``ApplyNetwork`` go through the daemon's ``IoHandler``.
 """
 
 from __future__ import annotations
@@ -9,8 +9,10 @@ from __future__ import annotations
 import asyncio
 import pickle
 import sys
-from typing import Any
+from pathlib import Path
+from typing import Any, cast
 
+from gary.core.io_requests import IoFailure, IoRequest
 from gary.network.base import NetworkFailed, NetworkSettings, Taken
 from gary.network.linux import LinuxNetwork
 
@@ -19,8 +21,16 @@ def encoded(value: Any) -> str:
     return pickle.dumps(value).hex()
 
 
+def io_handler(settings: NetworkSettings, network: LinuxNetwork) -> Any:
+    """Return a handler without a transport or an engine. The import is slow, and few tests need it."""
+    from gary.daemon.io_handler import IoHandler
+
+    absent = cast("Any", None)
+    return IoHandler(Path("/run", settings.namespace), absent, absent, absent, {}, network)
+
+
 async def main(settings: NetworkSettings) -> None:
-    network = LinuxNetwork(settings)
+    network, handler = LinuxNetwork(settings), None
     reader = asyncio.StreamReader(limit=1 << 24)
     await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(reader), sys.stdin)
     while line := await reader.readline():
@@ -30,6 +40,10 @@ async def main(settings: NetworkSettings) -> None:
                 result = await network.taken()
             elif isinstance(wanted, tuple):
                 result = await getattr(network, wanted[0])(wanted[1])
+            elif isinstance(wanted, IoRequest):
+                handler = handler or io_handler(settings, network)
+                answer = await handler.answer(wanted)
+                result = answer.reason if isinstance(answer, IoFailure) else ""
             elif wanted is None:
                 result = "; ".join(await network.obstacles())
             else:

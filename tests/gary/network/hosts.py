@@ -23,6 +23,7 @@ from typing import Final, TypeVar
 
 from dnslib import QTYPE, DNSRecord
 
+from gary.core.io_requests import IoRequest
 from gary.network.base import NetworkSettings, Peer, PrivateNetwork, Taken, Wanted, bridge, router_of
 from gary.network.namespace import enter
 from tests.engines.engines import MACHINE_SETUP
@@ -154,6 +155,12 @@ class Agent:
         assert isinstance(failed, str)
         return failed
 
+    def ask(self, request: IoRequest[None]) -> str:
+        """Execute an IO request of the core and return the error message, or an empty string."""
+        failed = self._request(request)
+        assert isinstance(failed, str)
+        return failed
+
     def taken(self) -> Sequence[Taken]:
         response = self._request(Taken)
         assert isinstance(response, list)
@@ -168,7 +175,7 @@ class Agent:
         assert isinstance(response, dict), response
         return response
 
-    def _request(self, request: Wanted | tuple[str, object] | type[Taken] | None) -> object:
+    def _request(self, request: Wanted | IoRequest[None] | tuple[str, object] | type[Taken] | None) -> object:
         assert self._process is not None
         assert self._process.stdin is not None
         assert self._process.stdout is not None
