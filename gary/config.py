@@ -113,6 +113,8 @@ class AgentConfig:
     - ``gpus``: whether the engine has GPUs. None means detect it.
     - ``content_port``: the TCP port for image and file transfers; see ``content_ports``.
     - ``disk_free_mb``: the space that stored images must leave free on the state directory's disk.
+    - ``replication_dir``: the directory for replicated data. On btrfs, Gary then uses no image files. None means image
+      files in the state directory.
     """
 
     state_dir: Path
@@ -145,6 +147,7 @@ class AgentConfig:
     content_port: int | None = None
     disk_free_mb: int = 256
     allowed_resources: tuple[str, ...] = ()
+    replication_dir: Path | None = None
 
     @property
     def control(self) -> ControlSocket:
@@ -171,6 +174,11 @@ class AgentConfig:
         """Return the directory in which the agent records the containers that protect volumes from pruning."""
         return self.state_dir / "holds"
 
+    @property
+    def stores_dir(self) -> Path:
+        """Return the directory in which the agent keeps replicated data and its snapshots."""
+        return self.replication_dir or self.state_dir / "replication"
+
 
 def resolve(flags: Mapping[str, object], environment: Mapping[str, str]) -> AgentConfig:
     """Build the agent's configuration from flags, environment variables and the config file. Raises ``ConfigError``.
@@ -188,7 +196,7 @@ def resolve(flags: Mapping[str, object], environment: Mapping[str, str]) -> Agen
 def encode(config: AgentConfig) -> str:
     """Serialize ``config`` as one line of JSON, which the agent process reads with ``decode``."""
     values = {field.name: getattr(config, field.name) for field in fields(config)}
-    paths = {"state_dir": str(config.state_dir), "socket": str(config.socket or "")}
+    paths = {name: str(values[name] or "") for name in ("state_dir", "socket", "replication_dir")}
     return json.dumps(values | paths | {"labels": dict(config.labels)}, sort_keys=True)
 
 
@@ -578,6 +586,7 @@ _SETTINGS: tuple[_Setting[Any], ...] = (
     _Setting("network", "--network", _node_name, _always("linux")),
     _Setting("content_port", "--content-port", _port, _always(None)),
     _Setting("disk_free_mb", "--disk-free-mb", _count, _always(256)),
+    _Setting("replication_dir", "--replication-dir", _directory, _always(None)),
     _Setting("metrics_bind", "--metrics-bind", _address, _always("")),
     _Setting("vouch", "--vouch", _flag, _always(True)),
     _Setting("log_format", "--log-format", _choice(*LOG_FORMATS), _always("text")),

@@ -18,6 +18,7 @@ _LIBC: Final = ctypes.CDLL(None, use_errno=True)
 
 _IN_ATTRIB: Final = 0x4
 _MFD_CLOEXEC: Final = 1
+_RENAME_EXCHANGE: Final = 2
 _SYS_PIDFD_OPEN: Final = 434
 """The system call number, which is the same on amd64 and arm64. glibc has a wrapper only since 2.36."""
 _POSIX_SPAWN_SETSIGDEF: Final = 0x04
@@ -55,6 +56,11 @@ def getsockopt(descriptor: int, level: int, option: int, request: bytes) -> byte
 def syncfs(descriptor: int) -> None:
     """Flush the file system that holds ``descriptor``. Linux reports its write errors from version 5.8 on."""
     _check_errno(_LIBC.syncfs(descriptor))
+
+
+def exchange(one: Path, other: Path) -> None:
+    """Swap two directory entries atomically. The paths are absolute. It needs glibc 2.28 or musl 1.2.6."""
+    _check_errno(_LIBC.renameat2(0, _c_string(one), 0, _c_string(other), _RENAME_EXCHANGE))
 
 
 def open_inotify() -> int:

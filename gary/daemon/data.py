@@ -9,6 +9,7 @@ from gary.config import AgentConfig
 from gary.core.backup_requests import BackupRequest
 from gary.core.data_requests import CountCopied, DataRequest, KeepCopies
 from gary.core.host_policy import Policy
+from gary.core.snapshot_requests import SnapshotRequest
 from gary.daemon.content import HostContent
 from gary.daemon.mounts import Files
 from gary.runtime.base import ContainerRuntime
@@ -17,6 +18,7 @@ from gary.runtime.images import ImageRuntime
 if TYPE_CHECKING:
     from gary.daemon.backup_jobs import BackupJobs
     from gary.daemon.data_host import DataHost
+    from gary.daemon.snapshot_host import SnapshotHost
 
 
 class HostData:
@@ -35,11 +37,14 @@ class HostData:
         self._content = content
         self._host: DataHost | None = None
         self._backups: BackupJobs | None = None
+        self._snapshots: SnapshotHost | None = None
 
-    async def answer(self, request: DataRequest | BackupRequest) -> object:
+    async def answer(self, request: DataRequest | BackupRequest | SnapshotRequest) -> object:
         """Execute a request about data, and return its result or an ``IoFailure`` for ``Agent.answered``."""
         if isinstance(request, BackupRequest):
             return await self._backup_jobs().answer(request)
+        if isinstance(request, SnapshotRequest):
+            return await self.snapshots().answer(request)
         if self._host is None and isinstance(request, CountCopied):
             return 0
         if self._host is None and isinstance(request, KeepCopies) and not self._has_records():
@@ -60,6 +65,13 @@ class HostData:
             urls = (runtime.engine_url for runtime in self._runtimes.values() if isinstance(runtime, ImageRuntime))
             self._backups = BackupJobs(self._config, self._policy, self.host(), next(urls, ""))
         return self._backups
+
+    def snapshots(self) -> SnapshotHost:
+        if self._snapshots is None:
+            from gary.daemon.snapshot_host import SnapshotHost
+
+            self._snapshots = SnapshotHost(self._config, self._content)
+        return self._snapshots
 
     def host(self) -> DataHost:
         if self._host is None:

@@ -22,7 +22,7 @@ from gary.spec import Origin
 from gary.transfer.base import Content, Image, Ticket
 from gary.transfer.blob_store import Store
 from gary.transfer.errors import TransferFailed
-from gary.transfer.ipc import Admit, EndCopy, Get, PullData, Revoke, Setup, Sweep
+from gary.transfer.ipc import Admit, EndCopy, Get, PullData, ReceiveSnapshot, Revoke, Setup, Sweep
 from gossip.transport import Credentials
 
 UNCLAIMED_S = 900.0
@@ -110,6 +110,13 @@ class ContentCache:
         async with self._store_lock:
             report = await self.worker.send(worker_request)
         return outcome(await report)
+
+    async def receive_snapshot(self, worker_request: ReceiveSnapshot) -> int:
+        """Receive a snapshot through the transfer worker. Return the bytes that crossed the network."""
+        async with self._store_lock:
+            report = await self.worker.send(worker_request)
+        outcome(await report)
+        return report.result().received_bytes
 
     async def end_copy(self, copy: str) -> None:
         """Revoke the tickets of a copy of services' data, and wait until its rsync processes have ended."""

@@ -22,7 +22,14 @@ from gary.printable import printable
 _SYSTEM_PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _SYSTEM: Final = ("/usr", "/bin", "/sbin", "/lib", "/lib64", "/etc/ld.so.cache", "/etc/alternatives")
 _NETWORK: Final = ("/etc/resolv.conf", "/etc/hosts", "/etc/nsswitch.conf", "/etc/ssl/certs", "/etc/pki/ca-trust")
-_PACKAGES: Final = {"bwrap": "bubblewrap", "find": "findutils", "cmp": "diffutils", "ssh": "openssh-client"}
+_PACKAGES: Final = {
+    "bwrap": "bubblewrap",
+    "btrfs": "btrfs-progs",
+    "mkfs.btrfs": "btrfs-progs",
+    "find": "findutils",
+    "cmp": "diffutils",
+    "ssh": "openssh-client",
+}
 _PROGRAMS: Final = "/programs"
 _TO_READ: Final = ("DAC_OVERRIDE",)
 _TO_WRITE: Final = ("DAC_OVERRIDE", "CHOWN", "FOWNER", "FSETID", "SETFCAP", "MKNOD")
@@ -46,6 +53,7 @@ class Sandbox:
     ``programs``: the programs that it needs. They are looked up in the agent's ``PATH`` and then in the system's.
     ``has_network``: it shares the host's network, and can read the resolver's settings and the CA certificates.
     ``environment``: its variables. None is inherited, and other users cannot see them.
+    ``capabilities``: those that it needs in addition, without ``CAP_``.
     """
 
     programs: tuple[str, ...]
@@ -53,6 +61,7 @@ class Sandbox:
     has_network: bool = False
     environment: Mapping[str, str] = field(default_factory=dict, repr=False)
     hostname: str = "gary"
+    capabilities: tuple[str, ...] = ()
 
     def command(self, *arguments: str) -> list[str]:
         """Return the command line that runs ``arguments`` in the sandbox. Start it with ``options``.
@@ -94,7 +103,8 @@ class Sandbox:
         yield from ("--hostname", self.hostname)
         yield from () if self.has_network else ("--unshare-net",)
         yield from ("--cap-drop", "ALL")
-        for capability in _TO_WRITE if any(bind.is_writable for bind in self.binds) else _TO_READ:
+        for_files = _TO_WRITE if any(bind.is_writable for bind in self.binds) else _TO_READ
+        for capability in (*for_files, *self.capabilities):
             yield from ("--cap-add", f"CAP_{capability}")
 
     def _mounts(self) -> Iterator[str]:

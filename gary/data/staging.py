@@ -133,7 +133,7 @@ class CopyRecords:
         return _read_copy(self._copies / short_hash(id))
 
     def put(self, copy: Copy) -> None:
-        _write(self._copies / short_hash(copy.id), json.dumps(asdict(copy), default=str))
+        write_durably(self._copies / short_hash(copy.id), json.dumps(asdict(copy), default=str))
 
     def drop(self, id: str) -> None:
         (self._copies / short_hash(id)).unlink(missing_ok=True)
@@ -148,7 +148,7 @@ class CopyRecords:
         return id if found is not None and inode == str(found.st_ino) else None
 
     def place(self, copy: Copy, stage: Stage, inode: int) -> None:
-        _write(self._placed_path(copy, stage), f"{inode} {copy.id}")
+        write_durably(self._placed_path(copy, stage), f"{inode} {copy.id}")
 
     def _placed_path(self, copy: Copy, stage: Stage) -> Path:
         return self._placed / short_hash(copy.deployment, str(stage.destination))
@@ -175,7 +175,7 @@ def _read_copy(path: Path) -> Copy | None:
         raise DataError(f"the record {path} is damaged; remove it, and the .gary-copy directories it names") from error
 
 
-def _write(path: Path, text: str) -> None:
+def write_durably(path: Path, text: str) -> None:
     paths.make_directory(path.parent, 0o700)
     temporary = path.with_suffix(".new")
     try:

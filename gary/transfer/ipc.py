@@ -47,6 +47,14 @@ class DataOffer(NamedTuple):
     is_final: bool
 
 
+class SnapshotOffer(NamedTuple):
+    """The snapshot that a ticket is for. With a ``parent``, only the differences from that snapshot are sent."""
+
+    key: str
+    path: Path
+    parent: Path | None
+
+
 @dataclass(frozen=True, slots=True)
 class Admit:
     """A request for a ticket (access token) for ``contents`` or ``data``. The TLS certificate and key are PEM."""
@@ -57,7 +65,7 @@ class Admit:
     certificate: str
     key: str = field(repr=False)
     owner: str = ""
-    data: DataOffer | None = None
+    data: DataOffer | SnapshotOffer | None = None
 
 
 class Revoke(NamedTuple):
@@ -106,7 +114,20 @@ class EndCopy(NamedTuple):
     copy: str
 
 
-WorkerRequest = Admit | Revoke | Get | Sweep | PullData | EndCopy
+class ReceiveSnapshot(NamedTuple):
+    """A request to receive a ``SnapshotOffer`` into the empty ``directory``, which is beside the store's snapshots.
+
+    It fails if it takes more than ``size_bytes_max``, or leaves less than ``reserve_bytes`` free.
+    """
+
+    key: str
+    source: Source
+    directory: Path
+    size_bytes_max: int
+    reserve_bytes: int
+
+
+WorkerRequest = Admit | Revoke | Get | Sweep | PullData | EndCopy | ReceiveSnapshot
 
 
 class Report(NamedTuple):
@@ -114,6 +135,7 @@ class Report(NamedTuple):
 
     ``counted`` has the counter increments since the last report. ``number`` identifies the finished request, or is 0.
     ``is_idle`` means that the worker has had no work for a while. ``copied`` has the progress of each ``PullData``.
+    ``received_bytes`` is the result of a ``ReceiveSnapshot``.
     """
 
     counted: Mapping[str, int]
@@ -122,6 +144,7 @@ class Report(NamedTuple):
     failure: str | None = None
     is_idle: bool = False
     copied: Mapping[str, int] | None = None
+    received_bytes: int = 0
 
 
 def framed(value: Setup | tuple[int, WorkerRequest] | Report) -> bytes:

@@ -13,12 +13,13 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from gary.syscalls import memfd_create
+from gary.transfer import snapshot_streams
 from gary.transfer.base import Content, Ticket
 from gary.transfer.blob_store import key_of
 from gary.transfer.data_copies import DataCopies
 from gary.transfer.downloads import FAILURES, Downloads, describe_error
 from gary.transfer.errors import PeerFailed, TransferFailed
-from gary.transfer.ipc import Admit, DataOffer
+from gary.transfer.ipc import Admit, DataOffer, SnapshotOffer
 from gary.transfer.protocol import CHUNK_BYTES, GREETING, READ_TIMEOUT_S, WAIT_TIMEOUT_S, Connection
 from gary.transfer.sessions import Session
 
@@ -41,7 +42,7 @@ class _Grant:
     contents: Mapping[str, Content]
     to_upload: bool
     used_at: float
-    data: DataOffer | None
+    data: DataOffer | SnapshotOffer | None
 
 
 class Server:
@@ -96,7 +97,7 @@ class Server:
 
     def end_copy(self, copy: str) -> None:
         """Revoke the tickets and close the sessions of a copy of services' data."""
-        self._revoke(lambda grant: grant.data is not None and grant.data.copy == copy)
+        self._revoke(lambda grant: isinstance(grant.data, DataOffer) and grant.data.copy == copy)
 
     def revoke(self, deployment: str, owner: str) -> None:
         """Revoke the tickets and close the sessions that ``owner`` has for ``deployment``."""
@@ -180,6 +181,9 @@ class Server:
             key = str(message.get("content"))
             grant = self._authenticate(sock, str(message.get("ticket")), key)
             connection.send_message()
+            if isinstance(grant.data, SnapshotOffer):
+                snapshot_streams.send(connection, grant.data, self._downloads.partials.count)
+                return
             if grant.data is not None:
                 self._copies.serve(connection, grant.data)
             session = Session(self._downloads, connection, grant.deployment, grant.contents[key])

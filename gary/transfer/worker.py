@@ -17,6 +17,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any, NoReturn
 
+from gary.transfer import snapshot_streams
 from gary.transfer.base import Ticket
 from gary.transfer.blob_store import Store
 from gary.transfer.data_copies import DataCopies
@@ -28,9 +29,11 @@ from gary.transfer.ipc import (
     EndCopy,
     Get,
     PullData,
+    ReceiveSnapshot,
     Report,
     Revoke,
     Setup,
+    SnapshotOffer,
     Sweep,
     WorkerRequest,
     framed,
@@ -40,6 +43,8 @@ from gary.transfer.server import Server
 
 TICK_S = 1.0
 IDLE_S = 5.0
+SNAPSHOT_IDLE_S = 660.0
+"""How long the worker waits for the next snapshot. Starting it costs more than a round with few changes."""
 
 
 class TransferWorker:
@@ -52,6 +57,7 @@ class TransferWorker:
         self._server = Server(self._downloads, self._copies, setup.host, setup.ports)
         self._reporting = threading.Lock()
         self._busy_at = time.monotonic()
+        self._awaits_snapshot_until = 0.0
 
     def handle(self, number: int, worker_request: WorkerRequest) -> None:
         """Handle one request from the agent. Requests start in order; each download continues in its own thread."""
@@ -59,6 +65,10 @@ class TransferWorker:
             if isinstance(worker_request, Get) or (isinstance(worker_request, Admit) and worker_request.data is None):
                 self._busy_at = time.monotonic()
                 self._partials.store.prepare(worker_request.deployment)
+            if isinstance(worker_request, ReceiveSnapshot) or (
+                isinstance(worker_request, Admit) and isinstance(worker_request.data, SnapshotOffer)
+            ):
+                self._awaits_snapshot_until = time.monotonic() + SNAPSHOT_IDLE_S
             match worker_request:
                 case Admit():
                     self._report(number, self._server.admit(worker_request))
@@ -70,6 +80,9 @@ class TransferWorker:
                 case PullData(copy):
                     pull = partial(self._copies.pull, self._copies.begin(copy), worker_request)
                     _in_thread(self._transfer, number, "data_passes", pull)
+                case ReceiveSnapshot():
+                    receive = partial(snapshot_streams.receive, worker_request, self._partials.count)
+                    _in_thread(self._transfer, number, "snapshot_pulls", receive)
                 case EndCopy(copy):
                     self._server.end_copy(copy)
                     _in_thread(self._report_after, number, self._copies.cancel(copy))
@@ -89,32 +102,38 @@ class TransferWorker:
     def _fetch(self, request: Get) -> None:
         self._downloads.fetch(request.deployment, request.content, request.sources, loads=request.loads)
 
-    def _transfer(self, number: int, counter: str, transfer: Callable[[], None]) -> None:
+    def _transfer(self, number: int, counter: str, transfer: Callable[[], int | None]) -> None:
+        received_bytes = 0
         failure: str | None = "the download failed because of a bug in Gary; see the agent's log for details"
         try:
-            transfer()
+            received_bytes = transfer() or 0
             failure = None
         except FAILURES as error:
             failure = describe_error(error)
         finally:
             self._partials.count(counter if failure is None else f"{counter}_failed")
             self._busy_at = time.monotonic()
-            self._report(number, failure=failure)
+            self._report(number, failure=failure, received_bytes=received_bytes)
 
     def _report_after(self, number: int, events: Iterable[threading.Event]) -> None:
         for event in events:
             event.wait()
         self._report(number)
 
-    def _report(self, number: int, ticket: Ticket | None = None, failure: str | None = None) -> None:
+    def _report(
+        self, number: int, ticket: Ticket | None = None, failure: str | None = None, received_bytes: int = 0
+    ) -> None:
         with self._reporting:
             with self._partials.changed:
                 counted = dict(self._partials.counters)
                 self._partials.counters.clear()
             has_no_work = self._server.is_idle and self._downloads.is_idle and self._copies.is_idle
-            is_idle, copied = has_no_work and time.monotonic() > self._busy_at + IDLE_S, self._copies.progress()
+            is_idle = has_no_work and time.monotonic() > max(self._busy_at + IDLE_S, self._awaits_snapshot_until)
+            copied = self._copies.progress()
             if number or counted or is_idle or copied:
-                sys.stdout.buffer.write(framed(Report(counted, number, ticket, failure, is_idle, copied)))
+                sys.stdout.buffer.write(
+                    framed(Report(counted, number, ticket, failure, is_idle, copied, received_bytes))
+                )
                 sys.stdout.buffer.flush()
 
 

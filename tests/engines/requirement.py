@@ -72,6 +72,12 @@ def backup_tools() -> Path:
     return Path(found)
 
 
+def require_btrfs() -> None:
+    """Skip or fail the test unless btrfs images can be mounted and their snapshots sent."""
+    _require("" if os.geteuid() == 0 and Path("/dev/loop-control").exists() else "images need root and loop devices")
+    require_programs("btrfs", "mkfs.btrfs", "zstd", "bwrap")
+
+
 def require_debian() -> None:
     """Skip or fail the test if a Debian 12 package cannot be built, or a Debian system cannot be created and booted."""
     _require("" if os.geteuid() == 0 else "booting Debian needs root")

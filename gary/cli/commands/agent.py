@@ -177,6 +177,16 @@ def agent(
             metavar="MB", help="Disk space that stored images must leave free in the state directory. Default: 256."
         ),
     ] = None,
+    replication_dir: Annotated[
+        str | None,
+        typer.Option(
+            metavar="DIR",
+            help=(
+                "Directory for replicated volumes and their snapshots. If it is on btrfs, Gary needs no image files. "
+                "Default: image files in the state directory."
+            ),
+        ),
+    ] = None,
     metrics_bind: Annotated[
         str | None,
         typer.Option(
@@ -228,6 +238,7 @@ def agent(
         "network": network,
         "content_port": content_port,
         "disk_free_mb": disk_free_mb,
+        "replication_dir": replication_dir,
         "metrics_bind": metrics_bind,
         "vouch": vouch,
         "log_format": log_format,

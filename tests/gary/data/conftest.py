@@ -9,6 +9,7 @@ import pytest
 
 from tests.engines.requirement import require_copying
 from tests.gary.data.hosts import Host, host
+from tests.gary.data.stores import StoreHost, store_host
 
 
 @pytest.fixture
@@ -22,4 +23,22 @@ async def source(tmp_path: Path) -> AsyncIterator[Host]:
 async def target(tmp_path: Path) -> AsyncIterator[Host]:
     require_copying()
     async with host(tmp_path / "target") as made:
+        yield made
+
+
+@pytest.fixture
+async def home(tmp_path: Path) -> AsyncIterator[StoreHost]:
+    async with store_host(tmp_path / "home") as made:
+        yield made
+
+
+@pytest.fixture
+async def holder(tmp_path: Path) -> AsyncIterator[StoreHost]:
+    async with store_host(tmp_path / "holder") as made:
+        yield made
+
+
+@pytest.fixture
+async def third(tmp_path: Path) -> AsyncIterator[StoreHost]:
+    async with store_host(tmp_path / "third") as made:
         yield made

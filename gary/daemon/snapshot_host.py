@@ -1,0 +1,115 @@
+"""Execute the requests of ``gary.core.snapshot_requests``. The bytes move in the transfer worker, not in the agent."""
+
+from __future__ import annotations
+
+import asyncio
+
+from gary.config import AgentConfig
+from gary.core.io_requests import IoFailure
+from gary.core.snapshot_requests import (
+    DeleteSnapshots,
+    DiscardLiveData,
+    OfferSnapshot,
+    PullSnapshot,
+    RemoveStore,
+    SnapshotRequest,
+    StartFromSnapshot,
+    TakeSnapshot,
+)
+from gary.daemon.content import HostContent
+from gary.data import paths
+from gary.data.errors import DataError
+from gary.data.snapshots import PulledSnapshot, Store
+from gary.data.store_directory import DATA, StoreDirectory
+from gary.data.stores import ListedStore, Stores
+from gary.data.usage import measure
+from gary.transfer.base import Ticket
+from gary.transfer.errors import TransferFailed
+from gary.transfer.ipc import Admit, ReceiveSnapshot, SnapshotOffer
+
+_UNEXPECTED_BYTES_MAX = 2**30
+"""A pull may take twice the space that it was expected to need, and this much more."""
+
+
+class SnapshotHost:
+    """Keeps the replicated data of this host."""
+
+    def __init__(self, config: AgentConfig, content: HostContent) -> None:
+        self._stores = Stores(config)
+        self._content = content
+
+    async def open(self, store: Store) -> StoreDirectory:
+        """Create and mount a store if necessary. Raises ``DataError`` or ``OSError``."""
+        return await asyncio.to_thread(self._stores.open, store)
+
+    async def listed(self) -> list[ListedStore]:
+        """List this host's stores without mounting any. Raises ``DataError`` or ``OSError``."""
+        return await asyncio.to_thread(self._stores.listed)
+
+    async def answer(self, request: SnapshotRequest) -> object:
+        try:
+            return await self._answer(request)
+        except (DataError, TransferFailed, OSError) as error:
+            return IoFailure(paths.describe(error) if isinstance(error, OSError) else str(error))
+
+    async def _answer(self, request: SnapshotRequest) -> object:
+        if isinstance(request, RemoveStore):
+            return await asyncio.to_thread(self._stores.remove, request.store)
+        directory = await self.open(request.store)
+        match request:
+            case OfferSnapshot():
+                return await self._offer(directory, request)
+            case PullSnapshot():
+                transferred_bytes = await self._pull(directory, request)
+                return PulledSnapshot(await asyncio.to_thread(directory.contents), transferred_bytes)
+            case TakeSnapshot(_, name, note):
+                await _take(directory, name, note)
+            case StartFromSnapshot(_, name):
+                await asyncio.to_thread(directory.start_from, name)
+            case DiscardLiveData():
+                await asyncio.to_thread(directory.discard_live)
+            case DeleteSnapshots(_, names):
+                await asyncio.to_thread(directory.delete, names)
+        return await asyncio.to_thread(directory.contents)
+
+    async def _offer(self, directory: StoreDirectory, request: OfferSnapshot) -> Ticket | None:
+        path = await asyncio.to_thread(directory.existing, request.name)
+        parent = await asyncio.to_thread(directory.existing, request.parent) if request.parent else None
+        offer, tls = SnapshotOffer(_key(request), path, parent), self._content.credentials
+        admit = Admit(request.store.deployment, (), False, tls.certificate, tls.key, request.ticket_owner, offer)
+        return await self._content.open_cache().copy_data(admit)
+
+    async def _pull(self, directory: StoreDirectory, request: PullSnapshot) -> int:
+        if await asyncio.to_thread(directory.has, request.name):
+            return 0
+        if request.parent:
+            await asyncio.to_thread(directory.existing, request.parent)
+        await asyncio.to_thread(directory.make_room, request.size_bytes)
+        directory.disk.promised_bytes += request.size_bytes
+        try:
+            reserve_bytes = await asyncio.to_thread(directory.begin_receiving)
+            size_bytes_max = 2 * request.size_bytes + _UNEXPECTED_BYTES_MAX
+            receive = ReceiveSnapshot(_key(request), request.source, directory.incoming, size_bytes_max, reserve_bytes)
+            transferred_bytes = await self._content.open_cache().receive_snapshot(receive)
+            await asyncio.to_thread(directory.commit_received, request.name, request.parent)
+        finally:
+            directory.disk.promised_bytes -= request.size_bytes
+            await asyncio.to_thread(directory.end_receiving)
+        return transferred_bytes
+
+
+async def _take(directory: StoreDirectory, name: str, note: str) -> None:
+    if await asyncio.to_thread(directory.has, name):
+        return
+    try:
+        record = await asyncio.to_thread(directory.begin_snapshot, name, note)
+        if record.is_size_outdated:
+            record = record.measured((await measure(directory.snapshot(name) / DATA)).size_bytes)
+        await asyncio.to_thread(directory.commit_snapshot, record)
+    except (DataError, OSError):
+        await asyncio.to_thread(directory.delete, (name,))
+        raise
+
+
+def _key(request: OfferSnapshot | PullSnapshot) -> str:
+    return "/".join((request.store.deployment, request.store.group, request.name, request.parent))

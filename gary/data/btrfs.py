@@ -1,0 +1,200 @@
+"""The btrfs ioctls that stores need (see linux/btrfs.h). All calls block, need root and raise ``OSError``.
+
+They need Linux 5.7. The numbers of the requests are the same on amd64 and arm64.
+"""
+
+from __future__ import annotations
+
+import errno
+import fcntl
+import os
+import struct
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+_NONE, _IN, _OUT, _BOTH = range(4)
+_ROOT_INODE: Final = 256
+_ROOT_TREE: Final = 1
+_ORPHANS: Final = 2**64 - 5
+_LARGEST: Final = 2**64 - 1
+_ORPHAN_ITEM, _EXTENT_DATA, _ROOT_ITEM, _ROOT_REF = 48, 108, 132, 156
+_READ_ONLY, _BY_ID = 2, 16
+_ROOT_IS_READ_ONLY: Final = 1
+
+_VOLUME: Final = struct.Struct("=q4088s")
+_VOLUME_V2: Final = struct.Struct("=q8xQ32x4040s")
+_SUBVOLUME_INFO: Final = struct.Struct("=Q280xQ16s16s16s160x")
+_RECEIVED: Final = struct.Struct("=16s184x")
+_DEVICE_INFO: Final = struct.Struct("=Q16xQQ3032x1024s")
+_SEARCH: Final = struct.Struct("=7Q3I36xQ")
+_FOUND: Final = struct.Struct("=8xQQII")
+_EXTENT: Final = struct.Struct("<Q12xBQ16xQ")
+_SEARCH_BYTES: Final = 2**16
+
+_Key = tuple[int, int, int]
+
+
+@dataclass(frozen=True, slots=True)
+class Subvolume:
+    """``parent_uuid``: the ``uuid`` of the subvolume of which it is a snapshot. ``btrfs receive`` sets
+    ``received_uuid`` and then ``is_read_only``.
+    """
+
+    id: int
+    uuid: bytes
+    parent_uuid: bytes
+    received_uuid: bytes
+    is_read_only: bool
+
+    @property
+    def is_complete(self) -> bool:
+        return self.is_read_only and any(self.received_uuid)
+
+
+@dataclass(frozen=True, slots=True)
+class Device:
+    """The first device of a file system. btrfs assigns ``unallocated_bytes`` to data or metadata when it needs to."""
+
+    path: Path
+    size_bytes: int
+    unallocated_bytes: int
+
+
+def is_btrfs(path: Path) -> bool:
+    try:
+        _call(path, _OUT, 60, bytes(_SUBVOLUME_INFO.size))
+    except OSError as error:
+        if error.errno in (errno.ENOTTY, errno.EINVAL, errno.ENOSYS, errno.EOPNOTSUPP):
+            return False
+        raise
+    return True
+
+
+def subvolume(path: Path) -> Subvolume | None:
+    """Describe the subvolume at ``path``. Return None if there is nothing, or something else."""
+    try:
+        if path.lstat().st_ino != _ROOT_INODE:
+            return None
+        id, flags, *uuids = _SUBVOLUME_INFO.unpack(_call(path, _OUT, 60, bytes(_SUBVOLUME_INFO.size)))
+    except FileNotFoundError:
+        return None
+    return Subvolume(id, uuids[0], uuids[1], uuids[2], bool(flags & _ROOT_IS_READ_ONLY))
+
+
+def create(path: Path) -> None:
+    """Create an empty subvolume that only root can enter."""
+    _call(path.parent, _IN, 14, _VOLUME.pack(0, os.fsencode(path.name)))
+    path.chmod(0o700)
+
+
+def snapshot(source: Path, path: Path, *, is_read_only: bool) -> None:
+    """Create a snapshot atomically and durably. Only a read-only one keeps the source's Received UUID."""
+    with _opened(source) as descriptor:
+        _call(path.parent, _IN, 23, _VOLUME_V2.pack(descriptor, _READ_ONLY * is_read_only, os.fsencode(path.name)))
+
+
+def seal(path: Path) -> None:
+    """Give a writable subvolume a new Received UUID and make it read-only, durably, as ``btrfs receive`` does."""
+    _call(path, _BOTH, 37, _RECEIVED.pack(os.urandom(16)))
+    _call(path, _IN, 26, struct.pack("=Q", _READ_ONLY))
+
+
+def delete(path: Path) -> None:
+    """Delete a subvolume, if it exists, and those inside it. Raises ``PermissionError`` while it is being sent."""
+    if (found := subvolume(path)) is None:
+        return
+    ids = [found.id]
+    for id in ids:
+        ids.extend(nested(path, id))
+    for id in reversed(ids[1:]):
+        _call(path.parent, _IN, 63, _VOLUME_V2.pack(0, _BY_ID, struct.pack("=Q", id)))
+    _call(path.parent, _IN, 15, _VOLUME.pack(0, os.fsencode(path.name)))
+
+
+def nested(path: Path, id: int) -> dict[int, str]:
+    """Return the IDs and names of the subvolumes directly inside subvolume ``id`` of the file system at ``path``."""
+    found = _search(path, _ROOT_TREE, (id, _ROOT_REF, 0), (id, _ROOT_REF, _LARGEST))
+    return {key[2]: os.fsdecode(bytes(item[18:])) for key, item in found}
+
+
+def last_snapshot_transaction(path: Path, id: int) -> int:
+    """Return the transaction in which subvolume ``id`` was last the source or the result of a snapshot, or 0."""
+    found = _search(path, _ROOT_TREE, (id, _ROOT_ITEM, 0), (id, _ROOT_ITEM, _LARGEST))
+    return max(int.from_bytes(item[200:208], "little") for _, item in found)
+
+
+def written_bytes(path: Path, after_transaction: int) -> int:
+    """Estimate the data and metadata of a subvolume that are newer than a transaction. It reads only what changed."""
+    total = 0
+    for key, item in _search(path, 0, (0, 0, 0), (_LARGEST, 255, _LARGEST), after_transaction + 1):
+        total += len(item)
+        if key[1] == _EXTENT_DATA and len(item) == _EXTENT.size:
+            transaction, kind, address, size_bytes = _EXTENT.unpack(item)
+            if transaction > after_transaction and kind and address:  # Neither inline data nor a hole.
+                total += size_bytes
+    return total
+
+
+def is_freeing(path: Path) -> bool:
+    """Whether deleted subvolumes still occupy space."""
+    return any(_search(path, _ROOT_TREE, (_ORPHANS, _ORPHAN_ITEM, 0), (_ORPHANS, _ORPHAN_ITEM, _LARGEST)))
+
+
+def commit(path: Path) -> None:
+    """Make all changes to the file system durable, and start to free the space of deleted subvolumes."""
+    _call(path, _NONE, 8, b"")
+
+
+def device(path: Path) -> Device:
+    _, allocated_bytes, size_bytes, name = _DEVICE_INFO.unpack(_call(path, _BOTH, 30, _DEVICE_INFO.pack(1, 0, 0, b"")))
+    return Device(Path(os.fsdecode(name.partition(b"\0")[0])), size_bytes, size_bytes - allocated_bytes)
+
+
+def fill_device(path: Path) -> None:
+    """Grow the file system to the size of its device."""
+    _call(path, _IN, 3, _VOLUME.pack(0, b"max"))
+
+
+def _search(path: Path, tree: int, first: _Key, last: _Key, transaction: int = 0) -> Iterator[tuple[_Key, memoryview]]:
+    """Yield the items from ``first`` to ``last`` in those blocks of a tree that are from ``transaction`` or later."""
+    buffer = bytearray(_SEARCH.size + _SEARCH_BYTES)
+    view = memoryview(buffer)
+    with _opened(path) as descriptor:
+        while first <= last:
+            ranges = (first[0], last[0], first[2], last[2], transaction, _LARGEST, first[1], last[1])
+            _SEARCH.pack_into(buffer, 0, tree, *ranges, 2**32 - 1, _SEARCH_BYTES)
+            fcntl.ioctl(descriptor, _request(_BOTH, 17, _SEARCH.size), buffer)
+            if not (count := _SEARCH.unpack_from(buffer)[9]):
+                return
+            end = _SEARCH.size
+            for _ in range(count):
+                owner, offset, kind, size_bytes = _FOUND.unpack_from(buffer, end)
+                end += _FOUND.size + size_bytes
+                yield (owner, kind, offset), view[end - size_bytes : end]
+            first = (owner, kind, offset + 1) if offset < _LARGEST else (owner, kind + 1, 0)
+
+
+def _call(path: Path, direction: int, number: int, argument: bytes) -> bytearray:
+    buffer = bytearray(argument)
+    with _opened(path) as descriptor:
+        fcntl.ioctl(descriptor, _request(direction, number, len(buffer)), buffer)
+    return buffer
+
+
+def _request(direction: int, number: int, size_bytes: int) -> int:
+    return direction << 30 | size_bytes << 16 | 0x94 << 8 | number
+
+
+@contextmanager
+def _opened(path: Path) -> Iterator[int]:
+    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
+    try:
+        yield descriptor
+    except OSError as error:
+        error.filename = error.filename or str(path)
+        raise
+    finally:
+        os.close(descriptor)

@@ -1,0 +1,254 @@
+"""One store on btrfs: its live data and its snapshots. Calls block, and raise ``DataError`` or ``OSError``.
+
+The live data and each snapshot are a subvolume with the directory ``DATA`` and, beside it, the file ``snapshot.json``.
+A snapshot exists once it has a Received UUID and is read-only. Anything else is left over, and is deleted.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import stat
+import time
+from contextlib import suppress
+from dataclasses import asdict, dataclass, fields
+from pathlib import Path
+from typing import Final
+
+from gary.data import btrfs, paths
+from gary.data.errors import DataError
+from gary.data.snapshots import StoreContents, StoredSnapshot
+from gary.data.store_disks import StoreDisk
+from gary.printable import printable
+from gary.syscalls import exchange
+
+DATA: Final = "data"
+INCOMING: Final = "incoming"
+"""The subvolume among the snapshots into which one is received."""
+_RECORD: Final = "snapshot.json"
+_RECORD_BYTES_MAX: Final = 2**20
+_NAME: Final = re.compile(r"[0-9a-f][0-9a-f.-]{0,199}")
+_MEASURE_S: Final = 3600
+
+
+@dataclass(frozen=True, slots=True)
+class SnapshotRecord:
+    """The contents of ``snapshot.json``. ``size_bytes`` is from the time ``measured_at``, when ``written_bytes`` was
+    ``written_bytes_then``.
+    """
+
+    name: str = ""
+    note: str = ""
+    size_bytes: int = 0
+    written_bytes: int = 0
+    written_bytes_then: int = 0
+    measured_at: int = 0
+
+    @property
+    def is_size_outdated(self) -> bool:
+        has_changed = self.written_bytes - self.written_bytes_then > max(self.size_bytes // 10, 2**20)
+        return has_changed or abs(time.time() - self.measured_at) > _MEASURE_S
+
+    def measured(self, size_bytes: int) -> SnapshotRecord:
+        written_bytes = self.written_bytes or size_bytes
+        return SnapshotRecord(self.name, self.note, size_bytes, written_bytes, written_bytes, int(time.time()))
+
+
+class StoreDirectory:
+    """A store at ``path``. ``live`` is its live subvolume, which need not exist."""
+
+    def __init__(self, disk: StoreDisk, group: str) -> None:
+        self.disk = disk
+        self.path = disk.root / group
+        self.live = self.path / "live"
+        self.snapshots = self.path / "snapshots"
+        self.incoming = self.snapshots / INCOMING
+        self._new_live = self.path / "live.new"
+
+    def snapshot(self, name: str) -> Path:
+        """Return the path of a snapshot, which need not exist."""
+        if not _NAME.fullmatch(name):
+            raise DataError(f"invalid snapshot name {name[:200]!r}")
+        return self.snapshots / name
+
+    def has(self, name: str) -> bool:
+        found = btrfs.subvolume(self.snapshot(name))
+        return found is not None and found.is_complete
+
+    def existing(self, name: str) -> Path:
+        """Return the path of a complete snapshot."""
+        if not self.has(name):
+            raise DataError(f"snapshot {name} is not in {self.path}")
+        return self.snapshot(name)
+
+    @property
+    def has_live_data(self) -> bool:
+        return btrfs.subvolume(self.live) is not None
+
+    def create(self) -> None:
+        if btrfs.subvolume(self.snapshots) is None:
+            paths.make_directory(self.path, 0o700)
+            btrfs.create(self.snapshots)
+            btrfs.commit(self.path)
+
+    def clean(self) -> None:
+        """Delete what interrupted requests have left, and make the rest durable. No request may be running."""
+        for path in (self._new_live, self.incoming, *(self.snapshot(n) for n in self._names() if not self.has(n))):
+            btrfs.delete(path)
+        btrfs.commit(self.path)
+
+    def stored(self) -> tuple[StoredSnapshot, ...]:
+        records = ((name, _read(self.snapshot(name))) for name in self._names() if self.has(name))
+        return tuple(
+            StoredSnapshot(name, record.note, record.size_bytes, record.written_bytes)
+            for name, record in records
+            if record is not None
+        )
+
+    def contents(self) -> StoreContents:
+        """Grow the file system if it is getting full, and list the store."""
+        error = ""
+        if self.disk.is_read_only:
+            error = f"{self.disk.root} is read-only, probably after a disk error; see the kernel's log"
+        is_short = not error and not self.disk.grow()
+        return StoreContents(str(self.path), self.has_live_data, self.stored(), error, is_short)
+
+    def make_room(self, more_bytes: int) -> None:
+        """Make room for new data, or raise ``DataError``."""
+        self.disk.make_room(more_bytes)
+
+    def begin_live(self, source: Path | None = None) -> Path:
+        """Return a new subvolume for ``commit_live``: a writable copy of ``source``, or one with an empty ``DATA``."""
+        btrfs.delete(self._new_live)
+        if source is None:
+            btrfs.create(self._new_live)
+            (self._new_live / DATA).mkdir(0o700)
+        else:
+            btrfs.snapshot(source, self._new_live, is_read_only=False)
+        return self._new_live
+
+    def commit_live(self) -> None:
+        """Make the subvolume from ``begin_live`` the live data, atomically and durably. It deletes the former one."""
+        btrfs.commit(self.path)
+        if self.has_live_data:
+            self._check_not_nested()
+            exchange(self._new_live, self.live)
+            btrfs.delete(self._new_live)
+        else:
+            self._new_live.rename(self.live)
+        btrfs.commit(self.path)
+
+    def start_from(self, name: str) -> None:
+        self.begin_live(self.existing(name))
+        self.commit_live()
+
+    def discard_live(self) -> None:
+        if self.has_live_data:
+            self._check_not_nested()
+            btrfs.delete(self.live)
+        btrfs.commit(self.path)
+
+    def begin_snapshot(self, name: str, note: str) -> SnapshotRecord:
+        """Take a snapshot that does not count until ``commit_snapshot``. Return its record, with an earlier size."""
+        path, live = self.snapshot(name), self._check_not_nested()
+        self.make_room(0)
+        btrfs.delete(path)
+        transaction = btrfs.last_snapshot_transaction(self.live, live.id)
+        btrfs.snapshot(self.live, path, is_read_only=False)
+        self._check_not_nested()
+        if not transaction or (last := _read(path)) is None:
+            return SnapshotRecord(name, note)
+        written_bytes = last.written_bytes + btrfs.written_bytes(path, transaction)
+        return SnapshotRecord(name, note, last.size_bytes, written_bytes, last.written_bytes_then, last.measured_at)
+
+    def commit_snapshot(self, record: SnapshotRecord) -> None:
+        path = self.snapshot(record.name)
+        for subvolume in (self.live, path):
+            _write(subvolume, record)
+        btrfs.seal(path)
+
+    def delete(self, names: tuple[str, ...]) -> None:
+        for name in names:
+            with suppress(PermissionError):  # It is being sent.
+                btrfs.delete(self.snapshot(name))
+        btrfs.commit(self.path)
+        if not self.disk.grow():
+            self.disk.wait_for_freed_space()
+
+    def begin_receiving(self) -> int:
+        """Create an empty ``incoming``. Return the space that the receiver must leave free."""
+        btrfs.delete(self.incoming)
+        btrfs.create(self.incoming)
+        return self.disk.reserve_bytes
+
+    def commit_received(self, name: str, parent: str) -> None:
+        """Add what ``btrfs receive`` has put into ``incoming`` to the snapshots, if it is exactly snapshot ``name``."""
+        path = self.incoming / name
+        received, base = btrfs.subvolume(path), btrfs.subvolume(self.snapshot(parent)) if parent else None
+        if received is None or not received.is_complete:
+            raise DataError(f"the source did not send all of snapshot {name}")
+        is_expected = (
+            [*self.incoming.iterdir()] == [path]
+            and received.parent_uuid == (bytes(16) if base is None else base.uuid)
+            and not btrfs.nested(path, received.id)
+            and DATA in (entry.name for entry in path.iterdir() if stat.S_ISDIR(entry.lstat().st_mode))
+            and (_read(path) or SnapshotRecord()).name == name
+        )
+        if not is_expected:
+            raise DataError(f"the source sent something other than snapshot {name}")
+        btrfs.delete(self.snapshot(name))
+        btrfs.snapshot(path, self.snapshot(name), is_read_only=True)  # A read-only subvolume cannot be moved.
+
+    def end_receiving(self) -> None:
+        btrfs.delete(self.incoming)
+
+    def remove(self) -> None:
+        if self.has_live_data or any(map(self.has, self._names())):
+            raise DataError(f"cannot remove {self.path}: it has snapshots or live data")
+        btrfs.delete(self._new_live)
+        btrfs.delete(self.snapshots)
+        with suppress(FileNotFoundError):
+            self.path.rmdir()
+        btrfs.commit(self.disk.root)
+
+    def _names(self) -> list[str]:
+        try:
+            return sorted(path.name for path in self.snapshots.iterdir() if _NAME.fullmatch(path.name))
+        except FileNotFoundError:
+            return []
+
+    def _check_not_nested(self) -> btrfs.Subvolume:
+        if (live := btrfs.subvolume(self.live)) is None:
+            raise DataError(f"{self.path} has no live data")
+        if names := sorted(btrfs.nested(self.live, live.id).values()):
+            raise DataError(
+                f"{self.live} contains the btrfs subvolume {printable(names[0])}, which snapshots would leave out; "
+                "replace it with an ordinary directory"
+            )
+        return live
+
+
+def _read(subvolume: Path) -> SnapshotRecord | None:
+    """Return a subvolume's record, or None if it is missing or invalid. It may come from another host."""
+    path = subvolume / _RECORD
+    try:
+        status = path.lstat()
+        if not stat.S_ISREG(status.st_mode) or status.st_size > _RECORD_BYTES_MAX:
+            return None
+        found = json.loads(path.read_bytes())
+        values = {field.name: found[field.name] for field in fields(SnapshotRecord)}
+    except (FileNotFoundError, ValueError, KeyError, TypeError, RecursionError):
+        return None
+    name, note, *numbers = values.values()
+    are_numbers = all(type(number) is int and 0 <= number < 2**63 for number in numbers)
+    return SnapshotRecord(**values) if are_numbers and isinstance(name, str) and isinstance(note, str) else None
+
+
+def _write(subvolume: Path, record: SnapshotRecord) -> None:
+    path = subvolume / _RECORD
+    path.unlink(missing_ok=True)
+    with path.open("x") as file:
+        json.dump(asdict(record), file)
+        file.flush()
+        os.fsync(file.fileno())

@@ -1,0 +1,216 @@
+"""The btrfs file system that holds an application's stores: an image file, or a directory on the host's own btrfs.
+
+All calls block, and raise ``DataError`` or ``OSError``. docs/internals/snapshots.md has the reasons for the options.
+"""
+
+from __future__ import annotations
+
+import errno
+import fcntl
+import logging
+import mmap
+import os
+import shutil
+import struct
+import subprocess
+import threading
+import time
+from pathlib import Path
+from typing import Final
+
+from gary.data import btrfs, paths
+from gary.data.errors import DataError
+from gary.data.sandbox import error_text, find_program
+from gary.filesystem import exists
+
+MIB: Final = 2**20
+HEADROOM_BYTES = 1024 * MIB
+"""The free space that even a small image should have, because a service may write this much between two checks."""
+IMAGE: Final = "image.btrfs"
+_IMAGE_BYTES_MIN: Final = 256 * MIB
+_GROWTH_BYTES_MIN: Final = 32 * MIB
+_FULL, _FULL_AFTER_GROWTH = 0.7, 0.6
+_FREEING_S_MAX: Final = 10.0
+_MKFS_OPTIONS = ("-q", "-K", "-m", "single", "-d", "single", "-s", str(mmap.PAGESIZE), "-n", str(mmap.PAGESIZE))
+_MOUNT_OPTIONS = "loop,noatime,nodiscard"
+_LOOP_SET_CAPACITY, _LOOP_SET_DIRECT_IO = 0x4C07, 0x4C08
+_FS_IOC_SETFLAGS, _FS_NOCOW_FL = 0x40086602, 0x800000
+
+_log = logging.getLogger("gary")
+
+
+class StoreDisk:
+    """An application's ``directory`` on the host's own btrfs. ``host_free_bytes`` must stay free on the host's disk.
+
+    Hold ``lock`` to change it. ``promised_bytes`` is the space that running pulls expect to take.
+    """
+
+    def __init__(self, directory: Path, host_free_bytes: int) -> None:
+        self.directory = directory
+        self.root = directory / "groups"
+        self.lock = threading.RLock()
+        self.promised_bytes = 0
+        self._host_free_bytes = host_free_bytes
+
+    def exists(self) -> bool:
+        return exists(self.root)
+
+    def open(self) -> None:
+        """Make ``root`` usable."""
+        paths.make_directory(self.directory, 0o700)
+        paths.make_directory(self.root, 0o700)
+
+    def remove(self) -> None:
+        """Remove the file system, which has no stores."""
+        if exists(self.root):
+            self.root.rmdir()
+
+    @property
+    def is_read_only(self) -> bool:
+        return bool(os.statvfs(self.root).f_flag & os.ST_RDONLY)
+
+    @property
+    def reserve_bytes(self) -> int:
+        """The free space that is left to the services: no snapshot is taken or received with less."""
+        return self._host_free_bytes + 64 * MIB
+
+    def grow(self, more_bytes: int = 0) -> bool:
+        """Prepare for ``more_bytes`` of new data. Return whether there is ample space for them."""
+        return free_bytes(self.root) - self.promised_bytes - more_bytes >= self.reserve_bytes + HEADROOM_BYTES
+
+    def make_room(self, more_bytes: int) -> None:
+        """Raise ``DataError`` unless ``more_bytes`` fit beside the reserve, if necessary after growing."""
+        if not self.grow(more_bytes):
+            self.wait_for_freed_space()
+        with self.lock:
+            available = free_bytes(self.root) - self.promised_bytes - self.reserve_bytes
+        if available < more_bytes:
+            raise DataError(
+                f"the disk that holds {self.directory} is full: {(more_bytes - available) // 10**6 + 1} MB more are "
+                "needed; free up space, or lower the setting disk_free_mb"
+            )
+
+    def wait_for_freed_space(self) -> None:
+        """Wait a few seconds at most until deleted subvolumes occupy no space. btrfs frees it in the background."""
+        deadline = time.monotonic() + _FREEING_S_MAX
+        btrfs.commit(self.root)
+        while btrfs.is_freeing(self.root) and time.monotonic() < deadline:
+            time.sleep(0.1)
+            btrfs.commit(self.root)
+        btrfs.commit(self.root)
+
+
+class ImageDisk(StoreDisk):
+    """A preallocated image file in ``directory``, which is mounted at ``root`` and grows but never shrinks."""
+
+    def __init__(self, directory: Path, host_free_bytes: int) -> None:
+        super().__init__(directory, host_free_bytes)
+        self._image = directory / IMAGE
+        self._is_configured = False
+
+    def exists(self) -> bool:
+        return exists(self._image) or self.root.is_mount()
+
+    def open(self) -> None:
+        if not self.root.is_mount():
+            super().open()
+            if not exists(self._image):
+                self._create()
+            self._is_configured = False
+            # mount reuses a loop device that still has the image, and lets the kernel detach it after the last use.
+            _run(f"mount {self._image}", "mount", "-t", "btrfs", "-o", _MOUNT_OPTIONS, self._image, self.root)
+        if not self._is_configured:
+            self._configure_device()
+            self._is_configured = True
+
+    def remove(self) -> None:
+        if self.root.is_mount():
+            _run(f"unmount {self.root}", "umount", self.root)
+        self._image.unlink(missing_ok=True)
+        self._image.with_suffix(".new").unlink(missing_ok=True)
+        super().remove()
+
+    @property
+    def reserve_bytes(self) -> int:
+        return max(64 * MIB, min(btrfs.device(self.root).size_bytes // 10, 4096 * MIB))
+
+    def grow(self, more_bytes: int = 0) -> bool:
+        with self.lock:
+            device = btrfs.device(self.root)
+            needed = device.size_bytes - free_bytes(self.root) + self.promised_bytes + more_bytes
+            wanted = device.size_bytes
+            if needed > min(_FULL * device.size_bytes, device.size_bytes - HEADROOM_BYTES * 3 // 4):
+                wanted = max(int(needed / _FULL_AFTER_GROWTH), needed + HEADROOM_BYTES)
+            # Metadata cannot use the free space that btrfs has assigned to data, in steps of this size.
+            step = min(device.size_bytes // 10, 1024 * MIB)
+            if device.unallocated_bytes < step:
+                wanted = max(wanted, device.size_bytes + 2 * step)
+            if wanted > device.size_bytes:
+                self._extend(device, wanted)
+            return needed <= _FULL * btrfs.device(self.root).size_bytes
+
+    def _extend(self, device: btrfs.Device, wanted_bytes: int) -> None:
+        """Grow to ``wanted_bytes``, or as far as the host's disk allows."""
+        with self._image.open("r+b") as image:
+            current = os.fstat(image.fileno()).st_size
+            size_bytes = max(current, min(wanted_bytes, current + self._host_room_bytes()) // MIB * MIB)
+            if size_bytes < device.size_bytes + _GROWTH_BYTES_MIN:
+                return
+            if size_bytes > current:
+                os.posix_fallocate(image.fileno(), current, size_bytes - current)
+            os.fsync(image.fileno())
+        with device.path.open("rb") as loop:
+            fcntl.ioctl(loop, _LOOP_SET_CAPACITY)
+        btrfs.fill_device(self.root)
+
+    def _host_room_bytes(self) -> int:
+        return free_bytes(self.directory) - self._host_free_bytes - MIB
+
+    def _create(self) -> None:
+        unfinished = self._image.with_suffix(".new")
+        unfinished.unlink(missing_ok=True)
+        size_bytes = min(max(HEADROOM_BYTES, _IMAGE_BYTES_MIN), self._host_room_bytes()) // MIB * MIB
+        if size_bytes < _IMAGE_BYTES_MIN:
+            raise DataError(
+                f"cannot create {self._image}: it needs {_IMAGE_BYTES_MIN // 10**6} MB; free up space, or lower the "
+                "setting disk_free_mb"
+            )
+        try:
+            with os.fdopen(os.open(unfinished, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600), "r+b") as image:
+                if btrfs.is_btrfs(self.directory):  # Otherwise each write would need new space on the host's disk.
+                    fcntl.ioctl(image, _FS_IOC_SETFLAGS, struct.pack("l", _FS_NOCOW_FL))
+                os.posix_fallocate(image.fileno(), 0, size_bytes)
+                _run(f"format {self._image}", "mkfs.btrfs", *_MKFS_OPTIONS, unfinished)
+                os.fsync(image.fileno())
+            paths.rename(unfinished, self._image)
+        finally:
+            unfinished.unlink(missing_ok=True)
+
+    def _configure_device(self) -> None:
+        device = btrfs.device(self.root).path
+        # fstrim would make the image sparse, and btrfs turns read-only when a write finds the host's disk full.
+        Path("/sys/block", device.name, "queue/discard_max_bytes").write_text("0")
+        with device.open("rb") as loop:
+            try:
+                fcntl.ioctl(loop, _LOOP_SET_DIRECT_IO, 1)
+            except OSError as error:
+                if error.errno != errno.EINVAL:
+                    raise
+                _log.info("%s is cached twice, because its file system does not allow direct IO", self._image)
+
+
+def free_bytes(path: Path) -> int:
+    return shutil.disk_usage(path).free
+
+
+def _run(purpose: str, program: str, *arguments: str | Path) -> None:
+    ended = subprocess.run(
+        [program, *arguments],
+        executable=find_program(program),
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        env={"LC_ALL": "C"},
+        check=False,
+    )
+    if ended.returncode:
+        raise DataError(f"cannot {purpose}: {error_text(ended.stderr)}")

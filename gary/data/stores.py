@@ -1,0 +1,118 @@
+"""All stores of this host. Calls block, may come from several threads, and raise ``DataError`` or ``OSError``."""
+
+from __future__ import annotations
+
+import json
+import re
+from contextlib import suppress
+from dataclasses import asdict, dataclass
+from pathlib import Path
+from typing import Final
+
+from gary.config import AgentConfig
+from gary.data import btrfs, paths, sandbox
+from gary.data.errors import DataError
+from gary.data.snapshots import Store, StoredSnapshot
+from gary.data.staging import write_durably
+from gary.data.store_directory import StoreDirectory
+from gary.data.store_disks import IMAGE, ImageDisk, StoreDisk
+from gary.filesystem import exists
+
+_ID: Final = re.compile(r"[0-9a-z-]{1,64}")
+
+
+@dataclass(frozen=True, slots=True)
+class ListedStore:
+    """A store on this host. If it is not ``is_mounted``, its live data and snapshots are unknown.
+
+    ``image_bytes``: the size of the image, which an application's stores share, or 0 on the host's own btrfs.
+    """
+
+    store: Store
+    path: str
+    image_bytes: int
+    is_mounted: bool
+    has_live_data: bool
+    snapshots: tuple[StoredSnapshot, ...]
+
+
+class Stores:
+    def __init__(self, config: AgentConfig) -> None:
+        self._root = config.stores_dir.resolve()
+        self._may_use_host_btrfs = config.replication_dir is not None
+        self._host_free_bytes = config.disk_free_mb * 10**6
+        self._disks: dict[str, StoreDisk] = {}
+        self._opened: set[Store] = set()
+
+    def open(self, store: Store) -> StoreDirectory:
+        """Create and mount a store if necessary. The first call also deletes what a crash has left."""
+        if store not in self._opened:
+            sandbox.require(("btrfs", "mkfs.btrfs", "zstd"))
+            self._root.mkdir(0o700, parents=True, exist_ok=True)
+            paths.flush(self._root.parent)
+        directory = self._directory(store)
+        with directory.disk.lock:
+            paths.make_directory(directory.disk.directory, 0o700)
+            if not exists(record := self._record(store)):
+                write_durably(record, json.dumps(asdict(store)))
+            directory.disk.open()
+            if not directory.disk.is_read_only:
+                directory.create()
+                if store not in self._opened:
+                    directory.clean()
+            self._opened.add(store)
+        return directory
+
+    def remove(self, store: Store) -> None:
+        """Remove a store that has no data, and the application's image with its last store."""
+        if not exists(self._root):
+            return
+        directory = self._directory(store)
+        with (disk := directory.disk).lock:
+            if disk.exists():
+                disk.open()
+                directory.remove()
+            if not disk.exists() or not any(disk.root.iterdir()):
+                disk.remove()
+            self._opened.discard(store)
+            self._record(store).unlink(missing_ok=True)
+            if exists(disk.directory) and not any(disk.directory.iterdir()):
+                disk.directory.rmdir()
+
+    def listed(self) -> list[ListedStore]:
+        """List the stores without mounting or changing anything."""
+        found = []
+        for record in sorted(self._root.glob("*/*.json")):
+            with suppress(FileNotFoundError):  # The store is being removed.
+                found.append(self._listed(_read_store(record)))
+        return found
+
+    def _listed(self, store: Store) -> ListedStore:
+        directory = self._directory(store)
+        image = paths.status(directory.disk.directory / IMAGE)
+        image_bytes = 0 if image is None else image.st_size
+        is_mounted = exists(directory.path)
+        return ListedStore(
+            store, str(directory.path), image_bytes, is_mounted, directory.has_live_data, directory.stored()
+        )
+
+    def _directory(self, store: Store) -> StoreDirectory:
+        if not _ID.fullmatch(store.deployment) or not _ID.fullmatch(store.group):
+            raise DataError(f"invalid store {store.deployment!r}/{store.group!r}")
+        if store.deployment not in self._disks:
+            path = self._root / store.deployment
+            is_direct = self._may_use_host_btrfs and btrfs.is_btrfs(self._root) and not exists(path / IMAGE)
+            kind = StoreDisk if is_direct else ImageDisk
+            self._disks.setdefault(store.deployment, kind(path, self._host_free_bytes))
+        return StoreDirectory(self._disks[store.deployment], store.group)
+
+    def _record(self, store: Store) -> Path:
+        return self._root / store.deployment / f"{store.group}.json"
+
+
+def _read_store(record: Path) -> Store:
+    try:
+        found = json.loads(record.read_bytes())
+        return Store(record.parent.name, str(found["application"]), record.stem, str(found["name"]))
+    except (ValueError, KeyError, TypeError) as error:
+        raise DataError(f"{record} is damaged; delete it") from error

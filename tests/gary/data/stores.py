@@ -1,0 +1,90 @@
+"""Hosts that answer the requests about snapshots with real btrfs images and workers, each on a small disk."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from gary.config import AgentConfig
+from gary.core.io_requests import IoFailure
+from gary.core.snapshot_requests import OfferSnapshot, OpenStore, PullSnapshot, SnapshotRequest, TakeSnapshot
+from gary.daemon.content import HostContent
+from gary.daemon.snapshot_host import SnapshotHost
+from gary.data import paths
+from gary.data.snapshots import Store
+from gary.data.store_directory import DATA, StoreDirectory
+from gary.transfer.base import Source
+from tests.engines.requirement import require_btrfs
+from tests.gary.data.hosts import shell
+from tests.gary.transfer.workers import APP, credentials
+
+STORE = Store(APP, "shop", "0123456789abcdef", "db/1")
+
+
+class StoreHost:
+    directory: StoreDirectory
+
+    def __init__(self, state_dir: Path) -> None:
+        state_dir.mkdir(parents=True, exist_ok=True)
+        self.config = AgentConfig(state_dir, bind="127.0.0.1:1", disk_free_mb=0)
+        self._start()
+
+    def _start(self) -> None:
+        self.content = HostContent(self.config, {}, credentials())
+        self.snapshots = SnapshotHost(self.config, self.content)
+
+    async def restart(self, **settings: Any) -> None:
+        await self.content.close()
+        self.config = replace(self.config, **settings)
+        self._start()
+
+    async def ask(self, request: SnapshotRequest) -> Any:
+        answer = await self.snapshots.answer(request)
+        assert not isinstance(answer, IoFailure), answer.reason
+        return answer
+
+    async def refusal(self, request: SnapshotRequest) -> str:
+        answer = await self.snapshots.answer(request)
+        assert isinstance(answer, IoFailure), answer
+        return answer.reason
+
+    async def open(self) -> StoreDirectory:
+        self.directory = await self.snapshots.open(STORE)
+        return self.directory
+
+    async def create_live(self) -> Path:
+        directory = await self.open()
+        directory.begin_live()
+        directory.commit_live()
+        return directory.live / DATA
+
+    async def take(self, name: str) -> Any:
+        return (await self.ask(TakeSnapshot(STORE, name, f"note {name}"))).snapshots[-1]
+
+    async def names(self) -> list[str]:
+        return [snapshot.name for snapshot in (await self.ask(OpenStore(STORE))).snapshots]
+
+    async def offer(self, name: str, parent: str = "", size_bytes: int = 0) -> PullSnapshot:
+        ticket = await self.ask(OfferSnapshot(STORE, name, parent, "holder"))
+        return PullSnapshot(STORE, name, parent, Source("source", "127.0.0.1", ticket), size_bytes)
+
+    async def pull(self, source: StoreHost, name: str, parent: str = "") -> int:
+        await self.open()
+        return int((await self.ask(await source.offer(name, parent))).transferred_bytes)
+
+
+@asynccontextmanager
+async def store_host(state_dir: Path) -> AsyncIterator[StoreHost]:
+    require_btrfs()
+    made = StoreHost(state_dir)
+    try:
+        yield made
+    finally:
+        await made.content.close()
+        for mount in sorted(paths.mount_points(), reverse=True):
+            if state_dir in mount.parents:
+                shell(state_dir, f"umount --lazy {mount}")
+        shell(state_dir, "find . -name image.btrfs -delete")
