@@ -48,6 +48,9 @@ class Position(NamedTuple):
     sequence: int = 0
 
 
+NO_TERM: Final = Term()
+
+
 @dataclass(frozen=True, slots=True)
 class Record:
     """What the home of ``term`` has decided. No other node writes a record of that term.
@@ -60,7 +63,7 @@ class Record:
     - ``is_ended``: the data is no longer replicated.
     """
 
-    term: Term = Term()
+    term: Term = NO_TERM
     version: int = 0
     voters: tuple[frozenset[NodeId], ...] = ()
     minimum: int = 0
@@ -100,8 +103,8 @@ class Voter:
     """
 
     node: NodeId
-    term: Term = Term()
-    attempt: Term = Term()
+    term: Term = NO_TERM
+    attempt: Term = NO_TERM
     grantee: NodeId = ""
     record: Record = Record()
     live: Term | None = None
@@ -148,7 +151,9 @@ def holds_lease(voter: Voter, record: Record, grants: Collection[NodeId]) -> boo
 
 def revise(voter: Voter, record: Record) -> Voter:
     """Return the home's state with ``record`` as the next version of its record, if that differs."""
-    assert voter.is_home and record.rank == voter.record.rank and record.minimum >= voter.record.minimum
+    assert voter.is_home
+    assert record.rank == voter.record.rank
+    assert record.minimum >= voter.record.minimum
     return voter if record == voter.record else replace(voter, record=replace(record, version=record.version + 1))
 
 
@@ -204,7 +209,10 @@ def vote(voter: Voter, election: Election, newest: Position | None, *, has_waite
     if copy is not None and election.copy < copy:
         return None
     # The grantee votes only after it has closed its fence, so its lease is no obstacle then.
-    if not has_waited and (voter.grantee or voter.record.home) not in {candidate, voter.node, *election.votes}:
+    is_released = (voter.grantee or voter.record.home) in {candidate, voter.node, *election.votes}
+    # A node becomes the only voter as the home, or from a home that has stopped.
+    is_alone = election.record.all_voters == {voter.node}
+    if not (has_waited or is_released or is_alone):
         return None
     return replace(voter, term=election.term)
 
