@@ -21,6 +21,7 @@ from gary.core.messages import (
     Entrust,
     Entrusted,
     Gone,
+    GroupReport,
     Invitation,
     LedgerStatements,
     MalformedMessage,
@@ -91,6 +92,8 @@ class Inbox:
                 self._received_invitation(sender, message)
             case CertificateExchange() | CompareLedger() | LedgerStatements() | Entrust() | Entrusted():
                 here.trust.deliver(sender, message)
+            case GroupReport():
+                here.replicator.received(sender, message)
             case TooOld(id, format):
                 here.report_unsupported_format(id, format)
             case Sync(id) | Behind(id) | Snapshot(id) | Gone(id) | OrphanQuery(id) | Released(id) | Without(id):

@@ -271,6 +271,15 @@ class TooOld:
     format: int
 
 
+@dataclass(frozen=True, slots=True)
+class GroupReport:
+    """Message of the protocol of a replicated group. ``replication.records`` encodes and decodes ``report``."""
+
+    deployment: DeploymentId
+    group: str
+    report: list[Any]
+
+
 Message = (
     Sync
     | Gone
@@ -297,6 +306,7 @@ Message = (
     | Entrust
     | Entrusted
     | TooOld
+    | GroupReport
 )
 
 
@@ -503,6 +513,7 @@ _KINDS: dict[int, tuple[type[Message], tuple[_Reader, ...]]] = {
     23: (Entrusted, (bytes_from,)),
     24: (TooOld, (_id, _number)),
     25: (More, (_number, _number)),
+    26: (GroupReport, (_id, _text, _list)),
 }
 """Each message class by its number on the wire, with the readers of its fields in order.
 

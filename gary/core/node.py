@@ -41,6 +41,7 @@ from gary.core.moves.manager import MoveManager
 from gary.core.networking import Networking
 from gary.core.orphans import Orphans
 from gary.core.outbox import Outbox
+from gary.core.replication.manager import ReplicationManager
 from gary.core.retained_data import RetainedData
 from gary.core.rpc import Requests
 from gary.core.shared_networks import SharedNetworks
@@ -214,6 +215,7 @@ class Node:
         self.supply = ContentManager(self)
         self.backups = BackupManager(self)
         self.moves = MoveManager(self, lambda: self.backups.copies, lambda: self.backups.slots)
+        self.replicator = ReplicationManager(self, stored.records[Table.DEPLOYMENT])
         self.commands = Commands(self)
         self._told_too_old = RateLimit(TOO_OLD_AGAIN_S)
 
@@ -543,6 +545,7 @@ class Node:
         self.supply.drop(deployment)
         self.backups.look_soon(deployment)
         self.moves.look_soon(deployment)
+        self.replicator.look_soon(deployment)
         self.secrets.look_soon(deployment)
         self.evaluate(deployment)  # Update its shared networks, since its containers are gone.
         waiting = [] if dropped.pending_deploy is None else [stored_records.drop_waiting(deployment)]
@@ -586,6 +589,7 @@ class Node:
             self.supply.consider()
             self.backups.consider()
             self.moves.consider()
+            self.replicator.consider()
         elif len(self._touched) > BURST_DEPLOYMENTS:
             factor = min(BURST_FACTOR_MAX, 1 + (len(self._touched) - BURST_DEPLOYMENTS) / BURST_STEP)
             if factor >= self.burst_factor:
@@ -606,6 +610,7 @@ class Node:
                 self.supply.consider()
                 self.backups.consider()
                 self.moves.consider()
+                self.replicator.consider()
         if not self._touched:
             self.networks.consider()
         elif not self._is_continuing:

@@ -20,6 +20,8 @@ The records, by table and name:
     deployment   <deployment>       [generation, spec]: a deploy that is pending on this node (``pending_deploy``)
                  homes/<deployment> [[node, slot, turn, since, [source, ...], host], ...]: leftover volumes of a
                                     deployment that this node no longer holds (``retained_data``)
+                 group/<deployment>/<group>
+                                    this node's state in a replicated group (``replication.records.SavedGroup``)
                  failure/<deployment>/<slot>
                                     [run, generation, fingerprint, at_s, reason, check_output, [[stream, line], ...]]:
                                     the slot's last failure on this host (``failure_logs``)
@@ -44,7 +46,7 @@ from gary.storage.base import DeleteRecord, PutRecord, Table, Write
 
 _SEED, _EPOCH, _CLUSTER, _SECRET, _IDS, _SETTLED = "seed", "epoch", "cluster", "secret", "ids", "settled"
 _PEER_NAMES, _HOST_BOOT, _DRAINED = "peer_names", "host_boot", "drained"
-_HOMES, _FAILURE = "homes/", "failure/"
+_HOMES, _FAILURE, _GROUP = "homes/", "failure/", "group/"
 _ROOT, _TLS, _ROOT_SECRET, _STATEMENT, _INVITATION = "root", "tls", "secret/", "statement/", "invitation/"
 
 Records = Mapping[str, bytes]
@@ -234,6 +236,18 @@ def put_homes(deployment: DeploymentId, homes: Iterable[tuple[NodeId, Slot, int,
 
 def drop_homes(deployment: DeploymentId) -> Write:
     return DeleteRecord(Table.DEPLOYMENT, _HOMES + deployment)
+
+
+def read_groups(records: Records) -> Iterator[tuple[DeploymentId, str, bytes]]:
+    """Yield the deployment, the ID and the encoded state of each replicated group."""
+    for name, raw in records.items():
+        if name.startswith(_GROUP):
+            deployment, _, group = name.removeprefix(_GROUP).partition("/")
+            yield deployment, group, raw
+
+
+def put_group(deployment: DeploymentId, group: str, fields: object) -> Write:
+    return _put(Table.DEPLOYMENT, f"{_GROUP}{deployment}/{group}", fields)
 
 
 FailureFields = tuple[str, str, str, float, str, str, tuple[tuple[str, str], ...]]

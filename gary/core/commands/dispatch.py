@@ -32,12 +32,14 @@ from gary.core.commands.relays import SIGNED_COMMAND, Relays
 from gary.core.commands.release_data import DataCommands
 from gary.core.commands.secrets import SecretCommands
 from gary.core.commands.signed_commands import ClusterOperation, DeploymentOperation, SignedCommands, SignedOperations
+from gary.core.commands.snapshot_tickets import offer_snapshot
 from gary.core.commands.status import StatusCommands
 from gary.core.commands.streams import Streams
 from gary.core.commands.trust import TrustCommands
 from gary.core.commands.upgrade import UpgradeCommands
 from gary.core.commands.volumes import VolumeCommands
 from gary.core.deployments.deployment import Deployment
+from gary.core.replication.transfers import SNAPSHOT_TICKET
 from gary.core.rpc import RemoteResponder, Responder
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
@@ -127,6 +129,7 @@ class Commands:
             "local_logs": logs.local_logs,
             LOCAL_PREVIOUS_LOGS: previous.of_this_node,
             **ContentCommands(here).operations,
+            SNAPSHOT_TICKET: partial(offer_snapshot, here),
             **moves.for_members,
             **backups.for_members,
         }

@@ -23,6 +23,7 @@ from gary.core.failure_logs import Failures
 from gary.core.io_requests import IoRequests
 from gary.core.moves.manager import MoveManager
 from gary.core.networking import Networking
+from gary.core.replication.manager import ReplicationManager
 from gary.core.retained_data import RetainedData
 from gary.core.rpc import Requests
 from gary.core.tombstones import Tombstones
@@ -70,6 +71,7 @@ class CommandedNode(Protocol):
     secrets: ExternalSecrets
     supply: ContentManager
     moves: MoveManager
+    replicator: ReplicationManager
     backups: BackupManager
 
     @property

@@ -10,6 +10,7 @@ from gary.core.capabilities import Capabilities
 from gary.core.deployments.assignment import is_dispensable, resilience, staying_members
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.data_moves import incoming_services
+from gary.core.deployments.replicated_groups import held_services
 from gary.core.deployments.state import Stage, State
 from gary.identity import NodeId, rendezvous
 from gary.spec import Payload, Service, Spec
@@ -113,7 +114,8 @@ def services_to_run(state: State, node: NodeId) -> list[Service]:
             found.append(state.promised(promise))
         if not state.is_current(promise):
             found.append(state.service(promise.slot))
-    return [service for service in (*found, *incoming_services(state, node)) if service is not None]
+    coming = (*incoming_services(state, node), *held_services(state, node))
+    return [service for service in (*found, *coming) if service is not None]
 
 
 def retained(state: State) -> tuple[Artifact, ...]:

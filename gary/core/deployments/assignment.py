@@ -96,6 +96,7 @@ def live_promises(state: State, view: ClusterView, slot: Slot) -> list[Promise]:
         promise
         for promise in state.active_promises.get(slot, ())
         if promise.node in view.alive and not state.is_gone(promise.node) and (promise.node, slot) not in moved_away
+        if not state.is_superseded(promise)
     ]
 
 
@@ -131,7 +132,8 @@ def _is_still_running(state: State, promise: Promise) -> bool:
     moved = state.latest_moves.get(promise.slot)
     has_moved = moved is not None and moved.to != promise.node and promise.slot not in state.home_by_slot
     is_released = has_moved or (promise.node, promise.slot) in state.releases
-    return promise.state is PromiseState.HEALTHY and not promise.yielding and not is_released
+    is_replaced = is_released or state.is_superseded(promise)
+    return promise.state is PromiseState.HEALTHY and not promise.yielding and not is_replaced
 
 
 def assignments(state: State, view: ClusterView) -> dict[Slot, SlotAssignment]:
@@ -161,6 +163,8 @@ def reason_to_withdraw(state: State, view: ClusterView, own: Promise) -> Withdra
         return Withdrawal("no longer part of the deployment")
     if (own.node, own.slot) in state.data_moves.moved_away:
         return Withdrawal("the replica was moved to another node with its data")
+    if state.is_superseded(own):
+        return Withdrawal("another node has taken over the replica's data")
     if (partner := _partner_elsewhere(state, view, own)) is not None:
         return partner
     for rival in live_promises(state, view, own.slot):
@@ -288,7 +292,7 @@ def witnesses_needed(state: State, view: ClusterView) -> tuple[Slot, ...]:
 
 def is_dispensable(state: State, view: ClusterView) -> bool:
     """Whether this node may leave the deployment: it runs no slot, has no other task, and enough members remain."""
-    entries = view.entry_nodes | state.data_moves.nodes
+    entries = view.entry_nodes | state.data_moves.nodes | state.group_nodes
     if state.runs_on(view.node) or view.node in entries:
         return False
     members = staying_members(state, view)

@@ -42,7 +42,7 @@ class ContainerOperations:
             case Start(slot, service):
                 promise = state.promise(self._node.node, slot)
                 runtime = self._node.engines.runtime_for(service)
-                if promise is None or runtime is None:
+                if promise is None or runtime is None or self._node.replicator.lack(self._id, state, slot):
                     return
                 self.busy.add(slot)
                 self.without_data.discard(slot)
@@ -99,7 +99,8 @@ class ContainerOperations:
         name = container_name(state.name, slot, self._node.node, fingerprint)
         host = self._node.cluster.display_name(self._node.node)
         named = specs.on_host(service, state.name, index_of(slot), self._node.node, host)
-        request = StartRequest(name, state.name, labels, named, index_of(slot))
+        replicated = self._node.replicator.mounts(self._id, state, slot)
+        request = StartRequest(name, state.name, labels, named, index_of(slot), replicated=replicated)
         return self.attachments(state, slot, service).applied_to(request)
 
 

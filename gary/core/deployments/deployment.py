@@ -414,6 +414,7 @@ class Deployment:
         self._node.networks.look_soon(self.id)
         self._node.secrets.look_soon(self.id)
         self._node.supply.look_soon(self.id)
+        self._node.replicator.look_soon(self.id)
         if self.state.sends or self._node.moves.holds_volumes(self.id):
             self._node.moves.look_soon(self.id)
         if self.state.format >= BACKUPS:

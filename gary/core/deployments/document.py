@@ -22,6 +22,7 @@ network. The facts are decoded into a ``state.State``.
   moves/<node>/<slot>                    an operator moved the slot; only by <node>, which received the command
   sends/<node>/<slot>, receives/<node>/<source>/<slot>
                                          see ``move_records``; only by <node>
+  groups/<node>/<group>                  see ``replication.records``; only by <node>
   backups/<node>, restores/<node>        see ``backup_records``; only by <node>
   endings/<node>/<slot>                  the slot's container has exited permanently; only by <node>
   trials/<node>/<slot>                   the status of the slot's update; only by <node>
@@ -67,6 +68,7 @@ from gary.core.deployments.document_entries import (
     ENDINGS,
     EPOCH,
     FORMATS,
+    GROUPS,
     GUESTS,
     HOMES,
     MEMBERS,
@@ -111,6 +113,7 @@ from gary.core.deployments.state import (
     TerminalStatus,
     UpdateStatus,
 )
+from gary.core.replication.records import GroupEntry, decode_entry, encode_entry
 from gary.core.trust.credentials import KEY_SIZE_BYTES, VERIFICATION_SECRET_SIZE_BYTES
 from gary.identity import Claim, Generation, NodeId, Slot, is_instance, is_node_id, slot_order
 from gary.spec import Spec
@@ -254,6 +257,10 @@ class Draft:
 
     def move(self, move: Move) -> None:
         self._writes[MOVES, f"{self._node}/{move.slot}"] = _pack([move.turn, move.to])
+
+    def report_group(self, entry: GroupEntry) -> None:
+        assert entry.record.home == self._node
+        self._writes[GROUPS, f"{self._node}/{entry.group}"] = _pack(encode_entry(entry))
 
     def record_backup(self, record: BackupRecord) -> None:
         assert record.node == self._node
@@ -463,6 +470,7 @@ class Document:
             moves=tuple(registers(MOVES, _move)),
             sends=tuple(registers(SENDS, lambda key, raw: decode_move(key.partition("/")[0], _unpack(raw)))),
             receives=tuple(registers(RECEIVES, lambda key, raw: decode_reply(key.partition("/")[0], _unpack(raw)))),
+            groups=tuple(registers(GROUPS, lambda key, raw: decode_entry(key.partition("/")[0], _unpack(raw)))),
             backups=tuple(registers(BACKUPS, lambda key, raw: backup_records.decode_backup(key, _unpack(raw)))),
             restores=tuple(registers(RESTORES, lambda key, raw: backup_records.decode_restore(key, _unpack(raw)))),
             endings=tuple(registers(ENDINGS, _terminal_status)),

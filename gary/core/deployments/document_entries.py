@@ -27,6 +27,7 @@ and every reader passes them on, even if it does not know the kind:
   meta/trials/<node>/<slot>        the status of the slot's update on <node>
   meta/rollbacks/<node>/<service>  <node> decided to roll back the service
   meta/backups/<node>              the result of the last backup that <node> coordinated
+  meta/groups/<node>/<group>       the last record of a replicated group whose home was <node>
   meta/restores/<node>             what <node> has done for the current restore
   meta/guests/<node>/<slot>        in a shared network: an application's container on <node>
   meta/ranges/<node>/<network>     the address range of a private network of the deployment
@@ -68,6 +69,7 @@ ADDRESSES = "addresses"
 BACKUPS = "backups"
 ENDINGS = "endings"
 FORMATS = "formats"
+GROUPS = "groups"
 GUESTS = "guests"
 HOMES = "homes"
 MOVES = "moves"

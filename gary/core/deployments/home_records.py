@@ -41,6 +41,8 @@ def record_home(
 
 def inherit_homes(here: MemberNode, state: State, containers: Containers, draft: Draft) -> None:
     """Take over the slots' data records from this host's previous node id, after the agent's disk was lost."""
+    replicated = {slot for entry in state.group_entries.values() if entry.nodes for slot in entry.slots}
     for slot, home in state.home_by_slot.items():
-        if home.node in here.enrolment.former and containers.get(slot):
+        # Replicated data may have been lost with the disk, so it returns through a failover or a promotion.
+        if home.node in here.enrolment.former and containers.get(slot) and slot not in replicated:
             draft.settle(replace(home, node=here.node, turn=home.turn + 1))

@@ -25,7 +25,8 @@ from gary.core.failure_logs import Failures
 from gary.core.outbox import Outbox
 from gary.core.retained_data import RetainedData
 from gary.core.upgrade import Upgrade
-from gary.identity import DeploymentId, Generation, NodeId
+from gary.data.snapshots import ReplicatedMounts
+from gary.identity import DeploymentId, Generation, NodeId, Slot
 from gary.runtime.base import Attachment, StartRequest
 from gary.spec import Service
 
@@ -132,6 +133,22 @@ class Mover(Protocol):
         """Whether volumes of the deployment are protected, which must end when their slots have containers again."""
 
 
+class Replicator(Protocol):
+    """Performs this node's part in replicated groups, and evaluates a deployment when an answer below changes."""
+
+    def look_soon(self, deployment: DeploymentId) -> None:
+        """Schedule a check of the deployment's groups, because the next step may be due."""
+
+    def reasons_to_stop(self, deployment: DeploymentId) -> Mapping[Slot, str]:
+        """Return the slots whose containers must not run on this node now, each with the reason."""
+
+    def lack(self, deployment: DeploymentId, state: State, slot: Slot) -> MissingContent | None:
+        """Return why a container of ``slot`` cannot start yet, if that is so."""
+
+    def mounts(self, deployment: DeploymentId, state: State, slot: Slot) -> ReplicatedMounts | None:
+        """Return the replicated data that a container of ``slot`` must use, if any."""
+
+
 class MemberNode(Protocol):
     """The services that a node provides to its deployments. ``pace``: the factor that scales timeouts; 1 in a LAN."""
 
@@ -177,6 +194,9 @@ class MemberNode(Protocol):
 
     @property
     def moves(self) -> Mover: ...
+
+    @property
+    def replicator(self) -> Replicator: ...
 
     @property
     def backups(self) -> BackupRunner: ...

@@ -27,6 +27,7 @@ from gary.core.deployments.addresses import (
 from gary.core.deployments.backup_records import BackupRecord, RestoreRecord
 from gary.core.deployments.external_secret_values import origins
 from gary.core.deployments.move_records import DataMove, DataMoves, MoveReply
+from gary.core.replication.records import GroupEntry
 from gary.identity import Claim, Generation, NodeId, Slot, index_of, service_of, slot_order
 from gary.reasons import ReasonCode, code_of
 from gary.spec import FailureAction, Mode, Network, Payload, Service, Spec
@@ -213,6 +214,7 @@ class State:
     moves: tuple[Move, ...] = ()
     sends: tuple[DataMove, ...] = ()
     receives: tuple[MoveReply, ...] = ()
+    groups: tuple[GroupEntry, ...] = ()
     backups: tuple[BackupRecord, ...] = ()
     restores: tuple[RestoreRecord, ...] = ()
     endings: tuple[TerminalStatus, ...] = ()
@@ -343,6 +345,31 @@ class State:
     @cached_property
     def data_moves(self) -> DataMoves:
         return DataMoves(self.sends, self.receives, self.removed)
+
+    @cached_property
+    def group_entries(self) -> Mapping[str, GroupEntry]:
+        """The entry with the newest record for each replicated group, by the group's ID."""
+        return {entry.group: entry for entry in sorted(self.groups, key=lambda entry: (entry.group, entry.record.rank))}
+
+    @cached_property
+    def group_nodes(self) -> frozenset[NodeId]:
+        """The nodes that must be members because they keep copies or vote."""
+        return frozenset(node for entry in self.group_entries.values() for node in entry.nodes)
+
+    @cached_property
+    def _group_homes(self) -> Mapping[Slot, NodeId]:
+        return {
+            slot: home.node
+            for entry in self.group_entries.values()
+            if (home := self.home_by_slot.get(entry.slots[0])) is not None
+            if home.node == entry.record.home and not entry.record.is_ended
+            for slot in entry.slots
+            if self.has_data(slot) or service_of(slot) in self.sharing
+        }
+
+    def is_superseded(self, promise: Promise) -> bool:
+        """Whether another node has taken over the slot's replicated data, so that the promise no longer counts."""
+        return bool(self.groups) and self._group_homes.get(promise.slot, promise.node) != promise.node
 
     def data_at(self, node: NodeId) -> Mapping[Slot, Home]:
         """Return the slots that have valid data on ``node``, even if another node's copy takes precedence."""

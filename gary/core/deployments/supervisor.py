@@ -131,7 +131,9 @@ class SlotSupervisor:
         return not self.is_operating(slots) and all(c.state is not ContainerState.RUNNING for c in present)
 
     def _reasons_to_pause(self, state: State) -> dict[Slot, str]:
-        return {**self.stopped_for_now, **waiting_slots(state, self._node.node), **paused_slots(state, self._node.node)}
+        node, stopped = self._node.node, self._node.replicator.reasons_to_stop(self._id)
+        replicated = {slot: reason[:REASON_LENGTH_MAX] for slot, reason in stopped.items()}
+        return {**self.stopped_for_now, **replicated, **waiting_slots(state, node), **paused_slots(state, node)}
 
     def paused(self, state: State) -> dict[Slot, str]:
         """Return this node's slots whose containers must be stopped for now, each with the reason.
@@ -417,6 +419,8 @@ class SlotSupervisor:
                 self._node.events.tell("network", obstacle, deployment=state.name, slot=promise.slot)
             return replace(stated, state=PromiseState.STARTING, yielding=True, reason=obstacle)
         missing_content = self._node.supply.lack(self._id, service) if needs_start else None
+        if needs_start and missing_content is None:
+            missing_content = self._node.replicator.lack(self._id, state, promise.slot)
         if missing_content is not None and missing_content.is_failing:
             return replace(
                 stated, state=PromiseState.FAILING, yielding=True, reason=missing_content.reason[:REASON_LENGTH_MAX]
@@ -601,6 +605,8 @@ class SlotSupervisor:
         promise = state.promise(self._node.node, slot)
         assert promise is not None
         if slot in self._reasons_to_pause(state) or awaits_switch(state, promise.node, slot):
+            return True
+        if self._node.replicator.lack(self._id, state, slot) is not None:
             return True
         if self._may_belong_elsewhere(state, slot) or self._missing(state, view, promise, service):
             return True

@@ -17,6 +17,8 @@ def reachable(state: State, view: ClusterView, slot: Slot) -> Promise | None:
     serving while its agent is down.
     """
     candidates = [promise for promise in state.active_promises.get(slot, ()) if may_run(state, view, promise)]
+    if state.groups:
+        candidates = [promise for promise in candidates if not state.is_superseded(promise)]
     if not state.has_data(slot):
         candidates.sort(key=lambda promise: not serves(promise))
     return next(iter(candidates), None)

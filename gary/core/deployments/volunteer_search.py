@@ -221,12 +221,14 @@ class Recruitment:
     def invite_entries(
         self, state: State, view: ClusterView, draft: Draft, now: float
     ) -> tuple[Mapping[NodeId, tuple[Slot, ...]], float]:
-        """Return the nodes to invite because they publish ports or receive data, and when to call this again."""
+        """Return the nodes to invite because they publish ports, receive data or vote, and when to call this again."""
         members = live_members(state, view)
         own_share = {node for node in view.entry_nodes if rendezvous(node, members)[:1] == [view.node]}
         own_share.update(
             m.target for m in state.data_moves.unanswered if m.source == view.node and m.target in view.alive
         )
+        for entry in state.group_entries.values():
+            own_share.update(node for node in entry.nodes if entry.record.home == view.node and node in view.alive)
         due = sorted(own_share - view.departing - view.behind - set(members))
         invited = [node for node in due if node not in self._invited_until]
         for node in invited:

@@ -1,0 +1,100 @@
+"""Derive the replicated groups of a deployment from its document. No IO.
+
+A group is the slots that must run on one node because they share replicated data. Its ID depends on the services that
+write the data. If those change, the old group ends and a new one begins, so the data is exported and imported again.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from gary.core.deployments.home_nodes import home_of, slots_on_same_host
+from gary.core.deployments.state import State
+from gary.identity import NodeId, Slot, index_of, service_of, slot_order
+from gary.spec import Partition, Service
+from gary.spec.replication import Replicate
+
+
+@dataclass(frozen=True, slots=True)
+class GroupSpec:
+    """A group in the current spec. ``slots`` begins with the ``writers``, the first of which names the group."""
+
+    id: str
+    slots: tuple[Slot, ...]
+    writers: tuple[Slot, ...]
+    settings: Replicate
+    mode: Partition
+
+    @property
+    def name(self) -> Slot:
+        return self.slots[0]
+
+
+def replicated_groups(state: State) -> Mapping[str, GroupSpec]:
+    """Return the groups of the current spec by ID.
+
+    A service that is scaled down keeps the groups that have begun, so that their copies and snapshots stay.
+    """
+    if all(service.replicate is None for service in state.services.values()):
+        return {}
+    if replicated_groups not in state.view_results:
+        state.view_results[replicated_groups] = None, _find_groups(state)
+    found = state.view_results[replicated_groups][1]
+    assert isinstance(found, dict)
+    return found
+
+
+def _find_groups(state: State) -> dict[str, GroupSpec]:
+    found: dict[str, GroupSpec] = {}
+    grouped: set[Slot] = set()
+    begun = (entry.slots[0] for entry in state.group_entries.values() if not entry.record.is_ended)
+    for slot in (*state.current_replicas, *begun):
+        service = state.service(slot)
+        if slot in grouped or service is None or service.replicate is None or not state.has_data(slot):
+            continue
+        together = sorted({slot, *slots_on_same_host(state, slot)}, key=slot_order) if state.wants(slot) else [slot]
+        writers = tuple(filter(state.has_data, together))
+        names = sorted(name for name in state.sharing.get(service.name, {service.name}) if state.has_data(f"{name}/1"))
+        id = hashlib.blake2b(repr((state.name, names, index_of(writers[0]))).encode(), digest_size=8).hexdigest()
+        slots = (*writers, *(other for other in together if other not in writers))
+        found.setdefault(id, GroupSpec(id, slots, writers, service.replicate, service.partition))
+        grouped.update(slots)
+    return found
+
+
+def group_with(state: State, slot: Slot) -> GroupSpec | None:
+    return next((group for group in replicated_groups(state).values() if slot in group.slots), None)
+
+
+def turn_of(state: State, group: GroupSpec) -> int:
+    """Return the highest turn of the group's home records and moves."""
+    return max(state.next_turn(slot) for slot in group.writers) - 1
+
+
+def is_replicating(state: State, group: str) -> bool:
+    """Whether the group has begun and not ended."""
+    entry = state.group_entries.get(group)
+    return entry is not None and not entry.record.is_ended
+
+
+def is_released(state: State, group: GroupSpec) -> bool:
+    """Whether an operator has released the group's data since its home last wrote an entry."""
+    turns = (entry.turn for entry in state.groups if entry.group == group.id)
+    return is_replicating(state, group.id) and turn_of(state, group) > max(turns)
+
+
+def belongs_elsewhere(state: State, group: GroupSpec, node: NodeId) -> bool:
+    """Whether the document has placed the group away from ``node`` without an election."""
+    home = home_of(state, group.name)
+    if is_replicating(state, group.id):
+        return is_released(state, group) and home != node
+    return home not in ("", node)
+
+
+def held_services(state: State, node: NodeId) -> list[Service]:
+    """Return the services whose data ``node`` keeps copies of. It needs their images and files to take over."""
+    entries = (entry for entry in state.group_entries.values() if node in entry.record.holders & entry.nodes)
+    names = sorted({service_of(slot) for entry in entries for slot in entry.slots})
+    return [state.services[name] for name in names if name in state.services]

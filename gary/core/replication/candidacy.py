@@ -1,0 +1,287 @@
+"""Make this node a group's home: by an election, by force, or by beginning the group."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import replace
+
+from gary.core.deployments.data_mounts import data_mounts
+from gary.core.deployments.home_nodes import home_of
+from gary.core.deployments.replicated_groups import GroupSpec, is_released, is_replicating
+from gary.core.deployments.restores import unfinished
+from gary.core.replication.document_entry import publish
+from gary.core.replication.lease import Lease
+from gary.core.replication.operations import Promotion
+from gary.core.replication.participant import Participant
+from gary.core.replication.protocol import (
+    RENEW_S,
+    WAIT_S,
+    Election,
+    Position,
+    Voter,
+    copy_of,
+    force,
+    stand,
+    win,
+)
+from gary.core.replication.records import Kind, Stage
+from gary.core.replication.transfers import Transfers
+from gary.core.snapshot_requests import PullSnapshot, ReserveSpace
+from gary.identity import NodeId, rendezvous
+from gary.spec import Partition
+
+SURVEY_S = 1.0
+"""How long a candidate waits for the others to report their copies."""
+RESEND_S = 0.5
+STAGGER_S = 3.0
+"""How long each candidate leaves to the one before it."""
+SUCCESSOR_S = 10.0
+"""How long the old home leaves to its successor."""
+ISOLATED_S = 60.0
+"""With ``heal``, a node that reaches no other one waits this long, because it may be the one that is cut off."""
+PROMOTION_S = WAIT_S + 13.0
+"""How long a promotion waits for votes."""
+
+
+class Candidacy:
+    """``waiting``: why this node does not take over although the home seems lost. ``promotion``: the latest one."""
+
+    def __init__(self, group: Participant, lease: Lease, transfers: Transfers) -> None:
+        self.election: Election | None = None
+        self.promotion: Promotion | None = None
+        self.waiting = ""
+        self._group = group
+        self._lease = lease
+        self._transfers = transfers
+        self._due_since: float | None = None
+        self._asked_at = self._stood_at = -math.inf
+        self._not_before = 0.0
+
+    @property
+    def is_promoting(self) -> bool:
+        return self.promotion is not None and not self.promotion.is_over
+
+    def voted(self) -> None:
+        """Leave time to the candidate for which this node has just voted."""
+        self.election, self._not_before = None, self._group.now + STAGGER_S
+
+    def counted(self, node: NodeId) -> None:
+        election, report = self.election, self._group.report_of(node)
+        if election is not None and report is not None and report.term == election.term and node not in election.votes:
+            self.election, self._asked_at = replace(election, votes=election.votes | {node}), -math.inf
+
+    def advance(self) -> None:
+        group, spec = self._group, self._group.spec
+        promotion = self.promotion if self.is_promoting else None
+        if promotion is not None and spec is None:
+            promotion.end("the service is no longer replicated")
+        elif promotion is not None:
+            self._promote(promotion)
+            return
+        if group.voter.is_home:
+            self._due_since, self.waiting = None, ""
+            if group.highest_term() > group.record.term and len(group.record.all_voters) > 1:
+                self._run_election(accepts_loss=False)
+            else:
+                self.election = None
+        elif spec is not None and self._may_take_over(spec) and (is_forced := self._is_due(spec)) is not None:
+            self._take_over(is_forced=is_forced)
+        else:
+            self.election, self._due_since, self.waiting = None, None, ""
+
+    # When
+
+    def _may_take_over(self, spec: GroupSpec) -> bool:
+        group = self._group
+        is_active = is_replicating(group.state, spec.id) and not is_released(group.state, spec)
+        return is_active and group.voter.live is None and not group.record.is_ended
+
+    def _is_due(self, spec: GroupSpec) -> bool | None:
+        """Return whether to take over by force or by an election, or None if this node must not take over now."""
+        group, record, here = self._group, self._group.record, self._group.here
+        if here.node in record.all_voters:
+            is_asked = record.successor and here.node in (record.successor, record.home)
+            is_due = is_asked or (len(record.all_voters) > 1 and group.is_due(group.wait_until))
+            return False if is_due else None
+        responsible = record.successor or record.home
+        is_down = responsible not in here.cluster.alive and responsible not in here.cluster.awaited
+        may_heal = spec.mode is Partition.HEAL and here.node in record.nodes and len(record.all_voters) == 1
+        if not may_heal or not is_down or not group.is_due(group.wait_until):
+            return None
+        delay_s = ISOLATED_S if here.cluster.is_isolated and len(here.cluster.away()) > 1 else STAGGER_S
+        return True if group.is_due(here.cluster.missing_since(responsible) + delay_s) else None
+
+    def _delay_s(self) -> float:
+        """Return how long this node leaves to better candidates."""
+        group, record, here = self._group, self._group.record, self._group.here
+        if record.successor == here.node:
+            return 0.0
+        if record.successor and record.home == here.node:
+            return SUCCESSOR_S
+        rivals = record.holders & record.all_voters if len(record.all_voters) > 1 else record.holders
+        able = [node for node in rendezvous(group.id, {*rivals, here.node}) if self._is_able(node)]
+        able.sort(key=lambda node: (room := here.cluster.room(node)) is None or not room.accepting)
+        return STAGGER_S * able.index(here.node)
+
+    def _is_able(self, node: NodeId) -> bool:
+        report = self._group.report_of(node, since=self._due_since or 0.0)
+        return node == self._group.here.node or (report is not None and not report.problem and not report.obstacle)
+
+    # How
+
+    def _take_over(self, *, is_forced: bool) -> None:
+        group = self._group
+        is_successor = group.record.successor == group.here.node
+        if not self._has_newest_copy(is_known=is_successor) or self._due_since is None:
+            return
+        is_only_voter = group.record.all_voters == {group.here.node}
+        if (obstacle := group.obstacle()) and not is_only_voter:
+            self.election, self.waiting = None, f"{group.name(group.here.node)} cannot take over: {obstacle}"
+        elif group.is_due(max(self._due_since + self._delay_s(), self._not_before)):
+            if is_forced:
+                self._force()
+            else:
+                self._run_election(accepts_loss=False)
+
+    def _promote(self, promotion: Promotion) -> None:
+        group = self._group
+        if group.voter.live is None and not self._has_newest_copy(is_known=False):
+            promotion.step = "fetching the newest copy"
+            if error := group.problem():
+                group.store.forget_failure(PullSnapshot)
+                promotion.end(error)
+        elif group.voter.is_deposed:
+            promotion.step = "stopping the services"
+        elif copy_of(group.voter, group.store.newest) is None:
+            promotion.end("no reachable node has a copy")
+        elif promotion.is_forced:
+            self._force()
+        else:
+            promotion.step = "waiting for the voters to confirm that the old home is fenced"
+            self._run_election(accepts_loss=True)
+            began_at = max(promotion.began_at, self._stood_at)
+            if not promotion.is_over and (self.election is None or group.is_due(began_at + PROMOTION_S)):
+                promotion.end("the voters have not confirmed that the old home is fenced")
+
+    def _has_newest_copy(self, *, is_known: bool) -> bool:
+        """Ask the others for their copies, and pull the newest. ``is_known``: this node is known to have it."""
+        group, store, cluster = self._group, self._group.store, self._group.here.cluster
+        if self._due_since is None:
+            self._due_since, self._asked_at = group.now, -math.inf
+        others = sorted(node for node in group.record.nodes - {group.here.node} if node in cluster.alive)
+        if self.election is None and group.is_due(self._asked_at + RENEW_S):
+            self._asked_at = group.now
+            group.send(others, Kind.QUERY)
+            group.wake(group.now + RENEW_S)
+        reports = {node: group.report_of(node, since=max(self._due_since, group.now - 3 * RENEW_S)) for node in others}
+        if not is_known and None in reports.values() and not group.is_due(self._due_since + SURVEY_S):
+            return False
+        copies = [(report.newest, node) for node, report in reports.items() if report and report.newest]
+        if copies and (store.newest is None or store.newest < max(copies)[0]) and store.contents is not None:
+            self._transfers.pull(max(copies)[1], max(copies)[0])
+            return PullSnapshot in store.errors and not store.is_busy and not self.is_promoting
+        return store.contents is not None and not store.is_busy and not store.has_live_data
+
+    def _run_election(self, *, accepts_loss: bool) -> None:
+        group, election, newest = self._group, self.election, self._group.store.newest
+        heard = max(group.highest_term(), group.voter.term)
+        stands_with = group.record, copy_of(group.voter, newest)
+        if election is None or (election.record, election.copy) != stands_with or heard > election.term:
+            if election is not None and heard > election.term and not accepts_loss and not group.voter.is_home:
+                self.election, self._not_before = None, group.now + group.here.rng.uniform(0.5, 1.0) * STAGGER_S
+                group.wake(self._not_before)
+                return
+            if election is None:
+                self._stood_at = group.now
+            self.election = election = stand(group.voter, heard, newest, accepts_loss=accepts_loss)
+            if election is None:
+                self._wait("no reachable copy is recent enough")
+                return
+            self._asked_at = -math.inf
+            group.save_voter(replace(group.voter, attempt=election.term))
+        has_waited = group.is_due(group.wait_until)
+        won = win(group.voter, election, newest, self._ancestors(), has_waited=has_waited)
+        if won is not None and self._is_store_settled():
+            self._become_home(won, "won the election")
+        elif group.is_due(self._asked_at + RESEND_S):
+            self._asked_at, self.waiting = group.now, "the election has no majority yet"
+            group.send(election.record.all_voters - election.votes, Kind.ELECT, election=election)
+            group.wake(group.now + RESEND_S)
+
+    def _wait(self, reason: str) -> None:
+        if reason != self.waiting:
+            self._group.tell(f"cannot take over from {self._group.name(self._group.record.home)}: {reason}")
+        self.waiting = reason
+
+    def _is_store_settled(self) -> bool:
+        """Whether no snapshot of the old term, and no removal of the fence, is in progress."""
+        return self._group.store.contents is not None and not self._group.store.is_busy and not self._lease.is_busy
+
+    def _ancestors(self) -> tuple[Position, ...]:
+        group, live = self._group, self._group.voter.live
+        if live is not None:
+            own = [snapshot.position for snapshot in group.store.snapshots if snapshot.position.term == live]
+            return (*group.record.ancestors, *own[-1:])
+        return (*base.ancestors, base.position) if (base := group.store.find(group.store.newest)) else ()
+
+    def _force(self) -> None:
+        group = self._group
+        if group.store.newest is None and group.voter.live is None:
+            self._wait("no reachable node has a copy")
+        elif self._is_store_settled():
+            self._become_home(force(group.voter, self._force_count(), self._ancestors()), "took over without a vote")
+
+    def _force_count(self) -> int:
+        """Return a count above those of earlier deploys too, whose records the document may no longer have."""
+        effective, newest = self._group.state.effective, self._group.store.newest
+        return max(0 if effective is None else effective.clock, 0 if newest is None else newest.term.force + 1)
+
+    def _become_home(self, voter: Voter, how: str) -> None:
+        group, saved = self._group, self._group.saved
+        if saved.voter.live is None:
+            base = group.store.snapshots[-1]
+            age_s = max(0.0, group.here.clock.wall_s() - base.taken_s)
+            group.tell(f"{how}; starting from a snapshot that is {age_s:.0f} s old")
+            saved = replace(saved, stage=Stage.STARTING, start_from=base.position)
+        if saved.voter.live is None or self._lease.has_expired:
+            self._lease.begin()
+        is_fenced = saved.is_fenced or len(voter.record.all_voters) > 1
+        group.save(replace(saved, voter=voter, slots=group.slots, is_fenced=is_fenced))
+        publish(group)
+        group.send(group.record.nodes, Kind.QUERY)
+        self.election, self._due_since, self.waiting = None, None, ""
+        if self.promotion is not None and not self.promotion.is_over:
+            self.promotion.end()
+
+    # Beginning
+
+    def is_founder(self) -> bool:
+        """Whether the group has no home, or was released, and the document places its data on this node."""
+        group, state, spec, node = self._group, self._group.state, self._group.spec, self._group.here.node
+        if spec is None or group.voter.live is not None or not group.deployment.replication.is_synced_with_all:
+            return False
+        if any(promise.slot in spec.slots for promise in state.promises_of(node)):
+            homes = {home_of(state, slot) for slot in spec.writers} - {""}
+            if is_replicating(state, spec.id):
+                return is_released(state, spec) and homes <= {node}
+            return homes == {node} and not state.data_moves.unanswered and not unfinished(state)
+        return False
+
+    def found(self) -> None:
+        """Begin the group with this node's data. A released group continues from this node's copy, if it has one."""
+        group, store = self._group, self._group.store
+
+        def reserved() -> None:
+            if self.is_founder():
+                voter = force(group.voter, self._force_count(), ())
+                self._lease.begin()
+                group.save(replace(group.saved, voter=voter, slots=group.slots, stage=Stage.IMPORTING))
+                publish(group)
+                group.tell("moving the data into replicated storage")
+
+        if not self._is_store_settled() or group.saved.stage is Stage.RELEASED:
+            return
+        if is_replicating(group.state, group.id) and store.snapshots and not store.has_live_data:
+            self._force()
+        else:
+            store.change(ReserveSpace(group.saved.store, group.owner, data_mounts(group.state, group.slots)), reserved)

@@ -1,0 +1,332 @@
+"""This node's part in one replicated group. ``Group.advance`` is level-triggered, like ``Deployment.evaluate``.
+
+The home's work is in ``home``, and taking over is in ``candidacy``. This module answers messages, keeps a holder's
+copies, and decides what the group's containers on this node may do.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from dataclasses import replace
+
+from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.home_nodes import home_of
+from gary.core.deployments.node_interface import MissingContent
+from gary.core.deployments.replicated_groups import belongs_elsewhere, is_replicating
+from gary.core.deployments.restores import unfinished
+from gary.core.replication.candidacy import Candidacy
+from gary.core.replication.history import kept_snapshots, surplus
+from gary.core.replication.home import DATA_MISSING, Home
+from gary.core.replication.lease import Lease
+from gary.core.replication.node_interface import ReplicatingNode
+from gary.core.replication.operations import Handover, Promotion, Restoration, SnapshotHold
+from gary.core.replication.participant import Participant
+from gary.core.replication.protocol import RENEW_S, WAIT_S, Position, Term, grant, learn, step_down, vote
+from gary.core.replication.records import Kind, Report, SavedGroup, Snapshot, Stage
+from gary.core.replication.transfers import Transfers
+from gary.core.snapshot_requests import (
+    DeleteSnapshots,
+    DiscardLiveData,
+    OpenStore,
+    PullSnapshot,
+    RemoveStore,
+    ReserveSpace,
+    TakeSnapshot,
+)
+from gary.errors import CommandError, ErrorCode
+from gary.identity import NodeId, Slot
+from gary.spec.replication import Replicate
+
+THIN_AGAIN_S = 10.0
+
+
+class Group:
+    def __init__(
+        self, here: ReplicatingNode, deployment: Deployment, saved: SavedGroup, look_soon: Callable[[], None]
+    ) -> None:
+        self.local = Participant(here, deployment, saved, look_soon)
+        self.lease = Lease(self.local)
+        self.transfers = Transfers(self.local)
+        self.home = Home(self.local, self.lease, self.transfers)
+        self.candidacy = Candidacy(self.local, self.lease, self.transfers)
+        self._thinned: tuple[tuple[str, ...], float] = (), 0.0
+        self._reminded_at = -math.inf
+        self._reported = ""
+
+    # Messages
+
+    def received(self, sender: NodeId, report: Report) -> None:
+        local, election = self.local, report.election
+        local.reports[sender] = report, local.now
+        local.save_voter(learn(local.voter, report.record))
+        answer = Kind.REPLY
+        if report.kind is Kind.RENEW and report.record.home == sender:
+            if (voter := grant(local.voter, report.record.term)) is not None:
+                local.wait_until, answer = local.now + WAIT_S, Kind.GRANT
+                local.save_voter(voter)
+        elif report.kind is Kind.GRANT:
+            self.lease.granted(sender, report.number)
+        elif report.kind is Kind.ELECT and election is not None and election.term.candidate == sender:
+            # A store that cannot be opened has no copy to offer. One that is still being opened may have a newer one.
+            is_known = not local.saved.has_store or local.store.contents is not None or OpenStore in local.store.errors
+            voter = vote(local.voter, election, local.store.newest, has_waited=local.now >= local.wait_until)
+            if voter is not None and is_known:
+                local.save_voter(voter)
+                self.candidacy.voted()
+        if report.kind is Kind.QUERY and report.record.home == sender and len(local.record.all_voters) == 1:
+            local.wait_until = min(local.wait_until, local.now)  # Nobody has a lease, and the home has booted.
+        self.candidacy.counted(sender)
+        if report.kind in (Kind.QUERY, Kind.RENEW, Kind.ELECT):
+            local.send({sender}, answer, report.number)
+        local.wake(local.now)
+
+    # Steps
+
+    def advance(self, *, may_begin: bool) -> None:
+        """Do what is due. ``may_begin``: no former group of the deployment still has live data here."""
+        local = self.local
+        if (entry := local.state.group_entries.get(local.id)) is not None:
+            local.save_voter(learn(local.voter, entry.record))
+        if local.store.contents is None and self._needs_store():
+            local.store.change(OpenStore(local.saved.store), lambda: local.save(replace(local.saved, has_store=True)))
+        if self._must_step_down():
+            self.home.end_operations("another node has taken over")
+            self._step_down()
+        elif local.voter.is_home:
+            self.candidacy.advance()
+            self.home.advance(is_candidate=self.candidacy.election is not None)
+        else:
+            self._clean_up()
+            self._copy()
+            self._remind_successor()
+            if not self.candidacy.is_founder():
+                self.candidacy.advance()
+            elif may_begin:
+                self.candidacy.found()
+        if local.store.contents is not None and local.is_durable:
+            self._thin()
+
+    def _is_holder(self) -> bool:
+        local, record = self.local, self.local.record
+        is_listed = local.here.node in (*record.holders, record.home, record.successor) and not record.is_ended
+        return is_listed or self.candidacy.is_promoting
+
+    def _is_promised(self) -> bool:
+        local, spec = self.local, self.local.spec
+        return spec is not None and any(p.slot in spec.slots for p in local.state.promises_of(local.here.node))
+
+    def _needs_store(self) -> bool:
+        return self.local.saved.has_store or self._is_holder() or self._is_promised()
+
+    def _must_step_down(self) -> bool:
+        local, spec = self.local, self.local.spec
+        if not local.voter.is_home:
+            return local.voter.is_deposed
+        is_replaced = self.candidacy.is_promoting and self.home.failure() == DATA_MISSING
+        return is_replaced or (spec is not None and belongs_elsewhere(local.state, spec, local.here.node))
+
+    def _step_down(self) -> None:
+        """Stop using the live data, and keep it as a snapshot."""
+        local, live = self.local, self.local.voter.live
+        assert live is not None
+
+        def stepped_down(position: Position | None) -> None:
+            local.save(replace(local.saved, voter=step_down(local.voter), stage=Stage.RELEASED, start_from=None))
+            if position is not None:
+                local.tell("another node has taken over; this host's last writes are kept as a snapshot")
+
+        if local.saved.is_fenced:
+            self.lease.close()
+        if local.store.contents is None or local.store.is_busy or not local.has_stopped():
+            return
+        if local.saved.stage is Stage.STARTING or not local.store.has_live_data:
+            stepped_down(None)
+        else:
+            local.take_snapshot(live, stepped_down, "the last writes before another node took over")
+
+    def _clean_up(self) -> None:
+        """Remove the fence and the live data of a former home."""
+        local, store, saved = self.local, self.local.store, self.local.saved
+
+        def set_stage(stage: Stage) -> None:
+            local.save(replace(local.saved, stage=stage))
+
+        if not local.is_durable:
+            return
+        if saved.is_fenced:
+            self.lease.remove()
+        is_unknown = store.has_live_data and local.has_stopped()
+        if saved.stage is Stage.RELEASED and store.contents is not None:
+            store.change(DiscardLiveData(saved.store), lambda: set_stage(Stage.NONE))
+        elif is_unknown and is_replicating(local.state, local.id) and not self.candidacy.is_founder():
+            # The agent has lost its record of this data, so the snapshot gets a term that no election uses.
+            term, reason = Term(0, local.here.node, 0, local.here.node), "data from before the agent's state was lost"
+            local.take_snapshot(term, lambda _: set_stage(Stage.RELEASED), reason)
+
+    def _copy(self) -> None:
+        local, record = self.local, self.local.record
+        report = local.report_of(record.home, since=local.now - WAIT_S)
+        if self._is_holder() and report is not None and report.newest is not None and report.newest.term == record.term:
+            if local.store.newest is None or local.store.newest < report.newest:
+                self.transfers.pull(record.home, report.newest)
+            else:
+                local.store.forget_failure(PullSnapshot)
+        if (status := local.problem() or local.obstacle()) != self._reported and self._is_holder():
+            self._reported = status
+            local.send({record.home}, Kind.REPLY)
+
+    def _remind_successor(self) -> None:
+        local, record = self.local, self.local.record
+        if record.home == local.here.node and record.successor and local.is_due(self._reminded_at + RENEW_S):
+            self._reminded_at = local.now
+            local.send({record.successor}, Kind.QUERY)
+            local.wake(local.now + RENEW_S)
+
+    def _thin(self) -> None:
+        local, store = self.local, self.local.store
+
+        def removed(_: None) -> None:
+            store.update(None)
+            local.save(replace(local.saved, has_store=False))
+
+        if not (self._is_holder() or self._is_promised() or local.voter.live is not None):
+            kept = kept_snapshots(store.snapshots, local.record, local.here.node)
+            doomed = [snapshot for snapshot in store.snapshots if snapshot not in kept]
+            if not store.snapshots and not store.has_live_data:
+                store.ask(RemoveStore(local.saved.store), removed)
+        else:
+            settings = Replicate() if local.spec is None else local.spec.settings
+            is_short = store.contents is not None and store.contents.is_short_of_space
+            doomed = surplus(
+                store.snapshots, local.here.node, self._needed(), 0 if is_short else settings.history_bytes
+            )
+        self._delete(doomed)
+
+    def _delete(self, snapshots: list[Snapshot]) -> None:
+        local, names = self.local, tuple(snapshot.name for snapshot in snapshots)
+        is_due = names and (names != self._thinned[0] or local.is_due(self._thinned[1] + THIN_AGAIN_S))
+        if is_due and local.store.is_ready_for(DeleteSnapshots):
+            self._thinned = names, local.now
+            local.store.change(DeleteSnapshots(local.saved.store, names))
+
+    def _needed(self) -> set[Position]:
+        """Return the snapshots that increments, backups and restores need."""
+        local, home, nodes = self.local, self.home, self.local.record.nodes
+        restoring = None if home.restoration is None or home.restoration.is_over else home.restoration.position
+        needed = {local.saved.start_from, restoring, *(hold.position for hold in home.holds if not hold.is_over)}
+        # The other holders may be one snapshot behind when they have to copy from each other.
+        needed.update(snapshot.position for snapshot in local.store.snapshots[-2:])
+        needed.update(local.record.ancestors[-1:] if local.store.newest and local.store.newest.sequence < 2 else ())
+        if local.voter.is_home:
+            needed.update(report.newest for node, (report, _) in local.reports.items() if node in nodes)
+            needed.update(p for node, positions in self.transfers.offered.items() if node in nodes for p in positions)
+            unheard = [node for node in local.record.holders if node not in local.reports]
+            needed.update(snapshot.position for snapshot in local.store.snapshots[-4:] if unheard)
+        return {position for position in needed if position is not None}
+
+    # Containers
+
+    def reason_to_stop(self) -> str:
+        """Return why the group's containers on this node must be stopped, or an empty string."""
+        local = self.local
+        if self._must_step_down():
+            return local.store.errors.get(TakeSnapshot) or "stopped because another node has taken over its data"
+        if local.voter.is_home:
+            return self.home.reason_to_stop()
+        if local.durable.voter.live is not None:
+            return "stopped while its data changes place"
+        if local.spec is None or not is_replicating(local.state, local.id):
+            return ""
+        return local.problem() or self.candidacy.waiting or "stopped until a node has taken over its replicated data"
+
+    def reason_to_wait(self, slot: Slot) -> MissingContent | None:
+        """Return why the container of ``slot`` cannot start yet, although it need not stop."""
+        local = self.local
+        if not local.voter.is_home:
+            return self._reason_before_beginning(slot)
+        if failure := self.home.failure():
+            return MissingContent(failure)
+        if local.store.contents is None or local.durable.voter.live is None:
+            return MissingContent("opening its replicated storage")
+        if not local.deployment.replication.is_synced_with_all:
+            return MissingContent("checking that no other node has taken over its data")
+        if not local.saved.is_fenced:
+            return None
+        service, addresses = local.state.service(slot), self.lease.addresses_of(slot)
+        if service is not None and not service.network_of and not addresses:
+            return MissingContent("waiting for an address in a private network, which partition: failover needs")
+        is_covered = self.lease.is_held and addresses <= self.lease.addresses
+        return None if is_covered else MissingContent(self.lease.error or "waiting for a lease from its voters")
+
+    def _reason_before_beginning(self, slot: Slot) -> MissingContent | None:
+        """A new slot first gets an ordinary container that is not started. If replication fails, the data stays put."""
+        local, state = self.local, self.local.state
+        error = local.store.errors.get(OpenStore)
+        has_home = local.spec is not None and any(home_of(state, writer) for writer in local.spec.writers)
+        if error and not has_home:
+            return MissingContent(error, is_failing=True, is_local=True)
+        is_postponed = error or ReserveSpace in local.store.errors or state.data_moves.unanswered or unfinished(state)
+        is_first = local.store.contents is not None and state.has_data(slot) and not has_home
+        return None if is_first or is_postponed else MissingContent("preparing its replicated storage")
+
+    # Commands. Each returns an operation that the caller can watch, or raises ``CommandError``.
+
+    def hand_over(self, target: NodeId) -> Handover:
+        """Move the group to ``target`` without losing a write. The operation is over once the target may take over."""
+        current = self.home.handover
+        if current is not None and not current.is_over and current.target == target:
+            return current
+        self._check_idle_home()
+        self.home.recruiting.declined.pop(target, None)
+        self.home.handover = Handover(began_at=self.local.now, target=target)
+        return self.home.handover
+
+    def restore(self, position: Position, source: NodeId) -> Restoration:
+        """Go back to the snapshot at ``position``, which ``source`` has. The present state is kept as a snapshot."""
+        self._check_idle_home()
+        self.local.store.forget_failure(PullSnapshot)
+        self.home.restoration = Restoration(began_at=self.local.now, position=position, source=source)
+        return self.home.restoration
+
+    def hold_snapshot(self) -> SnapshotHold:
+        """Take a snapshot, and keep it until the caller ends the hold. Its ``position`` is set once it exists."""
+        self._check_idle_home()
+        self.home.holds.append(SnapshotHold(began_at=self.local.now))
+        return self.home.holds[-1]
+
+    def promote(self, *, is_forced: bool) -> Promotion:
+        """Make this node the home. Without ``is_forced`` it must be a voter, and a majority must vote for it."""
+        if self.candidacy.is_promoting:
+            raise CommandError(ErrorCode.CONFLICT, "another promotion is running")
+        self.local.store.forget_failure(PullSnapshot)
+        self.local.store.forget_failure(OpenStore)
+        self.candidacy.promotion = Promotion(began_at=self.local.now, is_forced=is_forced)
+        self.local.wake(self.local.now)
+        return self.candidacy.promotion
+
+    def shut_down(self) -> None:
+        """Stop the services and send a final snapshot, because the host is shutting down."""
+        local = self.local
+        if local.voter.is_home and local.saved.stage is Stage.READY:
+            self.home.end_operations("the host is shutting down")
+            self.home.handover = Handover(began_at=local.now, is_shutdown=True, stopping_since=local.now)
+            local.wake(local.now)
+
+    @property
+    def is_shutting_down(self) -> bool:
+        """Whether the final snapshot is still to be sent, or the successor has not answered yet."""
+        local, handover = self.local, self.home.handover
+        if handover is None or not handover.is_shutdown:
+            return False
+        is_pending = local.record.home == local.here.node and local.record.successor in local.here.cluster.alive
+        return not handover.is_over or is_pending or not local.is_durable
+
+    def _check_idle_home(self) -> None:
+        local, home = self.local, self.home
+        if not local.voter.is_home or local.spec is None or local.saved.stage is not Stage.READY:
+            raise CommandError(ErrorCode.CONFLICT, "the replicated data is not ready on this node", "see 'gary status'")
+        if any(operation is not None and not operation.is_over for operation in (home.handover, home.restoration)):
+            raise CommandError(ErrorCode.CONFLICT, "a move or a restore of the service is running")
+        local.store.forget_failure(TakeSnapshot)
+        local.wake(local.now)

@@ -1,0 +1,75 @@
+"""Decide which snapshots a node deletes. No IO.
+
+A snapshot is deleted only if one that stays descends from it. So writes that lost out in a failover are never deleted.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection, Sequence
+from itertools import pairwise
+
+from gary.core.replication.protocol import Position, Record, descends
+from gary.core.replication.records import Snapshot
+from gary.identity import NodeId
+
+HISTORY_MAX = 16
+"""The most snapshots in a node's history, apart from those that it must keep."""
+
+
+def last_of_each_line(snapshots: Sequence[Snapshot]) -> list[Snapshot]:
+    """Return the snapshots from which no other one descends."""
+    return [
+        snapshot
+        for snapshot in snapshots
+        if not any(
+            other is not snapshot and descends(other.position, other.ancestors, snapshot.position)
+            for other in snapshots
+        )
+    ]
+
+
+def is_in_lineage(record: Record, position: Position) -> bool:
+    """Whether the data of the record's home developed from the snapshot at ``position``."""
+    return position.term == record.term or descends(Position(record.term), record.ancestors, position)
+
+
+def kept_snapshots(snapshots: Sequence[Snapshot], record: Record, node: NodeId) -> list[Snapshot]:
+    """Return the snapshots that stay until an operator removes them: diverged ones, and those that were set aside."""
+    last = last_of_each_line(snapshots)
+    return [s for s in snapshots if s.kept_on == node or (s in last and not is_in_lineage(record, s.position))]
+
+
+def surplus(
+    snapshots: Sequence[Snapshot], node: NodeId, needed: Collection[Position], limit_bytes: int
+) -> list[Snapshot]:
+    """Return the snapshots to delete so that the history fits ``limit_bytes``. ``snapshots`` is sorted by position.
+
+    ``needed``: the snapshots that transfers and backups use. Older snapshots are spaced further apart.
+    """
+    last = last_of_each_line(snapshots)
+    history = [s for s in snapshots if s not in last and s.kept_on != node and s.position not in needed]
+    doomed: list[Snapshot] = []
+    while history:
+        if not limit_bytes or _occupied_bytes([*history, snapshots[-1]]) > limit_bytes:
+            doomed.append(history.pop(0))
+        elif len(history) > HISTORY_MAX:
+            doomed.append(history.pop(_most_redundant([*history, snapshots[-1]])))
+        else:
+            break
+    return doomed
+
+
+def _occupied_bytes(snapshots: Sequence[Snapshot]) -> int:
+    """Estimate the space of all but the last snapshot: each keeps what was overwritten until the next one."""
+    return sum(min(a.size_bytes, max(0, b.written_bytes - a.written_bytes)) for a, b in pairwise(snapshots))
+
+
+def _most_redundant(snapshots: Sequence[Snapshot]) -> int:
+    """Return the index of the inner snapshot whose removal leaves the smallest gap for its age."""
+
+    def gap(index: int) -> float:
+        age_s = snapshots[-1].taken_s - snapshots[index].taken_s
+        return (snapshots[index + 1].taken_s - snapshots[index - 1].taken_s) / age_s if age_s > 0 else -math.inf
+
+    return min(range(1, len(snapshots) - 1), key=gap)

@@ -1,0 +1,385 @@
+"""The home's work for a group: prepare the live data, take snapshots, renew the lease, and hand the group over."""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from dataclasses import replace
+
+from gary.core.deployments.data_mounts import data_mounts
+from gary.core.deployments.data_moves import STOPPED_FOR_MOVE, services_of
+from gary.core.deployments.outages import ENGINE_FAILOVER_S
+from gary.core.deployments.replicated_groups import is_replicating
+from gary.core.replication.document_entry import publish
+from gary.core.replication.lease import Lease
+from gary.core.replication.operations import Handover, Restoration, SnapshotHold
+from gary.core.replication.participant import Participant
+from gary.core.replication.protocol import RENEW_S, Position, Record, hand_over, revise, step_down
+from gary.core.replication.records import Kind, Stage, name_of
+from gary.core.replication.recruiting import Recruiting
+from gary.core.replication.transfers import Transfers
+from gary.core.snapshot_requests import (
+    ExportData,
+    ImportData,
+    OpenStore,
+    PullSnapshot,
+    StartFromSnapshot,
+    TakeSnapshot,
+)
+from gary.identity import NodeId
+from gary.spec import Partition
+
+CATCH_UP_S = 3.0
+"""A move stops the services once the target has received a snapshot within this time, or after ``PASSES_MAX``."""
+PASSES_MAX = 4
+STOPPED_S_MAX = 60.0
+"""How long a move may keep the services stopped, in addition to their ``stop_grace_period``."""
+DATA_MISSING = "its replicated data is missing on this host"
+
+
+class Home:
+    """Acts while this node is the group's home. ``handover`` and ``restoration`` are the latest ones."""
+
+    def __init__(self, group: Participant, lease: Lease, transfers: Transfers) -> None:
+        self.recruiting = Recruiting(group)
+        self.handover: Handover | None = None
+        self.restoration: Restoration | None = None
+        self.holds: list[SnapshotHold] = []
+        self._group = group
+        self._lease = lease
+        self._transfers = transfers
+        self._taken: deque[tuple[Position, float]] = deque()
+        """The snapshots since the agent started that are younger than ``max_data_loss``, with their times."""
+        self._snapshot_at = self._checked_at = self._announced_at = -math.inf
+
+    # What the containers may do
+
+    def reason_to_stop(self) -> str:
+        group, errors = self._group, self._group.store.errors
+        if Stage.IMPORTING in (group.saved.stage, group.durable.stage):
+            return errors.get(ImportData) or "stopped while its data is moved into replicated storage"
+        if self._is_exporting():
+            failure = errors.get(ExportData) or errors.get(TakeSnapshot)
+            return failure or "stopped while its data is moved out of replicated storage"
+        if Stage.STARTING in (group.saved.stage, group.durable.stage) or self._is_restoring():
+            return errors.get(StartFromSnapshot) or "stopped until its data is ready to start from a snapshot"
+        handover = self.handover
+        if handover is not None and handover.is_shutdown:
+            return "stopped because the host is shutting down"
+        if handover is not None and not handover.is_over and handover.stopping_since is not None:
+            return STOPPED_FOR_MOVE
+        if group.saved.is_fenced and self._lease.has_expired:
+            return f"fenced: {self.failure() or self._lease.error or 'no other voter has renewed the lease'}"
+        return ""
+
+    def failure(self) -> str:
+        """Return why this host cannot serve the group's data, or an empty string."""
+        group, contents = self._group, self._group.store.contents
+        if contents is None:
+            return group.store.errors.get(OpenStore, "")
+        if group.saved.stage is Stage.READY and not contents.has_live_data:
+            return DATA_MISSING
+        if group.saved.stage is Stage.STARTING and group.store.find(group.saved.start_from) is None:
+            return DATA_MISSING
+        away_since = group.engine_away_since()
+        if away_since is not None and group.is_due(away_since + ENGINE_FAILOVER_S):
+            return "the container engine is down"
+        return contents.write_error
+
+    def _is_exporting(self) -> bool:
+        return self._group.spec is None and not self._group.saved.is_fenced
+
+    def _is_restoring(self) -> bool:
+        asked = self.restoration
+        return asked is not None and not asked.is_over and self._group.store.find(asked.position) is not None
+
+    # Steps
+
+    def advance(self, *, is_candidate: bool) -> None:
+        """Do what is due. A candidate keeps its record unchanged, because the votes refer to it."""
+        group = self._group
+        self._keep_lease(is_candidate=is_candidate)
+        if group.deployment.replication.is_synced and group.is_durable and not is_candidate:
+            if is_replicating(group.state, group.id) or group.deployment.replication.is_synced_with_all:
+                self._keep_record()
+            if group.store.contents is not None and group.is_durable:
+                self._keep_data()
+        if group.voter.is_home:
+            self._announce()
+            self._check_store()
+
+    def end_operations(self, error: str) -> None:
+        for operation in (self.handover, self.restoration, *(hold for hold in self.holds if hold.position is None)):
+            if operation is not None and not operation.is_over:
+                operation.end(error)
+
+    def _keep_lease(self, *, is_candidate: bool) -> None:
+        group, lease, spec = self._group, self._lease, self._group.spec
+        is_alone = group.record.all_voters == {group.here.node}
+        is_wanted = spec is not None and spec.mode is Partition.FAILOVER
+        if is_wanted and not group.saved.is_fenced:
+            lease.begin()
+            group.save(replace(group.saved, is_fenced=True))
+        if not group.saved.is_fenced:
+            return
+        if is_alone and not is_wanted and group.durable.voter.record.all_voters == {group.here.node}:
+            lease.remove()
+        elif not self.failure() and not group.here.is_expelled:
+            lease.renew(lambda: None if is_candidate else self._raise_minimum())
+
+    def _raise_minimum(self) -> None:
+        group, record = self._group, self._group.record
+        self._forget_old_snapshots()
+        recent = (position for position, _ in self._taken if position.term == record.term)
+        if group.store.contents is not None:
+            minimum = max(record.minimum, next(recent, group.next_position(record.term)).sequence)
+            group.save_voter(revise(group.voter, replace(record, minimum=minimum)))
+
+    def _forget_old_snapshots(self) -> None:
+        spec = self._group.spec
+        while self._taken and (spec is None or self._taken[0][1] + spec.settings.max_data_loss_s <= self._group.now):
+            self._taken.popleft()
+
+    def _keep_record(self) -> None:
+        group, lease, handover = self._group, self._lease, self.handover
+        leased = lease.record if group.saved.is_fenced and lease.is_held and not lease.is_busy else None
+        target = "" if handover is None or handover.is_over else handover.target
+        group.save(replace(group.saved, slots=group.slots))
+        self.recruiting.advance(leased, target)
+        publish(group, self.recruiting.witness)
+
+    def _keep_data(self) -> None:
+        group, saved = self._group, self._group.saved
+        if self._is_exporting():
+            self.end_operations("the service is no longer replicated")
+            self._export()
+        elif saved.stage is Stage.IMPORTING:
+            if group.has_stopped():
+                request = ImportData(saved.store, group.owner, data_mounts(group.state, group.slots))
+                group.store.change(request, self._prepared)
+        elif saved.stage is Stage.STARTING:
+            if group.has_stopped() and saved.start_from is not None and not self.failure():
+                group.store.change(StartFromSnapshot(saved.store, name_of(saved.start_from)), self._prepared)
+        elif self.restoration is not None and not self.restoration.is_over:
+            self._restore(self.restoration)
+        elif not group.store.has_live_data:
+            self.end_operations(DATA_MISSING)
+        else:
+            if self.handover is not None and not self.handover.is_over:
+                self._hand_over(self.handover)
+            if group.voter.is_home:
+                self._take_due_snapshot()
+
+    def _prepared(self) -> None:
+        group = self._group
+        self._snapshot_at = -math.inf
+        group.save(replace(group.saved, stage=Stage.READY, start_from=None))
+        if self.restoration is not None and not self.restoration.is_over and self.restoration.kept is not None:
+            self.restoration.end()
+
+    # Snapshots
+
+    def _take_due_snapshot(self) -> None:
+        group, spec, contents = self._group, self._group.spec, self._group.store.contents
+        self.holds = [hold for hold in self.holds if not hold.is_over]
+        waiting = [hold for hold in self.holds if hold.position is None]
+        handover = self.handover
+        is_final = handover and handover.stopping_since is not None and (handover.is_shutdown or not handover.is_over)
+        if spec is None or contents is None or is_final:
+            return
+        if waiting and (error := group.store.errors.get(TakeSnapshot)):
+            for hold in waiting:
+                hold.end(error)
+        is_new_term = group.store.newest is None or group.store.newest.term != group.record.term
+        is_due = group.is_due(self._snapshot_at + spec.settings.every_s) and not contents.is_short_of_space
+        if is_due or is_new_term or waiting:
+            self._take_snapshot(waiting)
+
+    def _take_snapshot(self, holds: list[SnapshotHold], handover: Handover | None = None) -> None:
+        group, began_at = self._group, self._group.now
+
+        def taken(position: Position) -> None:
+            self._snapshot_at, self._announced_at = began_at, -math.inf
+            self._forget_old_snapshots()
+            self._taken.append((position, began_at))
+            for hold in holds:
+                hold.position = position
+            if handover is not None:
+                handover.awaited, handover.awaited_since = position, group.now
+
+        group.take_snapshot(group.record.term, taken)
+
+    def _announce(self) -> None:
+        """Tell the record and the newest snapshot to the nodes that lack them."""
+        group, behind = self._group, set()
+        for node in group.record.nodes - {group.here.node}:
+            report = group.report_of(node)
+            is_informed = report is not None and _without_minimum(report.record) == _without_minimum(group.record)
+            lacks_copy = report is not None and node in group.record.holders and report.newest != group.store.newest
+            if node in group.here.cluster.alive and (not is_informed or lacks_copy):
+                behind.add(node)
+        is_moving = self.handover is not None and not self.handover.is_over
+        if self.handover is not None and is_moving:
+            behind |= {self.handover.target}
+        pause_s = 0.5 if is_moving else RENEW_S
+        if behind and group.is_due(self._announced_at + pause_s):
+            self._announced_at = group.now
+            group.send(behind, Kind.QUERY)
+            group.wake(group.now + pause_s)
+
+    def _check_store(self) -> None:
+        """Let the store grow in time, and notice when it fails."""
+        group = self._group
+        is_due = group.store.contents is not None and group.is_due(self._checked_at + RENEW_S)
+        if is_due and group.store.is_ready_for(OpenStore):
+            self._checked_at = group.now
+            group.store.change(OpenStore(group.saved.store))
+
+    # Operations
+
+    def _restore(self, restoration: Restoration) -> None:
+        group, store = self._group, self._group.store
+
+        def start_from_snapshot(kept: Position) -> None:
+            restoration.kept, restoration.step = kept, "replacing the data"
+            if group.voter.is_home:
+                group.save(replace(group.saved, stage=Stage.STARTING, start_from=restoration.position))
+
+        if store.find(restoration.position) is None:
+            restoration.step = f"copying the snapshot from {group.name(restoration.source)}"
+            if restoration.source == group.here.node or restoration.source not in group.here.cluster.alive:
+                restoration.end("the snapshot is no longer available")
+            elif error := store.errors.get(PullSnapshot):
+                store.forget_failure(PullSnapshot)
+                restoration.end(error)
+            else:
+                self._transfers.pull(restoration.source, restoration.position)
+        elif not group.has_stopped():
+            restoration.step = "stopping the services"
+        elif not store.has_live_data:
+            start_from_snapshot(restoration.position)
+        elif error := store.errors.get(TakeSnapshot):
+            store.forget_failure(TakeSnapshot)
+            restoration.end(error)
+        else:
+            group.take_snapshot(group.record.term, start_from_snapshot, "the state before a restore")
+
+    def _hand_over(self, handover: Handover) -> None:
+        group = self._group
+        if handover.is_shutdown:
+            handover.target = self._successor()
+        if error := self._reason_to_give_up(handover):
+            handover.end(error)
+            group.tell(f"cannot hand over: {error}")
+        elif handover.stopping_since is None:
+            self._catch_up(handover)
+        elif not group.has_stopped():
+            handover.step = "stopping the services"
+        elif handover.awaited is None:
+            self._take_snapshot([], handover)
+        else:
+            self._finish(handover, handover.awaited)
+
+    def _successor(self) -> NodeId:
+        """Return the holder that should take over at a shutdown, or an empty string."""
+        group, spec = self._group, self._group.spec
+        if spec is None or spec.mode is Partition.HOLD:
+            return ""
+        able = {}
+        for node in sorted(group.record.holders):
+            report, room = group.report_of(node), group.here.cluster.advertised(node)
+            if report and report.newest and not (report.problem or report.obstacle) and self._may_succeed(node):
+                able[node] = room is not None and room.accepting, report.newest
+        return max(able, key=lambda node: able[node], default="")
+
+    def _may_succeed(self, node: NodeId) -> bool:
+        group, voters = self._group, self._group.record.voters
+        is_eligible = voters == (frozenset({group.here.node}),) or (len(voters) == 1 and node in voters[0])
+        return is_eligible and node in group.here.cluster.alive
+
+    def _reason_to_give_up(self, handover: Handover) -> str:
+        group, target = self._group, handover.target
+        report = group.report_of(target, since=handover.began_at)
+        if error := group.store.errors.get(TakeSnapshot):
+            return error
+        if handover.is_shutdown:
+            return ""
+        if target not in group.here.cluster.alive:
+            return f"{group.name(target)} is down"
+        if report is not None and report.problem and group.is_due(handover.began_at + RENEW_S):
+            return f"{group.name(target)}: {report.problem}"
+        if handover.stopping_since is None:
+            return ""
+        grace_s = max((s.stop_grace_period_s for s in services_of(group.state, group.slots).values()), default=0.0)
+        if group.is_due(handover.stopping_since + grace_s + STOPPED_S_MAX):
+            return f"it took too long: {handover.step}"
+        return ""
+
+    def _catch_up(self, handover: Handover) -> None:
+        """Bring the target up to date while the services run, so that the final snapshot is small."""
+        group, name = self._group, self._group.name(handover.target)
+        report = group.report_of(handover.target, since=handover.began_at)
+        if handover.awaited is None:
+            handover.step = f"copying the data to {name}"
+            self._take_snapshot([], handover)
+        elif report is None or report.newest is None or report.newest < handover.awaited:
+            return
+        elif report.obstacle or not self._may_succeed(handover.target):
+            handover.step = f"waiting for {name}: {report.obstacle or 'it is not a voter yet'}"
+        else:
+            handover.awaited, handover.passes = None, handover.passes + 1
+            if group.now - handover.awaited_since <= CATCH_UP_S or handover.passes >= PASSES_MAX:
+                handover.stopping_since = group.now
+            group.wake(group.now)
+
+    def _finish(self, handover: Handover, final: Position) -> None:
+        group, record = self._group, self._group.record
+        if final.term != record.term:
+            handover.awaited = None
+            group.wake(group.now)
+            return
+        handover.step = "sending the final snapshot"
+        if handover.is_shutdown and record.minimum < final.sequence:
+            group.save_voter(revise(group.voter, replace(record, minimum=final.sequence)))
+            group.send(record.nodes, Kind.QUERY)
+        reports = {node: group.report_of(node) for node in record.holders if node in group.here.cluster.alive}
+        waiting = {node for node, report in reports.items() if report is None or report.newest != final}
+        if not handover.target:
+            if all((report := reports[node]) is not None and report.problem for node in waiting):
+                handover.end()
+        elif handover.target in reports.keys() - waiting and self._may_succeed(handover.target):
+            voter = hand_over(group.voter, handover.target, final.sequence)
+            group.save(replace(group.saved, voter=voter, stage=Stage.RELEASED))
+            group.send(group.record.nodes, Kind.QUERY)
+            group.tell(f"handed over to {group.name(handover.target)}")
+            handover.end()
+
+    def _export(self) -> None:
+        """Move the data back into ordinary volumes, and end the group."""
+        group, store = self._group, self._group.store
+
+        def end() -> None:
+            if group.voter.is_home:
+                voter = step_down(revise(group.voter, replace(group.record, is_ended=True)))
+                group.save(replace(group.saved, voter=voter, stage=Stage.RELEASED))
+                publish(group)
+                group.tell("the data is no longer replicated")
+
+        def export(position: Position) -> None:
+            store.change(ExportData(group.saved.store, group.owner), end)
+
+        kept_for = "the state when replication was turned off"
+        if not group.deployment.replication.is_synced_with_all or not group.has_stopped() or self.failure():
+            return
+        if group.saved.stage is Stage.STARTING and group.saved.start_from is not None:
+            store.change(StartFromSnapshot(group.saved.store, name_of(group.saved.start_from)), self._prepared)
+        elif not store.has_live_data:
+            end()
+        elif ExportData in store.errors:
+            store.change(ExportData(group.saved.store, group.owner), end)
+        else:
+            group.take_snapshot(group.record.term, export, kept_for)
+
+
+def _without_minimum(record: Record) -> Record:
+    return replace(record, version=0, minimum=0)

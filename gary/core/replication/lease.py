@@ -1,0 +1,156 @@
+"""Renew the home's lease, and keep the kernel's fence in step with it."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from dataclasses import dataclass, field, replace
+
+from gary.core.deployments.host_networks import attachments
+from gary.core.fence_requests import ActivateLease, CloseFence, FenceRequest, PrepareLease, RemoveFence
+from gary.core.replication.participant import Participant
+from gary.core.replication.protocol import LEASE_S, RENEW_S, Record, grant, holds_lease
+from gary.core.replication.records import Kind
+from gary.identity import NodeId, Slot
+
+RESEND_S = 0.5
+
+
+@dataclass(slots=True)
+class _Renewal:
+    """``record``: the one with which grants were first requested. ``began_at``: before the kernel's timer started."""
+
+    number: int
+    began_at: float
+    record: Record
+    grants: set[NodeId] = field(default_factory=set)
+    sent_at: float = -math.inf
+
+
+class Lease:
+    """``record`` and ``addresses``: those of the latest lease, which ends at ``until``. ``error``: the fence's last."""
+
+    def __init__(self, group: Participant) -> None:
+        self.record = Record()
+        self.addresses: frozenset[str] = frozenset()
+        self.until = -math.inf
+        self.error = ""
+        self._group = group
+        self._needed_since = group.now
+        self._began_at = -math.inf
+        self._renewal: _Renewal | None = None
+        self._is_busy = False
+        self._is_closed = False
+        self._retry_at = 0.0
+
+    @property
+    def is_held(self) -> bool:
+        return self._group.now < self.until
+
+    @property
+    def has_expired(self) -> bool:
+        """Whether there is no lease, and there was time to get one since the agent started or became the home."""
+        return self._group.is_due(max(self.until, self._needed_since + LEASE_S))
+
+    def begin(self) -> None:
+        self._needed_since, self._began_at, self._renewal = self._group.now, -math.inf, None
+
+    def addresses_of(self, slot: Slot) -> frozenset[str]:
+        """Return the addresses of the slot's container on this node, in its promised and its current version."""
+        group, state = self._group, self._group.state
+        here, promise = group.here, state.promise(group.here.node, slot)
+        services = (state.service(slot), None if promise is None else state.promised(promise))
+        shared, id = here.networks.shared(state), group.deployment.id
+        found = (attachments(id, state, here.node, slot, each, here.networks.mtu, shared) for each in services if each)
+        return frozenset(attachment.address for each in found for attachment in each)
+
+    def _wanted_addresses(self) -> frozenset[str]:
+        current = frozenset[str]().union(*map(self.addresses_of, self._group.slots))
+        return current if self._group.has_stopped() else current | self.addresses
+
+    def renew(self, before: Callable[[], None]) -> None:
+        """Take the next step of a renewal. ``before`` may update the record before grants are requested."""
+        group, renewal = self._group, self._renewal
+        if self._is_busy or not group.is_due(self._retry_at):
+            return
+        if renewal is not None and group.is_durable and holds_lease(group.voter, renewal.record, renewal.grants):
+            self._activate(renewal)
+        elif group.is_due(self._began_at + RENEW_S) or (renewal is None and self._is_outdated()):
+            self._prepare(before)
+        elif renewal is not None and group.is_due(renewal.sent_at + RESEND_S):
+            renewal.sent_at = group.now
+            group.send(renewal.record.all_voters - renewal.grants, Kind.RENEW, renewal.number)
+            group.wake(group.now + RESEND_S)
+
+    def _is_outdated(self) -> bool:
+        record = self._group.record
+        is_current = (self.record.term, self.record.voters) == (record.term, record.voters)
+        return not is_current or not self._wanted_addresses() <= self.addresses
+
+    def granted(self, node: NodeId, number: int) -> None:
+        if self._renewal is not None and self._renewal.number == number:
+            self._renewal.grants.add(node)
+
+    def _prepare(self, before: Callable[[], None]) -> None:
+        group, number = self._group, self._group.here.next_number()
+        self._renewal, self._began_at, self._is_closed = None, group.now, False
+        began_at = group.now
+
+        def prepared() -> None:
+            if group.voter.is_home and (voter := grant(group.voter, group.record.term)) is not None:
+                group.save_voter(voter)
+                before()
+                self._renewal = _Renewal(number, began_at, group.record, {group.here.node})
+
+        self._ask(PrepareLease(group.id, number, LEASE_S), prepared)
+
+    def _activate(self, renewal: _Renewal) -> None:
+        addresses, self._renewal = self._wanted_addresses(), None
+
+        def activated() -> None:
+            self.record, self.addresses, self.until = renewal.record, addresses, renewal.began_at + LEASE_S
+            self.error = ""
+
+        self._ask(ActivateLease(self._group.id, renewal.number, tuple(sorted(addresses))), activated)
+
+    def close(self) -> None:
+        """Cut off the containers at once, because another node is the home."""
+
+        def closed() -> None:
+            self._is_closed = True
+
+        self._renewal, self.until = None, -math.inf
+        if not self._is_closed and not self._is_busy and self._group.is_due(self._retry_at):
+            self._ask(CloseFence(self._group.id), closed)
+
+    def remove(self) -> None:
+        """Remove the fence, because no container runs or no other node can win an election."""
+
+        def removed() -> None:
+            self.addresses, self.until, self.error = frozenset(), -math.inf, ""
+            self._group.save(replace(self._group.saved, is_fenced=self._group.record.voters != voters))
+
+        self._renewal, voters = None, self._group.record.voters
+        if not self._is_busy and self._group.is_durable and self._group.is_due(self._retry_at):
+            self._ask(RemoveFence(self._group.id), removed)
+
+    @property
+    def is_busy(self) -> bool:
+        return self._is_busy
+
+    def _ask(self, request: FenceRequest, done: Callable[[], None]) -> None:
+        group = self._group
+
+        def answered(_: None) -> None:
+            self._is_busy = False
+            done()
+            group.wake(group.now)
+
+        def failed(reason: str) -> None:
+            if reason != self.error:
+                group.tell(reason)
+            self._is_busy, self.error, self._retry_at = False, reason, group.now + RENEW_S
+            group.wake(group.now)
+
+        self._is_busy = True
+        group.here.questions.ask(request, answered, failed)

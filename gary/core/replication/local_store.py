@@ -1,0 +1,102 @@
+"""Send the IO requests for one group's store, one at a time, and remember what it contains."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TypeVar
+
+from gary.core.io_requests import IoRequest
+from gary.core.replication.node_interface import ReplicatingNode
+from gary.core.replication.protocol import Position
+from gary.core.replication.records import Snapshot, read_snapshot
+from gary.data.snapshots import StoreContents
+
+RETRY_S = 5.0
+RETRY_S_MAX = 60.0
+T = TypeVar("T")
+
+
+class LocalStore:
+    """``contents`` is None until the store is open. ``errors``: why each kind of request failed the last time.
+
+    A kind of request that has failed is not sent again until its backoff is over. ``wake`` sets a timer.
+    """
+
+    def __init__(self, here: ReplicatingNode, wake: Callable[[float], None], report: Callable[[str], None]) -> None:
+        self.contents: StoreContents | None = None
+        self.snapshots: tuple[Snapshot, ...] = ()
+        self.errors: dict[type, str] = {}
+        self.is_busy = False
+        self._node = here
+        self._wake = wake
+        self._report = report
+        self._retries: dict[type, tuple[float, float]] = {}
+
+    @property
+    def newest(self) -> Position | None:
+        return self.snapshots[-1].position if self.snapshots else None
+
+    @property
+    def has_live_data(self) -> bool:
+        return self.contents is not None and self.contents.has_live_data
+
+    def find(self, position: Position | None) -> Snapshot | None:
+        return next((snapshot for snapshot in self.snapshots if snapshot.position == position), None)
+
+    def is_ready_for(self, kind: type) -> bool:
+        retry_at, _ = self._retries.get(kind, (0.0, 0.0))
+        if self._node.clock.now < retry_at:
+            self._wake(retry_at)
+            return False
+        return not self.is_busy
+
+    def change(self, request: IoRequest[StoreContents], done: Callable[[], None] = lambda: None) -> None:
+        """Send ``request`` if that is possible now, and call ``done`` if it succeeds."""
+
+        def answered(contents: StoreContents) -> None:
+            self.update(contents)
+            done()
+
+        self.ask(request, answered)
+
+    def ask(self, request: IoRequest[T], answered: Callable[[T], None]) -> None:
+        kind, clock = type(request), self._node.clock
+
+        def succeeded(result: T) -> None:
+            self.is_busy = False
+            self.forget_failure(kind)
+            answered(result)
+            self._wake(clock.now)
+
+        def failed(reason: str) -> None:
+            self.is_busy = False
+            self.record_failure(kind, reason)
+
+        if self.is_ready_for(kind):
+            self.is_busy = True
+            self._node.questions.ask(request, succeeded, failed)
+
+    def record_failure(self, kind: type, reason: str, first_pause_s: float = RETRY_S) -> None:
+        now, (_, pause_s) = self._node.clock.now, self._retries.get(kind, (0.0, 0.0))
+        pause_s = min(RETRY_S_MAX, max(first_pause_s, 2 * pause_s))
+        self._retries[kind] = now + pause_s, pause_s
+        if self.errors.get(kind) != reason:
+            self._report(reason)
+        self.errors[kind] = reason
+        self._wake(now)
+
+    def forget_failure(self, kind: type) -> None:
+        self.errors.pop(kind, None)
+        self._retries.pop(kind, None)
+
+    def update(self, contents: StoreContents | None) -> None:
+        before, self.contents = self.contents, contents
+        if before is not None and contents is not None and before.snapshots == contents.snapshots:
+            return
+        readable = []
+        for stored in () if contents is None else contents.snapshots:
+            try:
+                readable.append(read_snapshot(stored))
+            except ValueError:
+                self._node.counters["snapshots_unreadable"] += 1
+        self.snapshots = tuple(sorted(readable, key=lambda snapshot: snapshot.position))

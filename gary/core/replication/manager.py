@@ -1,0 +1,146 @@
+"""Advance the replicated groups of all deployments on this node, and tell the deployments what their slots may do."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from functools import partial
+
+from gary.core import stored_records
+from gary.core.deployments.data_mounts import data_mounts
+from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.node_interface import MissingContent
+from gary.core.deployments.replicated_groups import group_with, replicated_groups
+from gary.core.deployments.state import State
+from gary.core.fence_requests import RemoveFence
+from gary.core.messages import GroupReport
+from gary.core.replication.group import Group
+from gary.core.replication.node_interface import ReplicatingNode
+from gary.core.replication.protocol import Voter
+from gary.core.replication.records import SavedGroup, decode_report, decode_saved
+from gary.data.snapshots import ReplicatedMounts, Store
+from gary.identity import DeploymentId, NodeId, Slot
+
+
+class ReplicationManager:
+    """This node's part in replicated groups. ``records``: the table ``deployment`` when the agent started."""
+
+    def __init__(self, here: ReplicatingNode, records: Mapping[str, bytes]) -> None:
+        self._node = here
+        self._groups: dict[DeploymentId, dict[str, Group]] = {}
+        self._saved: dict[DeploymentId, dict[str, SavedGroup]] = {}
+        """The state of the groups that have no ``Group``, because this node does not have their deployment."""
+        self._touched: dict[DeploymentId, None] = {}
+        self._decided: dict[DeploymentId, object] = {}
+        for deployment, group, raw in stored_records.read_groups(records):
+            try:
+                saved = decode_saved(deployment, group, stored_records.unpack(raw))
+            except ValueError:
+                here.counters["groups_unreadable"] += 1
+                continue
+            if saved.voter.node == here.node:
+                self._saved.setdefault(deployment, {})[group] = saved
+
+    def groups(self, deployment: DeploymentId) -> Mapping[str, Group]:
+        """Return the deployment's groups by ID: those of its spec, and former ones of which this node has a record."""
+        here, held = self._node, self._node.deployments.get(deployment)
+        known = self._groups.get(deployment, {})
+        if any(group.local.deployment is not held for group in known.values()):
+            self._drop(deployment)
+            known = {}
+        if held is None or held.state.spec is None:
+            return known
+        found = self._saved.pop(deployment, {})
+        for id, spec in replicated_groups(held.state).items():
+            if id not in known and id not in found:
+                found[id] = SavedGroup(Store(deployment, held.name, id, spec.name), Voter(here.node))
+        for id, saved in found.items():
+            known = self._groups.setdefault(deployment, known)
+            known[id] = Group(here, held, saved, partial(self._touched.setdefault, deployment))
+        return known
+
+    def all_groups(self) -> Iterator[Group]:
+        return (group for groups in self._groups.values() for group in groups.values())
+
+    def _drop(self, deployment: DeploymentId) -> None:
+        """Keep the state and the data of a deployment that this node no longer has, for its next deploy."""
+        self._decided.pop(deployment, None)
+        for id, group in self._groups.pop(deployment).items():
+            group.home.end_operations("the application was removed")
+            if group.candidacy.promotion is not None and group.candidacy.is_promoting:
+                group.candidacy.promotion.end("the application was removed")
+            group.local.is_dropped = True
+            self._saved.setdefault(deployment, {})[id] = group.local.saved
+            if group.local.saved.is_fenced and not self._node.engines.containers(deployment):
+                self._node.questions.ask(RemoveFence(id), lambda _: None, group.local.tell)
+
+    def look_soon(self, deployment: DeploymentId) -> None:
+        if self.groups(deployment):
+            self._touched[deployment] = None
+
+    def consider(self) -> None:
+        while self._touched:
+            id = next(iter(self._touched))
+            del self._touched[id]
+            groups, deployment = self.groups(id), self._node.deployments.get(id)
+            if deployment is None or deployment.state.spec is None:
+                continue
+            for group in groups.values():
+                group.advance(may_begin=not self._has_former_data(id))
+            if (decided := self._decisions(deployment)) != self._decided.get(id):
+                self._decided[id] = decided
+                self._node.evaluate(id)
+
+    def _decisions(self, deployment: Deployment) -> object:
+        state = deployment.state
+        waits = [self.lack(deployment.id, state, promise.slot) for promise in state.promises_of(self._node.node)]
+        return self.reasons_to_stop(deployment.id), waits
+
+    def _has_former_data(self, deployment: DeploymentId) -> bool:
+        """Whether a group that the spec no longer has must still move its data back to ordinary volumes."""
+        former = (group.local for group in self.groups(deployment).values() if group.local.spec is None)
+        return any(local.voter.live is not None or local.durable.voter.live is not None for local in former)
+
+    def received(self, sender: NodeId, message: GroupReport) -> None:
+        here, deployment = self._node, self._node.deployments.get(message.deployment)
+        group = self.groups(message.deployment).get(message.group)
+        if deployment is None or group is None or sender not in deployment.state.holders:
+            here.counters["messages_unexpected"] += 1
+            return
+        try:
+            report = decode_report(message.report)
+        except ValueError:
+            here.counters["messages_malformed"] += 1
+            return
+        group.received(sender, report)
+
+    def shut_down(self) -> None:
+        for group in self.all_groups():
+            group.shut_down()
+
+    @property
+    def is_shutting_down(self) -> bool:
+        return any(group.is_shutting_down for group in self.all_groups())
+
+    # For ``SlotSupervisor``
+
+    def reasons_to_stop(self, deployment: DeploymentId) -> dict[Slot, str]:
+        groups = self.groups(deployment).values()
+        return {slot: reason for group in groups if (reason := group.reason_to_stop()) for slot in group.local.slots}
+
+    def lack(self, deployment: DeploymentId, state: State, slot: Slot) -> MissingContent | None:
+        if not (groups := self.groups(deployment)):
+            return None
+        spec, service = group_with(state, slot), state.service(slot)
+        group = None if spec is None else groups[spec.id]
+        is_former = any(slot in g.local.slots for g in groups.values() if g.local.spec is None and g.local.voter.live)
+        may_use_it = is_former or (service is not None and bool(service.mounts))
+        if may_use_it and self._has_former_data(deployment) and not (group and group.local.voter.is_home):
+            return MissingContent("waiting until data is moved out of replicated storage")
+        return None if group is None else group.reason_to_wait(slot)
+
+    def mounts(self, deployment: DeploymentId, state: State, slot: Slot) -> ReplicatedMounts | None:
+        spec = group_with(state, slot)
+        local = None if spec is None else self.groups(deployment)[spec.id].local
+        if local is None or local.voter.live is None:
+            return None
+        return ReplicatedMounts(local.saved.store, data_mounts(state, local.slots))

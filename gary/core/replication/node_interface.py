@@ -1,0 +1,15 @@
+"""The interface that the ``replication`` package needs from the local node, which ``gary.core.node.Node`` has."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Protocol
+
+from gary.core.moves.node_interface import MovingNode
+from gary.core.write_queue import After
+from gary.storage.base import Write
+
+
+class ReplicatingNode(MovingNode, Protocol):
+    def persist(self, writes: Sequence[Write], after: After = ...) -> None:
+        """Queue disk writes, and call ``after`` once they are durable."""

@@ -1,0 +1,196 @@
+"""The state that all of this node's roles in one group share: its durable record, its store, and its peers' reports."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterable
+from dataclasses import replace
+
+from gary.core import stored_records
+from gary.core.data_requests import DataOwner
+from gary.core.deployments.data_moves import services_of
+from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.replicated_groups import GroupSpec, replicated_groups
+from gary.core.deployments.state import State
+from gary.core.messages import GroupReport
+from gary.core.moves.node_interface import owner_of
+from gary.core.replication.local_store import LocalStore
+from gary.core.replication.node_interface import ReplicatingNode
+from gary.core.replication.protocol import BOOT_WAIT_S, WAIT_S, Election, Position, Record, Term, Voter
+from gary.core.replication.records import Kind, Report, SavedGroup, Snapshot, encode_report, encode_saved, note_of
+from gary.core.snapshot_requests import OpenStore, PullSnapshot, TakeSnapshot
+from gary.identity import NodeId, Slot
+from gary.spec import Service
+
+
+class Participant:
+    """This node in one group.
+
+    - ``saved``: its state, which may not be on disk yet. ``durable``: what is.
+    - ``reports``: each peer's last report, with the time at which it arrived.
+    - ``is_dropped``: this node no longer has the deployment, so late results of requests change nothing.
+    - ``wait_until``: when it may vote for a node other than its last grantee.
+    """
+
+    def __init__(
+        self, here: ReplicatingNode, deployment: Deployment, saved: SavedGroup, look_soon: Callable[[], None]
+    ) -> None:
+        self.here = here
+        self.deployment = deployment
+        self.saved = self.durable = saved
+        self.store = LocalStore(here, self.wake, self.tell)
+        self.reports: dict[NodeId, tuple[Report, float]] = {}
+        has_booted = here.advertising.host_epoch == here.boot_epoch and saved.voter.record != Record()
+        self.wait_until = here.clock.now + (BOOT_WAIT_S if has_booted else WAIT_S)
+        self.is_dropped = False
+        self._look_soon = look_soon
+        self._unwritten = 0
+        self._unsent: dict[tuple[NodeId, Kind], Report] = {}
+        self._wake_at = math.inf
+
+    @property
+    def state(self) -> State:
+        return self.deployment.state
+
+    @property
+    def id(self) -> str:
+        return self.saved.store.group
+
+    @property
+    def spec(self) -> GroupSpec | None:
+        """The group in the current spec, or None if it is no longer replicated."""
+        return replicated_groups(self.state).get(self.id)
+
+    @property
+    def slots(self) -> tuple[Slot, ...]:
+        return self.saved.slots if self.spec is None else self.spec.slots
+
+    @property
+    def voter(self) -> Voter:
+        return self.saved.voter
+
+    @property
+    def record(self) -> Record:
+        return self.saved.voter.record
+
+    @property
+    def now(self) -> float:
+        return self.here.clock.now
+
+    @property
+    def owner(self) -> DataOwner:
+        return owner_of(self.here, self.deployment, self.slots)
+
+    @property
+    def is_durable(self) -> bool:
+        return not self._unwritten
+
+    def name(self, node: NodeId) -> str:
+        return self.here.cluster.display_name(node)
+
+    def tell(self, message: str) -> None:
+        self.here.events.tell("replication", message, deployment=self.deployment.name, slot=self.saved.store.name)
+
+    def wake(self, at: float) -> None:
+        """Advance the group again at ``at``, or at the end of this input if that time has come."""
+
+        def due(now: float) -> None:
+            if self._wake_at == at:
+                self._wake_at = math.inf
+                self._look_soon()
+
+        if at <= self.now:
+            self._look_soon()
+        elif at < self._wake_at:
+            self._wake_at = at
+            self.here.clock.after(at - self.now, due)
+
+    def is_due(self, at: float) -> bool:
+        """Whether the time ``at`` has come. If not, the group is advanced then."""
+        if self.now < at - 0.001:
+            self.wake(at)
+        return self.now >= at - 0.001
+
+    # Durable state and messages
+
+    def save(self, saved: SavedGroup) -> None:
+        def written(now: float) -> None:
+            self.durable = saved
+            self._unwritten -= 1
+            self._flush()
+            self._look_soon()
+
+        if saved != self.saved and not self.is_dropped:
+            self.saved = saved
+            self._unwritten += 1
+            write = stored_records.put_group(saved.store.deployment, self.id, encode_saved(saved))
+            self.here.persist([write], written)
+
+    def save_voter(self, voter: Voter) -> None:
+        self.save(replace(self.saved, voter=voter))
+
+    def send(self, nodes: Iterable[NodeId], kind: Kind, number: int = 0, election: Election | None = None) -> None:
+        """Send this node's present state to the members among ``nodes``, once it is on disk."""
+        voter, newest = self.voter, self.store.newest
+        report = Report(kind, number, voter.term, voter.record, newest, self.problem(), self.obstacle(), election)
+        for node in sorted(nodes):
+            if node != self.here.node and node in self.state.holders:
+                self._unsent[node, kind] = report
+        self._flush()
+
+    def _flush(self) -> None:
+        if not self._unwritten:
+            unsent, self._unsent = self._unsent, {}
+            for (node, _), report in unsent.items():
+                self.here.outbox.send(node, GroupReport(self.deployment.id, self.id, encode_report(report)))
+
+    def report_of(self, node: NodeId, since: float = -math.inf) -> Report | None:
+        """Return the last report of ``node``, unless it arrived before ``since``."""
+        report, at = self.reports.get(node, (None, since))
+        return report if at >= since else None
+
+    def highest_term(self) -> Term:
+        return max((report.term for report, _ in self.reports.values()), default=Term())
+
+    # This host
+
+    def problem(self) -> str:
+        """Return why this node cannot keep copies, or an empty string."""
+        store = self.store
+        write_error = "" if store.contents is None else store.contents.write_error
+        return store.errors.get(OpenStore) or write_error or store.errors.get(PullSnapshot, "")
+
+    def obstacle(self) -> str:
+        """Return why this node could not start the services now, or an empty string."""
+        here = self.here
+        if here.advertising.is_shutting_down or here.advertising.is_leaving or here.is_expelled:
+            return "it is shutting down or leaving the cluster"
+        if self.engine_away_since() is not None:
+            return "its container engine is down"
+        lacks = (here.supply.lack(self.deployment.id, s) for s in services_of(self.state, self.slots).values())
+        return next((lack.reason for lack in lacks if lack is not None), "")
+
+    def engine_away_since(self) -> float | None:
+        engines = self.here.engines
+        return engines.away_since(engines.runtime_for(self.state.service(self.saved.store.name) or Service("")))
+
+    def has_stopped(self) -> bool:
+        """Whether it is certain that no container on this node uses the group's data."""
+        supervisor = self.deployment.slot_supervisor
+        if self.engine_away_since() is not None or not supervisor.have_stopped(self.slots):
+            return False
+        return (supervisor.containers().keys() & supervisor.paused(self.state)).isdisjoint(self.slots)
+
+    # Snapshots of the live data
+
+    def next_position(self, term: Term) -> Position:
+        taken = (snapshot.position.sequence + 1 for snapshot in self.store.snapshots if snapshot.position.term == term)
+        return Position(term, max((self.record.minimum if self.record.term == term else 0, *taken)))
+
+    def take_snapshot(self, term: Term, done: Callable[[Position], None], kept_for: str = "") -> None:
+        """Take the next snapshot of ``term`` if the store is ready for it. With ``kept_for``, it is never thinned."""
+        position = self.next_position(term)
+        earlier = (snapshot.ancestors for snapshot in self.store.snapshots if snapshot.position.term == term)
+        ancestors = self.record.ancestors if self.record.term == term else next(earlier, ())
+        snapshot = Snapshot(position, ancestors, float(self.here.clock.wall_s()), kept_for and self.here.node, kept_for)
+        self.store.change(TakeSnapshot(self.saved.store, snapshot.name, note_of(snapshot)), lambda: done(position))

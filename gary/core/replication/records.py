@@ -1,0 +1,273 @@
+"""What replication stores and sends, and its encoding. Decoders raise ``ValueError``, and ignore extra fields."""
+
+from __future__ import annotations
+
+import json
+import math
+from dataclasses import dataclass
+from enum import StrEnum
+
+from gary.core.replication.protocol import Election, Position, Record, Term, Voter
+from gary.data.snapshots import Store, StoredSnapshot
+from gary.identity import DeploymentId, NodeId, Slot, is_node_id
+
+_NUMBER_MAX = 2**62
+_LIST_LENGTH_MAX = 1024
+PROBLEM_LENGTH_MAX = 500
+
+
+@dataclass(frozen=True, slots=True)
+class GroupEntry:
+    """A home's entry in the deployment's document. It reports the result of the protocol to all members.
+
+    ``slots`` begins with the group's name. ``turn``: that of the home records that were written with the entry.
+    ``witness``: a node that the home invites so that it can become a voter.
+    """
+
+    group: str
+    slots: tuple[Slot, ...]
+    turn: int
+    record: Record
+    witness: NodeId = ""
+
+    @property
+    def nodes(self) -> frozenset[NodeId]:
+        return frozenset() if self.record.is_ended else (self.record.nodes | {self.witness}) - {""}
+
+
+class Stage(StrEnum):
+    """The state of the live data in this node's store."""
+
+    NONE = "none"
+    IMPORTING = "importing"
+    STARTING = "starting"
+    """It must first be replaced by the snapshot ``start_from``."""
+    READY = "ready"
+    RELEASED = "released"
+    """It is in a snapshot, and may be deleted."""
+
+
+@dataclass(frozen=True, slots=True)
+class SavedGroup:
+    """This node's durable state for one group. ``is_fenced``: its containers may run only under a lease."""
+
+    store: Store
+    voter: Voter
+    slots: tuple[Slot, ...] = ()
+    stage: Stage = Stage.NONE
+    start_from: Position | None = None
+    is_fenced: bool = False
+    has_store: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Snapshot:
+    """A snapshot in this node's store. ``taken_s``: Unix time, only for display and for spacing the history.
+
+    ``kept_on``: the node that keeps it until an operator removes it, for the ``reason``.
+    """
+
+    position: Position
+    ancestors: tuple[Position, ...] = ()
+    taken_s: float = 0.0
+    kept_on: NodeId = ""
+    reason: str = ""
+    size_bytes: int = 0
+    written_bytes: int = 0
+
+    @property
+    def name(self) -> str:
+        return name_of(self.position)
+
+
+class Kind(StrEnum):
+    """The purpose of a ``Report``. The first three are requests, which are answered with one of the last two."""
+
+    QUERY = "query"
+    RENEW = "renew"
+    ELECT = "elect"
+    GRANT = "grant"
+    REPLY = "reply"
+
+
+@dataclass(frozen=True, slots=True)
+class Report:
+    """The only message of the protocol: the sender's state.
+
+    ``number`` identifies a renewal. ``newest``: its newest snapshot. ``problem``: why it cannot keep copies.
+    ``obstacle``: why it could not run the services now.
+    """
+
+    kind: Kind
+    number: int
+    term: Term
+    record: Record
+    newest: Position | None = None
+    problem: str = ""
+    obstacle: str = ""
+    election: Election | None = None
+
+
+# Snapshots
+
+
+def name_of(position: Position) -> str:
+    term = position.term
+    return f"{term.force:x}-{term.forced_by}-{term.number:x}-{term.candidate}.{position.sequence:x}"
+
+
+def note_of(snapshot: Snapshot) -> str:
+    return json.dumps([snapshot.position, snapshot.ancestors, snapshot.taken_s, snapshot.kept_on, snapshot.reason])
+
+
+def read_snapshot(stored: StoredSnapshot) -> Snapshot:
+    try:
+        fields = json.loads(stored.note)
+    except RecursionError as error:
+        raise ValueError("invalid note in a snapshot: it is nested too deeply") from error
+    match fields:
+        case [position, ancestors, float(taken_s), str(kept_on), str(reason), *_] if math.isfinite(taken_s):
+            sizes = stored.size_bytes, stored.written_bytes
+            snapshot = Snapshot(decode_position(position), _positions(ancestors), taken_s, kept_on, reason, *sizes)
+            if snapshot.name == stored.name:
+                return snapshot
+    raise ValueError("invalid note in a snapshot")
+
+
+# Records
+
+
+def encode_record(record: Record) -> list[object]:
+    nodes = [[sorted(each) for each in record.voters], sorted(record.holders), record.successor]
+    return [record.term, record.version, record.minimum, *nodes, record.ancestors, record.is_ended]
+
+
+def decode_record(fields: object) -> Record:
+    match fields:
+        case [term, version, minimum, [*voters], holders, successor, ancestors, bool(is_ended), *_] if len(voters) <= 2:
+            return Record(
+                _term(term),
+                _number(version),
+                tuple(map(_nodes, voters)),
+                _number(minimum),
+                _nodes(holders),
+                _positions(ancestors),
+                _optional_node(successor),
+                is_ended,
+            )
+    raise ValueError("invalid record of a replicated group")
+
+
+def encode_entry(entry: GroupEntry) -> list[object]:
+    return [entry.group, entry.slots, entry.turn, encode_record(entry.record), entry.witness]
+
+
+def decode_entry(author: str, fields: object) -> GroupEntry:
+    match fields:
+        case [str(group), slots, turn, record, witness, *_]:
+            entry = GroupEntry(group, _slots(slots), _number(turn), decode_record(record), _optional_node(witness))
+            if entry.slots and entry.record.home == author:
+                return entry
+    raise ValueError("invalid entry of a replicated group")
+
+
+def encode_saved(saved: SavedGroup) -> list[object]:
+    voter, store = saved.voter, saved.store
+    return [
+        [store.application, store.name, saved.slots],
+        [voter.node, voter.term, voter.attempt, voter.grantee, encode_record(voter.record), voter.live],
+        [saved.stage, saved.start_from, saved.is_fenced, saved.has_store],
+    ]
+
+
+def decode_saved(deployment: DeploymentId, group: str, fields: object) -> SavedGroup:
+    match fields:
+        case [
+            [str(application), str(name), slots, *_],
+            [str(node), term, attempt, grantee, record, live, *_],
+            [str(stage), start_from, bool(is_fenced), bool(has_store), *_],
+            *_,
+        ]:
+            live_term = None if live is None else _term(live)
+            voter = Voter(node, _term(term), _term(attempt), _optional_node(grantee), decode_record(record), live_term)
+            store, start = Store(deployment, application, group, name), _optional_position(start_from)
+            return SavedGroup(store, voter, _slots(slots), Stage(stage), start, is_fenced, has_store)
+    raise ValueError("invalid state of a replicated group")
+
+
+def encode_report(report: Report) -> list[object]:
+    election = report.election and [report.election.term, report.election.copy, sorted(report.election.votes)]
+    texts = report.problem[:PROBLEM_LENGTH_MAX], report.obstacle[:PROBLEM_LENGTH_MAX]
+    return [report.kind, report.number, report.term, encode_record(report.record), report.newest, *texts, election]
+
+
+def decode_report(fields: object) -> Report:
+    match fields:
+        case [str(kind), number, term, record, newest, str(problem), str(obstacle), election, *_]:
+            known = decode_record(record)
+            texts = problem[:PROBLEM_LENGTH_MAX], obstacle[:PROBLEM_LENGTH_MAX]
+            copy = _optional_position(newest)
+            return Report(Kind(kind), _number(number), _term(term), known, copy, *texts, _election(election, known))
+    raise ValueError("invalid report about a replicated group")
+
+
+def decode_position(fields: object) -> Position:
+    match fields:
+        case [term, sequence]:
+            return Position(_term(term), _number(sequence))
+    raise ValueError("invalid position of a snapshot")
+
+
+def _election(fields: object, record: Record) -> Election | None:
+    match fields:
+        case None:
+            return None
+        case [term, copy, votes, *_]:
+            return Election(_term(term), record, decode_position(copy), _nodes(votes))
+    raise ValueError("invalid election")
+
+
+def _term(fields: object) -> Term:
+    match fields:
+        case [force, forced_by, number, candidate]:
+            return Term(_number(force), _optional_node(forced_by), _number(number), _optional_node(candidate))
+    raise ValueError("invalid term")
+
+
+def _optional_position(fields: object) -> Position | None:
+    return None if fields is None else decode_position(fields)
+
+
+def _positions(fields: object) -> tuple[Position, ...]:
+    return tuple(map(decode_position, _list(fields)))
+
+
+def _nodes(fields: object) -> frozenset[NodeId]:
+    nodes = frozenset(map(_optional_node, _list(fields)))
+    if "" in nodes:
+        raise ValueError("invalid node ID: it is empty")
+    return nodes
+
+
+def _optional_node(value: object) -> NodeId:
+    if isinstance(value, str) and (not value or is_node_id(value)):
+        return value
+    raise ValueError("invalid node ID")
+
+
+def _slots(fields: object) -> tuple[Slot, ...]:
+    if isinstance(fields, list | tuple) and all(isinstance(slot, str) for slot in fields):
+        return tuple(fields)
+    raise ValueError("invalid slots: expected a list of strings")
+
+
+def _list(fields: object) -> list[object]:
+    if isinstance(fields, list | tuple) and len(fields) <= _LIST_LENGTH_MAX:
+        return list(fields)
+    raise ValueError(f"invalid list: expected at most {_LIST_LENGTH_MAX} items")
+
+
+def _number(value: object) -> int:
+    if type(value) is int and 0 <= value <= _NUMBER_MAX:
+        return value
+    raise ValueError("invalid number: expected a non-negative integer")

@@ -1,0 +1,143 @@
+"""The home's choice of holders and voters, from its view of the cluster and their reports."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from gary.core.deployments.assignment import live_members
+from gary.core.deployments.data_moves import refusal_to_receive, services_of
+from gary.core.deployments.placement import is_suitable
+from gary.core.replication.choices import OTHER_VOTERS, choose_holders, choose_voters
+from gary.core.replication.participant import Participant
+from gary.core.replication.protocol import Record, change_voters, revise
+from gary.identity import NodeId, rendezvous
+from gary.spec import Partition
+
+LOST_S = 60.0
+"""A holder or voter is replaced after it has been down or failing this long."""
+UNABLE_S = 5.0
+"""The same for a holder that reports a problem before it has any copy."""
+DECLINED_S = 600.0
+"""How long a node that could not keep a copy is not asked again."""
+CHECK_S = 10.0
+
+
+class Recruiting:
+    """``declined``: the nodes that could not keep a copy, with the reason and the time. ``witness``: see the entry."""
+
+    def __init__(self, group: Participant) -> None:
+        self.declined: dict[NodeId, tuple[str, float]] = {}
+        self.witness = ""
+        self._group = group
+        self._failing_since: dict[NodeId, float] = {}
+
+    def advance(self, leased: Record | None, target: NodeId) -> None:
+        """Revise the record. ``leased``: that of the current lease, if any. ``target``: that of a move, if any."""
+        group, spec = self._group, self._group.spec
+        lost = self._lost()
+        if spec is not None:
+            holders = self._holders(spec.settings.copies, lost, target)
+            self._report(holders)
+            group.save_voter(revise(group.voter, replace(group.record, holders=holders)))
+        wanted = frozenset({group.here.node})
+        if spec is not None and spec.mode is Partition.FAILOVER:
+            wanted = self._voters(lost, target)
+        else:
+            self.witness = ""
+        if leased is not None:
+            group.save_voter(change_voters(group.voter, leased, wanted))
+
+    def _lost(self) -> set[NodeId]:
+        group, cluster, lost = self._group, self._group.here.cluster, set()
+        self._failing_since = {node: at for node, at in self._failing_since.items() if node in group.record.nodes}
+        for node in sorted(group.record.nodes - {group.here.node}):
+            report, room = group.report_of(node), cluster.advertised(node)
+            services = services_of(group.state, group.slots).values() if node in group.record.holders else ()
+            is_unsuitable = room is not None and not all(is_suitable(s, room, is_running_there=True) for s in services)
+            if node in cluster.left or node in cluster.expelled:
+                lost.add(node)
+            elif node not in cluster.alive or report is None or report.problem or is_unsuitable:
+                if group.is_due(self._failing_since.setdefault(node, group.now) + LOST_S):
+                    lost.add(node)
+            else:
+                self._failing_since.pop(node, None)
+        return lost
+
+    def _holders(self, copies: int, lost: set[NodeId], target: NodeId) -> frozenset[NodeId]:
+        group, record, cluster = self._group, self._group.record, self._group.here.cluster
+        self.declined = {node: why for node, why in self.declined.items() if group.now < why[1] + DECLINED_S}
+        reports = {node: report for node in sorted(record.holders) if (report := group.report_of(node)) is not None}
+        empty = {node for node, report in reports.items() if report.problem and report.newest is None}
+        since = self._failing_since
+        unable = {node for node in empty if node in since and group.is_due(since[node] + UNABLE_S)}
+        for node in sorted(lost & reports.keys() | unable):
+            if reports[node].problem:
+                self.declined[node] = reports[node].problem, group.now
+        current = record.holders - (empty & self.declined.keys()) - cluster.left - cluster.expelled
+        complete = {
+            node
+            for node, report in reports.items()
+            if report.newest is not None and report.newest.term == record.term and node in cluster.alive
+        }
+        candidates = self._candidates() if len(current - lost) < copies else []
+        if len(current - lost) < copies:
+            group.wake(group.now + CHECK_S)
+        rooms = {node: cluster.room(node) for node in (group.here.node, *current, *candidates)}
+        zones = {node: room.zone for node, room in rooms.items() if room is not None}
+        chosen = choose_holders(
+            current,
+            copies,
+            lost=lost,
+            complete=complete,
+            candidates=candidates,
+            zones=zones,
+            home_zone=zones[group.here.node],
+            preferred=[target, *sorted(record.all_voters)],
+        )
+        return current | chosen | {target} if target else chosen
+
+    def _candidates(self) -> list[NodeId]:
+        """Return the nodes that could run the group. Those with copies of the application's other data come first."""
+        group, state, cluster = self._group, self._group.state, self._group.here.cluster
+        services, found = services_of(state, group.slots).values(), {}
+        for node in (node for node in self._others() if node not in self.declined):
+            room = cluster.advertised(node)
+            if (
+                room
+                and node not in self.declined
+                and all(is_suitable(s, room, is_running_there=False) for s in services)
+            ):
+                found[node] = bool(refusal_to_receive(state, group.slots, room))
+        holding = {node for entry in state.group_entries.values() for node in entry.record.holders}
+        return sorted(found, key=lambda node: (found[node], node not in holding, node not in state.holders))
+
+    def _others(self) -> list[NodeId]:
+        """Return the other nodes that take new work and can read the document, in the same order for all its groups."""
+        here, cluster = self._group.here, self._group.here.cluster
+        rooms = ((node, cluster.advertised(node)) for node in cluster.alive if node != here.node)
+        able = [
+            node for node, room in rooms if room and room.accepting and cluster.reads(node) >= self._group.state.format
+        ]
+        return rendezvous(self._group.deployment.id, able)
+
+    def _voters(self, lost: set[NodeId], target: NodeId) -> frozenset[NodeId]:
+        group, record = self._group, self._group.record
+        current, members = record.voters[-1], live_members(group.state, group.deployment.view())
+        usable = [node for node in sorted({*current, *members}) if node != group.here.node and node not in lost]
+        # A new holder joins the deployment within moments, so no witness is chosen in its place.
+        coming = [node for node in record.holders - lost if node not in usable and node in group.here.cluster.alive]
+        if len(usable) + len(coming) >= OTHER_VOTERS:
+            self.witness = ""
+        elif self.witness not in group.here.cluster.alive:
+            self.witness = next((node for node in self._others() if node not in (*usable, *coming, *lost)), "")
+        if coming:
+            return current | {group.here.node}
+        return choose_voters(group.here.node, current, usable, record.holders, target)
+
+    def _report(self, holders: frozenset[NodeId]) -> None:
+        group = self._group
+        for node in sorted(holders - group.record.holders):
+            group.tell(f"asked {group.name(node)} to keep a copy")
+        for node in sorted(group.record.holders - holders):
+            reason = f": {self.declined[node][0]}" if node in self.declined else ""
+            group.tell(f"{group.name(node)} no longer keeps a copy{reason}")
