@@ -259,10 +259,12 @@ def hand_over(voter: Voter, successor: NodeId, final: int) -> Voter:
     A home that is the only voter passes that role on, because no lease could stop the successor if both elected
     themselves. Otherwise the successor is a voter, and the old home may win again if the successor does not.
     """
+    assert voter.is_home
     record = voter.record
     voters = (frozenset({successor}),) if record.all_voters == {voter.node} else record.voters
-    minimum = max(record.minimum, final)
-    return step_down(revise(voter, replace(record, voters=voters, minimum=minimum, successor=successor)))
+    # The final snapshot has every write. It is enough even if the minimum passed it while it was being sent.
+    final_record = replace(record, version=record.version + 1, voters=voters, minimum=final, successor=successor)
+    return step_down(replace(voter, record=final_record))
 
 
 # Lineage

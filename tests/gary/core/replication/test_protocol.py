@@ -162,6 +162,16 @@ def test_a_handover_needs_no_wait_and_a_racing_takeover_waits_for_the_successor(
     assert not group.wins(group.ask(racing, "AB"))
 
 
+def test_the_final_snapshot_is_enough_even_if_the_minimum_passed_it_during_a_slow_handover() -> None:
+    group = Group()
+    home = group.voters["A"]
+    group.voters["A"] = protocol.revise(home, replace(home.record, minimum=2))
+    assert group.renews("A", "BC")
+    group.hand_over("B")
+
+    assert group.is_elected("B", "A", has_waited=False)
+
+
 def test_the_old_home_wins_again_if_its_successor_dies() -> None:
     group = Group()
     assert group.renews("A", "BC")
