@@ -3,7 +3,7 @@
     python -m tests.benchmarks.moves [--rate 1gbit] [database large many]
 
 The hosts are real engines that share this machine's CPUs and disk. ``--rate`` limits each host's outgoing bandwidth.
-Plain rsync pulls from an rsync daemon without encryption, then makes an ``--ignore-times`` pass. It flushes nothing.
+Plain rsync pulls from an rsync daemon, then makes an ``--ignore-times`` pass. It does not encrypt, compress or flush.
 Needs root, the prerequisites of the engine tests, and 35 GB of disk space.
 """
 
