@@ -472,7 +472,7 @@ class Daemon:
         elif isinstance(effect.question, DataRequest | BackupRequest | SnapshotRequest):
             answer = await self._data.answer(effect.question)
         elif isinstance(effect.question, FilesRequest):
-            answer = await self._files.answer(effect.question)
+            answer = await self._files.answer(effect.question, self._data.upload_paths)
         else:
             answer = await self._io.answer(effect.question)
         self._enqueue(lambda agent, now: agent.answered(effect.number, answer, now))
@@ -485,14 +485,14 @@ class Daemon:
             match effect:
                 case CreateContainer(request=request):
                     async with self._start_guard.admit(runtime, request):
-                        container = await runtime.create(request)
+                        container = await runtime.create(await self._data.redirected(runtime, request, runs=False))
                     if request.service.fixed_ports:
                         # Refresh the container list: whether the new container may replace the running one depends on
                         # which containers now use its ports.
                         await self._list_containers(effect.runtime, await runtime.capacity())
                 case StartContainer(request=request):
                     async with self._start_limiter.turn(), self._start_guard.admit(runtime, request):
-                        container = await runtime.start(request)
+                        container = await runtime.start(await self._data.redirected(runtime, request, runs=True))
                 case StopContainer(container_id=container_id, grace_s=grace_s):
                     await runtime.stop(container_id, grace_s)
                     self._listings[effect.runtime].record(container_id, None)

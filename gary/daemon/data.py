@@ -3,21 +3,23 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from gary.config import AgentConfig
 from gary.core.backup_requests import BackupRequest
 from gary.core.data_requests import CountCopied, DataRequest, KeepCopies
 from gary.core.host_policy import Policy
-from gary.core.snapshot_requests import SnapshotRequest
+from gary.core.snapshot_requests import DiscardLiveData, ExportData, ImportData, ReserveSpace, SnapshotRequest
 from gary.daemon.content import HostContent
 from gary.daemon.mounts import Files
-from gary.runtime.base import ContainerRuntime
+from gary.runtime.base import ContainerRuntime, StartRequest
 from gary.runtime.images import ImageRuntime
 
 if TYPE_CHECKING:
     from gary.daemon.backup_jobs import BackupJobs
     from gary.daemon.data_host import DataHost
+    from gary.daemon.live_host import LiveHost
     from gary.daemon.snapshot_host import SnapshotHost
 
 
@@ -37,19 +39,35 @@ class HostData:
         self._content = content
         self._host: DataHost | None = None
         self._backups: BackupJobs | None = None
+        self._live: LiveHost | None = None
         self._snapshots: SnapshotHost | None = None
 
     async def answer(self, request: DataRequest | BackupRequest | SnapshotRequest) -> object:
         """Execute a request about data, and return its result or an ``IoFailure`` for ``Agent.answered``."""
         if isinstance(request, BackupRequest):
             return await self._backup_jobs().answer(request)
+        if isinstance(request, ReserveSpace | ImportData | ExportData):
+            return await self._live_host().answer(request)
         if isinstance(request, SnapshotRequest):
-            return await self.snapshots().answer(request)
+            answer = await self.snapshots().answer(request)
+            if isinstance(request, DiscardLiveData):
+                await self._live_host().remove_helper_volumes()
+            return answer
         if self._host is None and isinstance(request, CountCopied):
             return 0
         if self._host is None and isinstance(request, KeepCopies) and not self._has_records():
             return None
         return await self.host().answer(request)
+
+    async def redirected(self, runtime: ContainerRuntime, request: StartRequest, *, runs: bool) -> StartRequest:
+        """Return ``request`` with its replicated mounts, if any, in the live data. Raises ``RuntimeFailure``."""
+        if request.replicated is None:
+            return request
+        return await self._live_host().redirected(runtime, request, runs=runs)
+
+    async def upload_paths(self, request: StartRequest) -> Mapping[str, Path]:
+        """See ``gary.daemon.mounts.LivePaths``."""
+        return await self._live_host().upload_paths(request)
 
     async def close(self) -> None:
         if self._backups is not None:
@@ -65,6 +83,13 @@ class HostData:
             urls = (runtime.engine_url for runtime in self._runtimes.values() if isinstance(runtime, ImageRuntime))
             self._backups = BackupJobs(self._config, self._policy, self.host(), next(urls, ""))
         return self._backups
+
+    def _live_host(self) -> LiveHost:
+        if self._live is None:
+            from gary.daemon.live_host import LiveHost
+
+            self._live = LiveHost(self._config, self.host(), self.snapshots())
+        return self._live
 
     def snapshots(self) -> SnapshotHost:
         if self._snapshots is None:

@@ -38,7 +38,7 @@ from gary.data.staging import CopyRecords, mount_key, short_hash
 from gary.data.usage import has_hard_links, measure
 from gary.runtime.base import ContainerRuntime
 from gary.runtime.errors import RuntimeFailure
-from gary.runtime.volume_store import DataRuntime, VolumeStore
+from gary.runtime.volume_store import DataRuntime, EngineStorage, VolumeStore
 from gary.transfer.base import Ticket
 from gary.transfer.errors import TransferFailed
 from gary.transfer.ipc import Admit, DataOffer, OfferedMount, PullData, StagedMount
@@ -63,9 +63,9 @@ class DataHost:
         self._content = content
         copies = config.copies_dir.resolve()
         self._records = CopyRecords(copies, copies.with_name("placed"))
-        self.holds = VolumeHolds(config.holds_dir, self._volume_store)
+        self.holds = VolumeHolds(config.holds_dir, self.volume_store)
         self._held: frozenset[tuple[str, str]] = frozenset()
-        self.staging = Staging(self._records, self._volume_store, self.holds, self.locator, config.disk_free_mb * 10**6)
+        self.staging = Staging(self._records, self.volume_store, self.holds, self.locator, config.disk_free_mb * 10**6)
         self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._latest: dict[str, object] = {}
         """For each copy that a request has named since the last ``KeepCopies`` that dropped it, the latest request."""
@@ -90,13 +90,16 @@ class DataHost:
         except _FAILURES as error:
             return IoFailure(paths.describe(error) if isinstance(error, OSError) else str(error))
 
-    async def locator(self) -> DataLocator:
-        """Return a ``DataLocator`` for the engine's current state. Raises ``DataError`` or ``RuntimeFailure``."""
+    async def locator(self, storage: EngineStorage | None = None) -> DataLocator:
+        """Return a ``DataLocator`` for ``storage``, or for the engine's current state.
+
+        Raises ``DataError`` or ``RuntimeFailure``.
+        """
         sandbox.require(())
         name, runtime = self._runtime()
         if not await self._files.is_local(name):
             raise DataError("the container engine does not share the agent's files; run the agent on the engine's host")
-        storage = await runtime.volume_store().storage()
+        storage = storage or await runtime.volume_store().storage()
         return await asyncio.to_thread(DataLocator, storage, self._policy, self._files.places)
 
     def _runtime(self) -> tuple[str, DataRuntime]:
@@ -105,7 +108,7 @@ class DataHost:
                 return name, runtime
         raise DataError("this host has no container engine whose volumes can be copied")
 
-    def _volume_store(self) -> VolumeStore:
+    def volume_store(self) -> VolumeStore:
         return self._runtime()[1].volume_store()
 
     async def _check(self) -> int:

@@ -76,6 +76,14 @@ class DataLocator:
             targets = self.storage.anonymous.get(slot, {}).keys() - covered
             yield from (DataMount(DataKind.ANONYMOUS, target, slot.slot) for target in targets)
 
+    def has(self, owner: DataOwner, mount: DataMount) -> bool:
+        """Whether this host has a volume or path for ``mount``."""
+        if mount.kind is DataKind.PATH:
+            return Path(mount.name).exists()
+        anonymous = self.storage.anonymous.get(VolumeLabels(owner.deployment, mount.slot, owner.node), {})
+        name = mount.name if mount.kind is DataKind.VOLUME else anonymous.get(mount.name, "")
+        return name in self.storage.volumes and self.volume_path(name, owner.deployment).exists()
+
     def source(self, owner: DataOwner, mount: DataMount, volume: str = "") -> Location:
         """Return the location of existing data. ``volume`` is ``FoundData.volume``, if the data was found before."""
         if mount.kind is DataKind.PATH:

@@ -99,6 +99,13 @@ class Staging:
                 await asyncio.to_thread(_repair_volume, stage)
             await asyncio.to_thread(self._records.drop, id)
 
+    async def set_aside(self, copy: Copy, stage: Stage) -> None:
+        """Rename the data at the destination to ``stage.aside``. A volume is left without its directory."""
+        aside = Path(stage.aside)
+        if stage.volume:
+            aside = await self._provide(copy, stage, stage.aside, like=stage.destination)
+        await asyncio.to_thread(_set_aside, stage, aside)
+
     async def _prepared(self, id: str) -> Copy:
         if (copy := await asyncio.to_thread(self._records.get, id)) is None:
             raise DataError("this host has no staging area for the copy")
@@ -114,13 +121,13 @@ class Staging:
                     f"cannot copy {found.mount}: a container's root has user ID {found.owner_offset} on its host and "
                     f"{locator.owner_offset} here; give both engines the same userns-remap range"
                 )
-            stage = _new_stage(locator, request, found)
+            stage = new_stage(locator, request, found)
             if kept := earlier.get((stage.mount, stage.destination)):
                 stage = replace(stage, directory=kept.directory, aside=kept.aside)
             stages.append(stage)
         copy = Copy(request.copy, owner.deployment, owner.application, owner.node, tuple(stages))
         for stage in stages:
-            _check_destination(locator, copy, stage)
+            check_destination(locator, copy, stage)
             found_there = paths.status(stage.destination)
             may_be_equal = stage.is_file and found_there is not None and stat.S_ISREG(found_there.st_mode)
             if not (may_be_equal or paths.is_vacant(stage.destination) or self._is_earlier_copy(locator, copy, stage)):
@@ -186,7 +193,7 @@ class Staging:
             )
             if path != stage.destination:
                 raise DataError(f"{stage.mount} led to {stage.destination} when the copy began, and now to {path}")
-            _check_destination(locator, copy, stage)
+            check_destination(locator, copy, stage)
         return pending
 
     async def _must_set_aside(self, locator: DataLocator, copy: Copy, stage: Stage) -> bool:
@@ -202,10 +209,7 @@ class Staging:
 
     async def _put_in_place(self, copy: Copy, stage: Stage, *, sets_aside: bool) -> None:
         if sets_aside:
-            aside = Path(stage.aside)
-            if stage.volume:
-                aside = await self._provide(copy, stage, stage.aside, like=stage.destination)
-            await asyncio.to_thread(_set_aside, stage, aside)
+            await self.set_aside(copy, stage)
         if stage.volume:
             if await self._provide(copy, stage, stage.volume, like=stage.data) != stage.destination:
                 raise DataError(f"the engine did not create the volume {stage.volume} at {stage.destination}")
@@ -239,7 +243,7 @@ class Staging:
         return tuple(s.aside for s in copy.stages if (s.aside in volumes if s.volume else os.path.lexists(s.aside)))
 
 
-def _new_stage(locator: DataLocator, request: PrepareCopy, found: FoundData) -> Stage:
+def new_stage(locator: DataLocator, request: PrepareCopy, found: FoundData) -> Stage:
     mount, owner = found.mount, request.owner
     name = f".gary-copy-{short_hash(request.copy, mount_key(mount))}"
     suffix = f".before-{time.strftime('%Y%m%d')}-{name[-6:]}"
@@ -284,7 +288,7 @@ def _can_rename(one: Path, other: Path) -> bool:
     return mounts[0] == mounts[1] and one.stat().st_dev == other.stat().st_dev
 
 
-def _check_destination(locator: DataLocator, copy: Copy, stage: Stage) -> None:
+def check_destination(locator: DataLocator, copy: Copy, stage: Stage) -> None:
     path = stage.destination
     locator.check_unused(stage.mount, path)
     if points := sorted(point for point in paths.mount_points() if point.is_relative_to(path)):

@@ -14,7 +14,7 @@ from gary.config import LISTED_MAX, AgentConfig
 from gary.core.host_policy import Access, HostUse, Policy, declined_kinds, host_paths, normalised
 from gary.daemon import engine_sockets
 from gary.mounts.directories import MountDirs
-from gary.runtime.base import ContainerRuntime, StartRequest, VolumeRuntime, volume_name
+from gary.runtime.base import ContainerRuntime, StartRequest, VolumeRuntime, is_helper_volume, volume_name
 from gary.runtime.errors import StartRefused
 from gary.spec import MountType, Service
 
@@ -119,7 +119,7 @@ class StartGuard:
         owners = {name: other.labels.deployment for other in reversed(earlier) for name in _volume_names(other)}
         owners |= {volume.name: volume.labels.deployment if volume.labels else "" for volume in await runtime.volumes()}
         own = request.labels.deployment
-        foreign = tuple(f"volume:{name}" for name in names if owners.get(name, own) != own)
+        foreign = tuple(f"volume:{name}" for name in names if owners.get(name, own) != own or is_helper_volume(name))
         if reason := self._policy.objection(HostUse(resources=foreign)):
             raise StartRefused(f"{reason}: that volume was not created for this application")
 

@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from functools import cached_property
+from pathlib import Path
 from typing import TYPE_CHECKING
 from weakref import WeakValueDictionary
 
@@ -19,7 +20,7 @@ from gary.daemon.host_access import check_links
 from gary.mounts.directories import MountDirs
 from gary.mounts.errors import MountError
 from gary.mounts.retention import retained_fingerprints
-from gary.runtime.base import NO_FILES, ContainerRuntime, PathRuntime
+from gary.runtime.base import NO_FILES, ContainerRuntime, PathRuntime, StartRequest
 from gary.runtime.errors import RuntimeFailure
 from gary.spec import Mount, Service
 
@@ -28,6 +29,8 @@ if TYPE_CHECKING:
     from gary.mounts.write_secrets_and_files import HostFiles
 
 FilesRequest = PrepareMounts | CountUnpacked | GuardFiles | KeepFiles | Search
+LivePaths = Callable[[StartRequest], Awaitable[Mapping[str, Path]]]
+"""Returns the place in the live data of each source with initial contents. Raises ``RuntimeFailure``."""
 
 MOUNT_THREADS_MAX = 3
 """The maximum number of concurrent mount operations, so that the event loop's thread pool has threads left."""
@@ -60,12 +63,15 @@ class Files:
         if self._watch is not None:
             await self._watch.close()
 
-    async def answer(self, request: FilesRequest) -> object:
-        """Execute a request about mounted files, and return its result or an ``IoFailure`` for ``Agent.answered``."""
+    async def answer(self, request: FilesRequest, live_paths: LivePaths | None = None) -> object:
+        """Execute a request about mounted files, and return its result or an ``IoFailure`` for ``Agent.answered``.
+
+        ``live_paths`` is needed to prepare the mounts of a container with replicated data.
+        """
         try:
             match request:
                 case PrepareMounts():
-                    return await self._prepare_mounts(request)
+                    return await self._prepare_mounts(request, live_paths)
                 case CountUnpacked(deployment):
                     return self._host.unpacked(deployment)
                 case GuardFiles(deployment, fingerprint, service):
@@ -89,7 +95,7 @@ class Files:
         free_bytes = self._config.disk_free_mb * 10**6
         return HostFiles(self.places, Store(self._config.content_dir, free_bytes), free_bytes)
 
-    async def _prepare_mounts(self, request: PrepareMounts) -> tuple[Mount, ...]:
+    async def _prepare_mounts(self, request: PrepareMounts, live_paths: LivePaths | None) -> tuple[Mount, ...]:
         from gary.mounts.write_secrets_and_files import plain_mount
 
         deployment, fingerprint, service = request.deployment, request.fingerprint, request.service
@@ -102,8 +108,9 @@ class Files:
                 return tuple(plain_mount(service, mount, request.seedable) for mount in service.mounts)
             if self._policy.declines:
                 await asyncio.to_thread(check_links, self._policy, service)
+            live = await live_paths(request.replicated) if live_paths and request.replicated else None
             mounts = await asyncio.to_thread(
-                self._host.prepare, deployment, fingerprint, service, request.seedable, request.creatable
+                self._host.prepare, deployment, fingerprint, service, request.seedable, request.creatable, live
             )
             self._guard(deployment, fingerprint, service)
             return mounts

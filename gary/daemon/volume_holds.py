@@ -31,7 +31,7 @@ class VolumeHolds:
 
         Other failures are only logged, because a move or backup must still work if this host's disk is full.
         """
-        name = f"gary-hold-{short_hash(str(self._directory), deployment, slot, volume)}"
+        name = self._name(deployment, slot, volume)
         async with self._lock:
             try:
                 await asyncio.to_thread(self._record, name, f"{deployment} {slot}")
@@ -46,6 +46,17 @@ class VolumeHolds:
                 if owner not in slots():
                     await self._volumes().release(record.name)
                     await asyncio.to_thread(record.unlink)
+
+    async def release(self, deployment: str, slot: str, volume: str) -> None:
+        """Release one hold, if it exists. Raises ``EngineUnavailable`` or ``OSError``."""
+        record = self._directory / self._name(deployment, slot, volume)
+        async with self._lock:
+            if await asyncio.to_thread(record.exists):
+                await self._volumes().release(record.name)
+                await asyncio.to_thread(record.unlink)
+
+    def _name(self, deployment: str, slot: str, volume: str) -> str:
+        return f"gary-hold-{short_hash(str(self._directory), deployment, slot, volume)}"
 
     def _record(self, name: str, owner: str) -> None:
         self._directory.mkdir(0o700, exist_ok=True)

@@ -157,6 +157,12 @@ def receiving(
         rsync.close()
 
 
+async def copy_locally(data: int, stage: int) -> None:
+    """Copy the open directory or file ``data`` to ``DATA`` in the open directory ``stage``. Raises ``DataError``."""
+    sandbox = Sandbox(("rsync",), (Bind(data, f"/{DATA}"), Bind(stage, "/stage", is_writable=True)))
+    await sandbox.run("rsync", *_SHARED, *_XATTRS, "--sparse", "--ignore-times", "--delete", f"/{DATA}", "/stage/")
+
+
 def can_negotiate() -> bool:
     """Whether this host's rsync can negotiate its checksum, as all can from 3.2.0 on. Raises ``DataError``."""
     return b"Checksum list" in _version()

@@ -150,6 +150,10 @@ class CopyRecords:
     def place(self, copy: Copy, stage: Stage, inode: int) -> None:
         write_durably(self._placed_path(copy, stage), f"{inode} {copy.id}")
 
+    def forget(self, copy: Copy, stage: Stage) -> None:
+        """Drop the record of a destination that was removed. Other data there could get the same inode number."""
+        self._placed_path(copy, stage).unlink(missing_ok=True)
+
     def _placed_path(self, copy: Copy, stage: Stage) -> Path:
         return self._placed / short_hash(copy.deployment, str(stage.destination))
 

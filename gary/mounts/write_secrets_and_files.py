@@ -14,7 +14,7 @@ import io
 import os
 import shutil
 import threading
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
@@ -70,10 +70,12 @@ class HostFiles:
         service: Service,
         seedable: Collection[str],
         creatable: Collection[tuple[str, str]] = (),
+        replicated: Mapping[str, Path] | None = None,
     ) -> tuple[Mount, ...]:
         """Create the files that a container of ``service`` mounts, and return the mounts to pass to the engine.
 
-        ``PrepareMounts`` describes the arguments. Raises ``MountError``.
+        ``PrepareMounts`` describes the arguments. ``replicated`` has the place in the live data of each source that
+        is there instead of on the host. Raises ``MountError``.
         """
         prepared: dict[Mount | File, Mount] = {}
         for number, file in enumerate(service.files):
@@ -89,8 +91,9 @@ class HostFiles:
                     shared = tuple("z" if flag == "Z" else flag for flag in prepared[mount].flags)
                     prepared[mount] = replace(prepared[mount], source=str(path), flags=shared)
                 elif has_initial_contents(service, mount):
+                    live = replicated.get(mount.source) if replicated else None
                     with self._path_locks[hash(mount.source) % _PATH_LOCK_COUNT]:
-                        self._prepare_writable(deployment, service, mount, may_seed=mount.source in seedable)
+                        self._prepare_writable(deployment, service, mount, live, may_seed=mount.source in seedable)
         for source, base in creatable:  # Do this last: a mount that was initialized above may be the parent.
             with _mount_errors(source, "create"), self._path_locks[hash(source) % _PATH_LOCK_COUNT]:
                 self._create(Path(source), base, service.user)
@@ -177,32 +180,41 @@ class HostFiles:
         ):
             self._verified[path] = changed_at
 
-    def _prepare_writable(self, deployment: str, service: Service, mount: Mount, *, may_seed: bool) -> None:
-        """Prepare the source of a writable bind mount: create its initial contents, or update an unmodified file."""
-        path = Path(mount.source)
-        if _is_missing(mount.source):
-            if not may_seed:
+    def _prepare_writable(
+        self, deployment: str, service: Service, mount: Mount, live: Path | None, *, may_seed: bool
+    ) -> None:
+        """Prepare the source of a writable bind mount: create its initial contents, or update an unmodified file.
+
+        ``live`` is its place in replicated data. That may come from a snapshot that is older than the mount.
+        """
+        path = live or Path(mount.source)
+        if _is_missing(str(path)):
+            if not may_seed and live is None:
                 raise MountError(
                     f"the mount's data is missing from {path}; restore it, or create that path to start with no data"
                 )
             if mount.payload is None and mount.imprint not in ("", EMPTY):
-                raise MountError(f"the path was not uploaded with the deploy; copy it to {path} on this host")
-            self._initialize(deployment, mount, service.user)
+                raise MountError(f"the path was not uploaded with the deploy; copy it to {mount.source} on this host")
+            self._initialize(deployment, mount, service.user, live)
         elif mount.payload is None:
             return
         elif may_seed and has_home(service) and mount.imprint.startswith(TREE) and _is_empty_directory(path):
-            self._initialize(deployment, mount, service.user)
+            self._initialize(deployment, mount, service.user, live)
         elif mount.replaces and mount.imprint.startswith(FILE):
-            self._update_file(deployment, mount.payload, path, set(mount.replaces) - {mount.imprint})
+            outdated = set(mount.replaces) - {mount.imprint}
+            self._update_file(deployment, mount.payload, path, outdated, is_replicated=live is not None)
 
-    def _update_file(self, deployment: str, payload: Payload, path: Path, outdated: Collection[str]) -> None:
+    def _update_file(
+        self, deployment: str, payload: Payload, path: Path, outdated: Collection[str], *, is_replicated: bool
+    ) -> None:
         """Replace a mounted file with its new upload if it is unchanged since an earlier deploy. Keep its owner."""
 
         def is_outdated() -> bool:
             return (found := content_hash_of(path)).startswith(FILE) and found in outdated and not path.is_symlink()
 
         if is_outdated():
-            self._check_outside(path)
+            if not is_replicated:
+                self._check_outside(path)
             with self._open_payload(deployment, payload) as source, atomic_create(path, replaces=True) as staged:
                 unpack(source, staged, is_written=True)
                 former = path.lstat()
@@ -219,15 +231,16 @@ class HostFiles:
                 "directory"
             )
 
-    def _initialize(self, deployment: str, mount: Mount, user: str) -> None:
-        path = Path(mount.source)
-        self._check_outside(path)
+    def _initialize(self, deployment: str, mount: Mount, user: str, live: Path | None) -> None:
+        path = live or Path(mount.source)
+        if live is None:
+            self._check_outside(path)
         # On the user's machine, a private directory above the project may be the only protection of its files. Make the
         # directory at the project's level private here, if it has to be created.
         depth = max(1, sum(part != ".." for part in Path(mount.beside).parts))
-        _create_parents(path, closed_depth=depth)
+        _create_parents(path, closed_depth=0 if live else depth)
         if mount.payload is None:
-            _create_empty_directory(path, user)
+            create_empty_directory(path, user)
         else:
             self._unpack(deployment, mount.payload, path, is_written=True)
 
@@ -238,7 +251,7 @@ class HostFiles:
             raise MountError(f"{base} is missing on this host and may have held data; restore it, or create it")
         self._check_outside(path)
         _create_parents(path)
-        _create_empty_directory(path, user)
+        create_empty_directory(path, user)
 
     def _unpack(self, deployment: str, payload: Payload, path: Path, *, is_written: bool) -> None:
         if payload.data is None and shutil.disk_usage(path.parent).free < payload.size_bytes + self._free_bytes:
@@ -299,7 +312,7 @@ def _create_parents(path: Path, closed_depth: int = 0) -> None:
             flush(parent.parent)
 
 
-def _create_empty_directory(path: Path, user: str) -> None:
+def create_empty_directory(path: Path, user: str) -> None:
     # Give the directory to the container's user: a process that does not start as root cannot chown it.
     uid, gid = (int(part) if part.isdecimal() and len(part) < 10 else 0 for part in user.partition(":")[::2])
     with atomic_create(path) as staged:

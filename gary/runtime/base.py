@@ -10,7 +10,7 @@ contract tests in ``gary.runtime.testing``. Methods raise only the errors in ``g
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Callable, Collection, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 from importlib.metadata import entry_points
@@ -23,6 +23,7 @@ from gary.runtime.errors import UnknownRuntime
 from gary.spec import Mount, Service
 
 ENTRY_POINT_GROUP = "gary.runtimes"
+HELPER_VOLUME_PREFIX = "gary.replicated."
 NO_FILES = "cannot mount secrets or configs: the container engine is on another machine; run the agent on that machine"
 
 
@@ -163,6 +164,11 @@ class Volume:
         return self.labels is not None or self.application != ""
 
 
+def is_helper_volume(name: str) -> bool:
+    """Whether a volume only binds a directory of replicated data. It has no data itself, and is never listed."""
+    return name.startswith(HELPER_VOLUME_PREFIX)
+
+
 def volume_name(application: str, mount: Mount) -> str:
     """Return the name of a mount's volume on the host. Empty for an anonymous volume, which is named on creation."""
     if mount.external_name or not mount.source:
@@ -204,6 +210,8 @@ class StartRequest:
     - ``index``: the replica's index, such as ``1`` for the slot ``web/1``.
     - ``attachments``: one for each private network. Only a ``NetworkRuntime`` has to apply them.
     - ``replicated``: the mounts whose data is replicated. The agent redirects them before it calls a runtime.
+    - ``image_volume``: set by the agent for such a container. It returns the mount to use for a volume that only the
+      image declares, given its path, or raises ``StartRefused``.
     """
 
     name: str
@@ -213,6 +221,7 @@ class StartRequest:
     index: str
     attachments: tuple[Attachment, ...] = ()
     replicated: ReplicatedMounts | None = None
+    image_volume: Callable[[str], Awaitable[Mount]] | None = field(default=None, compare=False, repr=False)
 
 
 def unread_reason(service: Service) -> str:

@@ -383,6 +383,9 @@ class DockerRuntime:
         """Create the container's missing volumes, and return its mounts with the volume names filled in."""
         image = await docker.images.inspect(quote(request.service.image, safe="/:@"))
         mounts = docker_volumes.with_image_volumes(request.service.mounts, image)
+        if request.image_volume is not None:
+            declared = [await request.image_volume(mount.target) for mount in mounts[len(request.service.mounts) :]]
+            mounts = (*request.service.mounts, *declared)
         if all(mount.type is not MountType.VOLUME for mount in mounts):
             return mounts
         filters = docker_volumes.slot_filters(request.labels)

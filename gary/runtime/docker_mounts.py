@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
-from gary.runtime.base import volume_name
+from gary.runtime.base import is_helper_volume, volume_name
 from gary.spec import Mount, MountType
 from gary.spec.limits import CREATE_HOST_PATH, PROPAGATIONS, SELINUX_MODES
 
@@ -66,11 +66,13 @@ def needed_apis(mounts: Sequence[Mount]) -> Iterator[tuple[str, tuple[int, int]]
 def _entry(mount: Mount, application: str) -> dict[str, Any]:
     bind: dict[str, Any] = _non_empty(Propagation=next((flag for flag in mount.flags if flag in PROPAGATIONS), ""))
     bind |= {_RECURSIONS[flag][0]: True for flag in mount.flags if flag in _RECURSIONS}
+    # If the volume was pruned just now, the engine creates it again. Without its options it would be empty.
+    driver = {"Name": "local", "Options": dict(mount.options)} if is_helper_volume(mount.external_name) else {}
     own = {
         MountType.BIND: _non_empty(Source=mount.source, BindOptions=bind),
         MountType.VOLUME: _non_empty(
             Source=volume_name(application, mount),
-            VolumeOptions=_non_empty(NoCopy="nocopy" in mount.flags, Subpath=mount.subpath),
+            VolumeOptions=_non_empty(NoCopy="nocopy" in mount.flags, Subpath=mount.subpath, DriverConfig=driver),
         ),
         MountType.TMPFS: _non_empty(TmpfsOptions=_non_empty(SizeBytes=mount.size_bytes)),
     }

@@ -146,7 +146,7 @@ def _stored(volume: Entry) -> StoredVolume:
     options = (f"{name}={value}" for name, value in (volume.get("Options") or {}).items())
     is_plain = volume.get("Driver") == "local" and all(map(_OWNER_OPTION.fullmatch, options))
     deployment = (volume.get("Labels") or {}).get(LABEL_DEPLOYMENT) or ""
-    return StoredVolume(str(volume["Mountpoint"]) if is_plain else "", str(deployment))
+    return StoredVolume(str(volume["Mountpoint"]) if is_plain else "", str(deployment), _bound_path(volume))
 
 
 def _slot_of(entry: Entry) -> VolumeLabels | None:

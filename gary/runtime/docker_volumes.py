@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from posixpath import normpath
 from typing import Any, Final
 
-from gary.runtime.base import ContainerState, Labels, StartRequest, Volume, VolumeLabels, volume_name
+from gary.runtime.base import ContainerState, Labels, StartRequest, Volume, VolumeLabels, is_helper_volume, volume_name
 from gary.runtime.docker_api import (
     LABEL_DEPLOYMENT,
     LABEL_NODE,
@@ -93,7 +93,7 @@ def plan_volumes(
                 raise VolumeMissing(name)
             driver = {"Driver": mount.driver or "local", "DriverOpts": dict(mount.options)} if has_driver else {}
             labels = volume_labels(request.labels.of_volumes, request.application, mount)
-            missing.append({"Name": name, "Labels": labels, **driver})
+            missing.append({"Name": name, "Labels": {} if is_helper_volume(name) else labels, **driver})
             present.add(name)
         elif has_driver and any(entry["Name"] == name and not _has_same_driver(entry, mount) for entry in volumes):
             raise StartRefused(
@@ -182,7 +182,9 @@ def parse_volumes(
             if mount.get("Type") == "volume":
                 users.setdefault(str(mount.get("Name")), []).append((owner, str(mount.get("Destination"))))
     read = (_parse_volume(volume, users.get(str(volume["Name"]), []), sizes) for volume in volumes)
-    return tuple(sorted(read, key=lambda volume: volume.name))
+    return tuple(
+        sorted((volume for volume in read if not is_helper_volume(volume.name)), key=lambda volume: volume.name)
+    )
 
 
 def _parse_volume(volume: Entry, users: Sequence[tuple[VolumeLabels | None, str]], sizes: Mapping[str, int]) -> Volume:

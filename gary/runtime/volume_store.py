@@ -15,10 +15,12 @@ class StoredVolume:
     """A volume's directory on the host, and the deployment that Gary created it for, if any.
 
     ``path`` is empty if the volume has a driver or driver options. Its directory is then empty while it is not mounted.
+    ``bound_path`` is the host directory behind a volume with ``o: bind``.
     """
 
     path: str
     deployment: str = ""
+    bound_path: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from gary.core.io_requests import IoRequest
 from gary.identity import DeploymentId
+from gary.runtime.base import StartRequest
 from gary.spec import Mount, Pin, Service
 from gary.transfer.base import Content, Image, RegistryCredentials, Source, Ticket
 
@@ -114,6 +115,7 @@ class PrepareMounts(IoRequest[tuple[Mount, ...]]):
     Returns all of the container's mounts as ordinary ones: those of ``service``, then one per secret or config.
     ``seedable``: the sources of writable mounts that may be created if missing; any other relative bind mount must
     exist. ``creatable``: absolute paths to create as empty directories if missing, each with a parent that must exist.
+    ``replicated``: the container's request, if it uses replicated data. Initial contents then go into the live data.
     """
 
     deployment: DeploymentId
@@ -122,6 +124,7 @@ class PrepareMounts(IoRequest[tuple[Mount, ...]]):
     service: Service
     seedable: frozenset[str] = frozenset()
     creatable: tuple[tuple[str, str], ...] = ()
+    replicated: StartRequest | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,11 +10,12 @@ from gary.core.content.node_interface import ContentNode
 from gary.core.deployments.initial_contents import enclosing_mounts, seedable, with_versions
 from gary.core.deployments.missing_mount_directories import creatable
 from gary.core.deployments.state import State
+from gary.data.base import DataKind
 from gary.identity import DeploymentId, Slot, service_of
 from gary.runtime.base import StartRequest
 from gary.spec import Mount, RuntimeName, Service
 from gary.spec.files import shown_path
-from gary.spec.host_data import has_initial_contents
+from gary.spec.host_data import has_initial_contents, is_within
 
 RETRY_S = 30.0
 PROGRESS_STEP_PERCENT = 10
@@ -104,17 +105,23 @@ class MountPreparer:
         to_prepare = replace(to_prepare, mounts=(*outer, *to_prepare.mounts))
         self._under_way[labels.deployment, labels.slot] = to_prepare
         self._guarded.setdefault(labels.deployment, set()).add(labels.fingerprint)
-        here.questions.ask(
-            PrepareMounts(labels.deployment, labels.fingerprint, runtime, to_prepare, sources, new), prepared, ended
-        )
+        replicated = None if request.replicated is None else replace(request, service=to_prepare)
+        question = PrepareMounts(labels.deployment, labels.fingerprint, runtime, to_prepare, sources, new, replicated)
+        here.questions.ask(question, prepared, ended)
 
     def _creatable(self, state: State, request: StartRequest) -> tuple[tuple[str, str], ...]:
         """Return the missing bind mount directories that may be created for a new container.
 
         There are none for an existing container, which already had its directories even if it was never healthy.
+        Replicated directories are created in the live data instead.
         """
         here, labels = self._node, request.labels
-        new = creatable(state, here.node, labels.slot, request.service)
+        replicated = () if request.replicated is None else request.replicated.mounts
+        new = tuple(
+            (path, base)
+            for path, base in creatable(state, here.node, labels.slot, request.service)
+            if not any(mount.kind is DataKind.PATH and is_within(path, mount.name) for mount in replicated)
+        )
         present = here.engines.containers(labels.deployment) if new else ()
         return () if any(container.labels.fingerprint == labels.fingerprint for container in present) else new
 

@@ -31,7 +31,7 @@ def data_mounts(state: State, slots: Iterable[Slot]) -> tuple[DataMount, ...]:
     """Return the named volumes and host paths that ``slots`` write to, sorted. Paths inside others are merged."""
     found: dict[tuple[DataKind, str], Slot] = {}
     for slot, service, mount in _writable(state, slots):
-        if not _reason_to_omit(service, mount) and (place := _place(state.name, mount))[1]:
+        if not _reason_to_omit(service, mount) and (place := place_of(state.name, mount))[1]:
             found.setdefault(place, slot)
     paths = [name for kind, name in found if kind is DataKind.PATH]
     return tuple(
@@ -83,8 +83,14 @@ def uses_mount(state: State, slot: Slot, mount: DataMount, *, writes: bool = Fal
     if (service := state.service(slot)) is None or mount.kind is DataKind.ANONYMOUS:
         return False
     used = (own for own in service.mounts if _is_data(service, own) and not (writes and own.read_only))
-    names = (_place(state.name, own)[1] for own in used)
+    names = (place_of(state.name, own)[1] for own in used)
     return any(is_within(name, mount.name) or is_within(mount.name, name) for name in names)
+
+
+def is_replicated_path(state: State, path: str) -> bool:
+    """Whether the host path is, or is inside, one whose data is replicated. It is then not at that path on any host."""
+    slots = (f"{name}/1" for name, service in state.services.items() if service.replicate is not None)
+    return any(mount.kind is DataKind.PATH and is_within(path, mount.name) for mount in data_mounts(state, slots))
 
 
 def _uses_written(state: State, user: Slot, writer: Slot) -> bool:
@@ -101,7 +107,7 @@ def _writable(state: State, slots: Iterable[Slot]) -> Iterator[tuple[Slot, Servi
             yield from ((slot, service, mount) for mount in service.mounts if not mount.read_only)
 
 
-def _place(application: str, mount: Mount) -> tuple[DataKind, str]:
+def place_of(application: str, mount: Mount) -> tuple[DataKind, str]:
     """Return where a mount's data is on its host. The name is empty for an anonymous volume."""
     if mount.type is MountType.BIND:
         return DataKind.PATH, mount.source

@@ -18,6 +18,7 @@ from aiohttp import web
 from gary.config import AgentConfig
 from gary.core.data_requests import CopyData, DataOwner, DataRequest, FindData, OfferData, PrepareCopy, SwitchToCopy
 from gary.core.io_requests import IoFailure
+from gary.core.snapshot_requests import SnapshotRequest
 from gary.daemon.content import HostContent
 from gary.daemon.data import HostData
 from gary.daemon.host_access import policy_of
@@ -116,10 +117,12 @@ class Host:
         self.runtime = DockerRuntime(config.docker_host)
         runtimes, policy = {"docker": self.runtime}, policy_of(config)
         self.content = HostContent(config, runtimes, credentials())
-        self.data = HostData(config, runtimes, policy, Files(config, runtimes, policy), self.content)
+        self.mounted = Files(config, runtimes, policy)
+        self.data = HostData(config, runtimes, policy, self.mounted, self.content)
 
     async def close(self) -> None:
         await self.content.close()
+        await self.mounted.close()
         await self.runtime.close()
 
     async def restart(self, **settings: Any) -> None:
@@ -139,12 +142,12 @@ class Host:
         slot = {"gary.deployment": APP, "gary.slot": SLOT, "gary.node": self.name}
         return self.docker.create(name, slot | {"gary.application": "shop", "gary.target": ANONYMOUS.name})
 
-    async def ask(self, request: DataRequest) -> Any:
+    async def ask(self, request: DataRequest | SnapshotRequest) -> Any:
         answer = await self.data.answer(request)
         assert not isinstance(answer, IoFailure), answer.reason
         return answer
 
-    async def refusal(self, request: DataRequest) -> str:
+    async def refusal(self, request: DataRequest | SnapshotRequest) -> str:
         answer = await self.data.answer(request)
         assert isinstance(answer, IoFailure), answer
         return answer.reason

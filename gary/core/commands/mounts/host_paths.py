@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from gary.core.commands.mounts.initial_contents import Hosts, MountPlan
 from gary.core.commands.mounts.path_search import PathSearchResult
 from gary.core.commands.node_names import listed
+from gary.core.deployments.data_mounts import is_replicated_path
 from gary.core.deployments.missing_mount_directories import known_paths, without_used_directories
 from gary.core.deployments.placement import is_suitable
 from gary.core.deployments.state import State
@@ -42,9 +43,10 @@ class _PathPresence:
 def host_paths_to_search(state: State, spec: Spec, *, is_dry_run: bool) -> list[Mount]:
     """Return a mount for each absolute path that must be looked up on the hosts before ``with_new_directories``.
 
-    A path that the deployment already uses is skipped, unless this is a dry run or the deployment is failing.
+    A path that the deployment already uses is skipped, unless this is a dry run or the deployment is failing. So is
+    a path in replicated data, which hosts do not have.
     """
-    paths = _mounted(spec.services)
+    paths = {path for path in _mounted(spec.services) if not is_replicated_path(state, path)}
     if not is_dry_run and not state.is_failing:
         paths -= _mounted(state.services.values()) - _unused(state)
     return [Mount(MountType.BIND, path, path) for path in sorted(paths)]

@@ -15,6 +15,7 @@ from gary.core.commands.mounts.carry_over import (
 )
 from gary.core.commands.mounts.path_search import PathSearchResult
 from gary.core.commands.node_names import listed
+from gary.core.deployments.data_mounts import is_replicated_path
 from gary.core.deployments.home_nodes import group_of, home_of, slots_on_same_host
 from gary.core.deployments.placement import AvailableResources, after, is_suitable, refusal, requirement
 from gary.core.deployments.state import State
@@ -157,6 +158,10 @@ def _choose_version(
         plan.notes.append(f"{path} keeps the service's current contents at {mount.source}{hint}")
         return before
     versions = tuple(version for version in (*before.replaces, before.imprint) if version.startswith(FILE))
+    if is_replicated_path(state, mount.source):  # What a host has at that path is not the service's file.
+        proviso = "it is used only if the service has not modified its replicated copy"
+        plan.notes.append(f"{path} has changed and will be uploaded ({_size(mount)}); {proviso}")
+        return replace(mount, replaces=versions[-VERSIONS_MAX:])
     users = _nodes_writing(state, mount, {})
     imprints = found.imprints.get(mount.beside, {})
     writers = [node for node in users if imprints.get(node, mount.imprint) not in (*versions, mount.imprint)]

@@ -1,0 +1,132 @@
+"""Connect containers and ordinary volumes to the live data in this host's stores, one operation at a time for each."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from pathlib import Path
+from weakref import WeakValueDictionary
+
+from gary.config import AgentConfig
+from gary.core.io_requests import IoFailure
+from gary.core.snapshot_requests import ExportData, ImportData, ReserveSpace
+from gary.daemon.data_host import DataHost
+from gary.daemon.live_import import Importer, Original, check_parents, size_of
+from gary.daemon.live_mounts import LiveMounts, owner_of, remove_helper_volumes
+from gary.daemon.snapshot_host import SnapshotHost
+from gary.data import paths
+from gary.data.errors import DataError
+from gary.data.live_data import LiveData
+from gary.data.snapshots import Store
+from gary.data.store_directory import DATA, StoreDirectory
+from gary.runtime.base import ContainerRuntime, StartRequest
+from gary.runtime.errors import RuntimeFailure, StartRefused
+from gary.spec import Mount, MountType
+
+_log = logging.getLogger("gary")
+
+
+class LiveHost:
+    def __init__(self, config: AgentConfig, host: DataHost, snapshots: SnapshotHost) -> None:
+        self._host = host
+        self._snapshots = snapshots
+        self._importer = Importer(config, host)
+        self._turns: WeakValueDictionary[Store, asyncio.Lock] = WeakValueDictionary()
+
+    async def answer(self, request: ReserveSpace | ImportData | ExportData) -> object:
+        """Execute a request, and return its result or an ``IoFailure`` for ``Agent.answered``."""
+        try:
+            async with self._opened(request.store) as directory:
+                match request:
+                    case ReserveSpace(_, owner, mounts):
+                        await asyncio.to_thread(directory.make_room, await self._importer.needed_bytes(owner, mounts))
+                    case ImportData():
+                        await self._import(directory, request)
+                    case ExportData(_, owner):
+                        await self._importer.export(await _live(directory), owner)
+                return await asyncio.to_thread(directory.contents)
+        except (DataError, RuntimeFailure, OSError) as error:
+            return IoFailure(_reason(error))
+
+    async def upload_paths(self, request: StartRequest) -> Mapping[str, Path]:
+        """Return the place in the live data of each source with initial contents. Raises ``RuntimeFailure``."""
+        async with self._mounts(request) as (_, mounts):
+            ordinary = [original.stage.mount for original in await self._not_imported(mounts)]
+            return await asyncio.to_thread(mounts.upload_paths, ordinary)
+
+    async def redirected(self, runtime: ContainerRuntime, request: StartRequest, *, runs: bool) -> StartRequest:
+        """Return the request to give to ``runtime`` for a container with replicated data. Raises ``RuntimeFailure``.
+
+        A mount that is not imported yet is left as it is unless the container ``runs``, because the previous container
+        may still write to it. The start then replaces the created container.
+        """
+        async with self._mounts(request) as (directory, mounts):
+            live, owner = mounts.live, mounts.owner
+            check_parents(owner, mounts.group)
+            if runs and mounts.has_ordinary_container(request.name):
+                await runtime.stop(request.name, request.service.stop_grace_period_s)
+                mounts = replace(mounts, locator=await self._host.locator())
+            pending = await self._not_imported(mounts)
+            if runs:
+                pending += await self._importer.exported(mounts.locator, live, owner)
+                if pending:
+                    await asyncio.to_thread(directory.make_room, await size_of(pending))
+                await self._importer.finish(live, await self._importer.stage(live, owner, pending))
+            ordinary = [] if runs else [original.stage.mount for original in pending]
+            placed = [await asyncio.to_thread(mounts.redirected, mount, ordinary) for mount in request.service.mounts]
+
+        async def image_volume(target: str) -> Mount:
+            async with self._mounts(request) as (_, current):
+                return await asyncio.to_thread(current.redirected, Mount(MountType.VOLUME, "", target), ordinary)
+
+        return replace(request, service=replace(request.service, mounts=tuple(placed)), image_volume=image_volume)
+
+    async def remove_helper_volumes(self) -> None:
+        """Remove the helper volumes of discarded live data. They hold no data, so a failure is only logged."""
+        try:
+            await remove_helper_volumes(await self._host.locator(), self._host.volume_store())
+        except (DataError, RuntimeFailure, OSError) as error:
+            _log.warning("cannot remove the unused volumes of replicated data: %s", _reason(error))
+
+    async def _import(self, directory: StoreDirectory, request: ImportData) -> None:
+        check_parents(request.owner, request.mounts)
+        is_new = not await asyncio.to_thread(lambda: directory.has_live_data)
+        live = LiveData(await asyncio.to_thread(directory.begin_live) / DATA) if is_new else await _live(directory)
+        originals = await self._importer.replacing(live, request.owner, request.mounts)
+        await asyncio.to_thread(directory.make_room, await size_of(originals))
+        staged = await self._importer.stage(live, request.owner, originals)
+        if is_new:  # Only now, so that live data never exists without a complete copy of each mount.
+            await asyncio.to_thread(directory.commit_live)
+        await self._importer.finish(await _live(directory), staged)
+
+    async def _not_imported(self, mounts: LiveMounts) -> list[Original]:
+        await self._importer.recover(mounts.locator, mounts.live, mounts.owner)
+        return await self._importer.originals(mounts.locator, mounts.owner, await asyncio.to_thread(mounts.missing))
+
+    @asynccontextmanager
+    async def _mounts(self, request: StartRequest) -> AsyncIterator[tuple[StoreDirectory, LiveMounts]]:
+        assert request.replicated is not None
+        try:
+            async with self._opened(request.replicated.store) as directory:
+                live, locator = await _live(directory), await self._host.locator()
+                yield directory, LiveMounts(live, locator, owner_of(request), request.replicated.mounts)
+        except (DataError, OSError) as error:
+            raise StartRefused(_reason(error)) from error
+
+    @asynccontextmanager
+    async def _opened(self, store: Store) -> AsyncIterator[StoreDirectory]:
+        async with self._turns.setdefault(store, asyncio.Lock()):
+            yield await self._snapshots.open(store)
+
+
+async def _live(directory: StoreDirectory) -> LiveData:
+    if not await asyncio.to_thread(lambda: directory.has_live_data):
+        raise DataError(f"{directory.path} has no live data")
+    return LiveData(directory.live / DATA)
+
+
+def _reason(error: Exception) -> str:
+    return paths.describe(error) if isinstance(error, OSError) else str(error)

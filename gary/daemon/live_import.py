@@ -1,0 +1,277 @@
+"""Copy a group's ordinary volumes and paths into its live data, and back out.
+
+An import copies every mount into a stage, flushes it, sets the original aside, and only then puts the stage in place.
+So an original never remains beside an entry that containers write to, and a repeated import cannot bring it back.
+An export is a ``Staging`` copy whose ID is kept in the live data, so a repeated export skips what it has placed.
+
+Only one method may run at a time for each store. Methods raise ``DataError``, ``RuntimeFailure`` or ``OSError``.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import stat
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass, replace
+from pathlib import Path
+from posixpath import normpath
+
+from gary.config import AgentConfig
+from gary.core.data_requests import DataOwner, PrepareCopy
+from gary.core.deployments.data_mounts import place_of
+from gary.daemon.data_host import DataHost
+from gary.daemon.data_locations import DataLocator, slots_of
+from gary.daemon.data_staging import Staging, check_destination, new_stage
+from gary.data import paths, rsync, sandbox
+from gary.data.base import DataKind, DataMount, FoundData
+from gary.data.errors import DataError
+from gary.data.live_data import Entry, LiveData, Origin, covers
+from gary.data.staging import Copy, CopyRecords, Stage
+from gary.data.usage import measure
+from gary.runtime.errors import EngineUnavailable
+from gary.spec import Mount, MountType, Service, sources
+from gary.spec.host_data import source_of
+from gary.syscalls import syncfs
+
+_log = logging.getLogger("gary")
+
+
+@dataclass(frozen=True, slots=True)
+class Original:
+    """An ordinary volume or path on this host. ``stage`` has its place, and the name that it gets when set aside.
+
+    ``placed_by``: the ID of the restore, move or export that has put it there, if any.
+    """
+
+    copy: Copy
+    stage: Stage
+    is_vacant: bool
+    placed_by: str | None
+
+
+def data_mount_of(application: str, slot: str, mount: Mount) -> DataMount | None:
+    """Return the data that a slot's mount uses, or None if it cannot be replicated."""
+    if mount.type is MountType.TMPFS:
+        return None
+    kind, name = place_of(application, mount)
+    if kind is DataKind.VOLUME and (mount.driver not in ("", "local") or mount.options):
+        return None
+    return DataMount(kind, name, slot) if name else DataMount(DataKind.ANONYMOUS, normpath(mount.target), slot)
+
+
+def origin_of(owner: DataOwner, mount: DataMount, owner_offset: int) -> Origin:
+    for slot, service in owner.services.items():
+        for written in service.mounts:
+            if (used := data_mount_of(owner.application, slot, written)) and covers(used, mount):
+                return Origin(mount, owner.node, owner_offset, written.target, written.beside, written.labels)
+    return Origin(mount, owner.node, owner_offset, mount.name if mount.kind is DataKind.ANONYMOUS else "/")
+
+
+def check_parents(owner: DataOwner, mounts: Collection[DataMount]) -> None:
+    """Raise if a service mounts a directory around replicated data, because it would not see that data there."""
+    for slot, service in owner.services.items():
+        for written in service.mounts:
+            used = data_mount_of(owner.application, slot, written)
+            if used is None or source_of(written) not in sources(service, read_only=written.read_only):
+                continue
+            if inner := [mount for mount in mounts if covers(used, mount) and not covers(mount, used)]:
+                raise DataError(
+                    f"{service.name} mounts {used}, which contains the replicated {inner[0]}; mount that path itself"
+                )
+
+
+class Importer:
+    """Imports and exports the live data of this host's stores."""
+
+    def __init__(self, config: AgentConfig, host: DataHost) -> None:
+        self._host = host
+        copies = config.copies_dir.resolve()
+        # Exports have their own records, because ``KeepCopies`` ends every copy that the core does not know.
+        self._records = CopyRecords(copies.with_name("exports"), copies.with_name("placed"))
+        self._staging = Staging(self._records, host.volume_store, host.holds, host.locator, config.disk_free_mb * 10**6)
+
+    async def needed_bytes(self, owner: DataOwner, mounts: Collection[DataMount]) -> int:
+        """Check that the mounts and the anonymous volumes can be imported once the owner stops. Return their size."""
+        sandbox.require(("rsync",))
+        check_parents(owner, mounts)
+        locator = await self._host.locator()
+        originals = await self.originals(locator, owner, {*mounts, *locator.anonymous_mounts(owner)})
+        storage = locator.storage
+        others = tuple(used for used in storage.mounts if used.slot not in slots_of(owner))
+        once_stopped = await self._host.locator(replace(storage, mounts=others))
+        for original in originals:
+            await asyncio.to_thread(check_destination, once_stopped, original.copy, original.stage)
+        return await size_of(originals)
+
+    async def originals(self, locator: DataLocator, owner: DataOwner, mounts: Iterable[DataMount]) -> list[Original]:
+        """Return the ordinary volumes and paths that this host has for ``mounts``."""
+        found = [await asyncio.to_thread(self._original, locator, owner, mount) for mount in sorted(mounts)]
+        return [original for original in found if original is not None]
+
+    async def replacing(self, live: LiveData, owner: DataOwner, mounts: Collection[DataMount]) -> list[Original]:
+        """Return the originals that ``ImportData`` copies."""
+        locator = await self._host.locator()
+        check_unused(locator, live)
+        await self.recover(locator, live, owner)
+
+        def is_wanted(original: Original) -> bool:
+            # The engine creates empty volumes by itself, and a slot's older anonymous volume follows the imported one.
+            is_doubtful = original.is_vacant or original.stage.mount.kind is DataKind.ANONYMOUS
+            return not is_doubtful or original.placed_by is not None or live.covering(original.stage.mount) is None
+
+        originals = await self.originals(locator, owner, {*mounts, *locator.anonymous_mounts(owner)})
+        return await asyncio.to_thread(lambda: list(filter(is_wanted, originals)))
+
+    async def exported(self, locator: DataLocator, live: LiveData, owner: DataOwner) -> list[Original]:
+        """Return what this host has exported since the live data was last used. Services may have written to it."""
+        if not (id := await asyncio.to_thread(live.export_id)):
+            return []
+        entries = await asyncio.to_thread(_filled, live)
+        originals = await self.originals(locator, _recorded(owner, entries), (entry.mount for entry in entries))
+        return [original for original in originals if original.placed_by == id]
+
+    async def stage(self, live: LiveData, owner: DataOwner, originals: Collection[Original]) -> dict[Origin, Original]:
+        """Copy ``originals`` into their entries' stages, durably, for ``finish``. A failure leaves no stage."""
+        if not originals:
+            return {}
+        sandbox.require(("rsync",))
+        locator, entries = await self._check(originals), []
+        try:
+            for original in originals:
+                origin = origin_of(owner, original.stage.mount, locator.owner_offset)
+                entries.append(
+                    entry := await asyncio.to_thread(live.add, replace(origin, volume=original.stage.volume))
+                )
+                await asyncio.to_thread(entry.stage.create)
+                await _copy(original.stage.destination, entry.stage)
+            await self._check(originals)
+        except Exception:
+            for entry in entries:
+                await entry.stage.remove()
+            raise
+        for entry in entries:
+            await asyncio.to_thread(entry.stage.mark, is_complete=True)
+        return {entry.origin: original for entry, original in zip(entries, originals, strict=True)}
+
+    async def finish(self, live: LiveData, staged: Mapping[Origin, Original]) -> None:
+        """Set the staged originals aside and put their copies in place. The live data is then newer than any export."""
+        for origin, original in staged.items():
+            entry = live.entry(origin)
+            await self._set_aside(original)
+            await asyncio.to_thread(entry.place_staged)
+            await entry.stage.remove()
+        await asyncio.to_thread(live.merge_nested)
+        if id := await asyncio.to_thread(live.export_id):
+            await self._staging.discard(id)
+            await asyncio.to_thread(live.end_export)
+
+    async def recover(self, locator: DataLocator, live: LiveData, owner: DataOwner) -> None:
+        """Finish the interrupted import of each mount whose original was set aside, and undo those of the others."""
+        for entry in await asyncio.to_thread(live.entries):
+            if await asyncio.to_thread(entry.stage.is_complete):
+                is_local = entry.origin.node == owner.node
+                left = await self.originals(locator, owner, [entry.mount] if is_local else [])
+                if all(original.is_vacant or original.stage.volume != entry.origin.volume for original in left):
+                    await asyncio.to_thread(entry.place_staged)
+            await entry.stage.remove()
+
+    async def export(self, live: LiveData, owner: DataOwner) -> None:
+        """See ``ExportData``."""
+        sandbox.require(("rsync",))
+        locator = await self._host.locator()
+        check_unused(locator, live)
+        await self.recover(locator, live, owner)
+        await asyncio.to_thread(live.merge_nested)
+        if not (id := await asyncio.to_thread(live.export_id)):
+            await asyncio.to_thread(live.begin_export, id := os.urandom(8).hex())
+        done = {original.stage.mount for original in await self.exported(locator, live, owner)}
+        entries = await asyncio.to_thread(_filled, live)
+        pending = {entry.mount: entry for entry in entries if entry.mount not in done}
+        data = tuple([await _found(entry) for entry in pending.values()])
+        try:
+            await self._staging.prepare(PrepareCopy(id, _recorded(owner, pending.values()), data, frozenset(pending)))
+            async with self._staging.filling(id, is_final=True) as copy:
+                for stage in copy.stages:
+                    await _copy(pending[stage.mount].data, stage)
+            await self._staging.switch(id)
+        finally:
+            await self._staging.discard(id)
+        for stage in copy.stages:
+            await self._host.holds.release(owner.deployment, stage.mount.slot, stage.volume)
+
+    def _original(self, locator: DataLocator, owner: DataOwner, mount: DataMount) -> Original | None:
+        if not locator.has(owner, mount):
+            return None
+        location, id = locator.source(owner, mount), os.urandom(8).hex()
+        stage = new_stage(locator, PrepareCopy(id, owner, (), frozenset()), FoundData(mount, is_file=location.is_file))
+        stage = replace(stage, destination=location.path, volume=location.volume)
+        copy = Copy(id, owner.deployment, owner.application, owner.node, (stage,))
+        return Original(copy, stage, paths.is_vacant(location.path), self._records.placed_by(copy, stage))
+
+    async def _check(self, originals: Collection[Original]) -> DataLocator:
+        locator = await self._host.locator()
+        for original in originals:
+            await asyncio.to_thread(check_destination, locator, original.copy, original.stage)
+        return locator
+
+    async def _set_aside(self, original: Original) -> None:
+        copy, stage = original.copy, original.stage
+        if not original.is_vacant:
+            await self._staging.set_aside(copy, stage)
+            _log.info("%s is now replicated; the original is kept as %s", stage.mount, stage.aside)
+        elif not stage.volume:
+            await asyncio.to_thread(paths.remove_vacant, stage.destination)
+        await asyncio.to_thread(self._records.forget, copy, stage)
+        if stage.volume:
+            await asyncio.to_thread(paths.make_directory, stage.destination, 0o755)
+            await self._host.holds.release(copy.deployment, stage.mount.slot, stage.volume)
+            try:
+                await self._host.volume_store().remove(stage.volume)
+            except EngineUnavailable as error:  # A stopped container may still mount it.
+                _log.warning("cannot remove the empty volume %s: %s", stage.volume, error.detail)
+
+
+def check_unused(locator: DataLocator, live: LiveData) -> None:
+    """Raise if a running container mounts a part of the live data."""
+    for used in locator.storage.mounts:
+        if used.is_running and Path(used.source).is_relative_to(live.directory):
+            raise DataError(f"the running container {used.container} uses the replicated data")
+
+
+async def size_of(originals: Iterable[Original]) -> int:
+    return sum([(await measure(original.stage.destination)).size_bytes for original in originals])
+
+
+def _filled(live: LiveData) -> list[Entry]:
+    return [entry for entry in live.entries() if entry.has_data()]
+
+
+def _recorded(owner: DataOwner, entries: Iterable[Entry]) -> DataOwner:
+    """Return ``owner`` with services that mount only ``entries``, as they did when those were added."""
+    mounts: dict[str, list[Mount]] = {}
+    for entry in entries:
+        mount, origin = entry.mount, entry.origin
+        if mount.kind is DataKind.PATH:
+            written = Mount(MountType.BIND, mount.name, origin.target, beside=origin.beside)
+        else:
+            name = mount.name if mount.kind is DataKind.VOLUME else ""
+            written = Mount(MountType.VOLUME, "", origin.target, external_name=name, labels=origin.labels)
+        mounts.setdefault(mount.slot, []).append(written)
+    return replace(owner, services={slot: Service(slot, mounts=tuple(own)) for slot, own in mounts.items()})
+
+
+async def _found(entry: Entry) -> FoundData:
+    used, is_file = await measure(entry.data), stat.S_ISREG(entry.data.lstat().st_mode)
+    return FoundData(entry.mount, "", used.size_bytes, used.files, is_file, entry.origin.owner_offset)
+
+
+async def _copy(path: Path, stage: Stage) -> None:
+    # The stage is opened first, because syncfs reports only the write errors that occurred since then.
+    with paths.directory(stage.writable) as target, paths.opened(path) as source:
+        try:
+            await rsync.copy_locally(source, target)
+        except DataError as error:
+            raise DataError(f"cannot copy {stage.mount}: {error}") from error
+        await asyncio.to_thread(syncfs, target)

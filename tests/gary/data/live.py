@@ -1,0 +1,49 @@
+"""Helpers for the tests of live data, on hosts with a real btrfs image."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from gary.core.snapshot_requests import ExportData, ImportData
+from gary.data import paths
+from gary.data.base import DataMount
+from gary.data.live_data import LiveData
+from gary.data.snapshots import ReplicatedMounts
+from gary.data.store_directory import DATA
+from gary.runtime.base import StartRequest
+from tests.engines.requirement import require_btrfs
+from tests.gary.data.hosts import SLOT, Host, shell
+from tests.gary.data.stores import STORE
+
+
+@contextmanager
+def removing_images(directory: Path) -> Iterator[None]:
+    require_btrfs()
+    try:
+        yield
+    finally:
+        for mount in sorted(paths.mount_points(), reverse=True):
+            if directory in mount.parents:
+                shell(directory, f"umount --lazy {mount}")
+        shell(directory, "find . -name image.btrfs -delete")
+
+
+def importing(host: Host, *mounts: DataMount) -> ImportData:
+    return ImportData(STORE, host.owner, mounts)
+
+
+def exporting(host: Host) -> ExportData:
+    return ExportData(STORE, host.owner)
+
+
+def starting(host: Host, *mounts: DataMount) -> StartRequest:
+    service = host.owner.services[SLOT]
+    return StartRequest("shop-db-1", "shop", host.labels, service, "1", replicated=ReplicatedMounts(STORE, mounts))
+
+
+async def live_path(host: Host, mount: DataMount) -> Path:
+    entry = LiveData((await host.data.snapshots().open(STORE)).live / DATA).covering(mount)
+    assert entry is not None, mount
+    return entry.path_of(mount)
