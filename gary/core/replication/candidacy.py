@@ -70,7 +70,8 @@ class Candidacy:
         if election is not None and report is not None and report.term == election.term and node not in election.votes:
             self.election, self._asked_at = replace(election, votes=election.votes | {node}), -math.inf
 
-    def advance(self) -> None:
+    def advance(self, *, has_failed: bool = False) -> None:
+        """``has_failed``: this node is the home and cannot serve. A new term would outrank all copies that can."""
         group, spec = self._group, self._group.spec
         promotion = self.promotion if self.is_promoting else None
         if promotion is not None and spec is None:
@@ -80,7 +81,7 @@ class Candidacy:
             return
         if group.voter.is_home:
             self._due_since, self.waiting = None, ""
-            if group.highest_term() > group.record.term and len(group.record.all_voters) > 1:
+            if group.highest_term() > group.record.term and len(group.record.all_voters) > 1 and not has_failed:
                 self._run_election(accepts_loss=False)
             else:
                 self.election = None

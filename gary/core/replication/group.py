@@ -94,7 +94,7 @@ class Group:
             self.home.end_operations("another node has taken over")
             self._step_down()
         elif local.voter.is_home:
-            self.candidacy.advance()
+            self.candidacy.advance(has_failed=bool(self.home.failure()))
             self.home.advance(is_candidate=self.candidacy.election is not None)
         else:
             self._clean_up()

@@ -131,9 +131,16 @@ class Home:
         group, record = self._group, self._group.record
         self._forget_old_snapshots()
         recent = (position for position, _ in self._taken if position.term == record.term)
-        if group.store.contents is not None:
+        if group.store.contents is not None and not self._has_final_snapshot():
             minimum = max(record.minimum, next(recent, group.next_position(record.term)).sequence)
             group.save_voter(revise(group.voter, replace(record, minimum=minimum)))
+
+    def _has_final_snapshot(self) -> bool:
+        """Whether the services are stopped and a snapshot has all their writes. That snapshot never gets too old."""
+        handover = self.handover
+        if handover is None or handover.stopping_since is None or handover.awaited is None:
+            return False
+        return handover.is_shutdown or not handover.is_over
 
     def _forget_old_snapshots(self) -> None:
         spec = self._group.spec
