@@ -55,10 +55,10 @@ class SnapshotHost:
     async def _answer(self, request: SnapshotRequest) -> object:
         if isinstance(request, RemoveStore):
             return await asyncio.to_thread(self._stores.remove, request.store)
+        if isinstance(request, OfferSnapshot):
+            return await self._offer(request)
         directory = await self.open(request.store)
         match request:
-            case OfferSnapshot():
-                return await self._offer(directory, request)
             case PullSnapshot():
                 transferred_bytes = await self._pull(directory, request)
                 return PulledSnapshot(await asyncio.to_thread(directory.contents), transferred_bytes)
@@ -72,7 +72,8 @@ class SnapshotHost:
                 await asyncio.to_thread(directory.delete, names)
         return await asyncio.to_thread(directory.contents)
 
-    async def _offer(self, directory: StoreDirectory, request: OfferSnapshot) -> Ticket | None:
+    async def _offer(self, request: OfferSnapshot) -> Ticket | None:
+        directory = await asyncio.to_thread(self._stores.find, request.store)
         path = await asyncio.to_thread(directory.existing, request.name)
         parent = await asyncio.to_thread(directory.existing, request.parent) if request.parent else None
         offer, tls = SnapshotOffer(_key(request), path, parent), self._content.credentials
@@ -84,8 +85,7 @@ class SnapshotHost:
             return 0
         if request.parent:
             await asyncio.to_thread(directory.existing, request.parent)
-        await asyncio.to_thread(directory.make_room, request.size_bytes)
-        directory.disk.promised_bytes += request.size_bytes
+        await asyncio.to_thread(directory.disk.promise, request.size_bytes)
         try:
             reserve_bytes = await asyncio.to_thread(directory.begin_receiving)
             size_bytes_max = 2 * request.size_bytes + _UNEXPECTED_BYTES_MAX
@@ -93,7 +93,7 @@ class SnapshotHost:
             transferred_bytes = await self._content.open_cache().receive_snapshot(receive)
             await asyncio.to_thread(directory.commit_received, request.name, request.parent)
         finally:
-            directory.disk.promised_bytes -= request.size_bytes
+            await asyncio.to_thread(directory.disk.release, request.size_bytes)
             await asyncio.to_thread(directory.end_receiving)
         return transferred_bytes
 

@@ -31,8 +31,8 @@ _IMAGE_BYTES_MIN: Final = 256 * MIB
 _GROWTH_BYTES_MIN: Final = 32 * MIB
 _FULL, _FULL_AFTER_GROWTH = 0.7, 0.6
 _FREEING_S_MAX: Final = 10.0
-_MKFS_OPTIONS = ("-q", "-K", "-m", "single", "-d", "single", "-s", str(mmap.PAGESIZE), "-n", str(mmap.PAGESIZE))
-_MOUNT_OPTIONS = "loop,noatime,nodiscard"
+_MKFS_OPTIONS: Final = ("-q", "-K", "-m", "single", "-d", "single", "-s", str(mmap.PAGESIZE), "-n", str(mmap.PAGESIZE))
+_MOUNT_OPTIONS: Final = "loop,noatime,nodiscard"
 _LOOP_SET_CAPACITY, _LOOP_SET_DIRECT_IO = 0x4C07, 0x4C08
 _FS_IOC_SETFLAGS, _FS_NOCOW_FL = 0x40086602, 0x800000
 
@@ -42,14 +42,14 @@ _log = logging.getLogger("gary")
 class StoreDisk:
     """An application's ``directory`` on the host's own btrfs. ``host_free_bytes`` must stay free on the host's disk.
 
-    Hold ``lock`` to change it. ``promised_bytes`` is the space that running pulls expect to take.
+    Hold ``lock`` to change it.
     """
 
     def __init__(self, directory: Path, host_free_bytes: int) -> None:
         self.directory = directory
         self.root = directory / "groups"
         self.lock = threading.RLock()
-        self.promised_bytes = 0
+        self._promised_bytes = self._used_bytes_then = 0
         self._host_free_bytes = host_free_bytes
 
     def exists(self) -> bool:
@@ -76,19 +76,34 @@ class StoreDisk:
 
     def grow(self, more_bytes: int = 0) -> bool:
         """Prepare for ``more_bytes`` of new data. Return whether there is ample space for them."""
-        return free_bytes(self.root) - self.promised_bytes - more_bytes >= self.reserve_bytes + HEADROOM_BYTES
+        return self._available_bytes() - more_bytes >= self.reserve_bytes + HEADROOM_BYTES
 
     def make_room(self, more_bytes: int) -> None:
         """Raise ``DataError`` unless ``more_bytes`` fit beside the reserve, if necessary after growing."""
         if not self.grow(more_bytes):
             self.wait_for_freed_space()
-        with self.lock:
-            available = free_bytes(self.root) - self.promised_bytes - self.reserve_bytes
-        if available < more_bytes:
+        if (available := self._available_bytes() - self.reserve_bytes) < more_bytes:
             raise DataError(
                 f"the disk that holds {self.directory} is full: {(more_bytes - available) // 10**6 + 1} MB more are "
                 "needed; free up space, or lower the setting disk_free_mb"
             )
+
+    def promise(self, size_bytes: int) -> None:
+        """Make room for data that is about to arrive, and count it as used until ``release``."""
+        self.make_room(size_bytes)
+        with self.lock:
+            if not self._promised_bytes:
+                self._used_bytes_then = used_bytes(self.root)
+            self._promised_bytes += size_bytes
+
+    def release(self, size_bytes: int) -> None:
+        with self.lock:
+            self._promised_bytes -= size_bytes
+
+    def _available_bytes(self) -> int:
+        """Return the free space, less the promised data that has not arrived yet."""
+        arrived_bytes = max(0, used_bytes(self.root) - self._used_bytes_then)
+        return free_bytes(self.root) - max(0, self._promised_bytes - arrived_bytes)
 
     def wait_for_freed_space(self) -> None:
         """Wait a few seconds at most until deleted subvolumes occupy no space. btrfs frees it in the background."""
@@ -137,7 +152,7 @@ class ImageDisk(StoreDisk):
     def grow(self, more_bytes: int = 0) -> bool:
         with self.lock:
             device = btrfs.device(self.root)
-            needed = device.size_bytes - free_bytes(self.root) + self.promised_bytes + more_bytes
+            needed = device.size_bytes - self._available_bytes() + more_bytes
             wanted = device.size_bytes
             if needed > min(_FULL * device.size_bytes, device.size_bytes - HEADROOM_BYTES * 3 // 4):
                 wanted = max(int(needed / _FULL_AFTER_GROWTH), needed + HEADROOM_BYTES)
@@ -201,6 +216,12 @@ class ImageDisk(StoreDisk):
 
 def free_bytes(path: Path) -> int:
     return shutil.disk_usage(path).free
+
+
+def used_bytes(path: Path) -> int:
+    """Return the space that is not free. On btrfs, that includes all space that is assigned to metadata."""
+    usage = shutil.disk_usage(path)
+    return usage.total - usage.free
 
 
 def _run(purpose: str, program: str, *arguments: str | Path) -> None:

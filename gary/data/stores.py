@@ -50,7 +50,7 @@ class Stores:
             sandbox.require(("btrfs", "mkfs.btrfs", "zstd"))
             self._root.mkdir(0o700, parents=True, exist_ok=True)
             paths.flush(self._root.parent)
-        directory = self._directory(store)
+        directory = self.find(store)
         with directory.disk.lock:
             paths.make_directory(directory.disk.directory, 0o700)
             if not exists(record := self._record(store)):
@@ -67,7 +67,7 @@ class Stores:
         """Remove a store that has no data, and the application's image with its last store."""
         if not exists(self._root):
             return
-        directory = self._directory(store)
+        directory = self.find(store)
         with (disk := directory.disk).lock:
             if disk.exists():
                 disk.open()
@@ -87,16 +87,8 @@ class Stores:
                 found.append(self._listed(_read_store(record)))
         return found
 
-    def _listed(self, store: Store) -> ListedStore:
-        directory = self._directory(store)
-        image = paths.status(directory.disk.directory / IMAGE)
-        image_bytes = 0 if image is None else image.st_size
-        is_mounted = exists(directory.path)
-        return ListedStore(
-            store, str(directory.path), image_bytes, is_mounted, directory.has_live_data, directory.stored()
-        )
-
-    def _directory(self, store: Store) -> StoreDirectory:
+    def find(self, store: Store) -> StoreDirectory:
+        """Return where a store is or would be, without creating or mounting it."""
         if not _ID.fullmatch(store.deployment) or not _ID.fullmatch(store.group):
             raise DataError(f"invalid store {store.deployment!r}/{store.group!r}")
         if store.deployment not in self._disks:
@@ -105,6 +97,15 @@ class Stores:
             kind = StoreDisk if is_direct else ImageDisk
             self._disks.setdefault(store.deployment, kind(path, self._host_free_bytes))
         return StoreDirectory(self._disks[store.deployment], store.group)
+
+    def _listed(self, store: Store) -> ListedStore:
+        directory = self.find(store)
+        image = paths.status(directory.disk.directory / IMAGE)
+        image_bytes = 0 if image is None else image.st_size
+        is_mounted = exists(directory.path)
+        return ListedStore(
+            store, str(directory.path), image_bytes, is_mounted, directory.has_live_data, directory.stored()
+        )
 
     def _record(self, store: Store) -> Path:
         return self._root / store.deployment / f"{store.group}.json"

@@ -18,7 +18,7 @@ from typing import IO, Any, Final
 from gary.data import paths
 from gary.data.errors import DataError
 from gary.data.sandbox import Bind, Sandbox, error_text, find_program
-from gary.data.store_disks import free_bytes
+from gary.data.store_disks import free_bytes, used_bytes
 from gary.transfer.errors import DiskFull, TransferFailed
 from gary.transfer.ipc import ReceiveSnapshot, SnapshotOffer
 from gary.transfer.protocol import CHUNK_BYTES, Connection, dial
@@ -28,6 +28,7 @@ _HEARTBEAT_S: Final = 1.0
 _SEND_TIMEOUT_S: Final = 120.0
 _SPACE_CHECK_S: Final = 0.02
 _OUTPUT_BYTES_MAX: Final = 2000
+_CHROOT_NOTICE: Final = b"Chroot to /snapshots/incoming"
 _RECEIVE: Final = '{ zstd -dcq || kill $$; } | btrfs -q receive --chroot -m /snapshots "/snapshots/$0"'
 """The stream can write only inside its chroot, and can read only the store's snapshots."""
 
@@ -50,7 +51,8 @@ class _Program:
         """Wait until the program and its children have ended. Return why it failed, or an empty string."""
         self._reader.join()
         status = self.process.wait()
-        return (error_text(self._output) or f"exit status {status}") if status else ""
+        output = self._output.removeprefix(_CHROOT_NOTICE)
+        return (error_text(output) or f"exit status {status}") if status else ""
 
     def close(self) -> None:
         self.process.kill()
@@ -127,12 +129,12 @@ def _chunks(pipe: IO[bytes]) -> Iterator[bytes]:
 def _limiting_space(request: ReceiveSnapshot, receiver: _Program) -> Iterator[None]:
     """Kill the receiver when it takes too much space. A few compressed bytes can expand to any size."""
     is_over, failures = threading.Event(), list[TransferFailed]()
-    used_bytes_max = _used_bytes(request) + request.size_bytes_max
+    used_bytes_max = used_bytes(request.directory) + request.size_bytes_max
 
     def check() -> None:
         if free_bytes(request.directory) < request.reserve_bytes:
             failures.append(DiskFull("cannot receive the snapshot: the disk is full"))
-        elif _used_bytes(request) > used_bytes_max:
+        elif used_bytes(request.directory) > used_bytes_max:
             failures.append(TransferFailed("cannot receive the snapshot: it is much larger than announced"))
 
     def watch() -> None:
@@ -152,11 +154,6 @@ def _limiting_space(request: ReceiveSnapshot, receiver: _Program) -> Iterator[No
         watcher.join()
         if failures:
             raise failures[0]
-
-
-def _used_bytes(request: ReceiveSnapshot) -> int:
-    status = os.statvfs(request.directory)
-    return (status.f_blocks - status.f_bavail) * status.f_frsize
 
 
 @contextmanager

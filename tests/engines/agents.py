@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from tests.engines.engines import Engine, request
+from tests.engines.engines import UNMOUNT_BELOW, Engine, request
 from tests.engines.namespaces import Machine, Process, address
 from tests.engines.releases import PRESENT, Release
 
@@ -142,6 +142,8 @@ class Agent:
     def wipe(self) -> None:
         """Delete the contents of the state directory, but not the directory, which may be a mount point."""
         assert not self.runs, "the agent is still running"
+        if self._machine.is_on and (self.directory / "replication").exists():
+            self._machine.run(["sh", "-c", UNMOUNT_BELOW, "-", str(self.directory)])
         if self.directory.exists():
             for entry in self.directory.iterdir():
                 if entry.is_dir():

@@ -50,7 +50,7 @@ mount -t tmpfs tmpfs /run/netns
 cat /proc/sys/kernel/random/uuid > /run/boot_id
 mount --bind /run/boot_id /proc/sys/kernel/random/boot_id
 """
-_UNMOUNT_BELOW = 'findmnt --list --noheadings --output TARGET | grep "^$1/" | sort -r | xargs -r umount --lazy'
+UNMOUNT_BELOW = 'findmnt --list --noheadings --output TARGET | grep "^$1/" | sort -r | xargs -r umount --lazy'
 
 
 def missing_for_engines() -> str:
@@ -193,7 +193,7 @@ class Engine:
     def reinstall(self, docker: Docker) -> None:
         """Replace the engine with ``docker``, starting from an empty disk that has only the image ``IMAGE``."""
         self.stop()
-        self.machine.run(["sh", "-c", _UNMOUNT_BELOW, "-", str(self._directory)])
+        self.machine.run(["sh", "-c", UNMOUNT_BELOW, "-", str(self._directory)])
         shutil.rmtree(self._directory / "data")
         self.docker = docker
         self.start()

@@ -19,6 +19,7 @@ from typing import Any, TypeVar
 from tests.engines.agents import CLI_TIMEOUT_S, PORT, Agent, AgentError
 from tests.engines.dockers import DEFAULT, buildx
 from tests.engines.engines import MACHINE_SETUP, Engine, EngineError, RunningContainer, image_archive, request
+from tests.engines.loop_devices import losing_writes
 from tests.engines.namespaces import NETWORK, Machine, Switch, address, run, workspace
 from tests.engines.releases import PRESENT, Release
 
@@ -109,6 +110,12 @@ class Host:
     def power_off(self) -> None:
         """Kill all of the host's processes at once: the agent, the engine and the containers."""
         power_off([self])
+
+    def power_off_losing_writes(self) -> None:
+        """Like ``power_off``, and the images of replicated data also lose all writes that were not synced."""
+        mounts = [self.machine.outside(path) for path in self.agent.directory.glob("replication/*/groups")]
+        with losing_writes(mounts):
+            self.power_off()
 
     def cut(self) -> None:
         """Take the host's network link down."""

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from gary.data import store_disks
 from tests.engines.requirement import require_copying
 from tests.gary.data.hosts import Host, host
 from tests.gary.data.stores import StoreHost, store_host
@@ -42,3 +43,8 @@ async def holder(tmp_path: Path) -> AsyncIterator[StoreHost]:
 async def third(tmp_path: Path) -> AsyncIterator[StoreHost]:
     async with store_host(tmp_path / "third") as made:
         yield made
+
+
+@pytest.fixture
+def small_images(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(store_disks, "HEADROOM_BYTES", 0)

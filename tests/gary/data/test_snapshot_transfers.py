@@ -2,10 +2,23 @@
 
 from __future__ import annotations
 
+import json
+import os
 import random
+import stat
+import struct
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import asdict, replace
+from pathlib import Path
 
-from gary.core.snapshot_requests import OpenStore, StartFromSnapshot
-from gary.data.store_directory import DATA
+import pytest
+
+from gary.core.io_requests import IoFailure
+from gary.core.snapshot_requests import DeleteSnapshots, OpenStore, PullSnapshot, StartFromSnapshot
+from gary.data import btrfs
+from gary.data.store_directory import DATA, SnapshotRecord
 from tests.gary.data.hosts import described, shell
 from tests.gary.data.stores import STORE, StoreHost
 
@@ -35,3 +48,149 @@ async def test_increments_work_between_holders_and_back_to_a_former_home(
     assert described(home.directory.snapshot("3") / DATA) == described(holder.directory.live / DATA)
     assert (await home.ask(OpenStore(STORE))).snapshots == (await holder.ask(OpenStore(STORE))).snapshots
     assert holder.content.counters["couriers_started"] == 1
+
+
+@pytest.mark.soak
+async def test_a_ticket_is_for_one_snapshot_and_a_wrong_parent_changes_nothing(
+    home: StoreHost, holder: StoreHost
+) -> None:
+    for host in (home, holder):
+        await host.create_live()
+        await host.take("1")
+    await home.take("2")
+    assert "does not grant access" in await holder.refusal(replace(await home.offer("1"), name="2"))
+    assert "cannot receive" in await holder.refusal(await home.offer("2", "1"))
+    assert [path.name for path in holder.directory.snapshots.iterdir()] == ["1"]
+    await holder.pull(home, "2")
+
+
+@pytest.mark.soak
+async def test_a_snapshot_that_is_being_sent_stays(home: StoreHost) -> None:
+    shell(await home.create_live(), "head -c 2M /dev/zero > file")
+    await home.take("1")
+    with sending(home.directory.snapshot("1")):
+        assert (await home.ask(DeleteSnapshots(STORE, ("1",)))).snapshots
+    assert not (await home.ask(DeleteSnapshots(STORE, ("1",)))).snapshots
+
+
+@contextmanager
+def sending(path: Path) -> Iterator[None]:
+    with subprocess.Popen(["btrfs", "-q", "send", path], stdout=subprocess.PIPE) as sender:
+        assert sender.stdout is not None
+        sender.stdout.read(1)
+        yield
+
+
+def command(number: int, *attributes: tuple[int, bytes]) -> bytes:
+    """Encode a command of a send stream, with its CRC-32C."""
+    body = b"".join(struct.pack("<HH", kind, len(value)) + value for kind, value in attributes)
+    checksum = 0
+    for byte in struct.pack("<IHI", len(body), number, 0) + body:
+        checksum ^= byte
+        for _ in range(8):
+            checksum = checksum >> 1 ^ 0x82F63B78 * (checksum & 1)
+    return struct.pack("<IHI", len(body), number, checksum) + body
+
+
+def u64(kind: int, number: int) -> tuple[int, bytes]:
+    return kind, struct.pack("<Q", number)
+
+
+INODE = u64(3, 300)
+
+
+def file(path: bytes, contents: bytes) -> bytes:
+    return command(3, (15, path), INODE) + command(15, (15, path), u64(18, 0), (19, contents))
+
+
+def stream(*commands: bytes, name: bytes = b"2") -> bytes:
+    start = command(1, (15, name), (1, b"u" * 16), u64(2, 1))
+    return b"btrfs-stream\0" + struct.pack("<I", 1) + start + b"".join(commands) + command(21)
+
+
+def record(name: str) -> bytes:
+    return file(b"snapshot.json", json.dumps(asdict(SnapshotRecord(name))).encode())
+
+
+VALID = command(4, (15, b"data"), INODE) + record("2")
+
+
+async def pull_from(script: str, home: StoreHost, tmp_path: Path) -> PullSnapshot:
+    """Offer snapshot 2 from a source whose ``btrfs send`` is the shell ``script``."""
+    (tmp_path / "btrfs").write_text(f"#!/bin/sh\nPATH=/usr/bin:/bin\n{script}\n")
+    (tmp_path / "btrfs").chmod(0o755)
+    return await home.offer("2")
+
+
+@pytest.fixture
+async def faulty(home: StoreHost, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> StoreHost:
+    """A source with snapshot 2, whose worker runs the program that ``pull_from`` writes."""
+    await home.create_live()
+    await home.take("2")
+    with monkeypatch.context() as patch:
+        patch.setenv("PATH", str(tmp_path), prepend=":")
+        await home.offer("2")
+    return home
+
+
+@pytest.mark.soak
+async def test_a_stream_can_only_create_the_named_snapshot(
+    faulty: StoreHost, holder: StoreHost, tmp_path: Path
+) -> None:
+    data = await holder.create_live()
+    (data / "secret").write_bytes(b"s" * 4096)
+    await holder.take("1")
+    own = btrfs.subvolume(holder.directory.snapshot("1"))
+    assert own is not None
+
+    def clone(path: bytes) -> bytes:
+        source = ((20, own.received_uuid), u64(21, 1), (22, path), u64(23, 0), u64(24, 4096))
+        return command(3, (15, b"data/x"), INODE) + command(16, (15, b"data/x"), u64(18, 0), *source)
+
+    device = command(5, (15, b"null"), INODE, u64(5, stat.S_IFCHR), u64(8, os.makedev(1, 3)))
+    refused = {
+        "truncated": stream(VALID)[:-15],
+        "damaged": stream(VALID).replace(b"data", b"date"),
+        "another name": stream(VALID, name=b"3"),
+        "another record": stream(command(4, (15, b"data"), INODE), record("3")),
+        "two snapshots": stream(VALID) + stream(VALID, name=b"3"),
+        "nested subvolume": stream(VALID, command(1, (15, b"2/data/inner"), (1, b"v" * 16), u64(2, 1))),
+        "data is a link": stream(command(8, (15, b"data"), INODE, (17, b"/etc")), record("2")),
+        "writes outside": stream(VALID, file(b"../../../live/data/planted", b"x")),
+        "renames a snapshot": stream(VALID, command(9, (15, b"../../1"), (16, b"../../5"))),
+        "reads outside": stream(VALID, clone(b"../../live/data/secret")),
+        "opens a device": stream(VALID, device, command(15, (15, b"null"), u64(18, 0), (19, b"x"))),
+    }
+    for fault, contents in refused.items():
+        (tmp_path / "stream").write_bytes(contents)
+        answer = await holder.snapshots.answer(await pull_from(f"cat {tmp_path}/stream", faulty, tmp_path))
+        assert isinstance(answer, IoFailure), fault
+        assert [path.name for path in holder.directory.snapshots.iterdir()] == ["1"], fault
+    assert [path.name for path in data.iterdir()] == ["secret"]
+
+    (tmp_path / "stream").write_bytes(stream(VALID, clone(b"data/secret"), device))
+    failing = await pull_from(f"cat {tmp_path}/stream; echo bad block >&2; exit 1", faulty, tmp_path)
+    assert "cannot send snapshot 2: bad block" in await holder.refusal(failing)
+    await holder.ask(await pull_from(f"cat {tmp_path}/stream", faulty, tmp_path))
+
+
+@pytest.mark.soak
+@pytest.mark.usefixtures("small_images")
+async def test_a_pull_makes_room_for_its_size_and_cannot_fill_the_image(home: StoreHost, holder: StoreHost) -> None:
+    data = await home.create_live()
+    home.directory.make_room(300 * MB)
+    shell(data, "head -c 300M /dev/zero > file")
+    taken = await home.take("1")
+    assert "the disk is full" in await holder.refusal(await home.offer("1"))
+    assert await holder.names() == []
+    await holder.ask(await home.offer("1", size_bytes=taken.size_bytes))
+
+
+@pytest.mark.soak
+async def test_a_pull_waits_for_a_slow_source_but_not_for_a_silent_one(
+    faulty: StoreHost, holder: StoreHost, tmp_path: Path
+) -> None:
+    silent = await pull_from("kill -STOP $PPID; sleep 8; kill -CONT $PPID", faulty, tmp_path)
+    assert "timed out" in await holder.refusal(silent)
+    (tmp_path / "stream").write_bytes(stream(VALID))
+    await holder.ask(await pull_from(f"sleep 6; cat {tmp_path}/stream", faulty, tmp_path))
