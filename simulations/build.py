@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from gary.runtime.base import Capacity
 from gossip import PROFILES, VERSIONS, VersionRange
 from simulations.cluster import Cluster
+from simulations.faults.replication import SetReplication
 from simulations.host import Host
 from simulations.network import Link
 from simulations.scenarios.model import Hosts, LinkSettings, Scenario, Topology
@@ -31,7 +32,7 @@ def build(scenario: Scenario) -> tuple[Cluster, list[tuple[Host, Hosts]]]:
         changes_per_epoch=scenario.epoch_changes,
         between=_links(scenario.topology, places),
         handshake_s=scenario.topology.handshake_s,
-        has_private_networks=any(deployments.networks for deployments in scenario.deployments),
+        has_private_networks=has_replication(scenario) or any(group.networks for group in scenario.deployments),
     )
     hosts: list[tuple[Host, Hosts]] = []
     zones = scenario.topology.zones
@@ -49,7 +50,7 @@ def build(scenario: Scenario) -> tuple[Cluster, list[tuple[Host, Hosts]]]:
                 version=group.version,
                 vouches=group.vouch,
             )
-            host.release = group.release
+            host.release, host.lacks_btrfs = group.release, not group.btrfs
             host.speaks = VersionRange(VERSIONS.lowest, group.speaks)
             engines, disks = scenario.engines, scenario.disks
             host.timing.pull_s, host.timing.start_s, host.timing.stop_s = (
@@ -61,6 +62,16 @@ def build(scenario: Scenario) -> tuple[Cluster, list[tuple[Host, Hosts]]]:
             places[host.address] = Place(zone, rack)
             hosts.append((host, group))
     return cluster, hosts
+
+
+def has_replication(scenario: Scenario) -> bool:
+    """Whether a service is replicated, or may be later."""
+    composed = (service for group in scenario.deployments if group.compose for service in group.compose.services)
+    return (
+        any(group.replicate for group in scenario.deployments)
+        or any(service.replicate for service in composed)
+        or any(isinstance(planned.fault, SetReplication) for planned in scenario.faults)
+    )
 
 
 def _links(topology: Topology, places: dict[str, Place]) -> Callable[[str, str], Link]:

@@ -30,14 +30,15 @@ class Schedule:
     """Starts and ends all faults of one simulation run.
 
     ``happenings`` lists the injected faults. ``ineffective`` lists planned faults that had no measurable effect, and
-    ``missed`` those that found nothing to affect.
+    ``missed`` those that found nothing to affect. ``has_replication``: the scenario has a replicated service.
     """
 
-    def __init__(self, world: FaultContext) -> None:
+    def __init__(self, world: FaultContext, *, has_replication: bool) -> None:
         self.happenings: list[TimelineEvent] = []
         self.ineffective: list[str] = []
         self.missed: list[str] = []
         self._world = world
+        self._has_replication = has_replication
         self._began_s = 0.0
         self._active: list[_ActiveFault] = []
         self._stopped = False
@@ -46,6 +47,10 @@ class Schedule:
     def active_count(self) -> int:
         """Return the number of active faults."""
         return len(self._active)
+
+    def is_failing(self) -> bool:
+        """Whether a fault is active that is not planned work."""
+        return any(not KINDS[name_of(active.fault)].is_harmless for active in self._active)
 
     def begin(self, planned: Sequence[PlannedFault], chance: RandomFaults) -> None:
         """Schedule the planned and the random faults, with times relative to now."""
@@ -76,7 +81,11 @@ class Schedule:
         world = self._world
         if self._stopped or world.now >= until_s:
             return
-        usual = {name: kind.weight for name, kind in KINDS.items() if world.builder.latest or not kind.needs_images}
+        usual = {
+            name: kind.weight
+            for name, kind in KINDS.items()
+            if (world.builder.latest or not kind.needs_images) and (self._has_replication or not kind.needs_replication)
+        }
         weights = chance.kinds or usual
         kind = KINDS[world.rng.choices(list(weights), list(weights.values()))[0]]
         live = world.cluster.live()
@@ -131,11 +140,17 @@ def _chosen(where: HostSelector, world: FaultContext) -> list[Host]:
     if where.holding:
         holders = {host.name for host in world.holders(where.holding)}
         conditions.append(lambda host: host.name in holders)
+    if where.running:
+        conditions.append(lambda host: _runs(host, where.running, world.now))
     hosts = [
         host for host in world.cluster.hosts if host.agent is not None and all(holds(host) for holds in conditions)
     ]
     count = where.count or (round(where.share * len(hosts)) if where.share else len(hosts))
     return hosts if count >= len(hosts) else world.rng.sample(hosts, count)
+
+
+def _runs(host: Host, app: str, now: float) -> bool:
+    return any(host.data.requests[id].application == app for id in host.engine.living(now))
 
 
 def _describe_hosts(hosts: Sequence[Host], world: FaultContext) -> str:

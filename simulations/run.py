@@ -13,7 +13,7 @@ from gary import __version__
 from gary.identity import Slot
 from gary.spec import Spec, to_json
 from gary.spec.external import external_files
-from simulations.build import build
+from simulations.build import build, has_replication
 from simulations.checkers import Checkers, healed, safety
 from simulations.checkers.acknowledged import Acknowledged
 from simulations.checkers.base import Checker
@@ -23,11 +23,14 @@ from simulations.checkers.data_loss import DataLoss
 from simulations.checkers.disk_records import DiskRecords
 from simulations.checkers.draining import MaintenanceEnded, drained_hosts
 from simulations.checkers.durable_copies import DurableCopies
+from simulations.checkers.failover import BoundedLoss, CurrentData, SingleWriter, Successions
 from simulations.checkers.idle import IdleActivity
 from simulations.checkers.images import ContentScope, without_images
 from simulations.checkers.membership import active_hosts, expelled
 from simulations.checkers.mounts import Mounts
 from simulations.checkers.moved_data import MovedData
+from simulations.checkers.replicated_copies import KeptWrites, RestoredCopies
+from simulations.checkers.replicated_writes import ReplicatedWrites
 from simulations.content.image_builder import ImageBuilder, as_written
 from simulations.content.images import LOGIN
 from simulations.content.placeholders import FORMS, external
@@ -72,21 +75,6 @@ class Run:
         copy_tracker = DurableCopies(self.cluster, disk_log)
         builder = ImageBuilder(self.cluster, scenario.images)
         self.orders = CommandLog(self.cluster, copy_tracker, builder)
-        watching = (
-            *safety(disk_log, _canaries(self._specs)),
-            DataLoss(self.cluster, self.orders),
-            Mounts(self.cluster),
-        )
-        judging = (
-            MaintenanceEnded(self.orders),
-            *healed(Acknowledged(self.orders, copy_tracker), disk_log),
-            Connections(),
-            MovedData(self.cluster, self.orders),
-            ContentScope(self.cluster, disk_log),
-        )
-        self.checkers = Checkers(watching, judging, IdleActivity(), Crashes())
-        self.cluster.watch(disk_log, *self.checkers.all)
-        self.cluster.driver.ended = lambda host, error: self.checkers.answering.ended(self.cluster, host, error)
         self._schedule = Schedule(
             FaultContext(
                 self.cluster,
@@ -97,8 +85,31 @@ class Run:
                 self._apps,
                 self.orders.given,
                 builder,
-            )
+            ),
+            has_replication=has_replication(scenario),
         )
+        writes = ReplicatedWrites(self.cluster)
+        successions = Successions(self.cluster, writes, self.orders)
+        watching = (
+            *safety(disk_log, _canaries(self._specs)),
+            DataLoss(self.cluster, self.orders),
+            Mounts(self.cluster),
+            SingleWriter(self.cluster, successions),
+            BoundedLoss(self.cluster, successions, self._schedule.is_failing),
+            CurrentData(self.cluster, successions),
+            KeptWrites(self.cluster, writes, self.orders),
+        )
+        judging = (
+            MaintenanceEnded(self.orders),
+            *healed(Acknowledged(self.orders, copy_tracker), disk_log),
+            RestoredCopies(writes),
+            Connections(),
+            MovedData(self.cluster, self.orders),
+            ContentScope(self.cluster, disk_log),
+        )
+        self.checkers = Checkers(watching, judging, IdleActivity(), Crashes())
+        self.cluster.watch(disk_log, *self.checkers.all)
+        self.cluster.driver.ended = lambda host, error: self.checkers.answering.ended(self.cluster, host, error)
         self._observer: Observer | None = None
         self._findings: list[Finding] = []
         self._released: dict[tuple[str, Slot], float] = {}

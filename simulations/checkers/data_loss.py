@@ -75,7 +75,8 @@ class DataLoss(Checker):
     Hosts that are down, expelled or replaced, and agents that lose their disks, excuse nothing else: only an operator
     may declare a host permanently gone.
 
-    The check ignores anonymous volumes, caches (``partition: heal``), global services and expelled hosts.
+    The check ignores anonymous volumes, caches (``partition: heal``), global services and expelled hosts. It
+    leaves replicated data to ``CurrentData``.
     """
 
     name = "histories"
@@ -110,7 +111,9 @@ class DataLoss(Checker):
         for mount in mounts:
             name = volume_name(request.application, mount) if mount.type is MountType.VOLUME else mount.source
             place = Place(host.name, host.machine, name)
-            if mount.read_only:
+            if request.replicated is not None:
+                self._homes.pop((request.labels.deployment, request.labels.slot, name), None)
+            elif mount.read_only:
                 self._check_reader(host, request, place)
             elif request.service.partition is Partition.HOLD:
                 self._check_writer(host, request, place)

@@ -1,7 +1,8 @@
 """Search for bugs with random faults: first with fixed random seeds, then with new ones for a given time.
 
 Odd seeds run the bad-day scenario, with few hosts and many simultaneous faults. In every fourth of those, half of the
-hosts start on the latest Gary release, and agents are upgraded and downgraded.
+hosts start on the latest Gary release, and agents are upgraded and downgraded. With --replicated, all
+seeds run the replicated-data scenario instead, in turn with each mode of replication and each shape of service.
 
 Prints the seeds, and a replay command for each one that fails. Exits with 1 if a fixed seed fails. A new seed affects
 the exit code only with --strict, because its failure is probably unrelated to the change under test.
@@ -15,6 +16,7 @@ import random
 import time
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from functools import partial
 
 from gary.cli.terminal import print_stderr, print_stdout
 from simulations import units
@@ -29,6 +31,16 @@ BATCH = 16
 BAD_DAY = "bad-day"
 MIXED_EVERY = 8
 """One in this many seeds runs a cluster with mixed Gary versions."""
+REPLICATED_DATA = "replicated-data"
+_MODES = ("failover", "hold", "failover", "heal", "failover")
+_SHAPES = (
+    (),
+    (("deployments.0.readers", "2"),),
+    (("deployments.0.replicas", "2"),),
+    (("hosts.0.count", "3"),),
+    (("deployments.0.volume", '""'), ("deployments.0.anonymous-volume", "true"), ("hosts.0.count", "4")),
+    (("hosts", "[{ count = 4 }, { btrfs = false }]"),),
+)
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -45,6 +57,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--fresh", default="1m", metavar="TIME", help="then try new seeds for this long (default: %(default)s)"
     )
+    parser.add_argument("--replicated", action="store_true", help="run only small clusters with replicated services")
     parser.add_argument("--strict", action="store_true", help="also exit with 1 if a new seed fails")
     parser.add_argument("--workers", type=int, default=0, help="number of processes (default: one per core)")
 
@@ -61,8 +74,12 @@ def run(options: argparse.Namespace) -> int:
         if not seeds:
             return True
         usual = Overrides(options.nodes, for_s=for_s, chance=True, sets=(_deployments(options.nodes // 5),))
-        trials = [bad_day(seed) if seed % 2 else replace(usual, seed=seed) for seed in seeds]
-        results = run_all(play, trials, workers=options.workers)
+        if options.replicated:
+            trials = [replicated_data(seed) for seed in seeds]
+        else:
+            trials = [bad_day(seed) if seed % 2 else replace(usual, seed=seed) for seed in seeds]
+        scenario = REPLICATED_DATA if options.replicated else BAD_DAY
+        results = run_all(partial(play, scenario=scenario), trials, workers=options.workers)
         bad = [result for result in results if not result.passed]
         print_stdout(f"seeds {seeds[0]} to {seeds[-1]}: {len(bad) or 'none'} of {len(seeds)} failed")
         for result in bad:
@@ -88,10 +105,16 @@ def bad_day(seed: int) -> Overrides:
     return Overrides(seed=seed, sets=(("hosts", hosts), ("chance.kinds.upgrade", "4"), ("chance.kinds.downgrade", "4")))
 
 
-def play(changes: Overrides) -> Result:
-    """Run one seed: a default cluster if ``changes`` enables random faults, and otherwise the ``bad-day`` scenario."""
+def replicated_data(seed: int) -> Overrides:
+    """Return the overrides of the ``replicated-data`` scenario for ``seed``."""
+    mode = "deployments.0.replicate", _MODES[seed % len(_MODES)]
+    return Overrides(seed=seed, sets=(mode, *_SHAPES[seed % len(_SHAPES)]))
+
+
+def play(changes: Overrides, scenario: str = BAD_DAY) -> Result:
+    """Run one seed: a default cluster if ``changes`` enables random faults, and otherwise ``scenario``."""
     assert changes.seed is not None
-    given = None if changes.chance else BAD_DAY
+    given = None if changes.chance else scenario
     source = PLAIN if given is None else find(given)
     return Run(changes.apply(source), replay_command(given, changes, changes.seed)).run_to_completion()
 

@@ -6,7 +6,18 @@ import re
 from dataclasses import dataclass
 from typing import Final
 
-from simulations.faults import disks, engines, hosts, images, maintenance, network, operators, poison, versions
+from simulations.faults import (
+    disks,
+    engines,
+    hosts,
+    images,
+    maintenance,
+    network,
+    operators,
+    poison,
+    replication,
+    versions,
+)
 from simulations.faults.base import Fault
 
 
@@ -15,7 +26,8 @@ class Kind:
     """A fault class and its settings for random injection.
 
     ``weight`` is its relative frequency, ``hosts_max`` the most hosts that it affects, and ``stops_agents`` whether it
-    stops their agents. A fault that ``needs_images`` is injected only if the scenario declares images.
+    stops their agents. A fault that ``needs_images`` is injected only if the scenario declares images, and one that
+    ``needs_replication`` only if it has a replicated service. Planned work ``is_harmless``: it must lose no write.
     """
 
     make: type[Fault]
@@ -23,6 +35,8 @@ class Kind:
     hosts_max: int = 1
     stops_agents: bool = False
     needs_images: bool = False
+    needs_replication: bool = False
+    is_harmless: bool = False
 
 
 def name_of(fault: Fault | type[Fault]) -> str:
@@ -48,7 +62,7 @@ KINDS: Final[dict[str, Kind]] = _named(
     Kind(hosts.PowerLoss, 4, hosts_max=2, stops_agents=True),
     Kind(hosts.HostReplaced, 1, stops_agents=True),
     Kind(hosts.AgentCrash, 4, hosts_max=2, stops_agents=True),
-    Kind(hosts.Upgrade, 1, hosts_max=2),
+    Kind(hosts.Upgrade, 1, hosts_max=2, is_harmless=True),
     Kind(hosts.Pause, 3, hosts_max=2),
     Kind(hosts.Starvation, 2, hosts_max=3),
     Kind(hosts.ClockJump, 1, hosts_max=3),
@@ -76,21 +90,22 @@ KINDS: Final[dict[str, Kind]] = _named(
     Kind(images.ImagesPruned, 2, hosts_max=3, needs_images=True),
     Kind(images.ImagesDamaged, 2, hosts_max=2, needs_images=True),
     Kind(poison.Poison, 1),
-    Kind(operators.Scale, 4),
-    Kind(operators.Update, 3),
+    Kind(operators.Scale, 4, is_harmless=True),
+    Kind(operators.Update, 3, is_harmless=True),
     Kind(operators.BadVersion, 1),
     Kind(operators.ScaleToZero, 1),
     Kind(operators.Expel, 1),
     Kind(operators.Remove, 1),
     Kind(operators.Redeploy, 1),
     Kind(operators.Release, 1),
-    Kind(operators.Move, 3),
+    Kind(operators.Move, 3, is_harmless=True),
     Kind(operators.Rotate, 1),
     Kind(operators.Drain, 1, stops_agents=True),
-    Kind(maintenance.Maintenance, 2, hosts_max=2),
-    Kind(maintenance.Undrain, 1),
-    Kind(maintenance.Rebalance, 2),
-    Kind(maintenance.Shutdown, 2, hosts_max=2, stops_agents=True),
+    Kind(maintenance.Maintenance, 2, hosts_max=2, is_harmless=True),
+    Kind(maintenance.Undrain, 1, is_harmless=True),
+    Kind(maintenance.Rebalance, 2, is_harmless=True),
+    Kind(maintenance.Shutdown, 2, hosts_max=2, stops_agents=True, is_harmless=True),
+    Kind(replication.SetReplication, 4, needs_replication=True, is_harmless=True),
     Kind(versions.Downgrade, 0, hosts_max=2),
     Kind(versions.FinishUpgrade, 0),
 )

@@ -61,7 +61,7 @@ class Update:
         app, holders = chosen_app(world, self.app)
         if not holders:
             return None
-        spec = _spec(world, app, holders)
+        spec = known_spec(world, app, holders)
         if spec is None:
             return None
         edition, shared = str(len(world.given)), external_files(spec)
@@ -89,7 +89,7 @@ class BadVersion:
 
     def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
         app, holders = chosen_app(world, self.app)
-        spec = _spec(world, app, holders) if holders else None
+        spec = known_spec(world, app, holders) if holders else None
         if spec is None:
             return None
         bad = _with_image(spec, _BAD)
@@ -116,7 +116,7 @@ class ScaleToZero:
 
     def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
         app, holders = chosen_app(world, self.app)
-        spec = _spec(world, app, holders) if holders else None
+        spec = known_spec(world, app, holders) if holders else None
         if spec is None:
             return None
         sizes = {service.name: service.replicas for service in spec.services}
@@ -173,7 +173,7 @@ class Redeploy:
 
     def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
         app, holders = chosen_app(world, self.app)
-        spec = _spec(world, app, holders) if holders else None
+        spec = known_spec(world, app, holders) if holders else None
         if spec is None:
             return None
         world.order(command_host(world, holders), "remove", app, {"app": app})
@@ -300,7 +300,7 @@ def chosen_app(world: FaultContext, app: str) -> tuple[str, list[Host]]:
     return chosen, [host for host in world.holders(chosen) if not host.is_paused]
 
 
-def _spec(world: FaultContext, app: str, holders: Sequence[Host]) -> Spec | None:
+def known_spec(world: FaultContext, app: str, holders: Sequence[Host]) -> Spec | None:
     """Return the spec of ``app`` as a random one of ``holders`` knows it."""
     host = world.rng.choice(holders)
     assert host.agent is not None
@@ -309,7 +309,7 @@ def _spec(world: FaultContext, app: str, holders: Sequence[Host]) -> Spec | None
 
 
 def _slots_with_mounts(world: FaultContext, app: str, holders: Sequence[Host]) -> list[str]:
-    spec = _spec(world, app, holders) if holders else None
+    spec = known_spec(world, app, holders) if holders else None
     services = () if spec is None else spec.services
     return [f"{s.name}/{number}" for s in services if s.mounts for number in range(1, s.replicas + 1)]
 

@@ -6,20 +6,24 @@ from dataclasses import replace
 
 from gary.spec import Mount, MountType, Partition, Service, Spec
 from simulations.content.placeholders import filled, with_files
+from simulations.faults.replication import with_replication
 from simulations.scenarios.model import Deployments
 
 
 def specs_of(group: Deployments) -> list[Spec]:
     """Return the spec of each deployment in ``group``."""
     names = [group.title] if group.count == 1 else [f"{group.title}-{number}" for number in range(1, group.count + 1)]
-    if group.compose is not None:
-        return [replace(group.compose, name=name) for name in names]
+    spec = group.compose or _generated(group)
+    return [replace(with_replication(spec, group.replicate) if group.replicate else spec, name=name) for name in names]
+
+
+def _generated(group: Deployments) -> Spec:
     anonymous = (Mount(MountType.VOLUME, "", "/data"),) if group.anonymous_volume else ()
     plain = Service("web", image=group.image, replicas=group.replicas, mounts=anonymous)
     services = _with_data(group) if group.volume else (plain,)
     if group.files:
         services = tuple(map(with_files, services))
-    return [filled(Spec(name, _connected(services, group))) for name in names]
+    return filled(Spec(group.title, _connected(services, group)))
 
 
 def _with_data(group: Deployments) -> tuple[Service, ...]:

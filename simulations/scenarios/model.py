@@ -24,7 +24,7 @@ class Hosts:
     - ``joins_s``: when they start joining, all within ``within_s``. None means they are members from the start.
     - ``release``: the released Gary version that they run. If empty, they run the current code and report ``version``.
     - ``speaks``: the highest node-to-node protocol version that they support.
-    - ``vouch``: whether they may hold the cluster's CA key.
+    - ``vouch``: whether they may hold the cluster's CA key. ``btrfs``: whether they can keep snapshots.
     """
 
     count: int = 1
@@ -39,6 +39,7 @@ class Hosts:
     version: str = "simulated"
     speaks: int = VERSIONS.highest
     vouch: bool = True
+    btrfs: bool = True
     architecture: str = "x86_64"
 
 
@@ -116,6 +117,7 @@ class Deployments:
     - ``volume``: the volume name or directory to which each container writes; empty for none.
     - ``anonymous_volume``: each container writes to an anonymous volume, unless ``volume`` is set.
     - ``readers``: the number of containers of a second service that mounts the volume read-only.
+    - ``replicate``: if set, the data is replicated, with this value of ``partition``.
     - ``networks``: the number of private networks, each with one extra service that is only in that network. With 0,
       containers use the default network, if any deployment has networks.
     - ``files``: whether containers mount secrets, a config and an uploaded directory.
@@ -134,6 +136,7 @@ class Deployments:
     compose: Spec | None = None
     at_s: Seconds = 0.0
     within_s: Seconds = 0.0
+    replicate: str = ""
 
     @property
     def title(self) -> str:
@@ -151,6 +154,7 @@ class HostSelector:
     holding: str = ""
     count: int = 0
     share: Share = 0.0
+    running: str = ""
 
 
 @dataclass(frozen=True, slots=True)

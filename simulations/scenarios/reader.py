@@ -23,6 +23,7 @@ from simulations.faults.base import Fault
 from simulations.faults.catalogue import KINDS
 from simulations.faults.hosts import Upgrade
 from simulations.faults.images import TagMoved
+from simulations.faults.replication import MODES, SetReplication
 from simulations.releases.archive import releases
 from simulations.scenarios import toml_lines
 from simulations.scenarios.compose_outline import parse_outline
@@ -36,7 +37,7 @@ PROFILES: Final = ("lan", "wan")
 _UNITS: Final = ("_bytes_per_s", "_bytes", "_s")
 _COMPARED_WITH: Final[Mapping[str | int, tuple[str, ...]]] = {
     **dict.fromkeys(("topology", "zone", "zones", "rack"), ("topology",)),
-    **dict.fromkeys(("holding", "app"), ("deployments",)),
+    **dict.fromkeys(("holding", "running", "app"), ("deployments",)),
     "name": ("deployments", "images"),
     "image": ("deployments", "images"),
     "hosts": ("hosts",),
@@ -248,6 +249,9 @@ class _Reader:
                 message = f"unknown rack {rack!r}; expected a zone name followed by -r0 to -r{count - 1}"
                 self.add_problem((*path, "where", "rack"), message)
             self._deployed(planned.where.holding, apps, (*path, "where", "holding"))
+            self._deployed(planned.where.running, apps, (*path, "where", "running"))
+            if isinstance(planned.fault, SetReplication):
+                self._known("mode", planned.fault.mode, set(MODES), (*path, "mode"))
             self._deployed(getattr(planned.fault, "app", ""), apps, (*path, "app"))
             if isinstance(planned.fault, Upgrade):
                 self._released(planned.fault, path)
@@ -269,6 +273,9 @@ class _Reader:
         title = group.title if group.count == 1 else f"{group.title}-{group.count}"
         if not NAME.fullmatch(title):
             self.add_problem((*path, "name"), f"invalid deployment name {title!r}: expected {NAME_RULE}")
+            return
+        if group.replicate and group.replicate not in MODES:
+            self.add_problem((*path, "replicate"), f"{group.replicate!r} is not one of {', '.join(MODES)}")
             return
         try:
             to_json(*specs_of(replace(group, count=1)))

@@ -8,11 +8,11 @@ from gary.runtime.base import ContainerState
 from gary.spec import Mount, MountType, Partition, Spec
 from gary.spec.replication import Replicate
 from simulations.content.host_data import Contents, Tree
+from simulations.faults.replication import OFTEN
 from simulations.host import Host
 from tests.simulations.support import Safely, app, cluster_of
 
 VOLUME = Mount(MountType.VOLUME, "data", "/data")
-OFTEN = Replicate(every_s=10.0, max_data_loss_s=30.0)
 
 
 def database(partition: Partition = Partition.FAILOVER, replicate: Replicate | None = OFTEN, **service: Any) -> Spec:

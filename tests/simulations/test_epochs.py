@@ -233,7 +233,11 @@ def test_the_cluster_recovers_from_random_faults_with_frequent_epochs(seed: int)
             for_s=180.0,
             from_s=10.0,
             lasts_s=(1.0, 15.0),
-            kinds={name: kind.weight for name, kind in KINDS.items() if name != "remove" and not kind.needs_images},
+            kinds={
+                name: kind.weight
+                for name, kind in KINDS.items()
+                if name != "remove" and not kind.needs_images and not kind.needs_replication
+            },
         ),
     )
     run = Run(scenario)

@@ -1,0 +1,226 @@
+"""Check each change of the host or the data on which a replicated service runs."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Final
+
+from gary.core.effects import Effect, Exit
+from gary.identity import DeploymentId, Slot, service_of
+from gary.spec import Partition
+from simulations.checkers.base import Checker
+from simulations.checkers.membership import expelled
+from simulations.checkers.replicated_writes import ReplicatedWrites, Writer, snapshots_of, writes_in
+from simulations.cluster import Cluster
+from simulations.content.host_data import TORN
+from simulations.host import Host
+from simulations.operator_commands import CommandLog, IssuedCommand
+
+LEASE_S: Final = 15.0
+DRIFT: Final = 1.02
+"""Allows for clocks that run slow."""
+CALM_S: Final = 60.0
+"""How long a failure can still affect a planned stop."""
+_MOVING: Final = ("move", "drain", "leave", "promote")
+
+
+@dataclass(frozen=True, slots=True)
+class Succession:
+    """``writer`` has become reachable in place of ``before``, and lacks ``lost_s`` seconds of reachable writes.
+
+    ``modes``: the values of ``partition`` that its host has known. ``is_allowed``: an operator has accepted any loss.
+    """
+
+    writer: Writer
+    before: Writer
+    lost_s: float
+    modes: frozenset[Partition]
+    is_allowed: bool
+
+    def __str__(self) -> str:
+        return f"{self.writer.host.name} serves {self.writer.run.slot} after {self.before.host.name}"
+
+
+class Successions:
+    """Finds the predecessor of each writer that becomes reachable.
+
+    A slot has one latest writer, until ``heal`` or an operator lets it continue from older data. The slot is then
+    *split*: the earlier writer's host may not know, so each of the two can have successors.
+    """
+
+    def __init__(self, cluster: Cluster, writes: ReplicatedWrites, orders: CommandLog) -> None:
+        self.writes = writes
+        self.latest: dict[tuple[DeploymentId, Slot], list[Writer]] = {}
+        self._cluster = cluster
+        self._orders = orders
+        self._watching: list[Callable[[Succession], None]] = []
+        writes.watch(self._became_reachable)
+
+    def watch(self, see: Callable[[Succession], None]) -> None:
+        self._watching.append(see)
+
+    def is_split(self, writer: Writer) -> bool:
+        return len(self.latest[writer.slot]) > 1
+
+    def commands(self, writer: Writer) -> list[IssuedCommand]:
+        """Return the commands for the writer's application or for hosts that may have had an effect."""
+        concerned = (order for order in self._orders.given if order.app in ("", writer.request.application))
+        return [order for order in concerned if order.operation == "leave" or not (order.is_over and order.error)]
+
+    def _became_reachable(self, writer: Writer) -> None:
+        latest = self.latest.setdefault(writer.slot, [])
+        if not latest:
+            latest.append(writer)
+            return
+        before = min(reversed(latest), key=lambda other: self._distance(other, writer))
+        lost_s = self.writes.lost_s(before.had, writer.had)
+        is_replicated = writer.store is not None or before.store is not None
+        modes = frozenset(each.service.partition for each in (writer.request, before.request)) | _mode(writer)
+        is_allowed = not is_replicated or any(_accepts_loss(order, before) for order in self.commands(writer))
+        if lost_s and (is_allowed or Partition.HEAL in modes):
+            latest[:] = [other for other in latest if other.host is not writer.host]
+        else:
+            latest.remove(before)
+        latest.append(writer)
+        if is_replicated and writer.node not in expelled(self._cluster):
+            for see in self._watching:
+                see(Succession(writer, before, lost_s, modes, is_allowed))
+
+    def _distance(self, before: Writer, writer: Writer) -> tuple[bool, float]:
+        return _has_other_writes(writer, before), self.writes.lost_s(before.had, writer.had)
+
+
+class SingleWriter(Checker):
+    """Checks that no two hosts serve a group at once, unless ``heal`` or an operator has split it."""
+
+    name = "fence"
+    about = "a replicated group is reachable on at most one host, unless it heals or an operator forces it"
+
+    def __init__(self, cluster: Cluster, successions: Successions) -> None:
+        super().__init__()
+        self._cluster = cluster
+        self._successions = successions
+        successions.watch(self._check)
+
+    def _check(self, succession: Succession) -> None:
+        writer, successions = succession.writer, self._successions
+        for other in successions.writes.reachable():
+            is_rival = other.host is not writer.host and (other.store == writer.store or other.slot == writer.slot)
+            if is_rival and not successions.is_split(writer) and not successions.is_split(other):
+                self.found(
+                    self._cluster,
+                    f"{writer.run.slot} is reachable on {writer.host.name}, and {other.run.slot} on {other.host.name}",
+                )
+
+
+class BoundedLoss(Checker):
+    """Checks the writes that a failover loses.
+
+    None may be lost if nothing has failed since shortly before the earlier writer stopped. ``is_failing()`` says
+    whether a fault is active that is not planned work. A host that is off counts as a failure unless its agent exited
+    in order, and so does a second host that is off or shuts down.
+    """
+
+    name = "data loss"
+    about = "a failover loses at most max_data_loss and one lease of writes, and planned work loses none"
+    watches = (Exit,)
+
+    def __init__(self, cluster: Cluster, successions: Successions, is_failing: Callable[[], bool]) -> None:
+        super().__init__()
+        self._cluster = cluster
+        self._successions = successions
+        self._is_failing = is_failing
+        self._failed_s = -math.inf
+        self._boots: dict[Host, int] = {}
+        self._exits: set[tuple[Host, int]] = set()
+        successions.watch(self._check)
+
+    def performs(self, cluster: Cluster, host: Host, effect: Effect) -> None:
+        self._exits.add((host, host.boots))
+
+    def look(self, cluster: Cluster) -> None:
+        if not self._successions.writes.writers:
+            return
+        rebooted = [host for host in cluster.hosts if self._boots.setdefault(host, host.boots) != host.boots]
+        has_lost_power = any((host, self._boots[host]) not in self._exits for host in rebooted)
+        self._boots.update({host: host.boots for host in rebooted})
+        if has_lost_power or self._is_failing() or len(cluster.live()) < len(cluster.hosts) - 1:
+            self._failed_s = cluster.clock.now
+
+    def _check(self, succession: Succession) -> None:
+        if not succession.lost_s or succession.is_allowed or Partition.FAILOVER not in succession.modes:
+            return
+        self.look(self._cluster)
+        settings = (each.request.service.replicate for each in (succession.writer, succession.before))
+        limit_s = max((each.max_data_loss_s for each in settings if each), default=0.0) + LEASE_S
+        lost = f"{succession}, without {succession.lost_s:.1f} s of its writes"
+        if self._failed_s < min(succession.before.ended_s, self._cluster.clock.now) - CALM_S:
+            self.found(self._cluster, f"{lost}, although nothing has failed")
+        elif succession.lost_s > limit_s * DRIFT and Partition.HEAL not in succession.modes:
+            self.found(self._cluster, f"{lost}; the limit is {limit_s:g} s")
+
+
+class CurrentData(Checker):
+    """Checks the data on which a service starts, while it is replicated and when that begins or ends."""
+
+    name = "current data"
+    about = "no replicated service starts on partial, outdated or empty data, or leaves its host with hold"
+
+    def __init__(self, cluster: Cluster, successions: Successions) -> None:
+        super().__init__()
+        self._cluster = cluster
+        self._successions = successions
+        successions.watch(self._check)
+
+    def _check(self, succession: Succession) -> None:
+        if problem := self._problem(succession):
+            self.found(self._cluster, f"{succession}, {problem}")
+
+    def _problem(self, succession: Succession) -> str:
+        writer, before, lost_s = succession.writer, succession.before, succession.lost_s
+        if TORN in writer.had:
+            return "on a partial copy"
+        if succession.is_allowed or (before.store is None and Partition.HEAL in succession.modes):
+            return ""
+        if lost_s == math.inf:
+            return "without the data from before it was replicated"
+        if lost_s and self._has_newer_snapshot(succession):
+            return "although it has a newer snapshot"
+        if Partition.HEAL in succession.modes:
+            return ""
+        if lost_s and (writer.store is None or _has_other_writes(writer, before)):
+            return "on outdated data"
+        if succession.modes == {Partition.HOLD} and lost_s:
+            return f"without {lost_s:.1f} s of its writes and without a command"
+        is_moved = any(order.operation in _MOVING for order in self._successions.commands(writer))
+        if succession.modes == {Partition.HOLD} and writer.host is not before.host and not is_moved:
+            return "without a command"
+        return ""
+
+    def _has_newer_snapshot(self, succession: Succession) -> bool:
+        writer, had = succession.writer, succession.before.had
+        trees = () if writer.store is None else snapshots_of(writer.host, writer.store).values()
+        losses = (self._successions.writes.lost_s(had, writes_in(tree.contents.values())) for tree in trees)
+        return any(lost_s < succession.lost_s for lost_s in losses)
+
+
+def _has_other_writes(writer: Writer, before: Writer) -> bool:
+    """Whether the writer's data has writes that ``before`` had already lost. Writes of later runs do not count."""
+    earlier = (run for run in writer.had if run.started_s < before.run.started_s)
+    return any(writer.had[run] > before.had.get(run, 0.0) for run in earlier)
+
+
+def _mode(writer: Writer) -> frozenset[Partition]:
+    """Return the value of ``partition`` in the newest spec on the writer's host."""
+    agent = writer.host.agent
+    deployment = None if agent is None else agent.deployments.get(writer.slot[0])
+    spec = None if deployment is None else deployment.state.spec
+    service = None if spec is None else spec.service(service_of(writer.run.slot))
+    return frozenset(() if service is None else (service.partition,))
+
+
+def _accepts_loss(order: IssuedCommand, before: Writer) -> bool:
+    is_abandoned = order.host == before.host.name and bool(order.arguments.get("abandon_data"))
+    return is_abandoned or order.operation in ("promote", "revert", "release")

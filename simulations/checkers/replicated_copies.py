@@ -1,0 +1,104 @@
+"""Check that no write of a replicated service is deleted, and that its copies are restored after faults."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from gary.core.snapshot_requests import SnapshotRequest
+from gary.data.snapshots import Store
+from gary.identity import service_of
+from gary.runtime.base import ContainerState
+from simulations.checkers.base import Checker
+from simulations.checkers.convergence import states_by_deployment
+from simulations.checkers.membership import active_hosts
+from simulations.checkers.replicated_writes import ReplicatedWrites, Writer, Writes, snapshots_of, writes_in
+from simulations.cluster import Cluster
+from simulations.content.host_data import Contents, written_keys
+from simulations.host import Host
+from simulations.operator_commands import CommandLog
+
+
+class KeptWrites(Checker):
+    """Checks each change of a store. What the store no longer has must still be on some host.
+
+    After an operator has gone back to a snapshot, the later writes are history like any other, which may be thinned.
+    """
+
+    name = "kept writes"
+    about = "no agent deletes the last copy of a write to replicated data"
+
+    def __init__(self, cluster: Cluster, writes: ReplicatedWrites, orders: CommandLog) -> None:
+        super().__init__()
+        self._cluster = cluster
+        self._writes = writes
+        self._orders = orders
+        self._stored: dict[tuple[Host, int, Store], Writes] = {}
+        cluster.transfer_service.stores.watch(self._changed)
+        cluster.driver.watch_starts(lambda host, request: self._note(host))
+
+    def _note(self, host: Host) -> None:
+        for store in host.data.stores:
+            self._stored[host, host.machine, store] = writes_in(_in_store(host, store))
+
+    def _changed(self, host: Host, request: SnapshotRequest) -> None:
+        key = host, host.machine, request.store
+        before = self._stored.get(key, {})
+        self._note(host)
+        gone = {run: until_s for run, until_s in before.items() if self._stored[key].get(run, 0.0) < until_s}
+        if not gone:
+            return
+        left = writes_in(contents for other in self._cluster.hosts for contents in _on_host(other))
+        is_reverted = any(order.operation == "revert" for order in self._orders.of(request.store.application))
+        for run, until_s in gone.items():
+            writer = self._writes.writers.get(run)
+            if left.get(run, 0.0) < min(until_s, until_s if writer is None else writer.ended_s) and not is_reverted:
+                self.found(self._cluster, f"{host.name} deleted the last copy of writes of {run.slot} on {run.host}")
+
+
+class RestoredCopies(Checker):
+    """Checks the running containers. ``RunningSlots`` checks that there is one for each slot."""
+
+    name = "replication"
+    about = "each replicated service is reachable, and as many other hosts as it asks for have a recent copy"
+
+    def __init__(self, writes: ReplicatedWrites) -> None:
+        super().__init__()
+        self._writes = writes
+
+    def judge(self, cluster: Cluster) -> Iterator[str]:
+        hosts, now = active_hosts(cluster), cluster.clock.now
+        specs = {id: next(iter(states.values())).spec for id, states in states_by_deployment(cluster).items()}
+        for host in hosts:
+            for container in host.engine.present(now):
+                spec, slot = specs.get(container.labels.deployment), container.labels.slot
+                service = None if spec is None else spec.service(service_of(slot))
+                if service is None or container.state is not ContainerState.RUNNING:
+                    continue
+                if host.fenced_from_s(container.id) <= now:
+                    yield f"{slot} is fenced on {host.name}"
+                writer = self._writes.writers.get(host.data.runs[container.id])
+                if written_keys(host.data.requests[container.id]) and (writer is None) != (service.replicate is None):
+                    yield f"{slot} on {host.name} does not use the data that its setting of replicate asks for"
+                elif writer is not None and service.replicate is not None:
+                    others = [other for other in hosts if other is not host and not other.lacks_btrfs]
+                    since_s = now - 2 * service.replicate.every_s
+                    count = sum(_has_copy(other, writer, since_s) for other in others)
+                    if count < min(service.replicate.copies, len(others)):
+                        yield f"{slot} has {count} recent copies, expected {min(service.replicate.copies, len(others))}"
+
+
+def _has_copy(host: Host, writer: Writer, since_s: float) -> bool:
+    assert writer.store is not None
+    trees = snapshots_of(host, writer.store).values()
+    return any(writes_in(tree.contents.values()).get(writer.run, 0.0) > max(0.0, since_s) for tree in trees)
+
+
+def _in_store(host: Host, store: Store) -> Iterator[Contents]:
+    for tree in filter(None, (host.data.live(store), *snapshots_of(host, store).values())):
+        yield from tree.contents.values()
+
+
+def _on_host(host: Host) -> Iterator[Contents]:
+    yield from (*host.data.contents.values(), *host.data.set_aside)
+    for store in host.data.stores:
+        yield from _in_store(host, store)

@@ -1,0 +1,55 @@
+"""Operator commands for replicated services, which a simulation injects like faults."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from typing import ClassVar, Final
+
+from gary.spec import Partition, Service, Spec, to_json
+from gary.spec.replication import Replicate
+from simulations.faults.base import FaultContext, Undo, no_undo
+from simulations.faults.operators import chosen_app, command_host, known_spec
+from simulations.host import Host
+
+OFF: Final = "off"
+MODES: Final = (OFF, *(partition.value for partition in Partition))
+OFTEN: Final = Replicate(every_s=10.0, max_data_loss_s=30.0)
+"""The settings of generated services. Simulated runs are too short for the defaults."""
+
+
+@dataclass(frozen=True, slots=True)
+class SetReplication:
+    """Deploys ``app`` (default: a random one) with replication turned on or off.
+
+    ``mode``: ``off``, or a value of ``partition``. The default is a random one.
+    """
+
+    app: str = ""
+    mode: str = ""
+    about: ClassVar[str] = "replication is turned on or off, or gets another mode"
+    evidence: ClassVar[tuple[str, ...]] = ("commands",)
+
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
+        app, holders = chosen_app(world, self.app)
+        spec = known_spec(world, app, holders) if holders else None
+        if spec is None or not any(map(_writes, spec.services)):
+            return None
+        changed = with_replication(spec, self.mode or world.rng.choice(MODES))
+        world.order(command_host(world, holders), "deploy", app, {"spec": to_json(changed)})
+        return no_undo
+
+
+def with_replication(spec: Spec, mode: str) -> Spec:
+    """Return ``spec`` with one of ``MODES`` for all services that write data."""
+
+    def changed(service: Service) -> Service:
+        if mode == OFF:
+            return replace(service, replicate=None, partition=Partition.HOLD)
+        return replace(service, replicate=service.replicate or OFTEN, partition=Partition(mode))
+
+    return replace(spec, services=tuple(changed(service) if _writes(service) else service for service in spec.services))
+
+
+def _writes(service: Service) -> bool:
+    return any(not mount.read_only for mount in service.mounts)
