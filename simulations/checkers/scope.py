@@ -10,7 +10,7 @@ from gary.core.effects import Effect, Notify, Reply
 from gary.core.messages import Invitation, Snapshot, Sync
 from gary.identity import DeploymentId
 from gary.spec import Spec
-from gary.storage.base import AppendChanges, DropDocument, PutSnapshot, Write
+from gary.storage.base import AppendChanges, DropDocument, PutRecord, PutSnapshot, Table, Write
 from gossip import Lane, Send
 from gossip.transport import GUEST
 from simulations.checkers.base import Checker
@@ -78,6 +78,10 @@ class Scope(Checker):
                     self._check_stored(cluster, host, id)
                 case DropDocument():
                     pass
+                case PutRecord(Table.DEPLOYMENT, name) if name.startswith("group/"):
+                    for word in self._canaries.found_in(repr(write).encode()):
+                        if word in FORMS or not self._may_see(host, host.node, word):
+                            self.found(cluster, f"{host.name} stored {word!r} with the state of a replicated group")
                 case _:
                     for word in self._canaries.found_in(repr(write).encode()):
                         self.found(cluster, f"{host.name} stored {word!r} on disk outside a deployment's document")
