@@ -22,7 +22,7 @@ from gary.core.replication.lease import Lease
 from gary.core.replication.node_interface import ReplicatingNode
 from gary.core.replication.operations import Handover, Promotion, Restoration, SnapshotHold
 from gary.core.replication.participant import Participant
-from gary.core.replication.protocol import RENEW_S, WAIT_S, Position, Term, grant, learn, step_down, vote
+from gary.core.replication.protocol import RENEW_S, WAIT_S, Position, Record, Term, grant, learn, step_down, vote
 from gary.core.replication.records import Kind, Report, SavedGroup, Snapshot, Stage
 from gary.core.replication.transfers import Transfers
 from gary.core.snapshot_requests import (
@@ -59,7 +59,7 @@ class Group:
     def received(self, sender: NodeId, report: Report) -> None:
         local, election = self.local, report.election
         local.reports[sender] = report, local.now
-        local.save_voter(learn(local.voter, report.record))
+        self._learn(report.record)
         answer = Kind.REPLY
         if report.kind is Kind.RENEW and report.record.home == sender:
             if (voter := grant(local.voter, report.record.term)) is not None:
@@ -81,13 +81,19 @@ class Group:
             local.send({sender}, answer, report.number)
         local.wake(local.now)
 
+    def _learn(self, record: Record) -> None:
+        local, was_voter = self.local, self.local.here.node in self.local.record.all_voters
+        local.save_voter(learn(local.voter, record))
+        if not was_voter and local.here.node in local.record.all_voters:
+            local.wait_until = max(local.wait_until, local.now + WAIT_S)  # The home has had no time to renew with it.
+
     # Steps
 
     def advance(self, *, may_begin: bool) -> None:
         """Do what is due. ``may_begin``: no former group of the deployment still has live data here."""
         local = self.local
         if (entry := local.state.group_entries.get(local.id)) is not None:
-            local.save_voter(learn(local.voter, entry.record))
+            self._learn(entry.record)
         if local.store.contents is None and self._needs_store():
             local.store.change(OpenStore(local.saved.store), lambda: local.save(replace(local.saved, has_store=True)))
         if self._must_step_down():
