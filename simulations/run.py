@@ -10,6 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from gary import __version__
+from gary.core.agent import Agent
 from gary.identity import Slot
 from gary.spec import Spec, to_json
 from gary.spec.external import external_files
@@ -29,7 +30,7 @@ from simulations.checkers.images import ContentScope, without_images
 from simulations.checkers.membership import active_hosts, expelled
 from simulations.checkers.mounts import Mounts
 from simulations.checkers.moved_data import MovedData
-from simulations.checkers.replicated_copies import KeptWrites, RestoredCopies
+from simulations.checkers.replicated_copies import KeptWrites, RestoredCopies, waiting_groups
 from simulations.checkers.replicated_writes import ReplicatedWrites
 from simulations.content.image_builder import ImageBuilder, as_written
 from simulations.content.images import LOGIN
@@ -97,7 +98,7 @@ class Run:
             SingleWriter(self.cluster, successions),
             BoundedLoss(self.cluster, successions, self._schedule.is_failing),
             CurrentData(self.cluster, successions),
-            KeptWrites(self.cluster, writes, self.orders),
+            KeptWrites(self.cluster, writes),
         )
         judging = (
             MaintenanceEnded(self.orders),
@@ -286,13 +287,16 @@ class Run:
     def _stranded(self) -> dict[tuple[str, Slot], None]:
         hosts = active_hosts(self.cluster)
         there = {host.node for host in hosts}
-        return {
+        waiting = {(store.application, store.name): None for store, _ in waiting_groups(self.cluster)}
+        return waiting | {
             (deployment.name, slot): None
             for host in hosts
             if host.agent is not None and not isinstance(host.agent, FirstAgent)  # Gary 0.1 has no home nodes.
             for deployment in host.agent.deployments.values()
             for slot, assignment in deployment.situation().items()
             if assignment.held and there.isdisjoint(assignment.places)
+            if not isinstance(host.agent, Agent)
+            or not any(slot in e.slots and e.nodes for e in deployment.state.group_entries.values())
         }
 
     def _problems(self) -> list[tuple[Checker, str]]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from gary.core.deployments.state import Promise, PromiseState, Role, State
-from gary.identity import DeploymentId, Slot, service_of
+from gary.identity import DeploymentId, NodeId, Slot, service_of
 from gary.runtime.base import Container, ContainerState
 from gary.spec.external import PREFIX, external_files
 from simulations.checkers.base import Checker
@@ -114,6 +114,7 @@ class Members(Checker):
                 continue
             promisers = {p.node for p in state.promises if p.state is not PromiseState.WITHDRAWN}
             runners = {node for node in promisers if not is_former_member(state, node)}
+            runners.update(_group_nodes(state))
             if state.spec.value is not None:
                 runners = {
                     host.node for host in active_hosts(cluster) if host.name in states and _uses(host, state.name)
@@ -124,6 +125,14 @@ class Members(Checker):
             stated = {node for node, member in state.members.items() if member.role is Role.MEMBER and node in live}
             if {live[node] for node in stated} != set(states):
                 yield f"the member list of {state.name} differs from the nodes that store its document"
+
+
+def _group_nodes(state: State) -> Iterator[NodeId]:
+    """Yield the nodes that keep copies or vote. ``RestoredCopies`` checks that there are not too many copies."""
+    newest = {entry.group: entry for entry in sorted(state.groups, key=lambda e: (e.record.term, e.record.version))}
+    for entry in newest.values():
+        if not entry.record.is_ended:
+            yield from (entry.record.home, *entry.record.holders, *entry.record.all_voters)
 
 
 def _uses(host: Host, secret: str) -> bool:

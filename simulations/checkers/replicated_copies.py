@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from gary.core.agent import Agent
+from gary.core.replication.participant import Participant
 from gary.core.snapshot_requests import SnapshotRequest
 from gary.data.snapshots import Store
 from gary.identity import service_of
 from gary.runtime.base import ContainerState
+from gary.spec import Partition
 from simulations.checkers.base import Checker
 from simulations.checkers.convergence import states_by_deployment
 from simulations.checkers.membership import active_hosts
@@ -15,23 +18,18 @@ from simulations.checkers.replicated_writes import ReplicatedWrites, Writer, Wri
 from simulations.cluster import Cluster
 from simulations.content.host_data import Contents, written_keys
 from simulations.host import Host
-from simulations.operator_commands import CommandLog
 
 
 class KeptWrites(Checker):
-    """Checks each change of a store. What the store no longer has must still be on some host.
-
-    After an operator has gone back to a snapshot, the later writes are history like any other, which may be thinned.
-    """
+    """Checks each change of a store. What the store no longer has must still be on some host."""
 
     name = "kept writes"
     about = "no agent deletes the last copy of a write to replicated data"
 
-    def __init__(self, cluster: Cluster, writes: ReplicatedWrites, orders: CommandLog) -> None:
+    def __init__(self, cluster: Cluster, writes: ReplicatedWrites) -> None:
         super().__init__()
         self._cluster = cluster
         self._writes = writes
-        self._orders = orders
         self._stored: dict[tuple[Host, int, Store], Writes] = {}
         cluster.transfer_service.stores.watch(self._changed)
         cluster.driver.watch_starts(lambda host, request: self._note(host))
@@ -48,10 +46,9 @@ class KeptWrites(Checker):
         if not gone:
             return
         left = writes_in(contents for other in self._cluster.hosts for contents in _on_host(other))
-        is_reverted = any(order.operation == "revert" for order in self._orders.of(request.store.application))
         for run, until_s in gone.items():
             writer = self._writes.writers.get(run)
-            if left.get(run, 0.0) < min(until_s, until_s if writer is None else writer.ended_s) and not is_reverted:
+            if left.get(run, 0.0) < min(until_s, until_s if writer is None else writer.ended_s):
                 self.found(self._cluster, f"{host.name} deleted the last copy of writes of {run.slot} on {run.host}")
 
 
@@ -83,8 +80,35 @@ class RestoredCopies(Checker):
                     others = [other for other in hosts if other is not host and not other.lacks_btrfs]
                     since_s = now - 2 * service.replicate.every_s
                     count = sum(_has_copy(other, writer, since_s) for other in others)
-                    if count < min(service.replicate.copies, len(others)):
+                    if count != min(service.replicate.copies, len(others)):
                         yield f"{slot} has {count} recent copies, expected {min(service.replicate.copies, len(others))}"
+
+
+def waiting_groups(cluster: Cluster) -> Iterator[tuple[Store, bool]]:
+    """Yield the groups that may wait for an operator although all faults have ended, and whether a copy is left.
+
+    A group may wait if most of its voters are gone for good. It may also wait if its home's data is gone, and no copy
+    reaches the minimum. With ``heal``, it waits only if there is no copy at all.
+    """
+    agents = [host.agent for host in active_hosts(cluster) if isinstance(host.agent, Agent)]
+    there = {agent.node for agent in agents}
+    parts: dict[Store, list[Participant]] = {}
+    for agent in agents:
+        for group in agent.here.replicator.all_groups():
+            parts.setdefault(group.local.saved.store, []).append(group.local)
+    for store, known in sorted(parts.items()):
+        newest = max(known, key=lambda part: (part.record.term, part.record.version))
+        record, spec = newest.record, newest.state.spec
+        service = None if spec is None else spec.service(service_of(store.name))
+        if service is None or service.replicate is None or not record.voters or record.is_ended:
+            continue
+        copies = [part.store.newest for part in known if part.store.newest is not None]
+        is_live = any(part.voter.live == record.term and part.voter.node == record.home for part in known)
+        has_data = is_live or any(copy >= (record.term, record.minimum) for copy in copies)
+        has_majority = all(2 * len(voters & there) > len(voters) for voters in record.voters)
+        heals = service.partition is Partition.HEAL and len(record.all_voters) == 1 and copies
+        if not (has_data and has_majority) and not heals:
+            yield store, is_live or bool(copies)
 
 
 def _has_copy(host: Host, writer: Writer, since_s: float) -> bool:
