@@ -55,7 +55,7 @@ class Host:
     - ``storage.failing`` makes writes fail, and ``backup`` is an old copy of the disk.
     - ``unwritten``: pending writes, which complete by ``written_at``.
     - ``content_store``: images and blobs. ``files``: files that containers mount. ``data``: what they wrote.
-    - ``lacks_btrfs``: the host cannot keep snapshots.
+    - ``lacks_btrfs``: the host cannot keep snapshots. ``fails_transfers``: other hosts cannot pull them.
 
     Container engine:
 
@@ -123,6 +123,7 @@ class Host:
     files: Files = field(default_factory=Files)
     data: HostData = field(default_factory=HostData)
     lacks_btrfs: bool = False
+    fails_transfers: bool = False
     fences: dict[str, Fence] = field(default_factory=dict)
 
     def __post_init__(self) -> None:

@@ -195,6 +195,9 @@ class SnapshotStores:
         if reason := self._network.connect_error(host.address, source.address):
             yield SILENCE_S if reason == SILENT else 0.0
             raise ContentFailed(f"the transfer connection was lost ({reason})")
+        if source.fails_transfers:
+            self._counters["pulls_blocked"] += 1
+            raise ContentFailed("the transfer connection was refused")
         offer, life = source.data.snapshot_offers.get(request.source.ticket.secret, (None, 0))
         if offer is None or life != source.life or (offer.name, offer.parent) != (request.name, request.parent):
             raise ContentFailed("the transfer ticket is unknown or has expired")

@@ -1,4 +1,4 @@
-"""Operator commands for replicated services, which a simulation injects like faults."""
+"""Faults of replication, and operator commands for replicated services, which a simulation injects like faults."""
 
 from __future__ import annotations
 
@@ -16,6 +16,24 @@ OFF: Final = "off"
 MODES: Final = (OFF, *(partition.value for partition in Partition))
 OFTEN: Final = Replicate(every_s=10.0, max_data_loss_s=30.0)
 """The settings of generated services. Simulated runs are too short for the defaults."""
+
+
+@dataclass(frozen=True, slots=True)
+class TransfersBlocked:
+    """A fault in which hosts cannot send snapshots, as behind a wrong firewall rule. Their agents' messages pass."""
+
+    about: ClassVar[str] = "hosts cannot send snapshots"
+    evidence: ClassVar[tuple[str, ...]] = ("pulls_blocked",)
+
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
+        for host in hosts:
+            host.fails_transfers = True
+
+        def undo() -> None:
+            for host in hosts:
+                host.fails_transfers = False
+
+        return undo if hosts else None
 
 
 @dataclass(frozen=True, slots=True)

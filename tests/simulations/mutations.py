@@ -40,6 +40,39 @@ SCENARIOS = {
         hosts = [{ count = 3 }]
         faults = [{ kind = "update", at = "10s" }]
     """,
+    "home-isolated": """
+        for = "45s"
+        hosts = [{ count = 3 }]
+        deployments = [{ replicas = 1, volume = "data", replicate = "failover" }]
+        faults = [
+            { kind = "isolation", at = "15s", where = { running = "app" } },
+        ]
+    """,
+    "home-shut-down": """
+        for = "45s"
+        hosts = [{ count = 3 }]
+        deployments = [{ replicas = 1, volume = "data", replicate = "failover" }]
+        faults = [
+            { kind = "shutdown", at = "15s", where = { running = "app" } },
+        ]
+    """,
+    "copies-too-old": """
+        for = "85s"
+        hosts = [{ count = 3 }]
+        deployments = [{ replicas = 1, volume = "data", replicate = "failover" }]
+        faults = [
+            { kind = "transfers-blocked", at = "5s", where = { running = "app" } },
+            { kind = "power-loss", at = "58s", where = { running = "app" } },
+        ]
+    """,
+    "held-home-lost": """
+        for = "45s"
+        hosts = [{ count = 3 }]
+        deployments = [{ replicas = 1, volume = "data", replicate = "hold" }]
+        faults = [
+            { kind = "power-loss", at = "15s", where = { running = "app" } },
+        ]
+    """,
     "private-networks": """
         for = "15s"
         hosts = [{ count = 3 }]
@@ -408,6 +441,62 @@ MUTATIONS = (
         old="is_sweep or has_changed",
         new="is_sweep or (has_changed and stocks)",
         scenario="files-removed",
+    ),
+    Mutation(
+        check="fence",
+        bug="voters vote before the lease has expired",
+        file="gary/core/replication/protocol.py",
+        old="WAIT_S: Final = 17.0",
+        new="WAIT_S: Final = 7.0",
+        scenario="home-isolated",
+    ),
+    Mutation(
+        check="data loss",
+        bug="a shutdown sends no final snapshot",
+        file="gary/core/host_shutdown.py",
+        old="here.replicator.shut_down()",
+        new="pass",
+        scenario="home-shut-down",
+    ),
+    Mutation(
+        check="data loss",
+        bug="a copy of any age takes over",
+        file="gary/core/replication/protocol.py",
+        old="copy >= Position(record.term, record.minimum)",
+        new="copy >= Position(record.term)",
+        scenario="copies-too-old",
+    ),
+    Mutation(
+        check="current data",
+        bug="the new home starts from its oldest snapshot",
+        file="gary/core/replication/candidacy.py",
+        old="base = group.store.snapshots[-1]",
+        new="base = group.store.snapshots[0]",
+        scenario="home-isolated",
+    ),
+    Mutation(
+        check="current data",
+        bug="hold heals",
+        file="gary/core/replication/candidacy.py",
+        old="spec.mode is Partition.HEAL and",
+        new="spec.mode is not Partition.FAILOVER and",
+        scenario="held-home-lost",
+    ),
+    Mutation(
+        check="kept writes",
+        bug="a deposed home discards its data without a snapshot",
+        file="gary/core/replication/group.py",
+        old="local.saved.stage is Stage.STARTING or not local.store.has_live_data",
+        new="local.store.has_live_data",
+        scenario="home-isolated",
+    ),
+    Mutation(
+        check="replication",
+        bug="a holder pulls only one snapshot",
+        file="gary/core/replication/group.py",
+        old="local.store.newest is None or local.store.newest < report.newest",
+        new="local.store.newest is None",
+        scenario="home-isolated",
     ),
     Mutation(
         check="steadiness",
