@@ -1,0 +1,176 @@
+"""The protocol keeps its invariants in every state of bounded models, and loses one when a rule is removed."""
+
+from __future__ import annotations
+
+import inspect
+from types import ModuleType
+from typing import NamedTuple
+
+import pytest
+
+from gary.core.replication import protocol
+from tests.gary.core.replication import model
+from tests.gary.core.replication.model import Budget, Model
+
+LEASES = Model(Budget(elections=1), rounds=1)
+LATE = Model(Budget(elections=1), has_late_messages=True)
+HANDOVER = Model(Budget(elections=1, handovers=1), rounds=2)
+LATE_HANDOVER = Model(Budget(elections=1, handovers=1), has_late_messages=True)
+TWO_ELECTIONS = Model(Budget(elections=2))
+COPIES = Model(Budget(elections=1, snapshots=1), has_data=True, has_timers=False)
+FOURTH_NODE = Model(Budget(elections=1, changes=1), nodes="ABCD", wanted=("ABD",))
+GROWTH = Model(Budget(elections=1, changes=1), voters="A", wanted=("ABC",))
+SHRINKING = Model(Budget(elections=1, changes=1), wanted=("",))
+SHRINKING_AND_HANDOVER = Model(Budget(elections=1, changes=1, handovers=1), wanted=("",))
+ONE_VOTER = Model(Budget(elections=1, handovers=1), voters="A", has_data=True)
+FORCE_AND_ELECTION = Model(Budget(elections=1, forces=1))
+TWO_FORCES = Model(Budget(forces=2), nodes="AB", voters="A", has_data=True)
+
+MODELS = {
+    "leases": (LEASES, 1169),
+    "late messages": (LATE, 805),
+    "a handover": (HANDOVER, 15438),
+    "a handover with late messages": (LATE_HANDOVER, 3523),
+    "two elections": (TWO_ELECTIONS, 9494),
+    "copies": (COPIES, 13840),
+    "a fourth node": (FOURTH_NODE, 20207),
+    "growth": (GROWTH, 3240),
+    "shrinking": (SHRINKING, 3834),
+    "shrinking and a handover": (SHRINKING_AND_HANDOVER, 10076),
+    "one voter": (ONE_VOTER, 2284),
+    "force and an election": (FORCE_AND_ELECTION, 9445),
+    "two forces": (TWO_FORCES, 4774),
+}
+"""With their numbers of states, as in the docs. A changed number can mean that a step has become impossible."""
+QUICK_MODELS = {"leases", "late messages", "one voter"}
+QUICK_MUTATIONS = {"a voter does not wait", "a voter ignores an older copy", "a vote is not stored"}
+
+TWO_HOMES = "two unfenced homes"
+TWICE = "a term or version is used twice"
+BELOW = "a start below the minimum"
+STUCK = "nobody serves"
+LINEAGE = "a wrong lineage"
+
+
+class Mutation(NamedTuple):
+    """Replacing ``old`` with ``new`` in ``module`` causes ``violation`` within ``bounds``."""
+
+    old: str
+    new: str
+    bounds: Model
+    violation: str
+    module: ModuleType = protocol
+
+
+MUTATIONS = {
+    "a voter grants to an old term": Mutation("None if voter.term > term else ", "", LEASES, TWO_HOMES),
+    "a vote is not stored": Mutation("return replace(voter, term=election.term)", "return voter", LEASES, STUCK),
+    "a record lowers the term": Mutation("max(voter.term, record.term)", "record.term", TWO_ELECTIONS, TWO_HOMES),
+    "an old record is adopted": Mutation("record.rank <= voter.record.rank:", "False:", LATE, STUCK),
+    "the grantee is not stored": Mutation("replace(voter, grantee=term.candidate)", "voter", TWO_ELECTIONS, TWO_HOMES),
+    "a lease needs no majority": Mutation(" and record.has_majority(grants)", "", LEASES, TWO_HOMES),
+    "late grants count after stepping down": Mutation(
+        "state = state.update(index, timers=(), has_no_fence=False)",
+        "state = state.update(index, has_no_fence=False)",
+        LEASES,
+        TWO_HOMES,
+        model,
+    ),
+    "a restart ends the wait": Mutation(
+        "        node = state.nodes[index]\n        active = ",
+        "        for home, each in enumerate(state.nodes):\n"
+        "            timers = (timer._replace(waiting=timer.waiting - {self._names[index]}) for timer in each.timers)\n"
+        "            state = state.update(home, timers=tuple(timers))\n"
+        "        node = state.nodes[index]\n        active = ",
+        LEASES,
+        TWO_HOMES,
+        model,
+    ),
+    "a timer starts when it is activated": Mutation(
+        "Timer(None, waiting=waiting)", "Timer(None)", LEASES, TWO_HOMES, model
+    ),
+    "a group grows without a fence": Mutation(
+        "fenced = state.update(index, has_no_fence=False)", "fenced = state", GROWTH, TWO_HOMES, model
+    ),
+    "a voter does not wait": Mutation("has_waited or is_released", "True", LEASES, TWO_HOMES),
+    "a voter votes in a lower term": Mutation("election.term <= voter.term or ", "", TWO_ELECTIONS, TWO_HOMES),
+    "a voter ignores an outdated record": Mutation(
+        " or election.record.rank < voter.record.rank", "", SHRINKING, TWO_HOMES
+    ),
+    "a voter ignores an older copy": Mutation(
+        "copy is not None and election.copy < copy", "False", COPIES, "a voter had a newer copy"
+    ),
+    "a node with live data votes": Mutation(
+        "    if voter.live is not None and not (voter.is_home and candidate == voter.node):\n"
+        "        return None\n"
+        "    if copy is not None and ",
+        "    if voter.live is None and copy is not None and ",
+        LEASES,
+        TWO_HOMES,
+    ),
+    "a home cannot vote for itself": Mutation(
+        " and not (voter.is_home and candidate == voter.node)", "", LEASES, STUCK
+    ),
+    "a candidate ignores the terms of others": Mutation("voter.attempt, heard)", "voter.attempt)", LEASES, STUCK),
+    "a candidate ignores the minimum": Mutation(
+        "not accepts_loss and not reaches_minimum(record, copy)", "False", COPIES, BELOW
+    ),
+    "a candidate needs no majority": Mutation(
+        "not election.record.has_majority({voter.node, *election.votes})", "False", LEASES, TWO_HOMES
+    ),
+    "a candidate skips its own vote": Mutation(
+        "vote(voter, election, newest, has_waited=has_waited) is None", "False", LEASES, TWO_HOMES
+    ),
+    "a change needs only the new majority": Mutation(
+        "for each in self.voters)", "for each in self.voters[-1:])", SHRINKING, TWO_HOMES
+    ),
+    "a change needs only the old majority": Mutation(
+        "for each in self.voters)", "for each in self.voters[:1])", GROWTH, TWO_HOMES
+    ),
+    "a change has one step": Mutation("voters=(*record.voters, wanted)", "voters=(wanted,)", FOURTH_NODE, TWO_HOMES),
+    "a change does not wait for a lease": Mutation(
+        "(leased.term, leased.voters) != (record.term, record.voters) or ", "", SHRINKING, TWO_HOMES
+    ),
+    "a revision keeps the version": Mutation("version=record.version + 1))", "version=record.version))", COPIES, TWICE),
+    "a handover removes the other voters": Mutation(
+        "if record.all_voters == {voter.node} else", "if True else", Model(Budget(elections=2, handovers=1)), TWO_HOMES
+    ),
+    "a handover keeps the minimum": Mutation("minimum=final, ", "", ONE_VOTER, BELOW),
+    "force does not count": Mutation("voter.term.force + 1", "1", TWO_FORCES, TWICE),
+    "force does not name the node": Mutation("+ 1), voter.node, 1,", '+ 1), "", 1,', TWO_FORCES, TWO_HOMES),
+    "lineage ignores where a term ended": Mutation(" and earlier.sequence <= end.sequence", "", COPIES, LINEAGE),
+    "lineage follows the order of copies": Mutation(
+        "earlier.term == end.term and earlier.sequence <= end.sequence", "earlier <= end", COPIES, LINEAGE
+    ),
+}
+
+
+def _case(name: str, *, is_quick: bool) -> object:
+    return pytest.param(name, marks=() if is_quick else pytest.mark.soak)
+
+
+def explore_mutation(mutation: Mutation) -> int:
+    source = inspect.getsource(mutation.module)
+    mutant = ModuleType(mutation.module.__name__)
+    exec(source.replace(mutation.old, mutation.new), vars(mutant))
+    explorer = mutant.Explorer(mutation.bounds) if mutation.module is model else model.Explorer(mutation.bounds, mutant)
+    return int(explorer.explore())
+
+
+@pytest.mark.parametrize("name", [_case(name, is_quick=name in QUICK_MODELS) for name in MODELS])
+def test_the_invariants_hold_in_every_state(name: str) -> None:
+    bounds, states = MODELS[name]
+
+    assert model.Explorer(bounds).explore() == states
+
+
+@pytest.mark.parametrize("name", [_case(name, is_quick=name in QUICK_MUTATIONS) for name in MUTATIONS])
+def test_an_invariant_breaks_if(name: str) -> None:
+    with pytest.raises(AssertionError, match=MUTATIONS[name].violation):
+        explore_mutation(MUTATIONS[name])
+
+
+def test_each_mutation_matches_one_place() -> None:
+    sources = {module: inspect.getsource(module) for module in (protocol, model)}
+
+    assert [name for name, each in MUTATIONS.items() if sources[each.module].count(each.old) != 1] == []
