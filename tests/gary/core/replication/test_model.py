@@ -69,7 +69,7 @@ MUTATIONS = {
     "an old record is adopted": Mutation("record.rank <= voter.record.rank:", "False:", LATE, STUCK),
     "the grantee is not stored": Mutation("replace(voter, grantee=term.candidate)", "voter", TWO_ELECTIONS, TWO_HOMES),
     "a lease needs no majority": Mutation(" and record.has_majority(grants)", "", LEASES, TWO_HOMES),
-    "late grants count after stepping down": Mutation(
+    "a home steps down while it still serves": Mutation(
         "state = state.update(index, timers=(), has_no_fence=False)",
         "state = state.update(index, has_no_fence=False)",
         LEASES,
