@@ -54,6 +54,13 @@ def print_changes(answer: Answer, as_json: bool, *, dry_run: bool) -> None:
         print_stderr(f"saved on {', '.join(map(str, durable_on))}")
 
 
+def print_host_loss(answer: Answer) -> None:
+    from gary.cli.output.deploy_plan import host_loss_lines
+
+    for line in host_loss_lines(answer):
+        print_stderr(line)
+
+
 def warn_about_networks(answer: Answer) -> None:
     from gary.cli.output.networks import network_warnings
 

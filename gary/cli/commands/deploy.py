@@ -14,6 +14,7 @@ from gary.cli.deploy_steps import (
     Timeout,
     explain_ctrl_c,
     print_changes,
+    print_host_loss,
     wait_and_report,
     wait_for_replication,
     warn_about_networks,
@@ -145,7 +146,8 @@ def deploy(
     print_changes(answer, as_json, dry_run=dry_run or bool(answer.get("waits_for")))
     if answer.get("waits_for"):
         _wait_for_upgrade(answer, detach=detach)
-    elif not dry_run and not detach:
+        return
+    if not dry_run and not detach:
         flags = {"--replace": replace, "--build": build, "--no-build": build is False, "--no-way-back": no_way_back}
         redeploy = choice.deploy_command(flags)
         advice = (
@@ -158,6 +160,8 @@ def deploy(
         if not dry_run:
             wait_for_replication(client(context), answer, timeout_s)
         warn_about_networks(answer)
+    if not as_json:
+        print_host_loss(answer)
 
 
 def _wait_for_upgrade(answer: Answer, *, detach: bool) -> None:

@@ -2,12 +2,19 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from gary.cli.output.cells import as_strings, cell, rows_of
 
 if TYPE_CHECKING:
     from gary.cli.client import Answer
+
+_HOST_LOSS: Final = {
+    "fails_over": "{}: restarts from a copy on another host",
+    "needs_promote": "{}: waits for 'gary promote'; to automate that, add 'partition: failover' to x-gary",
+    "no_other_host": "{}: the data is lost, because no other available host can keep a copy; add a node",
+    "not_replicated": "{}: the data on that host is lost; to keep copies, add 'replicate: true' to x-gary",
+}
 
 
 def change_lines(answer: Answer) -> list[str]:
@@ -21,6 +28,17 @@ def change_lines(answer: Answer) -> list[str]:
             prefix = f"{cell(row['service'])}: " if row.get("service") else ""
             lines.append(f"{signs.get(action, '~')} {prefix}{cell(row.get('detail') or action)}")
     return lines
+
+
+def host_loss_lines(answer: Answer) -> list[str]:
+    """Return what happens to the stateful services if a host is lost, with one line for each outcome."""
+    rows = rows_of(answer, "host_loss")
+    lines = [
+        "  " + text.format(", ".join(names))
+        for outcome, text in _HOST_LOSS.items()
+        if (names := [cell(row.get("service")) for row in rows if row.get("outcome") == outcome])
+    ]
+    return ["if a host is lost:", *lines] if lines else []
 
 
 def warning_lines(answer: Answer) -> list[str]:

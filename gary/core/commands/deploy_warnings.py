@@ -112,9 +112,9 @@ def failover_warnings(spec: Spec, rooms: Sequence[AvailableResources]) -> list[s
 
 def _why_bound_to_host(service: Service, rooms: Sequence[AvailableResources], new: Set[str]) -> str:
     """Return why the service is bound to one host, or an empty string. ``new`` are paths that no host has yet."""
-    if specs.has_home(service):
+    if service.replicate is None and specs.has_home(service):
         return _why_bound_by_data(service, new)
-    if service.partition is Partition.HOLD:
+    if service.replicate is None and service.partition is Partition.HOLD:
         return "the Compose file sets partition: hold"
     fitting = [room.name for room in rooms if unmet_constraint(service.constraints, room) is None]
     if service.constraints and len(fitting) == 1:

@@ -9,9 +9,10 @@ from functools import partial
 
 from gary import formats
 from gary import spec as specs
-from gary.core.commands import deploy_warnings, networks, restored_specs, status_json, updates
+from gary.core.commands import deploy_replication, deploy_warnings, networks, restored_specs, status_json, updates
 from gary.core.commands.backup_json import deploy_notes
 from gary.core.commands.command import Command, Json
+from gary.core.commands.deploy_disk_estimate import DiskEstimate
 from gary.core.commands.deployment_lookup import DeploymentLookup
 from gary.core.commands.mounts.carry_over import former_sources, with_host_paths, with_sources, writable_relative_mounts
 from gary.core.commands.mounts.host_paths import host_paths_to_search, with_new_directories
@@ -274,8 +275,9 @@ class DeploymentCommands:
         planned["warnings"] = self._warnings(spec, None, command)
         planned["notes"] += self._notes_on_unreachable_data(id)
         _add_mount_notes(seeding, planned)
+        self._plan_replication(None, spec, command, planned)
         if command.has_flag("dry_run"):
-            command.responder.end(planned)
+            DiskEstimate(here, None, command, planned).begin(spec)
             return
         check_not_expelled(self._node)
         if here.advertising.is_leaving:
@@ -290,6 +292,20 @@ class DeploymentCommands:
         here.events.tell("deploy", f"generation 1 was deployed by {here.settings.name}", deployment=spec.name)
         self._answer_when_durable(deployment, change, planned, command.responder)
         deployment.evaluate(now)
+
+    def _plan_replication(self, old: Spec | None, spec: Spec, command: Command, planned: Json) -> None:
+        """Add to ``planned`` what a deploy means for the application's data. Raises ``CommandError``.
+
+        A restore is never refused, because it may have to run on the only host that is left.
+        """
+        if command.operation != "deploy":
+            return
+        cluster = self._node.cluster
+        rooms = deploy_replication.participants(map(cluster.profile, sorted(cluster.alive)))
+        deploy_replication.check_failover_possible(old, spec, rooms)
+        planned["notes"] += deploy_replication.replication_notes(old, spec)
+        planned["warnings"] += deploy_replication.replication_warnings(spec)
+        planned["host_loss"] = deploy_replication.host_loss(spec, rooms)
 
     def _hosts_without_network(self, spec: Spec) -> list[str]:
         """Return the names of the hosts without private networks, if the services of ``spec`` need such a network.
@@ -365,9 +381,13 @@ class DeploymentCommands:
         planned["replicas_before"] = {service.name: service.replicas for service in state.spec.services}
         _add_mount_notes(seeding, planned)
         self._check_downgrade_possible(spec, state.format, command)
+        self._plan_replication(state.spec, spec, command, planned)
+        if command.has_flag("dry_run"):
+            DiskEstimate(here, deployment, command, planned).begin(spec)
+            return
         # A repeated command finds its own earlier change in memory, even if the disk has refused it.
         may_be_unsaved = state.effective.author == here.node and deployment.replication.unwritten
-        if command.has_flag("dry_run") or not (is_new or may_be_unsaved):
+        if not (is_new or may_be_unsaved):
             responder.end(planned)
             return
         if not is_new:

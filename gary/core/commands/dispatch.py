@@ -10,6 +10,7 @@ from gary.core.commands.access import NodeAccess, RunningCommands, SocketAccess
 from gary.core.commands.backups import BackupCommands
 from gary.core.commands.command import Command, LocalResponder
 from gary.core.commands.content import ContentCommands
+from gary.core.commands.deploy_disk_estimate import MEASURE_DATA, answer_measurement
 from gary.core.commands.deployment_lookup import ADVERTISEMENT_WAIT_S, DeploymentLookup
 from gary.core.commands.deployments import DeploymentCommands
 from gary.core.commands.doctor.examination import Doctor
@@ -125,6 +126,7 @@ class Commands:
         self._for_members: Mapping[str, DeploymentOperation] = {
             ASK_ENGINE: engines.answer,
             "report": status.report,
+            MEASURE_DATA: partial(answer_measurement, here),
             OFFER_SLOTS: rebalance.offer_slots,
             "local_logs": logs.local_logs,
             LOCAL_PREVIOUS_LOGS: previous.of_this_node,

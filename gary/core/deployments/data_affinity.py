@@ -10,15 +10,15 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 
 from gary.identity import NodeId
-from gary.spec import Mode, Mount, MountType, Service, has_home, sources
-from gary.spec.host_data import source_of
+from gary.spec import Mode, Service, has_home, sources
+from gary.spec.host_data import is_anonymous, source_of
 
 _NUMBER = re.compile(r"\d+")
 
 
 def declares_data(service: Service) -> bool:
     """Whether the spec shows that the service is stateful. An image can add anonymous volumes that it does not show."""
-    return has_home(service) or (may_have_anonymous_data(service) and any(map(_is_anonymous, service.mounts)))
+    return has_home(service) or (may_have_anonymous_data(service) and any(map(is_anonymous, service.mounts)))
 
 
 def may_have_anonymous_data(service: Service) -> bool:
@@ -37,13 +37,9 @@ def are_counterparts(one: Service, other: Service) -> bool:
     return are_numbered or not _data_paths(one).isdisjoint(_data_paths(other))
 
 
-def _is_anonymous(mount: Mount) -> bool:
-    return mount.type is MountType.VOLUME and not mount.read_only and not source_of(mount)
-
-
 def _data_paths(service: Service) -> set[str]:
     written = sources(service)
-    return {mount.target for mount in service.mounts if _is_anonymous(mount) or source_of(mount) in written}
+    return {mount.target for mount in service.mounts if is_anonymous(mount) or source_of(mount) in written}
 
 
 class DataAffinity:

@@ -10,12 +10,24 @@ import pytest
 from rich.console import Console
 
 from gary.cli.output.deploy_progress import progress_page
+from gary.core.commands.deploy_replication import HostLoss
 from gary.errors import CommandError, ErrorCode
 from tests.gary.agent_double import AgentDouble, PreparedCommands
 from tests.gary.cli.support import DEPLOYED, WHOLE, a_slot, a_status, gary
 
 LONG = "the image cannot be pulled: pull access denied for ngix, repository does not exist or may require a login"
 UPDATED = DEPLOYED | {"created": False}
+
+
+def test_a_deploy_of_stateful_services_ends_with_one_line_for_each_outcome_of_a_lost_host(
+    agent: AgentDouble, commands: PreparedCommands, compose_file: Path
+) -> None:
+    commands.answers = {"deploy": DEPLOYED, "status": WHOLE}
+    assert "if a host is lost" not in gary(agent, "deploy", compose_file).stderr
+    rows = [{"service": name, "outcome": outcome.value} for outcome in HostLoss for name in "ab"]
+    commands.answers["deploy"] = DEPLOYED | {"host_loss": rows}
+    lines = gary(agent, "deploy", compose_file).stderr.partition("if a host is lost:\n")[2].splitlines()
+    assert [line.partition(":")[0] for line in lines] == ["  a, b"] * len(HostLoss)
 
 
 def test_a_deploy_warns_first_and_ends_with_the_addresses(

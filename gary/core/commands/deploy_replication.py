@@ -1,0 +1,139 @@
+"""The checks and messages of ``gary deploy`` about replicated data. No IO."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from enum import StrEnum
+from typing import Final
+
+from gary import formats
+from gary.core.commands.command import Json
+from gary.core.commands.node_names import listed
+from gary.core.deployments.data_affinity import declares_data
+from gary.core.deployments.data_mounts import OmittedMount, omitted_mounts
+from gary.core.deployments.placement import AvailableResources, is_suitable
+from gary.core.deployments.state import State
+from gary.core.node_profile import Profile
+from gary.core.replication.choices import OTHER_VOTERS
+from gary.errors import CommandError, ErrorCode
+from gary.identity import Generation, service_of
+from gary.spec import Partition, Service, Spec
+from gary.spec.replication_faults import replicated_groups
+
+_VOTERS: Final = 1 + OTHER_VOTERS
+
+
+class HostLoss(StrEnum):
+    """What happens to a stateful service when the host with its data is lost."""
+
+    FAILS_OVER = "fails_over"
+    NEEDS_PROMOTE = "needs_promote"
+    NO_OTHER_HOST = "no_other_host"
+    NOT_REPLICATED = "not_replicated"
+
+
+def participants(profiles: Iterable[Profile | None]) -> list[AvailableResources]:
+    """Return the resources of the nodes that could keep a copy or vote: they take work and support replication."""
+    return [each.room for each in profiles if each and each.room.accepting and each.reads >= formats.REPLICATION]
+
+
+def check_failover_possible(old: Spec | None, new: Spec, rooms: Sequence[AvailableResources]) -> None:
+    """Raise ``CommandError`` if ``new`` turns on failover for a group, and ``rooms`` are too few for its voters."""
+    before = _failover_services(() if old is None else old.services)
+    groups = (_failover_services(group) for group in replicated_groups(new))
+    added = sorted(name for names in groups if names.isdisjoint(before) for name in names)
+    if added and len(rooms) < _VOTERS:
+        available = f"only {listed(sorted(room.name for room in rooms))}" if rooms else "no node"
+        message = (
+            f"cannot use partition: failover for {listed(added)}: it needs {_VOTERS} nodes, so that a majority can "
+            f"tell a failed host from a broken link, but {available} can take part"
+        )
+        hint = (
+            f"add nodes that are up, not drained, and run Gary {formats.INTRODUCED_IN[formats.REPLICATION]} or later; "
+            "or use partition: hold, and run 'gary promote' when a host is lost"
+        )
+        raise CommandError(ErrorCode.REFUSED, message, hint)
+
+
+def _failover_services(services: Iterable[Service]) -> set[str]:
+    return {service.name for service in services if service.partition is Partition.FAILOVER}
+
+
+def host_loss(spec: Spec, rooms: Sequence[AvailableResources]) -> list[Json]:
+    """Return the ``HostLoss`` of each stateful service, for the deploy's response."""
+    groups = {service.name: group for group in replicated_groups(spec) for service in group}
+
+    def outcome(service: Service) -> HostLoss:
+        if service.replicate is None:
+            return HostLoss.NOT_REPLICATED
+        group = groups[service.name]
+        if sum(all(is_suitable(each, room, is_running_there=False) for each in group) for room in rooms) < 2:
+            return HostLoss.NO_OTHER_HOST
+        return HostLoss.NEEDS_PROMOTE if service.partition is Partition.HOLD else HostLoss.FAILS_OVER
+
+    stateful = (service for service in spec.services if service.replicas and declares_data(service))
+    return [{"service": service.name, "outcome": outcome(service).value} for service in stateful]
+
+
+def newly_replicated(old: Spec | None, new: Spec) -> list[tuple[Service, ...]]:
+    """Return the sets of services whose data ``new`` begins to replicate together."""
+    before = [_names(group) for group in _writers(old)]
+    return [group for group in _writers(new) if _names(group) not in before]
+
+
+def replication_notes(old: Spec | None, new: Spec) -> list[str]:
+    """Return a note for each change to which data is replicated."""
+    running = {service.name: service for service in old.services} if old else {}
+    notes = []
+    for group in newly_replicated(old, new):
+        existing = [running[service.name] for service in group if service.name in running]
+        names = listed(_names(group))
+        if any(service.replicate is not None for service in existing):
+            notes.append(f"replication begins again for {names}, because the data has other writers now: one restart")
+        elif existing:
+            notes.append(
+                f"replication is turned on for {names}: one restart, while the data is copied to replicated storage; "
+                "the original is set aside"
+            )
+    unreplicated = (service for service in new.services if service.replicate is None and service.name in running)
+    if ended := [service.name for service in unreplicated if running[service.name].replicate is not None]:
+        notes.append(
+            f"replication is turned off for {listed(ended)}: one restart, while the data is copied back to ordinary "
+            "volumes and paths; anything that is there is set aside"
+        )
+    return notes + [_omission(mount) for mount in _newly_omitted(old, new) if not mount.is_data]
+
+
+def replication_warnings(spec: Spec) -> list[str]:
+    """Return a warning for each way in which a service could lose data or have two writers despite its settings."""
+    warnings = [_omission(mount) for mount in _omitted(spec) if mount.is_data]
+    fenced = (service for group in replicated_groups(spec) if _failover_services(group) for service in group)
+    return warnings + [
+        f"{service.name} may change its network addresses, and can then keep serving after a failover; "
+        f"remove {'privileged' if service.privileged else 'NET_ADMIN'} if it is not needed"
+        for service in fenced
+        if service.privileged or ({"NET_ADMIN", "ALL"} & {*service.cap_add} and "NET_ADMIN" not in service.cap_drop)
+    ]
+
+
+def _writers(spec: Spec | None) -> Iterator[tuple[Service, ...]]:
+    for group in () if spec is None else replicated_groups(spec):
+        yield tuple(service for service in group if service.replicate is not None)
+
+
+def _names(services: Iterable[Service]) -> list[str]:
+    return [service.name for service in services]
+
+
+def _omitted(spec: Spec) -> tuple[OmittedMount, ...]:
+    slots = [f"{service.name}/1" for service in spec.services if service.replicate is not None]
+    return omitted_mounts(State(specs={Generation("", 0, "0"): spec}), slots) if slots else ()
+
+
+def _newly_omitted(old: Spec | None, new: Spec) -> list[OmittedMount]:
+    before = () if old is None else _omitted(old)
+    return [mount for mount in _omitted(new) if mount not in before]
+
+
+def _omission(mount: OmittedMount) -> str:
+    return f"{mount.name} of {service_of(mount.slot)} is not replicated: {mount.reason}"

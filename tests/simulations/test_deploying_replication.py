@@ -1,0 +1,126 @@
+"""What ``gary deploy`` refuses and reports about replicated data."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from gary import formats
+from gary.errors import CommandError
+from gary.spec import Constraint, Mount, MountType, Partition, Service, Spec, to_json
+from simulations.cluster import Cluster
+from simulations.host import Host
+from tests.simulations.replicated import OFTEN, VOLUME, Replicated, database
+from tests.simulations.support import app, cluster_of, replace_with_release, settled
+from tests.simulations.test_upgrading_gary import change, formats_of
+
+pytestmark = pytest.mark.long
+
+HOLD = Partition.HOLD
+
+
+def planned(cluster: Cluster, spec: Spec, host: Host | None = None) -> Any:
+    return cluster.answer(host or cluster.live()[0], "deploy", {"spec": to_json(spec), "dry_run": True})
+
+
+def writer(name: str, **service: Any) -> Service:
+    return Service(name, "img", **{"mounts": (replace(VOLUME, source=name),), "partition": HOLD, **service})
+
+
+def test_failover_needs_three_nodes_to_begin_but_not_to_be_redeployed() -> None:
+    it = Replicated()
+    home = it.deploy(database())
+    it.cluster.kill(next(host for host in it.cluster.hosts if host is not home))
+    it.cluster.run(20.0)
+    assert planned(it.cluster, database(environment=(("A", "1"),)), home)["generation"] == 2
+    second = writer("db", partition=Partition.FAILOVER, replicate=OFTEN)
+    for spec in (Spec("shop", (second, *database().services)), Spec("blog", (second,))):
+        error = it.cluster.deploy(home, spec).error
+        assert "cannot use partition: failover for db: it needs 3 nodes" in str(error)
+
+
+def test_a_deploy_says_what_the_loss_of_a_host_means_for_each_stateful_service() -> None:
+    cluster = cluster_of(3, 1)
+    services = (
+        writer("a", replicate=OFTEN, partition=Partition.FAILOVER),
+        writer("b", replicate=OFTEN, partition=Partition.HEAL),
+        writer("c", replicate=OFTEN),
+        writer("d", replicate=OFTEN, constraints=(Constraint("node.hostname", True, "n1"),)),
+        writer("e"),
+        writer("f", partition=Partition.HEAL),
+        Service("g", "img", replicate=OFTEN, partition=HOLD),
+    )
+    answer = planned(cluster, Spec("shop", services))
+    assert {row["service"]: row["outcome"] for row in answer["host_loss"]} == {
+        **dict.fromkeys("ab", "fails_over"),
+        **dict.fromkeys("cg", "needs_promote"),
+        "d": "no_other_host",
+        "e": "not_replicated",
+    }
+    assert [warning.split()[0] for warning in answer["warnings"]] == ["d", "e"]
+    stateless = planned(cluster, app(2))
+    assert (stateless["host_loss"], stateless["notes"]) == ([], [])
+
+
+def test_a_deploy_names_the_mounts_and_privileges_that_weaken_replication() -> None:
+    mounts = (VOLUME, Mount(MountType.VOLUME, "far", "/far", driver="ceph"), Mount(MountType.BIND, "/etc/x", "/x"))
+    answer = planned(cluster_of(3, 1), database(mounts=mounts, cap_add=("NET_ADMIN",)))
+    assert "/etc/x of web is not replicated: it is a socket or a system path of the host" in answer["notes"]
+    assert "far of web is not replicated: it has a volume driver or driver options" in answer["warnings"]
+    assert "remove NET_ADMIN" in answer["warnings"][-1]
+
+
+def test_turning_replication_on_and_off_is_announced_and_a_dry_run_measures_the_data() -> None:
+    it = Replicated()
+    home = it.deploy(database(HOLD, None))
+    it.cluster.run(5.0)
+    other = next(host for host in it.cluster.hosts if host is not home)
+    turned_on, estimate = planned(it.cluster, database(HOLD), other)["notes"]
+    assert turned_on.startswith("replication is turned on for web: one restart")
+    assert estimate.startswith("the data of web (")
+    assert f"on {home.name}; it needs about" in estimate
+    assert planned(it.cluster, database(HOLD), home)["notes"] == [turned_on, estimate]
+
+    assert it.cluster.deploy(other, database(HOLD)).item["notes"] == [turned_on]
+    assert planned(it.cluster, database(HOLD), other)["notes"] == []
+    (turned_off,) = planned(it.cluster, database(HOLD, None), other)["notes"]
+    assert turned_off.startswith("replication is turned off for web: one restart")
+
+
+def test_a_dry_run_succeeds_while_the_host_with_the_data_is_down() -> None:
+    it = Replicated()
+    home = it.deploy(database(HOLD, None))
+    it.cluster.run(5.0)
+    it.cluster.kill(home)
+    assert f"on {home.name}; its size is unknown" in planned(it.cluster, database(HOLD))["notes"][-1]
+
+
+@pytest.mark.soak
+def test_only_a_replicated_application_needs_the_new_format() -> None:
+    cluster = Cluster(2, seed=1)
+    for host in cluster.hosts:
+        host.release = "0.7.0"
+    cluster.form()
+    first, second = cluster.hosts
+    change(cluster, first, "")
+    with pytest.raises(CommandError, match=r"x-gary.replicate: not supported by Gary 0\.7"):
+        planned(cluster, database(HOLD), first)
+    change(cluster, second, "")
+    cluster.answer(first, "finish")
+    settled(cluster, database(HOLD, None))
+    assert formats_of(cluster.hosts) == {formats.AUTOMATIC}
+    settled(cluster, database(HOLD))
+    assert formats_of(cluster.hosts) == {formats.REPLICATION}
+
+
+def test_a_node_of_an_older_release_never_gets_a_replicated_application_and_is_no_voter() -> None:
+    it = Replicated()
+    first, _, older = it.cluster.hosts
+    replace_with_release(it.cluster, older, "0.7.0")
+    it.cluster.run(10.0)
+    assert "only n0, n1 can take part" in str(it.cluster.deploy(first, database()).error)
+    it.deploy(database(HOLD))
+    it.cluster.run(30.0)
+    assert (len(it.holders()), older.storage.load().documents) == (2, {})
