@@ -8,8 +8,8 @@ from enum import StrEnum
 from typing import Any, Final
 
 from gary.spec.backups import Backup
-from gary.spec.codec import fingerprint
 from gary.spec.files import File, FileKind, shown_path
+from gary.spec.fingerprints import fingerprint
 from gary.spec.limits import REPLICAS_MAX
 from gary.spec.model import (
     Alias,

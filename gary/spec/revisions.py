@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
-from gary.spec.codec import fingerprint
 from gary.spec.files import File
+from gary.spec.fingerprints import fingerprint
 from gary.spec.model import Service, Spec
 from gary.spec.pinning import without_pins_and_restarts
 

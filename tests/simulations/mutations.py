@@ -373,7 +373,7 @@ MUTATIONS = (
     Mutation(
         check="same image",
         bug="a new image under the same tag does not replace the containers",
-        file="gary/spec/codec.py",
+        file="gary/spec/fingerprints.py",
         old='plain["edition"] = edition(service)',
         new='plain["edition"] = service.image',
         scenario="local-image-rebuilt",

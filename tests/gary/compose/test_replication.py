@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
@@ -206,3 +207,18 @@ def test_an_accepted_file_keeps_explicit_settings_and_gives_each_group_one_setti
         assert bool(each.replicate) == bool(own.get("replicate", each.replicate))
     for group in replicated_groups(spec):
         assert len({(each.replicate, each.partition) for each in group if each.replicate}) == 1
+
+
+NUMBERS = st.integers(-1, 6) | st.floats() | st.none() | st.just(2**70)
+
+
+@given(st.dictionaries(st.sampled_from(["copies", "every_s", "max_data_loss_s", "history_bytes", "later"]), NUMBERS))
+def test_any_settings_from_a_client_are_refused_or_read_unchanged_within_the_limits(plain: Yaml) -> None:
+    with suppress(SpecError):
+        replicate = (
+            from_json({"name": "shop", "services": {"db": {"image": "img", "replicate": plain}}}).services[0].replicate
+        )
+        assert replicate is not None
+        assert 1 <= replicate.copies <= 5
+        assert 1 <= replicate.every_s < replicate.max_data_loss_s
+        assert replicate == Replicate(**plain)

@@ -37,6 +37,7 @@ from gary.spec import (
     Pin,
     Port,
     PullPolicy,
+    Replicate,
     Resources,
     RestartCondition,
     RestartPolicy,
@@ -142,6 +143,7 @@ EVERYTHING = replace(
     post_start=(Hook(("warm",), "root", True, "/srv", (("A", "1"),)),),
     pre_stop=(Hook(("drain",)),),
     backup=BackupMethod(dump=("dump",), load=("load",)),
+    replicate=Replicate(3, 10.0, 45.0, 2**20),
     pin=Pin(Origin.PRIVATE, (Variant("linux/amd64", "sha256:" + "a" * 64, 1024),), "sha256:" + "b" * 64),
     edition="0123456789ab",
     files=(File(FileKind.SECRET, "key", "/key", 1, 2, 0o400, Payload.of(b"\0\xff"), version="a"),),
@@ -216,7 +218,10 @@ def test_every_field_survives() -> None:
     assert set(service.constraints) == set(EVERYTHING.constraints)
     valid = replace(
         spec,
-        services=(replace(EVERYTHING, endpoint_mode=EndpointMode.VIP), Service("vpn", image="vpn", mode=Mode.GLOBAL)),
+        services=(
+            replace(EVERYTHING, endpoint_mode=EndpointMode.VIP, replicate=None),
+            Service("vpn", image="vpn", mode=Mode.GLOBAL),
+        ),
     )
     assert from_json(to_json(valid)) == decode(encode(valid))
 
