@@ -8,7 +8,6 @@ from typing import Any
 import pytest
 
 from gary import formats
-from gary.errors import CommandError
 from gary.spec import Constraint, Mount, MountType, Partition, Service, Spec, to_json
 from simulations.cluster import Cluster
 from simulations.host import Host
@@ -105,8 +104,7 @@ def test_only_a_replicated_application_needs_the_new_format() -> None:
     cluster.form()
     first, second = cluster.hosts
     change(cluster, first, "")
-    with pytest.raises(CommandError, match=r"x-gary.replicate: not supported by Gary 0\.7"):
-        planned(cluster, database(HOLD), first)
+    assert "x-gary.replicate: not supported by Gary 0.7" in str(cluster.deploy(first, database(HOLD)).error)
     change(cluster, second, "")
     cluster.answer(first, "finish")
     settled(cluster, database(HOLD, None))
