@@ -12,6 +12,7 @@ from enum import Enum, auto
 from gary.core.data_requests import DataOwner
 from gary.core.io_requests import IoRequest
 from gary.data.base import DataMount, FoundData
+from gary.data.snapshots import HeldSnapshot
 from gary.identity import DeploymentId
 from gary.spec.repositories import Repository
 from gary.transfer.base import Content
@@ -49,7 +50,7 @@ class Reading(Enum):
     FIRST = auto()
     """Services write meanwhile. The snapshot only serves to shorten a later one, so files may vanish."""
     LIVE = auto()
-    """Services write meanwhile. A file that vanishes is no error."""
+    """No service is stopped. Unless the data is read from a snapshot, a file that vanishes is no error."""
     STOPPED = auto()
     """It is an error if a running container can write to the data, unless its service allows live copies."""
     ROOT = auto()
@@ -68,7 +69,8 @@ class ListSnapshots(IoRequest[tuple[Snapshot, ...]]):
 class SaveData(IoRequest[Saved]):
     """Request to save a volume, directory or file. ``path`` is its path in the snapshot, and ends with ``/data``.
 
-    Unless services are stopped for it, it waits a while for a locked repository.
+    Unless services are stopped for it, it waits a while for a locked repository. Replicated data is read from
+    ``snapshot``.
     """
 
     access: Access
@@ -77,6 +79,7 @@ class SaveData(IoRequest[Saved]):
     owner: DataOwner
     data: FoundData
     reading: Reading
+    snapshot: HeldSnapshot | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 
 from gary.core.io_requests import IoRequest
 from gary.data.base import DataMount, FoundData
+from gary.data.snapshots import HeldSnapshot
 from gary.identity import DeploymentId, NodeId, Slot
 from gary.spec import Service
 from gary.transfer.base import Source, Ticket
@@ -41,12 +42,13 @@ class FindData(IoRequest[tuple[FoundData, ...]]):
     """Request to find and measure ``mounts``, and the anonymous volumes of the owner's slots, sorted by mount.
 
     It fails if one of ``mounts`` is missing or cannot be copied, or if a running container of another slot, application
-    or program uses it. That is allowed with ``may_be_shared``.
+    or program uses it. That is allowed with ``may_be_shared``. With ``snapshot``, the data is looked up there.
     """
 
     owner: DataOwner
     mounts: tuple[DataMount, ...]
     may_be_shared: bool = False
+    snapshot: HeldSnapshot | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import posixpath
 import shutil
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -38,6 +38,7 @@ from gary.core.host_policy import HostUse, Policy
 from gary.core.io_requests import IoFailure
 from gary.daemon.data_host import DataHost
 from gary.daemon.data_locations import slots_of
+from gary.daemon.live_host import LiveHost
 from gary.data import paths
 from gary.data.errors import DataError
 from gary.data.sandbox import Bind
@@ -69,9 +70,12 @@ class _Job:
 class BackupJobs:
     """The running backups and restores of this host. ``engine_url`` is empty without a container engine."""
 
-    def __init__(self, config: AgentConfig, policy: Policy, data: DataHost, engine_url: str) -> None:
+    def __init__(
+        self, config: AgentConfig, policy: Policy, data: DataHost, live: Callable[[], LiveHost], engine_url: str
+    ) -> None:
         self._policy = policy
         self._data = data
+        self._live = live
         self._engine_url = engine_url
         self._store = Store(config.content_dir.resolve(), config.disk_free_mb * 10**6)
         self._root = config.state_dir.resolve() / "backups"
@@ -173,10 +177,13 @@ class BackupJobs:
 
     async def _save_data(self, job: _Job, restic: Restic, request: SaveData) -> Saved:
         mount, reading, locator = request.data.mount, request.reading, await self._data.locator()
-        location = await asyncio.to_thread(locator.source, request.owner, mount, request.data.volume)
-        path = location.path
-        if location.volume and reading is Reading.FIRST:  # The writers will be stopped for the final pass.
-            await self._data.holds.hold(request.owner.deployment, mount.slot, location.volume)
+        if request.snapshot is None:
+            location = await asyncio.to_thread(locator.source, request.owner, mount, request.data.volume)
+            path = location.path
+            if location.volume and reading is Reading.FIRST:  # The writers will be stopped for the final pass.
+                await self._data.holds.hold(request.owner.deployment, mount.slot, location.volume)
+        else:
+            path = await self._live().path_in(request.snapshot, mount)
         if job.repository is not None and job.repository.is_relative_to(path):
             raise DataError(f"the repository is inside {mount}, which is part of the backup")
         live = [slot for slot in slots_of(request.owner) if request.owner.services[slot.slot].backup.live]
@@ -189,7 +196,7 @@ class BackupJobs:
                 source, host = Bind(descriptor, request.path), request.access.application
                 save = partial(restic.save, source, host, request.tags, *options)
                 if reading is not Reading.STOPPED:
-                    return Saved(*await restic.despite_locks(partial(save, may_vanish=True)))
+                    return Saved(*await restic.despite_locks(partial(save, may_vanish=request.snapshot is None)))
                 locator.check_unwritten(path, live)
                 saved = Saved(*await save())
                 (await self._data.locator()).check_unwritten(path, live)

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from gary.config import AgentConfig
 from gary.core.backup_requests import BackupRequest
-from gary.core.data_requests import CountCopied, DataRequest, KeepCopies
+from gary.core.data_requests import CountCopied, DataRequest, FindData, KeepCopies
 from gary.core.host_policy import Policy
 from gary.core.snapshot_requests import DiscardLiveData, ExportData, ImportData, ReserveSpace, SnapshotRequest
 from gary.daemon.content import HostContent
@@ -48,6 +48,8 @@ class HostData:
             return await self._backup_jobs().answer(request)
         if isinstance(request, ReserveSpace | ImportData | ExportData):
             return await self._live_host().answer(request)
+        if isinstance(request, FindData) and request.snapshot is not None:
+            return await self._live_host().find(request, request.snapshot)
         if isinstance(request, SnapshotRequest):
             answer = await self.snapshots().answer(request)
             if isinstance(request, DiscardLiveData):
@@ -81,7 +83,7 @@ class HostData:
             from gary.daemon.backup_jobs import BackupJobs
 
             urls = (runtime.engine_url for runtime in self._runtimes.values() if isinstance(runtime, ImageRuntime))
-            self._backups = BackupJobs(self._config, self._policy, self.host(), next(urls, ""))
+            self._backups = BackupJobs(self._config, self._policy, self.host(), self._live_host, next(urls, ""))
         return self._backups
 
     def _live_host(self) -> LiveHost:

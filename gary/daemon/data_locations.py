@@ -49,6 +49,15 @@ def slots_of(owner: DataOwner) -> list[VolumeLabels]:
     return [VolumeLabels(owner.deployment, slot, owner.node) for slot in owner.services]
 
 
+def covered_targets(application: str, service: Service) -> set[str]:
+    """Return the paths at which the service mounts something other than an anonymous volume."""
+    return {
+        normpath(mount.target)
+        for mount in service.mounts
+        if mount.type is not MountType.VOLUME or volume_name(application, mount)
+    }
+
+
 class DataLocator:
     def __init__(self, storage: EngineStorage, policy: Policy, own: MountDirs) -> None:
         if storage.owner_offset is None:
@@ -68,12 +77,7 @@ class DataLocator:
     def anonymous_mounts(self, owner: DataOwner) -> Iterator[DataMount]:
         """Yield the anonymous volumes of the owner's slots, except those at paths where they now mount other things."""
         for slot, service in zip(slots_of(owner), owner.services.values(), strict=True):
-            covered = {
-                normpath(mount.target)
-                for mount in service.mounts
-                if mount.type is not MountType.VOLUME or volume_name(owner.application, mount)
-            }
-            targets = self.storage.anonymous.get(slot, {}).keys() - covered
+            targets = self.storage.anonymous.get(slot, {}).keys() - covered_targets(owner.application, service)
             yield from (DataMount(DataKind.ANONYMOUS, target, slot.slot) for target in targets)
 
     def has(self, owner: DataOwner, mount: DataMount) -> bool:

@@ -11,16 +11,19 @@ from pathlib import Path
 from weakref import WeakValueDictionary
 
 from gary.config import AgentConfig
+from gary.core.data_requests import FindData
 from gary.core.io_requests import IoFailure
 from gary.core.snapshot_requests import ExportData, ImportData, ReserveSpace
 from gary.daemon.data_host import DataHost
-from gary.daemon.live_import import Importer, Original, check_parents, size_of
+from gary.daemon.data_locations import covered_targets
+from gary.daemon.live_import import Importer, Original, check_parents, measured, size_of
 from gary.daemon.live_mounts import LiveMounts, owner_of, remove_helper_volumes
 from gary.daemon.snapshot_host import SnapshotHost
 from gary.data import paths
+from gary.data.base import DataKind, DataMount, FoundData
 from gary.data.errors import DataError
-from gary.data.live_data import LiveData
-from gary.data.snapshots import Store
+from gary.data.live_data import Entry, LiveData
+from gary.data.snapshots import HeldSnapshot, Store
 from gary.data.store_directory import DATA, StoreDirectory
 from gary.runtime.base import ContainerRuntime, StartRequest
 from gary.runtime.errors import RuntimeFailure, StartRefused
@@ -50,6 +53,25 @@ class LiveHost:
                 return await asyncio.to_thread(directory.contents)
         except (DataError, RuntimeFailure, OSError) as error:
             return IoFailure(_reason(error))
+
+    async def find(self, request: FindData, snapshot: HeldSnapshot) -> tuple[FoundData, ...] | IoFailure:
+        """Execute a ``FindData`` request for a snapshot."""
+        owner = request.owner
+        try:
+            data = await self._data_of(snapshot)
+            anonymous = (
+                mount
+                for mount in (entry.mount for entry in await asyncio.to_thread(data.filled))
+                if mount.kind is DataKind.ANONYMOUS and mount.slot in owner.services
+                if mount.name not in covered_targets(owner.application, owner.services[mount.slot])
+            )
+            return tuple([await measured(await _entry(data, m), m) for m in sorted({*request.mounts, *anonymous})])
+        except (DataError, OSError) as error:
+            return IoFailure(_reason(error))
+
+    async def path_in(self, snapshot: HeldSnapshot, mount: DataMount) -> Path:
+        """Return the place of ``mount`` in a snapshot. Raises ``DataError`` or ``OSError``."""
+        return await asyncio.to_thread((await _entry(await self._data_of(snapshot), mount)).path_of, mount)
 
     async def upload_paths(self, request: StartRequest) -> Mapping[str, Path]:
         """Return the place in the live data of each source with initial contents. Raises ``RuntimeFailure``."""
@@ -102,6 +124,10 @@ class LiveHost:
             await asyncio.to_thread(directory.commit_live)
         await self._importer.finish(await _live(directory), staged)
 
+    async def _data_of(self, snapshot: HeldSnapshot) -> LiveData:
+        directory = await self._snapshots.open(snapshot.store)
+        return LiveData(await asyncio.to_thread(directory.existing, snapshot.name) / DATA)
+
     async def _not_imported(self, mounts: LiveMounts) -> list[Original]:
         await self._importer.recover(mounts.locator, mounts.live, mounts.owner)
         return await self._importer.originals(mounts.locator, mounts.owner, await asyncio.to_thread(mounts.missing))
@@ -126,6 +152,12 @@ async def _live(directory: StoreDirectory) -> LiveData:
     if not await asyncio.to_thread(lambda: directory.has_live_data):
         raise DataError(f"{directory.path} has no live data")
     return LiveData(directory.live / DATA)
+
+
+async def _entry(data: LiveData, mount: DataMount) -> Entry:
+    if (entry := await asyncio.to_thread(data.covering, mount)) is None:
+        raise DataError(f"cannot find {mount} in the replicated data")
+    return entry
 
 
 def _reason(error: Exception) -> str:

@@ -12,7 +12,6 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-import stat
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -128,7 +127,7 @@ class Importer:
         """Return what this host has exported since the live data was last used. Services may have written to it."""
         if not (id := await asyncio.to_thread(live.export_id)):
             return []
-        entries = await asyncio.to_thread(_filled, live)
+        entries = await asyncio.to_thread(live.filled)
         originals = await self.originals(locator, _recorded(owner, entries), (entry.mount for entry in entries))
         return [original for original in originals if original.placed_by == id]
 
@@ -187,9 +186,9 @@ class Importer:
         if not (id := await asyncio.to_thread(live.export_id)):
             await asyncio.to_thread(live.begin_export, id := os.urandom(8).hex())
         done = {original.stage.mount for original in await self.exported(locator, live, owner)}
-        entries = await asyncio.to_thread(_filled, live)
+        entries = await asyncio.to_thread(live.filled)
         pending = {entry.mount: entry for entry in entries if entry.mount not in done}
-        data = tuple([await _found(entry) for entry in pending.values()])
+        data = tuple([await measured(entry, entry.mount) for entry in pending.values()])
         try:
             await self._staging.prepare(PrepareCopy(id, _recorded(owner, pending.values()), data, frozenset(pending)))
             async with self._staging.filling(id, is_final=True) as copy:
@@ -244,10 +243,6 @@ async def size_of(originals: Iterable[Original]) -> int:
     return sum([(await measure(original.stage.destination)).size_bytes for original in originals])
 
 
-def _filled(live: LiveData) -> list[Entry]:
-    return [entry for entry in live.entries() if entry.has_data()]
-
-
 def _recorded(owner: DataOwner, entries: Iterable[Entry]) -> DataOwner:
     """Return ``owner`` with services that mount only ``entries``, as they did when those were added."""
     mounts: dict[str, list[Mount]] = {}
@@ -262,9 +257,11 @@ def _recorded(owner: DataOwner, entries: Iterable[Entry]) -> DataOwner:
     return replace(owner, services={slot: Service(slot, mounts=tuple(own)) for slot, own in mounts.items()})
 
 
-async def _found(entry: Entry) -> FoundData:
-    used, is_file = await measure(entry.data), stat.S_ISREG(entry.data.lstat().st_mode)
-    return FoundData(entry.mount, "", used.size_bytes, used.files, is_file, entry.origin.owner_offset)
+async def measured(entry: Entry, mount: DataMount) -> FoundData:
+    """Measure ``mount``, which is all or a part of ``entry``."""
+    path = await asyncio.to_thread(entry.path_of, mount)
+    used, is_file = await measure(path), await asyncio.to_thread(path.is_file)
+    return FoundData(mount, "", used.size_bytes, used.files, is_file, entry.origin.owner_offset)
 
 
 async def _copy(path: Path, stage: Stage) -> None:

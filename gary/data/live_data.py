@@ -102,9 +102,12 @@ class LiveData:
         found = [Entry(path.parent, _read_origin(path)) for path in self.directory.glob(f"*/{_ORIGIN}")]
         return sorted(found, key=lambda entry: entry.mount)
 
+    def filled(self) -> list[Entry]:
+        return [entry for entry in self.entries() if entry.has_data()]
+
     def covering(self, mount: DataMount) -> Entry | None:
         """Return the outermost entry with data that ``covers`` the mount."""
-        return next((entry for entry in self.entries() if covers(entry.mount, mount) and entry.has_data()), None)
+        return next((entry for entry in self.filled() if covers(entry.mount, mount)), None)
 
     def entry(self, origin: Origin) -> Entry:
         """Return the entry for a mount, which need not exist."""
@@ -120,9 +123,9 @@ class LiveData:
 
     def merge_nested(self) -> None:
         """Move each entry into the entry around it, which a later deploy has added. What is in its way is renamed."""
-        for inner in self.entries():
+        for inner in self.filled():
             outer = self.covering(inner.mount)
-            if outer is None or outer == inner or not inner.has_data():
+            if outer is None or outer == inner:
                 continue
             path = outer.path_of(inner.mount)
             make_parents(path)

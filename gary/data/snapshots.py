@@ -49,6 +49,14 @@ class StoredSnapshot:
 
 
 @dataclass(frozen=True, slots=True)
+class HeldSnapshot:
+    """A snapshot on this host that a backup reads. The core does not delete it meanwhile."""
+
+    store: Store
+    name: str
+
+
+@dataclass(frozen=True, slots=True)
 class StoreContents:
     """What a store has, durably. Partial snapshots are never listed.
 

@@ -109,11 +109,13 @@ class BackupRepositories:
 
     def _save_data(self, host: Host, request: SaveData) -> Steps[Saved]:
         key = key_of(request.owner.deployment, request.data.mount)
-        before, was_in_use = host.data.contents.get(key), bool(users_of(host, (key,), self._clock.now))
+        before = host.data.contents_in(request.snapshot).get(key)
+        was_in_use = request.snapshot is None and bool(users_of(host, (key,), self._clock.now))
         found = yield from self._use(host, request.access, TRANSFER_S)
         if before is None:
             raise ContentFailed(f"{key} is missing on this host")
-        contents = (*before, TORN) if was_in_use or host.data.contents.get(key) != before else before
+        after = host.data.contents_in(request.snapshot).get(key)
+        contents = (*before, TORN) if was_in_use or after != before else before
         return _add(found, StoredSnapshot(request.tags, () if request.reading is Reading.ROOT else contents))
 
     def _save_dump(self, host: Host, request: SaveDump) -> Steps[Saved]:

@@ -67,16 +67,16 @@ class DataCopies:
 
     def _find(self, host: Host, request: FindData) -> Steps[tuple[FoundData, ...]]:
         yield from self._engine(host)
-        owner = request.owner
+        owner, contents = request.owner, host.data.contents_in(request.snapshot)
         anonymous = [
             DataMount(DataKind.ANONYMOUS, key.removeprefix(prefix), slot)
             for slot in owner.services
-            for key in host.data.contents
+            for key in contents
             if key.startswith(prefix := f"{owner.deployment}:{slot}:")
         ]
         data = tuple(FoundData(mount, size_bytes=SIZE_BYTES) for mount in sorted((*request.mounts, *anonymous)))
         for key in _keys(owner, data):
-            if key not in host.data.contents:
+            if key not in contents:
                 raise ContentFailed(f"{key} is missing on this host")
         for container in () if request.may_be_shared else self._users(host, _keys(owner, data)):
             if container.labels.deployment != owner.deployment or container.labels.slot not in owner.services:

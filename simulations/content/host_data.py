@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 from gary.core.data_requests import OfferData, PrepareCopy
 from gary.core.snapshot_requests import OfferSnapshot
 from gary.data.base import DataKind, DataMount
-from gary.data.snapshots import Store, StoredSnapshot
+from gary.data.snapshots import HeldSnapshot, Store, StoredSnapshot
 from gary.identity import DeploymentId, Slot
 from gary.runtime.base import StartRequest, volume_name
 from gary.spec import Mount, MountType
@@ -87,6 +87,13 @@ class HostData:
 
     def live(self, store: Store) -> Tree | None:
         return self.stores[store].live if store in self.stores else None
+
+    def contents_in(self, snapshot: HeldSnapshot | None) -> dict[str, Contents]:
+        """Return what a snapshot has, which is nothing once it is deleted, or else this host's own data."""
+        if snapshot is None:
+            return self.contents
+        found = self.stores.get(snapshot.store, SimulatedStore()).snapshots.get(snapshot.name)
+        return {} if found is None else found[1].contents
 
     def contents_for(self, request: StartRequest, key: str) -> dict[str, Contents]:
         """Return the place that has ``key`` for a container of ``request``: a store's live data, or this host's own."""

@@ -21,7 +21,7 @@ from tests.engines.engines import image_archive
 from tests.engines.gates import gate
 from tests.engines.hosts import Cluster, Host, power_off
 from tests.engines.namespaces import address
-from tests.engines.requirement import backup_tools, postgresql
+from tests.engines.requirement import backup_tools, postgresql, require_btrfs
 
 pytestmark = pytest.mark.engine
 
@@ -219,6 +219,32 @@ def test_a_restore_over_existing_data_keeps_it_and_old_backups_expire(
         ]
         assert home.machine.run(["cat", *(f"{path}/f" for path in paths)]).split() == ["four"] * 3
         assert b"gary_node_backups_failing 0" in other.agent.read("/metrics")
+
+
+@pytest.mark.soak
+def test_replicated_data_is_saved_without_a_stop_and_restored(hosts: Cluster, project: Path) -> None:
+    require_btrfs()
+    (home,) = everyone = hosts.start_agents(1)
+    home.engine.import_image(image_archive(), IMAGE)
+    files = ("/data/f", "/anonymous/f", "/files/f", "/app.conf")
+    mounts = ["data:/data", "/anonymous", "./files:/files", "./app.conf:/app.conf"]
+    services = {"db": service("exec sleep 1000", init=True, volumes=mounts) | {"x-gary": {"replicate": True}}}
+    (project / "files").mkdir()
+    for version in ("first", "second"):
+        (project / "app.conf").write_text(version)
+        deploy(home, project, str(project / "repository"), services)
+        assert run_in(everyone, "db/1", "cat", "/app.conf") == version
+    run_in(everyone, "db/1", "sh", "-c", f"echo saved | tee {' '.join(files)}")
+    (before,) = home.running()
+    assert home.agent.gary("backup", "shop")["stopped"] == []
+    assert [container.id for container in home.running()] == [before.id]
+
+    run_in(everyone, "db/1", "sh", "-c", f"echo later | tee {' '.join(files)}")
+    done = home.agent.run("restore", "shop")
+    assert done.exit_code == 0, done.talk
+    assert run_in(everyone, "db/1", "cat", *files).split() == ["saved"] * 4
+    assert "shop_data" not in home.engine.volumes()
+    assert not (project / "files").exists()
 
 
 @pytest.mark.soak

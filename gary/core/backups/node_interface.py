@@ -13,6 +13,7 @@ from gary.core.cluster import Cluster
 from gary.core.content.node_interface import ContentNode
 from gary.core.deployments.deployment import Deployment
 from gary.core.moves.node_interface import REQUEST_TIMEOUT_S, MovingNode
+from gary.core.replication.manager import ReplicationManager
 from gary.core.rpc import Requests
 from gary.errors import CommandError
 from gary.identity import NodeId
@@ -26,6 +27,9 @@ Json = dict[str, Any]
 
 class BackupNode(MovingNode, ContentNode, Protocol):
     """The parts that a move needs, and those that fetch images and files."""
+
+    @property
+    def replicator(self) -> ReplicationManager: ...
 
 
 class RequestingNode(Protocol):

@@ -14,6 +14,7 @@ from gary.core.deployments.home_nodes import home_of
 from gary.core.deployments.restores import unfinished
 from gary.core.deployments.state import State
 from gary.data.base import DataKind, DataMount, FoundData
+from gary.data.snapshots import HeldSnapshot
 from gary.identity import NodeId, Slot, rendezvous, service_of
 from gary.spec import Backup, BackupMethod, BackupPart, Mode, PartKind, RuntimeName, sources
 from gary.spec.repositories import Repository, repository
@@ -27,6 +28,7 @@ class PlannedPart:
     data: FoundData
     reading: Reading
     stopped: tuple[Slot, ...] = ()
+    snapshot: HeldSnapshot | None = None
 
 
 def repository_of(backup: Backup) -> Repository:
@@ -83,9 +85,17 @@ def slots_by_node(state: State, view: ClusterView, names: Callable[[NodeId], str
     return dict(sorted(found.items()))
 
 
-def plan_parts(state: State, node: NodeId, slots: Sequence[Slot], data: Sequence[FoundData]) -> list[PlannedPart]:
-    """Return a part for each volume and path in ``data``, which ``slots`` write to on ``node``."""
-    local = [promise.slot for promise in state.promises_of(node)]
+def plan_parts(
+    state: State,
+    local: Sequence[Slot],
+    slots: Sequence[Slot],
+    data: Sequence[FoundData],
+    snapshot: HeldSnapshot | None = None,
+) -> list[PlannedPart]:
+    """Return a part for each volume and path in ``data``, which ``slots`` write to and the ``local`` slots may use.
+
+    Nothing stops for data that is read from a ``snapshot``.
+    """
     planned = []
     for found in data:
         mount = found.mount
@@ -93,7 +103,7 @@ def plan_parts(state: State, node: NodeId, slots: Sequence[Slot], data: Sequence
             continue
         users = [mount.slot, *(slot for slot in local if slot != mount.slot and uses_mount(state, slot, mount))]
         writers = [slot for slot in users if slot == mount.slot or uses_mount(state, slot, mount, writes=True)]
-        stopped = tuple(slot for slot in writers if not method_of(state, slot).live)
+        stopped = tuple(slot for slot in writers if not method_of(state, slot).live and snapshot is None)
         if all(method_of(state, slot).dump for slot in writers):
             reading, stopped = Reading.LIVE if found.is_file else Reading.ROOT, ()
         else:
@@ -106,7 +116,7 @@ def plan_parts(state: State, node: NodeId, slots: Sequence[Slot], data: Sequence
             is_file=found.is_file,
             owner_offset=found.owner_offset,
         )
-        planned.append(PlannedPart(part, found, reading, stopped))
+        planned.append(PlannedPart(part, found, reading, stopped, snapshot))
     return planned
 
 
@@ -165,4 +175,5 @@ def stopping_services(state: State) -> list[str]:
         name
         for name, service in state.services.items()
         if service.mode is Mode.REPLICATED and service.backup == BackupMethod() and data_mounts(state, (f"{name}/1",))
+        if service.replicate is None
     ]

@@ -11,6 +11,7 @@ from gary.core.backups.catalog import path_of
 from gary.core.backups.job import Job, JobFailed, Steps
 from gary.core.backups.node_interface import STOP_POLL_S, BackupNode, access_of, new_job
 from gary.core.backups.planning import data_of, method_of, replaceable_data
+from gary.core.backups.replicated_data import are_settled, groups_with, import_restored
 from gary.core.data_requests import PrepareCopy, SwitchToCopy
 from gary.core.deployments import restores
 from gary.core.deployments.backup_records import REASON_LENGTH_MAX, RestoreRecord
@@ -66,6 +67,9 @@ class Restorer:
                 return
         due = {slot: parts for slot, parts in missing.items() if slot in promised - clashing}
         if due and here.clock.now >= self._retry_at:
+            # Groups may use the same ordinary volume on the way to their live data, so each has a job of its own.
+            first = restores.store_of(state, next(iter(due)))
+            due = {slot: parts for slot, parts in due.items() if restores.store_of(state, slot) == first}
             parts = {index: part for parts in due.values() for index, part in parts.items()}
             self._start(tuple(due), partial(self._place, backup, parts))
 
@@ -133,7 +137,8 @@ class Restorer:
         deployment, parts = self._deployment, [part for part in parts if part.kind is not PartKind.DUMP]
         access, data = access_of(job, deployment, backup), tuple(map(data_of, parts))
         job.step = restores.RESTORING
-        while not deployment.slot_supervisor.have_stopped(self._slots):
+        here, supervisor = self._node, deployment.slot_supervisor
+        while not (supervisor.have_stopped(self._slots) and are_settled(here, deployment, self._slots)):
             yield from job.sleep(STOP_POLL_S)
         if not parts:
             return ()
@@ -141,7 +146,11 @@ class Restorer:
         yield from job.ask(PrepareCopy(job.id, owner, data, replaceable_data(deployment.state, self._node.node, parts)))
         job.step = "restoring its data from a backup"
         yield from job.ask(RestoreData(access, {data_of(part).mount: (part.snapshot, path_of(part)) for part in parts}))
-        return (yield from job.ask(SwitchToCopy(job.id)))
+        set_aside = yield from job.ask(SwitchToCopy(job.id))
+        job.step = "moving its data into replicated storage"
+        for group in groups_with(here, deployment, self._slots):
+            yield from import_restored(job, group, owner, tuple(found.mount for found in data))
+        return set_aside
 
     def _load(self, backup: Backup, dump: BackupPart, container: str, job: Job) -> Steps[None]:
         slot, job.step = dump.name, restores.LOADING

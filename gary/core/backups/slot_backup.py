@@ -16,11 +16,14 @@ from gary.core.backups.history import backup_of
 from gary.core.backups.job import JobFailed, Steps
 from gary.core.backups.node_interface import STOP_POLL_S, BackupNode, Json, access_of, new_job
 from gary.core.backups.planning import PlannedPart, method_of, obstacle, plan_parts
+from gary.core.backups.replicated_data import groups_with, hold_snapshot
 from gary.core.data_requests import DataOwner, FindData
 from gary.core.deployments.data_mounts import data_mounts
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.state import PromiseState
 from gary.core.moves.node_interface import owner_of
+from gary.core.replication.operations import SnapshotHold
+from gary.data.snapshots import HeldSnapshot
 from gary.identity import Slot
 from gary.runtime.base import ContainerState
 from gary.spec import Backup, BackupPart, PartKind
@@ -48,6 +51,7 @@ class SlotBackup:
         self._parts: list[BackupPart] = []
         self._stopped: list[Slot] = []
         self._stopped_s = 0.0
+        self._holds: list[SnapshotHold] = []
         self._resumed_at = -math.inf
         here.moves.look_soon(deployment.id)  # This keeps the volumes protected, until the slots have containers again.
         self.job.start(self._run(), lambda: here.moves.look_soon(deployment.id))
@@ -88,12 +92,20 @@ class SlotBackup:
             self._node.clock.after(self._asked_at + ABANDONED_S - now, self._watch)
 
     def _run(self) -> Steps[None]:
-        state, job = self._deployment.state, self.job
-        backup = backup_of(state)
+        backup = backup_of(self._deployment.state)
         if backup is None or self._obstacle():
             raise JobFailed(self._obstacle() or "the application has no backup settings")
         self._check_engines()
-        access = access_of(job, self._deployment, backup)
+        access = access_of(self.job, self._deployment, backup)
+        try:
+            yield from self._save_all(access, backup)
+        finally:
+            for hold in self._holds:
+                hold.end()
+            self._node.replicator.look_soon(self._deployment.id)
+
+    def _save_all(self, access: Access, backup: Backup) -> Steps[None]:
+        state, job = self._deployment.state, self.job
         job.step = "finding the data"
         planned = yield from self._plan()
         for slot in self.slots:
@@ -107,13 +119,21 @@ class SlotBackup:
             yield from self._save_stopped(access, backup, final)
 
     def _plan(self) -> Steps[list[PlannedPart]]:
-        here, deployment = self._node, self._deployment
-        if not any(_may_have_data(deployment, slot) for slot in self.slots):
-            return []
-        data = yield from self.job.ask(
-            FindData(self._owner(), data_mounts(deployment.state, self.slots), may_be_shared=True)
-        )
-        return plan_parts(deployment.state, here.node, self.slots, data)
+        here, deployment, planned = self._node, self._deployment, []
+        ordinary = [promise.slot for promise in deployment.state.promises_of(here.node)]
+        for group in groups_with(here, deployment, self.slots):
+            snapshot = yield from hold_snapshot(self.job, group, self._holds)
+            planned += yield from self._find(group.local.slots, snapshot)
+            ordinary = [slot for slot in ordinary if slot not in group.local.slots]
+        if any(_may_have_data(deployment, slot) for slot in self.slots if slot in ordinary):
+            planned += yield from self._find(ordinary, None)
+        return planned
+
+    def _find(self, local: Sequence[Slot], snapshot: HeldSnapshot | None) -> Steps[list[PlannedPart]]:
+        deployment, slots = self._deployment, [slot for slot in self.slots if slot in local]
+        owner, mounts = owner_of(self._node, deployment, local), data_mounts(deployment.state, slots)
+        data = yield from self.job.ask(FindData(owner, mounts, may_be_shared=True, snapshot=snapshot))
+        return plan_parts(deployment.state, local, slots, data, snapshot)
 
     def _dump(self, access: Access, slot: Slot, command: tuple[str, ...]) -> Steps[None]:
         containers = self._deployment.slot_supervisor.containers().get(slot, ())
@@ -131,7 +151,9 @@ class SlotBackup:
         self._parts.append(replace(part, snapshot=saved.snapshot, size_bytes=saved.size_bytes))
 
     def _request(self, access: Access, item: PlannedPart, role: Role, reading: Reading) -> SaveData:
-        return SaveData(access, self.name.tags(role), path_of(item.part), self._owner(), item.data, reading)
+        return SaveData(
+            access, self.name.tags(role), path_of(item.part), self._owner(), item.data, reading, item.snapshot
+        )
 
     def _owner(self) -> DataOwner:
         promises = self._deployment.state.promises_of(self._node.node)

@@ -70,13 +70,17 @@ def _notes(spec: Spec) -> list[str]:
         return ["no backups are made: x-gary.backup is missing at the top of the file"] if has_methods else []
     state = State({Generation("", 0, "0"): spec})
     stopped = f"{listed(names)}, and " if (names := stopping_services(state)) else ""
+    replicated = [service.name for service in spec.services if service.replicate is not None]
+    stopped += "any service without replicate that has" if replicated else "any service with"
     notes = [
         f"keep a copy of the secret {spec.backup.secret.name} outside the cluster: without its password, the backups "
         f"in {spec.backup.repository} cannot be restored",
-        f"each backup stops {stopped}any service with an anonymous volume, for at most "
+        f"each backup stops {stopped} an anonymous volume, for at most "
         f"{spec.backup.max_downtime_s:g} s; a service's x-gary.backup can avoid that",
         *(f"backups leave out {line}" for line in left_out(state)),
     ]
+    if replicated:
+        notes.append(f"backups do not stop {listed(replicated)}: replicated data is read from a snapshot")
     if dumping := [service.name for service in spec.services if service.backup.dump]:
         notes.append(f"backups have a dump of {listed(dumping)} instead of the writable volumes and directories")
     if backend_of(spec.backup.repository) is Backend.DIRECTORY:

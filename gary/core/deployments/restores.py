@@ -11,6 +11,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from gary.core.deployments.backup_records import RestoreRecord
+from gary.core.deployments.replicated_groups import group_with, is_replicating
 from gary.core.deployments.state import Promise, PromiseState, State
 from gary.identity import NodeId, Slot, service_of, slot_order
 from gary.spec import BackupPart, PartKind, Restore
@@ -75,10 +76,10 @@ def clashing_slots(state: State, node: NodeId) -> set[Slot]:
     if restore is None or not missing:
         return set()
     placed = (index for index in record_of(state, node).placed if 0 <= index < len(restore.parts))
-    taken = {_destination(restore.parts[index]): index for index in placed}
+    taken = {_destination(state, restore.parts[index]): index for index in placed}
     promised, clashing = {promise.slot for promise in state.promises_of(node)}, set()
     for slot in (slot for slot in missing if slot in promised):
-        wanted = {_destination(part): index for index, part in missing[slot].items()}
+        wanted = {_destination(state, part): index for index, part in missing[slot].items()}
         if any(taken.get(destination, index) != index for destination, index in wanted.items()):
             clashing.add(slot)
         else:
@@ -86,8 +87,14 @@ def clashing_slots(state: State, node: NodeId) -> set[Slot]:
     return clashing
 
 
-def _destination(part: BackupPart) -> tuple[str, str]:
-    return part.name, part.slots[0] if part.kind is PartKind.ANONYMOUS else ""
+def store_of(state: State, slot: Slot) -> str:
+    """Return the ID of the replicated group that has the slot's data, or an empty string if the data is ordinary."""
+    group = group_with(state, slot)
+    return group.id if group is not None and is_replicating(state, group.id) else ""
+
+
+def _destination(state: State, part: BackupPart) -> tuple[str, str]:
+    return part.name, part.slots[0] if part.kind is PartKind.ANONYMOUS else store_of(state, part.slots[0])
 
 
 def waiting_slots(state: State, node: NodeId) -> dict[Slot, str]:

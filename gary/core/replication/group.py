@@ -10,6 +10,7 @@ import math
 from collections.abc import Callable
 from dataclasses import replace
 
+from gary.core.data_requests import DataOwner
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.home_nodes import home_of
 from gary.core.deployments.node_interface import MissingContent
@@ -20,7 +21,7 @@ from gary.core.replication.history import kept_snapshots, surplus
 from gary.core.replication.home import DATA_MISSING, Home
 from gary.core.replication.lease import Lease
 from gary.core.replication.node_interface import ReplicatingNode
-from gary.core.replication.operations import Handover, Promotion, Restoration, SnapshotHold
+from gary.core.replication.operations import Handover, Promotion, Restoration, RestoredImport, SnapshotHold
 from gary.core.replication.participant import Participant
 from gary.core.replication.protocol import RENEW_S, WAIT_S, Position, Record, Term, grant, learn, step_down, vote
 from gary.core.replication.records import Kind, Report, SavedGroup, Snapshot, Stage
@@ -28,12 +29,14 @@ from gary.core.replication.transfers import Transfers
 from gary.core.snapshot_requests import (
     DeleteSnapshots,
     DiscardLiveData,
+    ImportData,
     OpenStore,
     PullSnapshot,
     RemoveStore,
     ReserveSpace,
     TakeSnapshot,
 )
+from gary.data.base import DataMount
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, Slot
 from gary.spec.replication import Replicate
@@ -295,6 +298,14 @@ class Group:
         self.home.restoration = Restoration(began_at=self.local.now, position=position, source=source)
         return self.home.restoration
 
+    def import_restored(self, owner: DataOwner, mounts: tuple[DataMount, ...]) -> RestoredImport:
+        """Import the ordinary ``mounts`` and the owner's anonymous volumes. The present state is kept as a snapshot."""
+        self._check_idle_home()
+        self.local.store.forget_failure(ImportData)
+        request = ImportData(self.local.saved.store, owner, mounts)
+        self.home.restored_import = RestoredImport(began_at=self.local.now, request=request)
+        return self.home.restored_import
+
     def hold_snapshot(self) -> SnapshotHold:
         """Take a snapshot, and keep it until the caller ends the hold. Its ``position`` is set once it exists."""
         self._check_idle_home()
@@ -332,7 +343,8 @@ class Group:
         local, home = self.local, self.home
         if not local.voter.is_home or local.spec is None or local.saved.stage is not Stage.READY:
             raise CommandError(ErrorCode.CONFLICT, "the replicated data is not ready on this node", "see 'gary status'")
-        if any(operation is not None and not operation.is_over for operation in (home.handover, home.restoration)):
+        running = (home.handover, home.restoration, home.restored_import)
+        if any(operation is not None and not operation.is_over for operation in running):
             raise CommandError(ErrorCode.CONFLICT, "a move or a restore of the service is running")
         local.store.forget_failure(TakeSnapshot)
         local.wake(local.now)

@@ -12,7 +12,7 @@ from gary.core.deployments.outages import ENGINE_FAILOVER_S
 from gary.core.deployments.replicated_groups import is_replicating
 from gary.core.replication.document_entry import publish
 from gary.core.replication.lease import Lease
-from gary.core.replication.operations import Handover, Restoration, SnapshotHold
+from gary.core.replication.operations import Handover, Restoration, RestoredImport, SnapshotHold
 from gary.core.replication.participant import Participant
 from gary.core.replication.protocol import RENEW_S, Position, Record, hand_over, revise, step_down
 from gary.core.replication.records import Kind, Stage, name_of
@@ -44,6 +44,7 @@ class Home:
         self.recruiting = Recruiting(group)
         self.handover: Handover | None = None
         self.restoration: Restoration | None = None
+        self.restored_import: RestoredImport | None = None
         self.holds: list[SnapshotHold] = []
         self._group = group
         self._lease = lease
@@ -56,7 +57,8 @@ class Home:
 
     def reason_to_stop(self) -> str:
         group, errors = self._group, self._group.store.errors
-        if Stage.IMPORTING in (group.saved.stage, group.durable.stage):
+        is_importing = self.restored_import is not None and not self.restored_import.is_over
+        if Stage.IMPORTING in (group.saved.stage, group.durable.stage) or is_importing:
             return errors.get(ImportData) or "stopped while its data is moved into replicated storage"
         if self._is_exporting():
             failure = errors.get(ExportData) or errors.get(TakeSnapshot)
@@ -109,7 +111,8 @@ class Home:
             self._check_store()
 
     def end_operations(self, error: str) -> None:
-        for operation in (self.handover, self.restoration, *(hold for hold in self.holds if hold.position is None)):
+        waiting = (hold for hold in self.holds if hold.position is None)
+        for operation in (self.handover, self.restoration, self.restored_import, *waiting):
             if operation is not None and not operation.is_over:
                 operation.end(error)
 
@@ -169,6 +172,8 @@ class Home:
                 group.store.change(StartFromSnapshot(saved.store, name_of(saved.start_from)), self._prepared)
         elif self.restoration is not None and not self.restoration.is_over:
             self._restore(self.restoration)
+        elif self.restored_import is not None and not self.restored_import.is_over:
+            self._import_restored(self.restored_import)
         elif not group.store.has_live_data:
             self.end_operations(DATA_MISSING)
         else:
@@ -270,6 +275,26 @@ class Home:
             restoration.end(error)
         else:
             group.take_snapshot(group.record.term, start_from_snapshot, "the state before a restore")
+
+    def _import_restored(self, operation: RestoredImport) -> None:
+        group, store = self._group, self._group.store
+
+        def keep(position: Position) -> None:
+            operation.kept = position
+
+        def imported() -> None:
+            self._snapshot_at = -math.inf
+            if not operation.is_over:
+                operation.end()
+
+        if not group.has_stopped():
+            return
+        if error := store.errors.get(ImportData) or store.errors.get(TakeSnapshot):
+            operation.end(error)
+        elif store.has_live_data and operation.kept is None:
+            group.take_snapshot(group.record.term, keep, "the state before a restore")
+        else:
+            store.change(operation.request, imported)
 
     def _hand_over(self, handover: Handover) -> None:
         group = self._group

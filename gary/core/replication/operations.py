@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from gary.core.replication.protocol import Position
+from gary.core.snapshot_requests import ImportData
 from gary.identity import NodeId
 
 
@@ -42,6 +43,14 @@ class Restoration(Operation):
 
     position: Position
     source: NodeId
+    kept: Position | None = None
+
+
+@dataclass(slots=True, kw_only=True)
+class RestoredImport(Operation):
+    """Sends ``request`` for data that was restored from a backup. ``kept``: the state before."""
+
+    request: ImportData
     kept: Position | None = None
 
 

@@ -14,10 +14,12 @@ from pathlib import Path
 import pytest
 
 from gary.core.content.io_requests import PrepareMounts
+from gary.core.data_requests import FindData
 from gary.core.io_requests import IoFailure
-from gary.core.snapshot_requests import DiscardLiveData, OpenStore, ReserveSpace
+from gary.core.snapshot_requests import DiscardLiveData, OpenStore, ReserveSpace, TakeSnapshot
 from gary.data import paths
 from gary.data.base import DataMount, FoundData
+from gary.data.snapshots import HeldSnapshot
 from gary.mounts.content_hashes import content_hash_of
 from gary.runtime.errors import StartRefused
 from gary.spec import Mount, MountType, Payload
@@ -57,6 +59,7 @@ async def sources_at_start(host: Host, *group: DataMount, runs: bool = True) -> 
     return [Path(dict(mount.options).get("device", mount.source)) for mount in request.service.mounts]
 
 
+@soak
 async def test_data_survives_an_import_and_an_export_to_a_host_without_the_original(source: Host) -> None:
     directory, file = source.files / "project" / "data", write(source.files / "project" / "one.conf", "one")
     directory.mkdir()
@@ -195,6 +198,18 @@ async def test_an_export_obeys_the_policy(source: Host) -> None:
     await source.restart(bind_dirs=(str(source.files / "other"),))
     assert f"cannot use {path}" in await source.refusal(exporting(source))
     assert not path.exists()
+
+
+@soak
+async def test_a_backup_finds_the_data_in_a_snapshot(source: Host) -> None:
+    for name in (VOLUME.name, "a" * 64):
+        write(source.create_volume(name) / "file", "then")
+    await source.ask(importing(source, VOLUME))
+    await source.ask(TakeSnapshot(STORE, "1", ""))
+    write(await live_path(source, VOLUME) / "later", "now")
+    request = FindData(source.owner, (VOLUME,), snapshot=HeldSnapshot(STORE, "1"))
+    assert [(found.mount, found.files) for found in await source.ask(request)] == [(ANONYMOUS, 2), (VOLUME, 2)]
+    assert "cannot find" in await source.refusal(replace(request, mounts=(path_mount(source.files),)))
 
 
 async def test_later_mounts_are_imported_at_the_start_or_begin_empty(source: Host) -> None:
