@@ -6,6 +6,7 @@ The requests about one copy run one at a time and in order. Any of them cancels 
 from __future__ import annotations
 
 import asyncio
+import shutil
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -44,6 +45,7 @@ from gary.transfer.errors import TransferFailed
 from gary.transfer.ipc import Admit, DataOffer, OfferedMount, PullData, StagedMount
 
 _FAILURES = (DataError, TransferFailed, RuntimeFailure, OSError)
+_FREE_BYTES_MIN = 10**6
 
 
 class DataHost:
@@ -189,6 +191,10 @@ class DataHost:
                 await self._content.open_cache().copy_data(pull)
             finally:
                 self._pulling.remove(copy.id)
+            # An update in place can succeed on a disk that is too full for the service to run.
+            for stage in copy.stages:
+                if (await asyncio.to_thread(shutil.disk_usage, stage.directory)).free < _FREE_BYTES_MIN:
+                    raise DataError(f"cannot copy {stage.mount}: No space left on device")
 
     async def _keep(self, copies: frozenset[str]) -> None:
         """End the copies that exist now. One that a later request begins is not touched."""

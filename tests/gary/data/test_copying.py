@@ -189,7 +189,8 @@ async def test_a_link_that_appears_in_the_path_after_the_offer_is_not_followed(s
     assert "replaced with a symbolic link" in await target.refusal(request)
 
 
-async def test_a_full_disk_fails_the_copy_and_cleanup_frees_it(source: Host, target: Host) -> None:
+@pytest.mark.parametrize("filler", ["source", "target"])
+async def test_a_full_disk_fails_the_copy_and_cleanup_frees_it(source: Host, target: Host, filler: str) -> None:
     original = source.create_volume(VOLUME.name)
     (original / "big").write_bytes(random.Random(1).randbytes(4 * 2**20))
     with small_disk(target.docker.root, 8):
@@ -197,7 +198,7 @@ async def test_a_full_disk_fails_the_copy_and_cleanup_frees_it(source: Host, tar
         assert "the copy needs 9 MB" in await target.refusal(target.preparing(*data))
         await target.ask(target.preparing(replace(data[0], largest_bytes=0)))
         await target.pull(source, data, is_final=False)
-        shell(original, "cp big more")
+        shell(original if filler == "source" else target.docker.root, f"cp {original}/big more || true")
         request = CopyData(COPY, await source.offer(data, is_final=True), is_final=True)
         assert "No space left on device" in await target.refusal(request)
         assert "not complete" in await target.refusal(SwitchToCopy(COPY))
