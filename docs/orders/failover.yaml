@@ -1,0 +1,6 @@
+# With this second file, the database survives the loss of its host: gary deploy -f compose.yaml -f failover.yaml
+services:
+  db:
+    x-gary:
+      replicate: {every: 10s}
+      partition: failover
