@@ -25,7 +25,7 @@ IMAGE = "databases:1"
 SLOTS = ["db/1", "ledger/1"]
 TIMEOUT_S = 90.0
 
-_POSTGRESQL = """
+POSTGRESQL = """
 if [ ! -e /data/PG_VERSION ]; then
     chown nobody /data
     su nobody -c 'initdb -D /data -A trust --no-sync --no-locale'
@@ -45,7 +45,7 @@ _SQLITE = """
     done
 } | sqlite3 -bail /ledger/ledger.db >> /commits/log
 """
-_BALANCES = """SELECT (SELECT count(*) FROM pgbench_history), (SELECT sum(delta) FROM pgbench_history),
+BALANCES = """SELECT (SELECT count(*) FROM pgbench_history), (SELECT sum(delta) FROM pgbench_history),
     (SELECT sum(abalance) FROM pgbench_accounts), (SELECT sum(tbalance) FROM pgbench_tellers),
     (SELECT sum(bbalance) FROM pgbench_branches)"""
 _LEDGER = "SELECT count(*), max(id), sum(delta), (SELECT balance FROM account) FROM history; PRAGMA integrity_check"
@@ -75,7 +75,7 @@ class Databases:
         self.ledger_of(self._servers[0]).mkdir()
         shared = f"{self.ledger}:/ledger"
         services = {
-            "db": _service(_POSTGRESQL, "SIGINT", "/data", shared),
+            "db": _service(POSTGRESQL, "SIGINT", "/data", shared),
             "ledger": _service(_SQLITE, "SIGKILL", shared, f"{self._commits}:/commits"),
         }
         self._hosts.deploy(self._servers[0], {"name": "shop", "services": services})
@@ -121,7 +121,7 @@ class Databases:
             lambda: self._acknowledged > before[0] and len(self._committed()) > before[1], TIMEOUT_S, "both commit"
         )
         acknowledged, committed = self._acknowledged, self._committed()
-        count, *balances = self._hosts.eventually(lambda: self._query(_BALANCES), TIMEOUT_S, "PostgreSQL answers")
+        count, *balances = self._hosts.eventually(lambda: self._query(BALANCES), TIMEOUT_S, "PostgreSQL answers")
         assert int(count) >= acknowledged
         assert len(set(balances)) == 1, balances
         output = home.machine.run(["sqlite3", "-cmd", ".timeout 10000", str(self.ledger / "ledger.db"), _LEDGER])

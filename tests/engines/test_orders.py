@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from functools import partial
 
 import pytest
 
@@ -118,3 +119,27 @@ def test_the_application_is_built_updated_and_rolled_back_and_survives_each_host
     database = "postgresql://postgres:example@127.0.0.1"
     assert Inside(home, "db/1").run("/bin/psql", database, "-Atc", "select count(*) from migrations").strip() == "1"
     assert_doctor_passes()
+
+
+@pytest.mark.soak
+def test_the_application_loses_the_host_of_its_database_twice_and_serves_its_rows(hosts: Cluster, directory) -> None:
+    orders, items = Orders(hosts, directory, 5), []
+    files = "-f", str(orders.file), "-f", str(directory / "failover.yaml")
+    deployed = orders.hosts[0].agent.run("deploy", *files, timeout_s=420)
+    assert deployed.exit_code == 0, deployed.talk
+
+    def has_two_copies_after(at: float) -> bool:
+        (group,) = orders.live[0].agent.ask("/v1/deployments/orders")["replication"]
+        names = {host.name for host in orders.live}
+        ages_s = [copy["age_s"] for copy in group["copies"] if copy["node_name"] in names and copy["age_s"] is not None]
+        return sum(age_s < time.monotonic() - at - 1 for age_s in ages_s) == 2 and names.issuperset(group["voters"])
+
+    for item in ("tea", "milk"):
+        orders.answer("PUT", f"/orders/{item}", "ordered")
+        items.append(item)
+        hosts.eventually(partial(has_two_copies_after, time.monotonic()), 3 * PATIENCE_S, "two hosts have the order")
+        orders.host_of("db/1").power_off_losing_writes()
+        began = time.monotonic()
+        assert orders.answer("GET", "/orders", "tea").split() == items
+        print(f"served again after {time.monotonic() - began:.1f} s")
+        orders.settle()
