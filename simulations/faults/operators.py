@@ -9,6 +9,7 @@ from typing import ClassVar
 
 from gary.spec import Spec, fingerprint, to_json
 from gary.spec.external import external_files
+from gary.spec.limits import REPLICAS_MAX
 from simulations.cluster import Cluster
 from simulations.content.image_builder import as_written
 from simulations.content.placeholders import edited, external
@@ -19,6 +20,8 @@ from simulations.units import Seconds
 
 HOLDERS_MIN = 2
 """The number of copies of each document that must remain after a host is expelled."""
+
+GROUPS_MAX = 2
 
 _BAD = "registry.example/bad:1"
 _CRASH_INTERVAL_S = 0.3
@@ -39,7 +42,7 @@ class Scale:
         app, holders = chosen_app(world, self.app)
         if not holders:
             return None
-        count = self.replicas or world.rng.randint(1, self.up_to)
+        count = self.replicas or world.rng.randint(1, min(self.up_to, _replicas_max(holders[0], app)))
         world.order(command_host(world, holders), "scale", app, {"app": app, "services": {self.service: count}})
         return no_undo
 
@@ -306,6 +309,14 @@ def known_spec(world: FaultContext, app: str, holders: Sequence[Host]) -> Spec |
     assert host.agent is not None
     spec = next(d.state.spec for d in host.agent.deployments.values() if d.state.name == app)
     return None if spec is None else as_written(spec)
+
+
+def _replicas_max(host: Host, app: str) -> int:
+    """Return the limit for random scaling. Each replica with replicated data is a group, which is slow to simulate."""
+    assert host.agent is not None
+    specs = (d.state.spec for d in host.agent.deployments.values() if d.state.name == app)
+    is_replicated = any(service.replicate for spec in specs if spec for service in spec.services)
+    return GROUPS_MAX if is_replicated else REPLICAS_MAX
 
 
 def _slots_with_mounts(world: FaultContext, app: str, holders: Sequence[Host]) -> list[str]:
