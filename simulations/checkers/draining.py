@@ -37,8 +37,8 @@ class _Drain:
 class DrainedNodes(Checker):
     """Checks the promises of each node from when its agent knows that it is drained or that its host shuts down.
 
-    A new promise is allowed only for a container that already runs on the host. A stateful slot may be handed over only
-    after an operator has released it.
+    A new promise is allowed only for a container that already runs on the host, or for replicated data of which it
+    has a copy. A stateful slot may be handed over only after an operator has released it.
     """
 
     name = "drain"
@@ -70,7 +70,11 @@ class DrainedNodes(Checker):
         for key, state, promise in _own_promises(host):
             if key not in drain.promised:
                 drain.promised.add(key)
-                if promise.state is not PromiseState.WITHDRAWN and not _runs_on(cluster, host, key):
+                if (
+                    promise.state is not PromiseState.WITHDRAWN
+                    and not _runs_on(cluster, host, key)
+                    and not _has_copy(host, state, key)
+                ):
                     self.found(cluster, f"{host.name} took {promise.slot} although it is drained")
             if key in drain.stateful and _was_handed_over(state, promise):
                 drain.stateful.remove(key)
@@ -122,6 +126,11 @@ def _runs_on(cluster: Cluster, host: Host, key: _Key) -> bool:
     return any(
         c.state is ContainerState.RUNNING and (c.labels.deployment, c.labels.slot) == key[:2] for c in containers
     )
+
+
+def _has_copy(host: Host, state: State, key: _Key) -> bool:
+    groups = {entry.group for entry in state.groups if key[1] in entry.slots}
+    return any(store.group in groups and (found.snapshots or found.live) for store, found in host.data.stores.items())
 
 
 def _runs_alone_with_data(state: State, promise: Promise) -> bool:

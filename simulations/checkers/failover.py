@@ -223,4 +223,4 @@ def _mode(writer: Writer) -> frozenset[Partition]:
 
 def _accepts_loss(order: IssuedCommand, before: Writer) -> bool:
     is_abandoned = order.host == before.host.name and bool(order.arguments.get("abandon_data"))
-    return is_abandoned or order.operation in ("promote", "revert", "release")
+    return is_abandoned or order.operation in ("promote", "restore_snapshot", "release")

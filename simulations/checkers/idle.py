@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Iterator
 
+from gary.identity import service_of
+from gary.spec import Partition, Service
 from simulations.checkers.base import Checker
 from simulations.checkers.membership import active_hosts
 from simulations.cluster import Cluster
@@ -14,6 +17,9 @@ QUIET_BYTES_PER_S = 1_000.0
 
 WRITES_MAX = 2
 """The disk writes allowed per idle agent, plus one per document, for flushing its peer list and last updates."""
+
+GROUP_BYTES_PER_S = 1_000.0
+"""The traffic limit for the leases and snapshots of one replicated group, summed over all agents."""
 
 
 class GossipSettled(Checker):
@@ -55,12 +61,30 @@ class IdleActivity(Checker):
                     f"document {id[:6]} on {name} grew from {before} to {size} changes while the cluster was idle",
                 )
         held = Counter(name for name, _ in sizes)
+        idle_s, groups = cluster.clock.now - since, _replicated_groups(cluster)
+        # The voters of a group store a new minimum after each snapshot.
+        voting = (service.replicate for service in groups if service.partition is Partition.FAILOVER)
+        minimums = sum(math.ceil(idle_s / settings.every_s) for settings in voting if settings is not None)
         for name, count in _writes(cluster).items():
-            if count - writes.get(name, count) > WRITES_MAX + held[name]:
+            if count - writes.get(name, count) > WRITES_MAX + held[name] + minimums:
                 self.found(cluster, f"{name} wrote to disk {count - writes[name]} times while the cluster was idle")
-        rate = (cluster.network.sent["bytes"] - sent) / (cluster.clock.now - since) / max(1, len(cluster.live()))
-        if rate > QUIET_BYTES_PER_S:
+        agents = max(1, len(cluster.live()))
+        rate = (cluster.network.sent["bytes"] - sent) / idle_s / agents
+        if rate > QUIET_BYTES_PER_S + len(groups) * GROUP_BYTES_PER_S / agents:
             self.found(cluster, f"agents sent {rate:.0f} bytes per second each while the cluster was idle")
+
+
+def _replicated_groups(cluster: Cluster) -> list[Service]:
+    """Return the first service of each replicated group."""
+    found = {
+        entry.group: deployment.state.spec.service(service_of(entry.slots[0]))
+        for host in active_hosts(cluster)
+        if host.agent is not None
+        for deployment in host.agent.deployments.values()
+        if deployment.state.spec is not None
+        for entry in deployment.state.groups
+    }
+    return [service for service in found.values() if service is not None and service.replicate is not None]
 
 
 def _sizes(cluster: Cluster) -> dict[tuple[str, str], int]:
