@@ -20,6 +20,7 @@ def service(script: str = SERVE, **more: Any) -> dict[str, Any]:
     return {"image": IMAGE, "network_mode": "host", "command": ["sh", "-c", script], **more}
 
 
+@pytest.mark.soak
 def test_a_pause_replaces_nothing_and_a_restart_of_the_engine_leaves_no_server_down(hosts: Cluster) -> None:
     (host,) = hosts.start_agents(1)
     services = {

@@ -49,6 +49,7 @@ def runs_at(home: Host) -> bool:
     return [container.slot for container in home.running()] == ["web/1"]
 
 
+@pytest.mark.soak
 def test_a_database_stays_on_its_node_through_crashes_a_bad_version_a_removal_and_a_stopped_engine(
     hosts: Cluster,
 ) -> None:

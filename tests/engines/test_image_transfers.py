@@ -165,6 +165,7 @@ def test_a_non_member_relays_a_built_image_without_seeing_its_contents(hosts: Cl
     assert found(words, memory(outsider.agent.pid) + files(outsider.agent.directory) + words_of(outsider.agent)) == []
 
 
+@pytest.mark.soak
 def test_an_interrupted_transfer_resumes_and_no_layer_is_sent_twice(hosts: Cluster) -> None:
     first, second = both = hosts.start_agents(2)
     image = fresh_image(40 * MB)

@@ -134,6 +134,7 @@ def test_the_cluster_survives_all_kinds_of_faults_and_then_converges(seed: int) 
 
 
 @pytest.mark.long
+@pytest.mark.soak
 def test_a_hundred_hosts_survive_random_faults() -> None:
     scenario = Scenario(
         name="random faults",

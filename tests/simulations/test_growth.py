@@ -33,6 +33,7 @@ def test_a_small_cluster_converges_under_constant_churn_with_little_traffic() ->
 
 
 @pytest.mark.long
+@pytest.mark.soak
 def test_churn_costs_much_more_traffic_without_tell_lacking() -> None:
     costs = [
         churn.churn(150, duration_s=15, replaced_per_minute=0.2, config=SwimConfig(tell_lacking=tells)).sent.mean

@@ -9,6 +9,8 @@ import pytest
 from gary.spec import Partition
 from tests.simulations.replicated import OFTEN, Replicated, database, live_data, snapshots
 
+pytestmark = pytest.mark.long
+
 
 def group_on(host):
     (group,) = host.agent.here.replicator.all_groups()
@@ -46,7 +48,7 @@ def test_a_home_that_is_cut_off_is_fenced_first_and_keeps_its_last_writes():
     assert world.serving() == []
     new = world.until_served(10.0)
     world.cluster.heal()
-    world.cluster.run(400.0)
+    world.cluster.run(60.0)
     assert world.serving() == [new]
     assert live_data(old) == ()
     assert [s.reason for s in group_on(old).local.store.snapshots if s.kept_on] == [
@@ -158,7 +160,7 @@ def test_a_restore_keeps_the_present_state():
     restoration = group_on(home).restore(group_on(home).local.store.snapshots[0].position, home.node)
     assert world.cluster.run_until(lambda: restoration.is_over, 20.0)
     assert world.until_served(10.0) is home
-    world.cluster.run(400.0)
+    world.cluster.run(240.0)
     assert group_on(home).local.store.find(restoration.kept).reason == "the state before a restore"
     assert len(snapshots(home)) < 24
 

@@ -37,10 +37,9 @@ def replicated_groups(state: State) -> Mapping[str, GroupSpec]:
 
     A service that is scaled down keeps the groups that have begun, so that their copies and snapshots stay.
     """
-    if all(service.replicate is None for service in state.services.values()):
-        return {}
     if replicated_groups not in state.view_results:
-        state.view_results[replicated_groups] = None, _find_groups(state)
+        is_used = any(service.replicate is not None for service in state.services.values())
+        state.view_results[replicated_groups] = None, _find_groups(state) if is_used else {}
     found = state.view_results[replicated_groups][1]
     assert isinstance(found, dict)
     return found
