@@ -126,6 +126,7 @@ PATH_FIELDS = (
 )
 
 _REPOSITORY = (Field("repository", _text(4096), None), Field("secret", _lines, None))
+_SNAPSHOT = (Field("slot", _text(512)), Field("id", _text(64)), Field("dry_run", _flag, False))
 
 ROUTES = (
     Route("GET", "/v1/version", "version"),
@@ -218,6 +219,21 @@ ROUTES = (
         "cancel_move",
         body=(Field("slot", _text(512)), Field("force", _flag, False)),
     ),
+    Route("GET", "/v1/deployments/{app}/replication", "replication"),
+    Route(
+        "POST",
+        "/v1/deployments/{app}/promote",
+        "promote",
+        body=(
+            Field("slot", _text(512)),
+            Field("to", _text(64), None),
+            Field("force", _flag, False),
+            Field("dry_run", _flag, False),
+        ),
+    ),
+    Route("GET", "/v1/deployments/{app}/snapshots", "snapshots", query=(Field("slot", _text(512)),)),
+    Route("POST", "/v1/deployments/{app}/snapshots/restore", "restore_snapshot", body=_SNAPSHOT),
+    Route("POST", "/v1/deployments/{app}/snapshots/remove", "remove_snapshot", body=_SNAPSHOT),
     Route(
         "GET",
         "/v1/deployments/{app}/logs",

@@ -30,6 +30,7 @@ from gary.cli.commands import (
     network,
     nodes,
     promises,
+    promote,
     ps,
     rebalance,
     release,
@@ -39,6 +40,7 @@ from gary.cli.commands import (
     scale,
     secret,
     simulate,
+    snapshots,
     status,
     upgrade,
     version,
@@ -113,6 +115,8 @@ scale.add_to(app)
 restart.add_to(app)
 rebalance.add_to(app)
 move.add_to(app)
+promote.add_to(app)
+snapshots.add_to(app)
 backup.add_to(app)
 release.add_to(app)
 remove.add_to(app)

@@ -6,7 +6,7 @@ The agents perform the move, so it continues if the command is interrupted.
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 
 from gary.cli.client import Answer, Client
 from gary.cli.exit_codes import TRANSIENT_ERRORS, NotConverged
@@ -40,10 +40,12 @@ def follow_move(agent: Client, app: str, move: Answer, *, is_quiet: bool) -> Ans
     Raises ``NotConverged`` if the replicas have moved but do not become healthy.
     """
     shown, shown_at, starting_since = "", 0.0, None
-    for state in _states(agent, app, move):
+    for state in states(move, lambda: rows_of(agent.call("moves", app=app), "moves")):
         step, now = state.get("step"), time.monotonic()
         if step in ("done", "failed"):
             return state
+        if step == "superseded":
+            raise NotConverged(f"the service does not run on {cell(state.get('to'))}: {cell(state.get('reason'))}")
         if step == "starting" and starting_since is None:
             starting_since = now
         if step == "failing" or (starting_since is not None and now > starting_since + START_S_MAX):
@@ -99,14 +101,14 @@ def move_staying(agent: Client, drained: Answer, *, as_json: bool) -> None:
         raise NotConverged(f"cannot move all data; {name} stays drained:", *(f"  {problem}" for problem in problems))
 
 
-def _states(agent: Client, app: str, move: Answer) -> Iterator[Answer]:
+def states(move: Answer, fetch: Callable[[], Iterable[Answer]]) -> Iterator[Answer]:
     """Yield the current state of ``move`` again and again, until it has been unavailable for too long."""
     yield move
     known_at = time.monotonic()
     while time.monotonic() < known_at + UNKNOWN_S_MAX:
         time.sleep(POLL_S)
         try:
-            rows = rows_of(agent.call("moves", app=app), "moves")
+            rows = fetch()
         except CommandError as error:
             if error.code not in TRANSIENT_ERRORS:
                 raise

@@ -24,6 +24,9 @@ OptionalApp = Annotated[
         metavar="[APP]", help="Name of the deployed application. Optional if there is only one.", show_default=False
     ),
 ]
+ReplicatedService = Annotated[
+    str, typer.Argument(metavar="APP/SERVICE[/INDEX]", help="Service or replica with replicated data, such as shop/db.")
+]
 Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not prompt for confirmation.")]
 Follow = Annotated[bool, typer.Option("--follow", "-f", help="Keep printing new output until Ctrl-C.")]
 
@@ -53,6 +56,14 @@ def split_source(text: str) -> tuple[str, str | None, str | None]:
     app, service, index = (*parts, None, None)[:3]
     assert app is not None
     return app, service and normalized_name(service), index
+
+
+def split_service(text: str) -> tuple[str, str]:
+    """Split ``APP/SERVICE`` or ``APP/SERVICE/INDEX`` into the application name and the rest."""
+    app, service, index = split_source(text)
+    if service is None:
+        raise BadInput(f"invalid name {text!r}: expected APP/SERVICE or APP/SERVICE/INDEX, such as shop/db")
+    return app, service if index is None else f"{service}/{index}"
 
 
 def split_replicas(texts: list[str]) -> dict[str, int]:

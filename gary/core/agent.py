@@ -36,6 +36,7 @@ from gary.core.gossip import Gossip
 from gary.core.host_shutdown import HostShutdown
 from gary.core.node import Node
 from gary.core.node_profile import Profile
+from gary.core.replication.history import kept_snapshots
 from gary.core.trust.state import TrustState
 from gary.identity import DeploymentId, NodeId
 from gary.runtime.base import Capacity, Container
@@ -383,6 +384,9 @@ class Agent:
         here, deployments = self.here, self.deployments.values()
         kept = [promise for d in deployments for promise in d.state.promises_of(here.node)]
         backup_age_s, backups_failing = here.backups.summary()
+        groups = list(here.replicator.all_groups())
+        copy_ages_s = (age_s for group in groups for age_s in group.late_copies.ages_s().values())
+        kept_by_group = (kept_snapshots(g.local.store.snapshots, g.local.record, here.node) for g in groups)
         return {
             "alive_members": len(here.cluster.alive),
             "known_members": here.swim.known,
@@ -398,4 +402,7 @@ class Agent:
             "events": len(here.events.past),
             "backup_age_seconds": backup_age_s,
             "backups_failing": backups_failing,
+            "copy_age_seconds": max(copy_ages_s, default=0.0),
+            "copies_late": sum(group.late_copies.count for group in groups),
+            "snapshots_kept": sum(map(len, kept_by_group)),
         }

@@ -10,7 +10,7 @@ import typer
 from gary.cli.application_names import application
 from gary.cli.deploy_steps import WAIT_TIMEOUT_S
 from gary.cli.exit_codes import BadInput, reports_errors
-from gary.cli.options import App, AsJson, OptionalApp, Yes, client, example
+from gary.cli.options import AsJson, OptionalApp, Yes, client, example, split_service
 from gary.cli.terminal import confirm, print_json, print_stderr, print_stdout, show
 
 RepositoryAddress = Annotated[
@@ -40,6 +40,7 @@ def add_to(app: typer.Typer) -> None:
     restoring = (
         "gary restore shop --dry-run",
         "gary restore shop --backup 3fa9c2d1",
+        "gary restore shop/db --snapshot 9c41e07b",
         "gary restore shop --repository s3:s3.example.com/backups/shop --secret-file backup.env",
     )
     app.command(epilog=example(*restoring))(restore)
@@ -97,10 +98,21 @@ def backups(
 @reports_errors
 def restore(
     context: typer.Context,
-    app: App,
+    app: Annotated[
+        str, typer.Argument(metavar="APP", help="Name of the application. With --snapshot: APP/SERVICE[/INDEX].")
+    ],
     id: Annotated[
         str | None,
         typer.Option("--backup", metavar="ID", help="Backup to restore. Default: the newest.", show_default=False),
+    ] = None,
+    snapshot: Annotated[
+        str | None,
+        typer.Option(
+            "--snapshot",
+            metavar="ID",
+            help="Take a replicated service back to this snapshot, from 'gary snapshots'.",
+            show_default=False,
+        ),
     ] = None,
     repository: RepositoryAddress = None,
     secret_file: SecretFile = None,
@@ -123,13 +135,26 @@ def restore(
     On a new cluster, give --repository and --secret-file. If the application is deployed, its services with data are
     stopped, and their present data is set aside. No service starts before its data is back.
 
+    With --snapshot, only the data of one replicated service goes back. Its present state is kept as a snapshot.
+
     The restore continues if this command is interrupted.
     """
     from gary.cli.backup_steps import begin_restore, finish_restore, repository_arguments, result_of
     from gary.cli.output.backups import plan_lines, restored_lines
 
+    if snapshot is not None:
+        from gary.cli.replication_steps import restore_snapshot
+
+        if id or repository or secret_file or replace:
+            raise BadInput("--snapshot cannot be used with --backup, --repository, --secret-file or --replace")
+        wait_s = None if detach else timeout_s
+        restore_snapshot(
+            client(context), *split_service(app), snapshot, wait_s, is_dry_run=dry_run, asks=not yes, as_json=as_json
+        )
+        return
     if "/" in app:
-        raise BadInput(f"invalid name {app!r}: expected an application, because a backup is restored as a whole")
+        message = f"invalid name {app!r}: expected an application, because a backup is restored as a whole"
+        raise BadInput(message, hint="to take one replicated service back, add --snapshot ID; see 'gary snapshots'")
     agent, name = client(context), app.lower()
     arguments = {**repository_arguments(repository, secret_file), "id": id}
     found = result_of(agent.use_backups("read_backup", name, arguments), "spec", is_quiet=as_json)

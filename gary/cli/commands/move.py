@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from gary.cli.exit_codes import BadInput, reports_errors
-from gary.cli.options import AsJson, Yes, client, example, split_source
+from gary.cli.options import AsJson, Yes, client, example, split_service
 from gary.cli.terminal import confirm, print_json, print_stdout
 from gary.errors import CommandError, ErrorCode
 
@@ -49,19 +49,17 @@ def move(
 
     The volumes and writable bind mounts are copied while the service runs. Then it is stopped, the rest is copied, and
     it starts on the target. Services that share the data move with it. The old data stays until you remove it.
+    Replicated data is moved as snapshots, by default to a host that already has a copy.
 
     The move continues if this command is interrupted. Run it again to see the progress.
     """
-    app, service, index = split_source(name)
-    if service is None:
-        raise BadInput(f"invalid name {name!r}: expected APP/SERVICE or APP/SERVICE/INDEX, such as shop/db")
+    app, slot = split_service(name)
     if force and not cancel:
         raise BadInput("--force can be used only with --cancel")
     if cancel and (to or dry_run):
         raise BadInput("--cancel cannot be used with --to or --dry-run")
     if force and not (yes or as_json):
         confirm(_FORCE_QUESTION)
-    slot = service if index is None else f"{service}/{index}"
     if cancel:
         _cancel(client(context), app, slot, is_forced=force, waits=not detach, as_json=as_json)
     else:

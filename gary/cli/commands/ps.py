@@ -9,7 +9,7 @@ import typer
 from gary.cli.commands.status import status
 from gary.cli.exit_codes import reports_errors
 from gary.cli.options import AsJson, client, example
-from gary.cli.terminal import print_json, print_stderr, show
+from gary.cli.terminal import print_json, print_stderr, print_stdout, show
 
 
 def add_to(app: typer.Typer) -> None:
@@ -44,8 +44,10 @@ def ps(
         print_json(answer)
         return
     from gary.cli.output.ps import ps_table
+    from gary.cli.output.replication import summary_lines
 
     show(ps_table(answer))
+    print_stdout(*summary_lines(answer))
     if unanswered := answer.get("unanswered"):
         print_stderr(f"{len(unanswered)} more not shown: their nodes did not respond in time")
     if withheld := answer.get("withheld"):

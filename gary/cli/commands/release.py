@@ -40,6 +40,8 @@ def release(
 
     The replica does not return to its old data when the old host comes back. If that host is only down temporarily, do
     not release the replica: it resumes there automatically.
+
+    Replicated data cannot be released while a reachable node has a copy; see 'gary promote'.
     """
     app, name = split_slot(slot)
     if not (yes or as_json):

@@ -45,11 +45,15 @@ def status(
       paused     the container was paused with 'docker pause'
       unkept     no node is assigned to the replica
       held       the replica is reserved for a node that is down, usually
-                 because its data is there; see 'gary release'
+                 because its data is there; see 'gary release', or
+                 'gary promote' if the data is replicated
       withdrawn  the node has given up the replica
 
     Jobs show 'running', 'completed' or 'failed'. A MEMBER is a node that stores the deployment: a 'runner' also runs
     replicas, a 'witness' only stores a copy. HELD BY lists the nodes that have an image.
+
+    For replicated data, each copy is listed with its age and its traffic. It is late if it is missing or older than
+    max_data_loss.
     """
     agent = client(context)
     name = application(agent, app)

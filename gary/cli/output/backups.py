@@ -23,7 +23,7 @@ def _time(value: object) -> str:
     return time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(value)) if isinstance(value, int) else ""
 
 
-def _age(seconds: object) -> str:
+def age(seconds: object) -> str:
     if not isinstance(seconds, int):
         return ""
     return next((f"{seconds // size} {unit} ago" for unit, size, least in _UNITS if seconds >= least * size), "")
@@ -58,13 +58,13 @@ def backups_table(answer: Answer) -> RenderableType:
     for row in rows_of(answer, "backups"):
         cluster = "this one" if row.get("is_from_this_cluster") else cell(row.get("cluster"))
         started, size = _time(row.get("started_at")), format_size(row.get("size_bytes"))
-        table.add(cell(row.get("id")), started, _age(row.get("age_s")), size, cluster)
+        table.add(cell(row.get("id")), started, age(row.get("age_s")), size, cluster)
     return table
 
 
 def plan_lines(plan: Answer) -> list[str]:
     origin = "" if plan.get("is_from_this_cluster") else ", from another cluster"
-    when = f"{_time(plan.get('started_at'))} ({_age(plan.get('age_s'))})"
+    when = f"{_time(plan.get('started_at'))} ({age(plan.get('age_s'))})"
     return [
         f"{cell(plan.get('name'))}: backup {cell(plan.get('id'))} of {when}{origin}",
         *_part_lines(plan),
@@ -90,7 +90,7 @@ def status_lines(status: Answer) -> list[str]:
     if not (backup := as_mapping(status.get("backup"))):
         return []
     last, restore = as_mapping(backup.get("last")), as_mapping(status.get("restore"))
-    good = f"{cell(last.get('id'))}, {_age(last.get('age_s'))}, {format_size(last.get('size_bytes'))}"
+    good = f"{cell(last.get('id'))}, {age(last.get('age_s'))}, {format_size(last.get('size_bytes'))}"
     upcoming = "paused by a restore, until the next deploy" if backup.get("is_paused") else _time(backup.get("next_at"))
     lines = [
         f"repository: {cell(backup.get('repository'))}",

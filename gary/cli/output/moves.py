@@ -21,12 +21,20 @@ def plan_lines(app: str, move: Answer) -> list[str]:
     verb = "would move" if move.get("step") == "planned" else "moving"
     return [
         f"{verb} {slots_of(move)} of {app} from {cell(move.get('from'))} to {cell(move.get('to'))}",
+        *([_replicated_line(move)] if move.get("is_replicated") else []),
         *(f"  {_name(row)}: {format_size(row.get('size_bytes'))}" for row in rows_of(move, "data")),
         *(
             f"  not copied: {cell(row.get('name'))} of {cell(row.get('slot'))}, because {cell(row.get('reason'))}"
             for row in rows_of(move, "left_out")
         ),
     ]
+
+
+def _replicated_line(move: Answer) -> str:
+    what = "has a copy, and gets only the latest changes" if move.get("has_copy") else "has no copy yet"
+    return (
+        f"  replicated data: {format_size(move.get('size_bytes')) or 'not measured yet'}; {cell(move.get('to'))} {what}"
+    )
 
 
 def _name(row: Answer) -> str:
@@ -50,7 +58,7 @@ def step_line(app: str, move: Answer) -> str:
         line += f"; waiting for {' and '.join(down)}, which {'is' if len(down) == 1 else 'are'} down"
     elif move.get("reason") and step != "cancelling":
         line += f" ({cell(move.get('reason'))})"
-    if target in down and step in ("stopped", "cancelling"):
+    if target in down and step in ("stopped", "cancelling") and not move.get("is_replicated"):
         slot = next(iter(as_strings(move.get("slots"))), "")
         line += f". If {target} is switched off: {shell_command('gary move {}/{} --cancel --force', app, slot)}"
     return line
@@ -70,6 +78,8 @@ def result_lines(app: str, move: Answer) -> list[str]:
     volumes = [cell(row.get("volume")) for row in rows_of(move, "data") if row.get("volume")]
     paths = [cell(row.get("name")) for row in rows_of(move, "data") if not row.get("volume")]
     lines = [f"moved {slots_of(move)} of {app} to {target}"]
+    if move.get("is_replicated"):
+        return lines
     lines += [f"an earlier copy on {target} was set aside as {name}" for name in as_strings(move.get("set_aside"))]
     lines.append(f"the old data stays on {source} until you remove it:")
     lines += [f"  run '{shell_command('gary volumes --remove {}', name)}' there" for name in volumes]

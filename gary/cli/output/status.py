@@ -26,6 +26,7 @@ from gary.cli.output.images import images_table, replication_line, under_replica
 from gary.cli.output.moves import slots_of, step_line
 from gary.cli.output.networks import application_networks_table, network_containers_table
 from gary.cli.output.replica_table import problem_lines, slots_table, unlisted_counts
+from gary.cli.output.replication import replication_section
 from gary.cli.output.sizes import format_size
 from gary.cli.output.tables import TextTable
 from gary.shell_commands import shell_command
@@ -54,6 +55,8 @@ def status_page(answer: Answer) -> RenderableType:
         parts += ["", application_networks_table(answer)]
     if rows_of(answer, "data"):
         parts += ["", _data_table(answer)]
+    if rows_of(answer, "replication"):
+        parts += ["", *replication_section(answer)]
     if moves := rows_of(answer, "moves"):
         lines = [f"{slots_of(move)}: {step_line(cell(answer.get('name')), move)}" for move in moves]
         parts += ["", Text("Moves", PENDING), *map(indented, lines)]

@@ -31,6 +31,8 @@ from gary.core.commands.previous_logs import LOCAL_PREVIOUS_LOGS, PreviousLogs
 from gary.core.commands.rebalance import OFFER_SLOTS, RebalanceCommands
 from gary.core.commands.relays import SIGNED_COMMAND, Relays
 from gary.core.commands.release_data import DataCommands
+from gary.core.commands.replication.promote import PromoteCommands
+from gary.core.commands.replication.snapshots import SnapshotCommands
 from gary.core.commands.secrets import SecretCommands
 from gary.core.commands.signed_commands import ClusterOperation, DeploymentOperation, SignedCommands, SignedOperations
 from gary.core.commands.snapshot_tickets import offer_snapshot
@@ -81,6 +83,8 @@ class Commands:
         doctor = Doctor(here)
         volumes = VolumeCommands(here)
         moves = MoveCommands(here)
+        promote = PromoteCommands(here)
+        snapshots = SnapshotCommands(here)
         self._lookup = lookup = DeploymentLookup(here)
         deployments = DeploymentCommands(here, lookup)
         secrets = SecretCommands(here, lookup, deployments)
@@ -133,6 +137,8 @@ class Commands:
             **ContentCommands(here).operations,
             SNAPSHOT_TICKET: partial(offer_snapshot, here),
             **moves.for_members,
+            **promote.for_members,
+            **snapshots.for_members,
             **backups.for_members,
         }
         self._on_deployments: Mapping[str, DeploymentOperation] = {
@@ -150,6 +156,8 @@ class Commands:
             "logs": logs.logs,
             "events": events.of_deployment,
             **moves.on_deployments,
+            **promote.on_deployments,
+            **snapshots.on_deployments,
             **backups.on_deployments,
         }
         ordered = {

@@ -48,7 +48,17 @@ class LeaveCommands:
             here.abandon()
         else:
             here.events.tell("leave", "moving this node's replicas to other nodes")
+            self._announce_copies(command.responder)
         self._watch_leaving(command.responder, until, "")
+
+    def _announce_copies(self, responder: Responder) -> None:
+        here = self._node
+        for local in (group.local for group in here.replicator.all_groups()):
+            if here.node in local.record.holders and not local.record.is_ended:
+                name = f"{local.deployment.name}/{local.saved.store.name}"
+                responder.item(
+                    {"message": f"the copy of {name} on this node will be replaced, if another node can keep it"}
+                )
 
     def _set_leaving(self, responder: Responder | None) -> None:
         self._leaving = responder

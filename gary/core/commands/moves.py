@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict
 from typing import Any
 
 from gary.core.commands.command import Command, Json
+from gary.core.commands.forwarding import forward
 from gary.core.commands.move_json import move_row
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import find_node, listed
 from gary.core.commands.preconditions import check_not_expelled
+from gary.core.commands.replication.group_json import GroupJson
+from gary.core.commands.replication.handovers import begin_handover, cancel_handover, handover_rows, replicated_group
+from gary.core.commands.replication.survey import Survey, survey
 from gary.core.commands.scatter_gather import gather
 from gary.core.content.tickets import TicketOwner
 from gary.core.data_requests import CheckDataHost, CountCopied
@@ -18,8 +22,8 @@ from gary.core.deployments.assignment import assignment_of
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.home_nodes import home_of
 from gary.core.deployments.move_records import DataMove
+from gary.core.deployments.replicated_groups import replicated_slots
 from gary.core.deployments.state import State
-from gary.core.moves.node_interface import REQUEST_TIMEOUT_S
 from gary.core.moves.planning import DATA_CAPACITY, Outcome, reason_not_to_begin
 from gary.core.moves.target import DATA_TICKET
 from gary.errors import CommandError, ErrorCode
@@ -76,7 +80,11 @@ class MoveCommands:
         self._forward(command, deployment, source, _BEGIN, arguments)
 
     def cancel(self, command: Command, deployment: Deployment) -> None:
-        move = _unanswered_move(deployment.state, command.text("slot"))
+        state, name = deployment.state, command.text("slot")
+        if (slot := _replicated_slot(state, name)) is not None:
+            self._forward(command, deployment, home_of(state, slot) or self._node.node, _CANCEL, {"slot": slot})
+            return
+        move = _unanswered_move(state, name)
         arguments = {"slot": move.slots[0], "force": command.has_flag("force")}
         self._forward(command, deployment, move.source, _CANCEL, arguments)
 
@@ -87,7 +95,11 @@ class MoveCommands:
 
         def answer(reports: Mapping[NodeId, Json]) -> None:
             rows = [self._row(deployment, move, reports.get(move.target)) for move in deployment.state.data_moves.all]
-            command.responder.end({"moves": rows})
+
+            def surveyed(surveys: Sequence[Survey]) -> None:
+                command.responder.end({"moves": [*rows, *handover_rows(GroupJson(here, deployment), surveys)]})
+
+            survey(here, deployment, surveyed)
 
         def ask_others(own: Json) -> None:
             others, arguments = sorted(targets - {here.node}), {"deployment": deployment.id}
@@ -98,31 +110,15 @@ class MoveCommands:
     def _forward(
         self, command: Command, deployment: Deployment, source: NodeId, operation: str, arguments: Json
     ) -> None:
-        here, responder = self._node, command.responder
+        here, slot = self._node, arguments["slot"]
         name = here.cluster.display_name(source)
-        if source == here.node:
-            self.for_members[operation](Command(operation, arguments, responder), deployment)
-            return
         if source not in here.cluster.alive:
-            message = f"cannot reach {name}, which has the data of {arguments['slot']}"
-            hint = "bring that host back; if it is lost for good, see 'gary release --help'"
-            raise CommandError(ErrorCode.CONFLICT, message, hint)
-
-        def failed(error: CommandError) -> None:
-            # Clients retry some error codes on other members, which would all forward the command to the same node.
-            code = error.code if error.code in (ErrorCode.REFUSED, ErrorCode.TIMEOUT) else ErrorCode.CONFLICT
-            hint = error.hint or f"check that {name} runs Gary 0.7 or later, and that the service is not scaled down"
-            responder.fail(CommandError(code, error.message if error.hint else f"{name}: {error.message}", hint))
-
-        here.requests.ask_once(
-            source,
-            operation,
-            {**arguments, "deployment": deployment.id},
-            here.clock.now,
-            timeout_s=REQUEST_TIMEOUT_S,
-            answered=responder.end,
-            failed=failed,
-        )
+            other = "promote" if slot in replicated_slots(deployment.state) else "release"
+            hint = f"bring that host back; if it is lost for good, see 'gary {other} --help'"
+            raise CommandError(ErrorCode.CONFLICT, f"cannot reach {name}, which has the data of {slot}", hint)
+        hint = f"check that {name} runs Gary 0.7 or later, and that the service is not scaled down"
+        request = Command(operation, arguments, command.responder)
+        forward(here, deployment, source, request, self.for_members[operation], hint)
 
     def _row(self, deployment: Deployment, move: DataMove, progress: Mapping[str, Any] | None = None) -> Json:
         return move_row(deployment.state, deployment.view(), self._node.cluster.display_name, move, progress)
@@ -132,6 +128,9 @@ class MoveCommands:
     def _begin(self, command: Command, deployment: Deployment) -> None:
         here, responder, slot = self._node, command.responder, _slot_named(deployment.state, command.text("slot"))
         to = command.text("to") if command.arguments.get("to") else ""
+        if (group := replicated_group(here, deployment, slot)) is not None:
+            responder.end(begin_handover(here, group, to, is_dry_run=command.has_flag("dry_run")))
+            return
 
         def planned(outcome: Outcome | None) -> None:
             if outcome is None:
@@ -157,6 +156,10 @@ class MoveCommands:
         return reason_not_to_begin(deployment, move)
 
     def _cancel(self, command: Command, deployment: Deployment) -> None:
+        slot = _replicated_slot(deployment.state, command.text("slot"))
+        if slot is not None and (group := replicated_group(self._node, deployment, slot)) is not None:
+            command.responder.end(cancel_handover(group))
+            return
         move = _unanswered_move(deployment.state, command.text("slot"))
         if move.source != self._node.node:
             raise CommandError(ErrorCode.CONFLICT, "the move has another source now", "run the command again")
@@ -217,6 +220,15 @@ def _slot_named(state: State, name: str) -> Slot:
     if not state.wants(slot) and not home_of(state, slot):
         raise CommandError(ErrorCode.NOT_FOUND, f"no such replica {slot!r}", _STATUS_HINT)
     return slot
+
+
+def _replicated_slot(state: State, name: str) -> Slot | None:
+    """Return the named slot if its data is replicated. Raises ``CommandError``."""
+    replicated = replicated_slots(state)
+    if not any(name in (slot, service_of(slot)) for slot in replicated):
+        return None
+    slot = _slot_named(state, name)
+    return slot if slot in replicated else None
 
 
 def _unanswered_move(state: State, name: str) -> DataMove:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from gary import formats
 from gary import spec as specs
@@ -10,6 +10,7 @@ from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import find_node, listed
 from gary.core.commands.preconditions import check_not_expelled
+from gary.core.commands.replication.survey import Survey, survey_for
 from gary.core.deployments.assignment import SlotAssignment, is_believed_healthy
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.document import Draft
@@ -18,6 +19,7 @@ from gary.core.deployments.placement import refusal, requirement
 from gary.core.deployments.state import Move, PromiseState, State
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, Slot
+from gary.shell_commands import shell_command
 from gary.spec import Mount, Spec
 from gary.spec.host_data import UNKNOWN, has_initial_contents
 
@@ -28,6 +30,27 @@ class DataCommands:
 
     def release(self, command: Command, deployment: Deployment) -> None:
         """Let a replica start on any node without its data, or move it to the node ``to`` and use the data there."""
+        slot = command.text("slot")
+
+        def surveyed(surveys: Sequence[Survey]) -> None:
+            for survey in surveys:
+                if survey.is_active and slot in survey.slots:
+                    self._check_no_copy(deployment, survey)
+            self._release(command, deployment)
+
+        survey_for(self._node, command, deployment, surveyed)
+
+    def _check_no_copy(self, deployment: Deployment, survey: Survey) -> None:
+        """Raise ``CommandError`` if a node that is up has a copy of the group's data, or may have one."""
+        cluster = self._node.cluster
+        silent = (node for node in survey.record.holders if node in cluster.alive and node not in survey.reports)
+        if hosts := sorted(map(cluster.display_name, (*dict(survey.copies()), *silent))):
+            command = "gary move {}/{}" if survey.home is not None and survey.home.is_serving else "gary promote {}/{}"
+            message = f"cannot release {survey.name}: there is a copy of its data on {listed(hosts)}"
+            hint = f"to start it elsewhere with its data, run: {shell_command(command, deployment.name, survey.name)}"
+            raise CommandError(ErrorCode.REFUSED, message, hint)
+
+    def _release(self, command: Command, deployment: Deployment) -> None:
         here, state, slot = self._node, deployment.state, command.text("slot")
         situation = deployment.situation()
         if slot not in situation and slot not in state.home_by_slot:

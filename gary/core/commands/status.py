@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 
 from gary import formats
 from gary import spec as specs
@@ -13,6 +13,8 @@ from gary.core.commands.deployment_lookup import ADVERTISEMENT_WAIT_S, Deploymen
 from gary.core.commands.move_json import move_row
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.rebalance import violation_rows
+from gary.core.commands.replication.group_json import GroupJson
+from gary.core.commands.replication.survey import Survey, survey, survey_all, survey_for
 from gary.core.commands.scatter_gather import OnAnswers, gather
 from gary.core.commands.volumes import sizes_of
 from gary.core.deployments.assignment import current_assignments, live_members
@@ -43,30 +45,35 @@ class StatusCommands:
 
     def ps(self, command: Command) -> None:
         """Reply with a summary of each deployment on this node, and only the IDs and nodes of other deployments."""
+        survey_all(self._node, lambda surveys: command.responder.end(self._listing(surveys)))
+
+    def _listing(self, surveys: Mapping[Deployment, Sequence[Survey]]) -> Json:
         here = self._node
-        own = [deployment for deployment in here.deployments.values() if deployment.state.effective is not None]
+        held = (deployment for deployment in here.deployments.values() if deployment.state.effective is not None)
+        own = [self._summarise(deployment, surveys.get(deployment, ())) for deployment in held]
         foreign = [id for id in here.swim.directory.names() if id not in here.deployments]
         elsewhere = [self._lookup.locate(id) for id in foreign]
         unanswered = [place["deployment"] for place in elsewhere if not place["holders"] and not place["removed"]]
-        command.responder.end(
-            {
-                "deployments": sorted(map(self._summarise, own), key=lambda summary: str(summary["name"])),
-                "elsewhere": [place for place in elsewhere if place["holders"]],
-                "unanswered": unanswered,
-            }
-        )
+        return {
+            "deployments": sorted(own, key=lambda summary: str(summary["name"])),
+            "elsewhere": [place for place in elsewhere if place["holders"]],
+            "unanswered": unanswered,
+        }
 
     def summary(self, command: Command, deployment: Deployment) -> None:
-        command.responder.end(self._summarise(deployment))
+        def answer(surveys: Sequence[Survey]) -> None:
+            command.responder.end(self._summarise(deployment, surveys))
 
-    def _summarise(self, deployment: Deployment) -> Json:
-        state = deployment.state
-        return status_json.summary(state, deployment.view(), deployment.id, self._node.cluster.display_name)
+        survey_for(self._node, command, deployment, answer)
+
+    def _summarise(self, deployment: Deployment, surveys: Sequence[Survey]) -> Json:
+        row = status_json.summary(deployment.state, deployment.view(), deployment.id, self._node.cluster.display_name)
+        return row | GroupJson(self._node, deployment).summary(surveys) if surveys else row
 
     # One deployment
 
     def status(self, command: Command, deployment: Deployment) -> None:
-        def answer(reports: Mapping[NodeId, Json]) -> None:
+        def answer(reports: Mapping[NodeId, Json], surveys: Sequence[Survey]) -> None:
             state = deployment.state
             if state.effective is None:
                 command.responder.fail(
@@ -82,6 +89,7 @@ class StatusCommands:
                     "images": content.images(state, view, names, reports),
                     "moves": [move_row(state, view, names, move) for move in state.data_moves.unanswered],
                     **backup_status(state, self._node.clock.wall_s(), names),
+                    **({"replication": GroupJson(self._node, deployment).groups(surveys)} if surveys else {}),
                     "large_files": content.large_files(state, view, names, reports),
                     "networks": networks.overview(state, self._node.networks.shared(state)),
                     "without_network": networks.hosts_without(state.services.values(), networked, self._node.cluster),
@@ -90,7 +98,10 @@ class StatusCommands:
                 }
             )
 
-        self._with_reports(deployment, answer, sizes=True, is_brief=command.has_flag("brief"))
+        def add_surveys(reports: Mapping[NodeId, Json]) -> None:
+            survey(self._node, deployment, lambda surveys: answer(reports, surveys))
+
+        self._with_reports(deployment, add_surveys, sizes=True, is_brief=command.has_flag("brief"))
 
     def promises(self, command: Command, deployment: Deployment) -> None:
         def answer(reports: Mapping[NodeId, Json]) -> None:

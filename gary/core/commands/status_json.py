@@ -8,7 +8,7 @@ is shown as unknown.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any
 
 from gary import frozen_text
@@ -31,6 +31,7 @@ from gary.core.deployments.assignment import assignment_of as keeping_of
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.home_nodes import home_of
 from gary.core.deployments.network_services import attached_applications
+from gary.core.deployments.replicated_groups import replicated_slots
 from gary.core.deployments.restart_backoff import RestartState
 from gary.core.deployments.state import Promise, PromiseState, Role, State
 from gary.identity import Generation, NodeId, Slot, service_of
@@ -382,7 +383,11 @@ def status(
         ],
         "operators": sorted(key.hex() for key in state.operators),
         "missing": missing(
-            {slot: assignment for slot, assignment in situation.items() if slot not in done}, view, names, reports
+            {slot: assignment for slot, assignment in situation.items() if slot not in done},
+            view,
+            names,
+            reports,
+            replicated_slots(state),
         ),
         "data": data(state, names, reports),
         "waiting": [
@@ -425,7 +430,11 @@ def with_last_known_names(state: State, names: Naming) -> Naming:
 
 
 def missing(
-    situation: Mapping[Slot, SlotAssignment], view: ClusterView, names: Naming, reports: Mapping[NodeId, Json]
+    situation: Mapping[Slot, SlotAssignment],
+    view: ClusterView,
+    names: Naming,
+    reports: Mapping[NodeId, Json],
+    replicated: Collection[Slot] = (),
 ) -> list[Json]:
     """Return a status row for each unassigned or failing replica, with the reasons why nodes declined it."""
     found: list[Json] = []
@@ -437,8 +446,11 @@ def missing(
             detail = f"the container gets no traffic until you run 'docker unpause' on {names(assignment.holder.node)}"
         elif assignment.holder is not None:
             detail = assignment.holder.reason or "the replica is failing"
-            if assignment.places:
+            if assignment.places and slot not in replicated:
                 detail += f"; the replica stays with its data: 'gary release' would start {slot} EMPTY on another host"
+        elif assignment.held and slot in replicated:
+            where = ", ".join(map(names, sorted(assignment.places)))
+            detail = f"waiting for {where}, which has the replica's data; 'gary promote' starts {slot} from a copy"
         elif assignment.held:
             where = ", ".join(map(names, sorted(assignment.places)))
             detail = (

@@ -78,6 +78,12 @@ def is_replicating(state: State, group: str) -> bool:
     return entry is not None and not entry.record.is_ended
 
 
+def replicated_slots(state: State) -> frozenset[Slot]:
+    """Return the slots whose data is in replicated storage, even if the spec no longer asks for that."""
+    entries = (entry for entry in state.group_entries.values() if not entry.record.is_ended)
+    return frozenset(slot for entry in entries for slot in entry.slots)
+
+
 def is_released(state: State, group: GroupSpec) -> bool:
     """Whether an operator has released the group's data since its home last wrote an entry."""
     turns = (entry.turn for entry in state.groups if entry.group == group.id)

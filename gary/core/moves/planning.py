@@ -15,6 +15,7 @@ from gary.core.deployments.data_moves import digest_of, obstacle, refusal_to_rec
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.home_nodes import HOMES_SINCE
 from gary.core.deployments.move_records import DataMove
+from gary.core.deployments.replicated_groups import group_with, replicated_slots
 from gary.core.deployments.state import State
 from gary.core.moves.node_interface import REQUEST_TIMEOUT_S, MovingNode, owner_of
 from gary.data.base import DataKind, FoundData
@@ -201,6 +202,9 @@ def reason_not_to_begin(deployment: Deployment, move: DataMove) -> str:
     state = deployment.state
     if not deployment.replication.is_synced or not deployment.replication.is_synced_with_all:
         return "its node is still syncing with the other members; try again in a few seconds"
+    for slot in move.slots:
+        if slot in replicated_slots(state) or group_with(state, slot) is not None:
+            return f"the data of {slot} is replicated, or is being moved into or out of replicated storage"
     if any(m.source == move.source and not set(m.slots).isdisjoint(move.slots) for m in state.data_moves.open):
         return "another move of it has not ended yet"
     for promise in state.promises_of(move.source):

@@ -19,6 +19,7 @@ from gary.core.deployments.restores import unfinished
 from gary.core.replication.candidacy import Candidacy
 from gary.core.replication.history import kept_snapshots, surplus
 from gary.core.replication.home import DATA_MISSING, Home
+from gary.core.replication.late_copies import LateCopies
 from gary.core.replication.lease import Lease
 from gary.core.replication.node_interface import ReplicatingNode
 from gary.core.replication.operations import Handover, Promotion, Restoration, RestoredImport, SnapshotHold
@@ -53,6 +54,7 @@ class Group:
         self.transfers = Transfers(self.local)
         self.home = Home(self.local, self.lease, self.transfers)
         self.candidacy = Candidacy(self.local, self.lease, self.transfers)
+        self.late_copies = LateCopies(self.local)
         self._thinned: tuple[tuple[str, ...], float] = (), 0.0
         self._reminded_at = -math.inf
         self._reported = ""
@@ -115,6 +117,7 @@ class Group:
                 self.candidacy.found()
         if local.store.contents is not None and local.is_durable:
             self._thin()
+        self.late_copies.advance()
 
     def _is_holder(self) -> bool:
         local, record = self.local, self.local.record

@@ -56,6 +56,7 @@ class Transfers:
             store.is_busy, self._failures = False, 0
             self.last_bytes = result.transferred_bytes
             self.total_bytes += result.transferred_bytes
+            here.counters["snapshot_bytes_pulled"] += result.transferred_bytes
             store.forget_failure(PullSnapshot)
             store.update(result.contents)
             group.send({source, group.record.home}, Kind.REPLY)

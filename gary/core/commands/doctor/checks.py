@@ -33,6 +33,7 @@ CHECKS: tuple[Check, ...] = (
     capacity.capacity,
     deployments.data,
     deployments.backups,
+    deployments.replication,
     peers.names,
     peers.health,
     networks.network,

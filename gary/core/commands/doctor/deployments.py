@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from gary.core.commands.doctor.facts import HostFacts
 from gary.core.commands.doctor.findings import Finding, Severity, format_duration
-from gary.core.commands.node_names import listed
+from gary.core.commands.node_names import counted, listed
 from gary.shell_commands import shell_command
 
 
@@ -40,6 +40,30 @@ def backups(facts: HostFacts) -> Iterable[Finding]:
             yield Finding("backups", Severity.WARNING, last, why, f"run: {now}")
         else:
             yield Finding("backups", Severity.OK, last)
+
+
+def replication(facts: HostFacts) -> Iterable[Finding]:
+    """Report each replicated group's copies, and whether it waits for an operator."""
+    for group in facts.replication:
+        slot, status = group.slot, shell_command("gary status {}", group.slot.partition("/")[0])
+        if group.waiting:
+            promote = shell_command("gary promote {}", slot)
+            remedy = f"bring the hosts back online, or start from the newest copy with: {promote}"
+            yield Finding("replication", Severity.WARNING, f"{slot} is not running", group.waiting, remedy)
+        elif group.late:
+            what = f"the copy of {slot} on {listed(group.late)} is late"
+            why = "it is missing or older than max_data_loss"
+            yield Finding("replication", Severity.PROBLEM, what, why, f"to see the cause, run: {status}")
+        elif group.problems:
+            what = f"{slot} is not fully replicated"
+            yield Finding("replication", Severity.WARNING, what, "; ".join(group.problems), "fix that, or add a node")
+        elif group.current:
+            yield Finding("replication", Severity.OK, f"{slot} has a current copy on {listed(group.current)}")
+        if group.kept:
+            what = f"{slot} has {counted(group.kept, 'kept snapshot')}"
+            why = "such a snapshot has writes that the service no longer has, and occupies disk space"
+            remedy = f"to restore or remove it, see: {shell_command('gary snapshots {}', slot)}"
+            yield Finding("replication", Severity.WARNING, what, why, remedy)
 
 
 def transfers(facts: HostFacts) -> Iterable[Finding]:

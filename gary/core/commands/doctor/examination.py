@@ -25,14 +25,18 @@ from gary.core.commands.doctor.facts import (
     PathFacts,
     PeerFacts,
     RangeFacts,
+    ReplicationFacts,
     SlotWaitingForData,
     TrustFacts,
     TunnelFacts,
     UpgradeFacts,
 )
 from gary.core.commands.node_interface import CommandedNode
+from gary.core.commands.replication.group_json import GroupJson, needs_operator
+from gary.core.commands.replication.survey import Survey, survey_all
 from gary.core.commands.status_json import with_last_known_names
 from gary.core.commands.upgrade import formats_by_node
+from gary.core.deployments.deployment import Deployment
 from gary.core.io_requests import Dial, DiskFacts, InspectDisk, ListRoutes, ProbePort, ProbeTunnel
 from gary.core.node_profile import PROTOCOL
 from gary.errors import CommandError, ErrorCode
@@ -105,6 +109,8 @@ class _Examination:
         self._transfer_ports: dict[NodeId, tuple[str, str]] = {}
         self._tunnel: TunnelFacts | None = None
         self._ranges: RangeFacts | None = None
+        self._replication: list[ReplicationFacts] = []
+        self._promotable: set[str] = set()
         self._pending_steps = 0
         self._is_finished = False
 
@@ -112,7 +118,8 @@ class _Examination:
         here = self._node
         self._deadline = here.clock.after(EXAMINATION_WAIT_S, lambda now: self._finish())
         asked = here.rng.sample(self._others, min(CLOCKS_MAX, len(self._others)))
-        self._pending_steps = 1 + len(asked) + len(asked[:DIALS_ASKED_MAX])
+        self._pending_steps = 2 + len(asked) + len(asked[:DIALS_ASKED_MAX])
+        survey_all(here, self._on_surveys)
         here.questions.ask(InspectDisk(), self._on_disk_facts)
         for node in asked:
             self._ask(node, "clock", CLOCK_WAIT_S, self._on_clock_reply)
@@ -176,6 +183,18 @@ class _Examination:
 
     def _on_disk_facts(self, disk: DiskFacts) -> None:
         self._disk = disk
+        self._complete_step()
+
+    def _on_surveys(self, surveys: Mapping[Deployment, Sequence[Survey]]) -> None:
+        for deployment, found in surveys.items():
+            for row in GroupJson(self._node, deployment).groups(found):
+                late = tuple(copy["node_name"] for copy in row["copies"] if copy["is_late"])
+                arrived = (copy["node_name"] for copy in row["copies"] if copy["age_s"] is not None)
+                waiting = row["waiting"]["reason"] if needs_operator(row) else ""
+                name, current = f"{deployment.name}/{row['name']}", tuple(h for h in arrived if h not in late)
+                facts = ReplicationFacts(name, current, late, waiting, tuple(row["problems"]), len(row["kept"]))
+                self._replication.append(facts)
+                self._promotable.update(f"{deployment.name}/{slot}" for slot in row["slots"] if current or late)
         self._complete_step()
 
     def _on_clock_reply(self, node: NodeId, asked_at: float, item: Mapping[str, Any]) -> None:
@@ -245,6 +264,7 @@ class _Examination:
             failed_downloads=tuple(sorted(set(self._failed_downloads()))),
             backups=tuple(sorted(self._backups(), key=lambda backups: backups.application)),
             held=tuple(sorted(self._slots_waiting_for_data(), key=lambda held: held.slot)),
+            replication=tuple(sorted(self._replication, key=lambda group: group.slot)),
             capacities=tuple(self._capacities()),
             drained=tuple(sorted(map(here.cluster.display_name, filter(here.cluster.is_drained, here.cluster.alive)))),
         )
@@ -275,7 +295,11 @@ class _Examination:
         for deployment in self._node.deployments.values():
             name = with_last_known_names(deployment.state, self._node.cluster.display_name)
             for slot, assignment in deployment.situation().items():
-                if assignment.held and assignment.holder is None:
+                if (
+                    assignment.held
+                    and assignment.holder is None
+                    and f"{deployment.name}/{slot}" not in self._promotable
+                ):
                     yield SlotWaitingForData(f"{deployment.name}/{slot}", tuple(map(name, sorted(assignment.places))))
 
     def _failed_downloads(self) -> Iterator[str]:

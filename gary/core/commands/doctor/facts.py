@@ -49,6 +49,22 @@ class SlotWaitingForData:
 
 
 @dataclass(frozen=True, slots=True)
+class ReplicationFacts:
+    """The copies of one replicated group, whose ``slot`` has the form ``APP/SERVICE/INDEX``.
+
+    ``current`` and ``late``: the hosts of its copies. ``waiting``: why it does not run until an operator promotes it.
+    ``problems``: why it has too few copies. ``kept``: the number of snapshots that only an operator removes.
+    """
+
+    slot: str
+    current: tuple[str, ...] = ()
+    late: tuple[str, ...] = ()
+    waiting: str = ""
+    problems: tuple[str, ...] = ()
+    kept: int = 0
+
+
+@dataclass(frozen=True, slots=True)
 class BackupFacts:
     """The backups of one application. ``age_s`` is that of the last complete one, or None if there is none."""
 
@@ -235,6 +251,7 @@ class HostFacts:
     backups: tuple[BackupFacts, ...] = ()
     """Covers only the deployments that this node is a member of."""
     held: tuple[SlotWaitingForData, ...] = ()
+    replication: tuple[ReplicationFacts, ...] = ()
     """Covers only the deployments that this node is a member of."""
     drained: tuple[str, ...] = ()
     """The names of the nodes that an operator has drained."""

@@ -1,0 +1,129 @@
+"""The output about replicated data: its part of ``gary status`` and ``gary ps``, promotions and snapshots."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from rich.console import RenderableType
+from rich.padding import Padding
+from rich.text import Text
+
+from gary.cli.output.backups import age
+from gary.cli.output.cells import BAD, GOOD, PENDING, as_mapping, as_strings, cell, indented, local_time, rows_of
+from gary.cli.output.moves import slots_of
+from gary.cli.output.sizes import format_size
+from gary.cli.output.tables import TextTable
+from gary.shell_commands import shell_command
+
+if TYPE_CHECKING:
+    from gary.cli.client import Answer
+
+
+def replication_section(status: Answer) -> list[RenderableType]:
+    parts: list[RenderableType] = [Text("Replication")]
+    for group in rows_of(status, "replication"):
+        parts.append(indented(_heading(group)))
+        if rows_of(group, "copies"):
+            parts.append(Padding(_copies_table(group), (0, 0, 0, 4), expand=False))
+        parts += [Padding(Text(line), (0, 0, 0, 4), expand=False) for line in _notes(cell(status.get("name")), group)]
+    return parts
+
+
+def _heading(group: Answer) -> str:
+    if group.get("mode") is None:
+        return f"{slots_of(group)}: replication is turned off"
+    home = cell(group.get("home"))
+    facts = [f"partition: {cell(group.get('mode'))}"]
+    facts += [f"home: {home}{'' if group.get('is_home_reachable') else ' (unreachable)'}"] if home else []
+    voters = list(as_strings(group.get("voters")))
+    facts += [f"voters: {', '.join(voters)}"] if len(voters) > 1 or (voters and group["mode"] == "failover") else []
+    return "  ".join([slots_of(group), *facts])
+
+
+def _copies_table(group: Answer) -> RenderableType:
+    table = TextTable("COPY ON", "STATE", "TAKEN", "TRAFFIC", spare=("TRAFFIC",))
+    for copy in rows_of(group, "copies"):
+        traffic = format_size(copy.get("bytes_per_minute"))
+        table.add(cell(copy.get("node_name")), _copy_state(copy), age(copy.get("age_s")), traffic and f"{traffic}/min")
+    return table
+
+
+def _copy_state(copy: Answer) -> Text:
+    if not copy.get("is_reachable"):
+        return Text("unreachable, late" if copy.get("is_late") else "unreachable", BAD)
+    if copy.get("is_late"):
+        return Text("late", BAD)
+    return Text("copying", PENDING) if copy.get("age_s") is None else Text("current", GOOD)
+
+
+def _notes(app: str, group: Answer) -> list[str]:
+    name, lines = cell(group.get("name")), list(as_strings(group.get("problems")))
+    lines += [f"{c.get('node_name')}: {c['problem']}" for c in rows_of(group, "copies") if c.get("problem")]
+    if waiting := as_mapping(group.get("waiting")):
+        lines.append(f"waiting: {cell(waiting.get('reason'))}")
+        if waiting.get("needs_operator"):
+            lines.append(f"to start from the newest copy, run: {shell_command('gary promote {}/{}', app, name)}")
+    running = (row for row in rows_of(group, "operations") if row.get("step") in ("running", "copying", "stopped"))
+    lines += [f"{cell(row.get('kind'))} in progress: {operation_line(row) or 'beginning'}" for row in running]
+    for row in (kept := rows_of(group, "kept")):
+        lines.append(
+            f"kept on {', '.join(as_strings(row.get('hosts')))}: {snapshot_phrase(row)}, {row.get('kept_for')}"
+        )
+    if kept:
+        lines.append(f"to restore or remove a kept snapshot, see: {shell_command('gary snapshots {}/{}', app, name)}")
+    return lines
+
+
+def summary_lines(listing: Answer) -> list[str]:
+    """Return a line for each problem with replicated data in the response to ``gary ps``."""
+    lines = []
+    for row in rows_of(listing, "deployments"):
+        app, summary = cell(row.get("name")), as_mapping(row.get("replication"))
+        status = shell_command("gary status {}", app)
+        for slot in as_strings(summary.get("waiting")):
+            promote = shell_command("gary promote {}/{}", app, slot)
+            lines.append(f"{app}/{slot} is not running; to start it from its newest copy, run: {promote}")
+        if late := summary.get("late_copies"):
+            lines.append(f"{app} has {late} late {'copy' if late == 1 else 'copies'}; see: {status}")
+        if slots := ", ".join(as_strings(summary.get("not_replicated"))):
+            lines.append(f"the data of {slots} of {app} is not replicated; see: {status}")
+    return lines
+
+
+def snapshot_phrase(snapshot: Answer) -> str:
+    return (
+        f"snapshot {cell(snapshot.get('id'))} of {local_time(snapshot.get('taken_at'))} ({age(snapshot.get('age_s'))})"
+    )
+
+
+def snapshots_table(answer: Answer) -> RenderableType:
+    table = TextTable("ID", "TAKEN", "AGE", "HOST", "SIZE", "KEPT", prose=("KEPT",), spare=("SIZE", "TAKEN"))
+    for row in rows_of(answer, "snapshots"):
+        table.add(
+            cell(row.get("id")),
+            local_time(row.get("taken_at")),
+            age(row.get("age_s")),
+            ", ".join(as_strings(row.get("hosts"))),
+            format_size(row.get("size_bytes")),
+            cell(row.get("kept_for")),
+        )
+    return table
+
+
+def promotion_lines(app: str, plan: Answer) -> list[str]:
+    """Return from which data a promotion starts, and where."""
+    what, target = f"{slots_of(plan)} of {app}", cell(plan.get("to"))
+    if not (copy := as_mapping(plan.get("copy"))):
+        return [f"{what} would continue on {target}, with the data that it has there"]
+    return [
+        f"the newest reachable copy of {what} is on {cell(copy.get('node_name'))}: {snapshot_phrase(copy)}",
+        f"it would start on {target}, without what {cell(plan.get('old_home'))} has written since",
+    ]
+
+
+def operation_line(operation: Answer) -> str:
+    """Return what an unfinished operation is doing, or an empty string if it has only just begun."""
+    reason = cell(operation.get("reason"))
+    if operation.get("step") == "starting":
+        return f"starting on {cell(operation.get('to'))}" + (f" ({reason})" if reason else "")
+    return reason

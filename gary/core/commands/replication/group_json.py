@@ -1,0 +1,197 @@
+"""Describes replicated groups and their operations as JSON, for ``gary status`` and ``gary ps``. No IO."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from gary.core.commands.command import Json
+from gary.core.commands.node_interface import CommandedNode
+from gary.core.commands.node_names import listed
+from gary.core.commands.replication.member_reports import MOVE, ListedSnapshot, MemberReport, Progress
+from gary.core.commands.replication.survey import Survey
+from gary.core.commands.status_json import with_last_known_names
+from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.home_nodes import home_of
+from gary.core.replication.protocol import reaches_minimum
+from gary.identity import NodeId
+from gary.spec import Partition
+
+_NO_PROMOTION = ("taking_over", "no_copy")
+"""The reasons to wait that ``gary promote`` does not end."""
+
+
+class GroupJson:
+    """Describes the groups of one deployment, as they are now."""
+
+    def __init__(self, here: CommandedNode, deployment: Deployment) -> None:
+        self.names = with_last_known_names(deployment.state, here.cluster.display_name)
+        self._state = deployment.state
+        self._alive = here.cluster.alive
+        self._now_s = here.clock.wall_s()
+
+    def age_s(self, snapshot: ListedSnapshot) -> int:
+        return max(0, round(self._now_s - snapshot.taken_s))
+
+    def groups(self, surveys: Sequence[Survey]) -> list[Json]:
+        """Return a row for each group. A former one is listed only while it has data."""
+        rows = ((survey, self.group(survey)) for survey in surveys)
+        return [row for survey, row in rows if survey.spec is not None or survey.is_active or row["kept"]]
+
+    def group(self, survey: Survey) -> Json:
+        spec, record, names = survey.spec, survey.record, self.names
+        home = record.home if survey.is_active else home_of(self._state, survey.name)
+        holders = sorted(record.holders if survey.is_active else (), key=names)
+        copies = [self._copy(survey, node) for node in holders]
+        code, reason = self.waiting(survey)
+        return {
+            "id": survey.id,
+            "name": survey.name,
+            "slots": list(survey.slots),
+            "mode": None if spec is None else spec.mode.value,
+            "is_replicated": survey.is_active,
+            "home": names(home) if home else None,
+            "is_home_reachable": home in survey.reports,
+            "copies_wanted": 0 if spec is None else spec.settings.copies,
+            "max_data_loss_s": None if spec is None else spec.settings.max_data_loss_s,
+            "copies": copies,
+            "late_copies": sum(copy["is_late"] for copy in copies) + (survey.home.unplaced if survey.home else 0),
+            "voters": sorted(map(names, record.all_voters)) if survey.is_active else [],
+            "waiting": {"code": code, "reason": reason, "needs_operator": code not in _NO_PROMOTION} if code else None,
+            "problems": self._problems(survey, home),
+            "kept": [row for row in self.snapshots(survey, "") if row["kept_for"]],
+            "operations": [
+                self.operation(survey, node, progress)
+                for node, report in sorted(survey.reports.items())
+                for progress in report.operations
+            ],
+        }
+
+    def _copy(self, survey: Survey, node: NodeId) -> Json:
+        report, home = survey.reports.get(node), survey.home
+        if report is None:
+            age_s = None if home is None else home.ages_s.get(node)
+        else:
+            age_s = None if report.newest is None else self.age_s(report.newest)
+        is_old = survey.spec is not None and (age_s is None or age_s > survey.spec.settings.max_data_loss_s)
+        return {
+            "node": node,
+            "node_name": self.names(node),
+            "is_reachable": report is not None,
+            "age_s": age_s,
+            "bytes_per_minute": None if report is None else _bytes_per_minute(report),
+            "is_late": (is_old and report is not None) if home is None else node in home.late,
+            "problem": "" if report is None else "; ".join(report.errors),
+        }
+
+    def _problems(self, survey: Survey, home: NodeId) -> list[str]:
+        """Return why the data is not replicated, or has fewer copies than the spec asks for."""
+        errors = survey.reports[home].errors if home in survey.reports else []
+        if survey.spec is None:
+            return [f"{self.names(home)}: {error}" for error in errors]
+        if not survey.is_active:
+            return [f"not replicated: {self.names(home)}: {error}" for error in errors] or ["not replicated yet"]
+        found = [f"{self.names(home)}: {error}" for error in errors]
+        placed, wanted = len(survey.record.holders), survey.spec.settings.copies
+        if placed < wanted:
+            declined = {} if survey.home is None else survey.home.declined
+            reasons = sorted(f"{self.names(node)}: {reason}" for node, reason in declined.items())
+            is_full = survey.record.holders.issuperset(node for node in self._alive if node != home)
+            other = "no other node is up" if is_full else "no other node that accepts replicas could run the service"
+            found.append(f"{placed} of {wanted} copies: {'; '.join(reasons) or other}")
+        return found
+
+    def waiting(self, survey: Survey) -> tuple[str, str]:
+        """Return why no node serves the group, as a code and as a sentence. Both are empty if one does."""
+        spec, record, home, copies = survey.spec, survey.record, survey.home, survey.copies()
+        if spec is None or not survey.is_active or (home is not None and home.is_serving):
+            return "", ""
+        if record.successor in survey.reports:
+            obstacle = survey.reports[record.successor].waiting
+            return "taking_over", obstacle or f"{self.names(record.successor)} is taking over"
+        name = self.names(record.successor or record.home)
+        cause = f"{name} is unreachable" if home is None else f"{name} cannot serve the data: {home.failure}"
+        if len(record.all_voters) > 1 and not record.has_majority(survey.reports.keys()):
+            absent = listed(sorted(map(self.names, record.all_voters - survey.reports.keys())))
+            return "no_majority", f"the voters have no majority without {absent}"
+        if not copies:
+            return "no_copy", f"{cause}, and no reachable node has a copy"
+        if len(record.all_voters) == 1 and (spec.mode is not Partition.HEAL or home is not None):
+            return "held", cause
+        if len(record.all_voters) > 1 and copies[0][1].position.term < record.term:
+            return "no_first_copy", f"{cause}, and its first copy as the new home has not arrived"
+        if len(record.all_voters) > 1 and not reaches_minimum(record, copies[0][1].position):
+            limit = f"max_data_loss ({spec.settings.max_data_loss_s:g} s)"
+            return "copy_too_old", f"{cause}, and no reachable copy is within {limit}"
+        obstacles = [report.waiting for report in survey.reports.values() if report.waiting]
+        return "taking_over", f"{cause}; {next(iter(obstacles), 'another node is about to take over')}"
+
+    def snapshots(self, survey: Survey, history_of: NodeId) -> list[Json]:
+        """Return all snapshots of the node ``history_of`` and the kept ones of all members, the newest first."""
+        rows: dict[str, Json] = {}
+        for node, report in sorted(survey.reports.items(), key=lambda item: self.names(item[0])):
+            for snapshot in (s for s in report.snapshots if s.kept_for or node == history_of):
+                row = rows.setdefault(snapshot.id, {**self.snapshot(snapshot), "hosts": [], "kept_for": ""})
+                row["hosts"].append(self.names(node))
+                row["kept_for"] = row["kept_for"] or snapshot.kept_for
+        return sorted(rows.values(), key=lambda row: -row["taken_at"])
+
+    def snapshot(self, snapshot: ListedSnapshot) -> Json:
+        return {
+            "id": snapshot.id,
+            "taken_at": snapshot.taken_s,
+            "age_s": self.age_s(snapshot),
+            "size_bytes": snapshot.size_bytes,
+        }
+
+    def operation(self, survey: Survey, node: NodeId, progress: Progress) -> Json:
+        """Describe an operation of ``node``. It is ``done`` once the services are healthy where it has put them."""
+        step, reason = self._step(survey, progress)
+        return {
+            "id": progress.id,
+            "kind": progress.kind,
+            "slots": list(survey.slots),
+            "from": self.names(node),
+            "to": self.names(progress.target),
+            "step": step,
+            "reason": reason,
+            "down": [] if progress.target in self._alive or step == "failed" else [self.names(progress.target)],
+            "kept": progress.kept or None,
+        }
+
+    def _step(self, survey: Survey, progress: Progress) -> tuple[str, str]:
+        record, target = survey.record, survey.reports.get(progress.target)
+        if not progress.is_over and progress.kind == MOVE:
+            return ("stopped" if progress.has_stopped else "copying"), progress.step
+        if not progress.is_over:
+            return "running", progress.step
+        if progress.error:
+            return "failed", progress.error
+        if progress.target not in (record.home, record.successor):
+            return "superseded", f"{self.names(record.home)} has taken over"
+        if target is not None and target.failing:
+            return "failing", target.failing
+        if target is not None and target.is_running and home_of(self._state, survey.name) == progress.target:
+            return "done", ""
+        return "starting", "" if target is None else target.failure or target.waiting
+
+    def summary(self, surveys: Sequence[Survey]) -> Json:
+        """Return the ``replication`` field of a row of ``gary ps``, or nothing if no data is replicated."""
+        rows = [self.group(survey) for survey in surveys if survey.spec is not None]
+        summary = {
+            "late_copies": sum(row["late_copies"] for row in rows),
+            "not_replicated": [row["name"] for row in rows if not row["is_replicated"]],
+            "waiting": [row["name"] for row in rows if needs_operator(row)],
+        }
+        return {"replication": summary} if rows else {}
+
+
+def needs_operator(row: Json) -> bool:
+    """Whether the described group waits, and ``gary promote`` could start it."""
+    return row["waiting"] is not None and row["waiting"]["needs_operator"]
+
+
+def _bytes_per_minute(report: MemberReport) -> int | None:
+    """Return the rate of the last pull, or None if that was the first one."""
+    if len(report.snapshots) < 2 or (interval_s := report.snapshots[-1].taken_s - report.snapshots[-2].taken_s) < 0.01:
+        return None
+    return round(60 * report.pulled_bytes / interval_s)

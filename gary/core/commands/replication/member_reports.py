@@ -1,0 +1,202 @@
+"""What a member tells the others about its part in a replicated group, when an operator asks."""
+
+from __future__ import annotations
+
+import hashlib
+import math
+from dataclasses import asdict, dataclass, field
+from typing import Any
+
+from gary.core.commands.command import Json
+from gary.core.commands.status_json import validate_report
+from gary.core.deployments.state import PromiseState
+from gary.core.replication.group import Group
+from gary.core.replication.history import kept_snapshots
+from gary.core.replication.home import DATA_MISSING
+from gary.core.replication.operations import Operation
+from gary.core.replication.protocol import Position, Record
+from gary.core.replication.records import Stage, decode_position, decode_record, encode_record, name_of
+from gary.identity import NodeId
+from gary.reasons import ReasonCode
+
+SNAPSHOTS_MAX = 100
+"""A report lists at most this many of the newest snapshots."""
+MOVE, RESTORE, PROMOTION = "move", "restore", "promotion"
+
+
+@dataclass(frozen=True, slots=True)
+class ListedSnapshot:
+    """``kept_for``: why the member keeps it until an operator removes it, or an empty string."""
+
+    position: Position
+    taken_s: float
+    size_bytes: int
+    kept_for: str
+
+    @property
+    def id(self) -> str:
+        return short_id(self.position)
+
+
+@dataclass(frozen=True, slots=True)
+class Progress:
+    """The state of an operation. ``target``: where the services will run. ``kept``: the ID of the state before."""
+
+    id: str
+    kind: str
+    target: NodeId
+    step: str
+    is_over: bool
+    error: str
+    has_stopped: bool = False
+    kept: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class MemberReport:
+    """One member's part in a group.
+
+    - ``failure``: why it does not serve the data although it is the home. ``is_data_missing``: it has lost that data.
+    - ``is_running``: it is the home, and the services are healthy. ``failing``: why one of them fails.
+    - ``errors``: those of its store. ``obstacle``: why it could not run the services.
+    - ``waiting``: why it does not take over.
+    - ``ages_s``, ``late``, ``unplaced`` and ``declined``: what the home knows about the copies.
+    """
+
+    record: Record
+    snapshots: list[ListedSnapshot]
+    operations: list[Progress]
+    is_home: bool = False
+    failure: str = ""
+    is_data_missing: bool = False
+    is_running: bool = False
+    failing: str = ""
+    errors: list[str] = field(default_factory=list)
+    obstacle: str = ""
+    waiting: str = ""
+    pulled_bytes: int = 0
+    ages_s: dict[NodeId, int] = field(default_factory=dict)
+    late: list[NodeId] = field(default_factory=list)
+    unplaced: int = 0
+    declined: dict[NodeId, str] = field(default_factory=dict)
+
+    @property
+    def newest(self) -> ListedSnapshot | None:
+        return self.snapshots[-1] if self.snapshots else None
+
+    @property
+    def is_serving(self) -> bool:
+        return self.is_home and not self.failure
+
+
+_PROGRESS: Json = {
+    **dict.fromkeys(("id", "kind", "target", "step", "error", "kept"), str),
+    **dict.fromkeys(("is_over", "has_stopped"), bool),
+}
+_REPORT: Json = {
+    "record": object,
+    "snapshots": [{"position": object, "taken_s": float, "size_bytes": int, "kept_for": str}],
+    "operations": [_PROGRESS],
+    **dict.fromkeys(("is_home", "is_data_missing", "is_running"), bool),
+    **dict.fromkeys(("failure", "failing", "obstacle", "waiting"), str),
+    **dict.fromkeys(("pulled_bytes", "unplaced"), int),
+    "errors": [str],
+    "late": [str],
+    "ages_s": {...: int},
+    "declined": {...: str},
+}
+
+
+def short_id(position: Position) -> str:
+    """Return the ID by which operators name a snapshot."""
+    return hashlib.blake2b(name_of(position).encode(), digest_size=4).hexdigest()
+
+
+def encode(report: MemberReport) -> Json:
+    return {**asdict(report), "record": encode_record(report.record)}
+
+
+def decode(fields: object) -> MemberReport:
+    """Raises ``ValueError`` if the report is malformed."""
+    known: dict[str, Any] = validate_report(fields, _REPORT)
+    try:
+        snapshots = [ListedSnapshot(**{**s, "position": decode_position(s["position"])}) for s in known["snapshots"]]
+        operations = [Progress(**progress) for progress in known["operations"]]
+        record = decode_record(known["record"])
+    except (KeyError, TypeError) as error:
+        raise ValueError("invalid report: a field is missing or has the wrong type") from error
+    if not all(math.isfinite(snapshot.taken_s) for snapshot in snapshots):
+        raise ValueError("invalid time of a snapshot")
+    return MemberReport(**{**known, "record": record, "snapshots": snapshots, "operations": operations})
+
+
+def own_report(group: Group) -> MemberReport:
+    local, is_home = group.local, group.local.voter.is_home
+    is_running, failing = _health(group)
+    return MemberReport(
+        local.record,
+        _snapshots(group),
+        _operations(group),
+        is_home=is_home,
+        failure=_failure(group) if is_home else "",
+        is_data_missing=is_home and group.home.failure() == DATA_MISSING,
+        is_running=is_running,
+        failing=failing,
+        errors=list(dict.fromkeys(filter(None, (local.problem(), *local.store.errors.values())))),
+        obstacle=local.obstacle(),
+        waiting=group.candidacy.waiting,
+        pulled_bytes=group.transfers.last_bytes,
+        ages_s={node: round(age_s) for node, age_s in group.late_copies.ages_s().items()},
+        late=sorted(group.late_copies.holders),
+        unplaced=group.late_copies.unplaced,
+        declined={node: reason for node, (reason, _) in group.home.recruiting.declined.items()} if is_home else {},
+    )
+
+
+def operation_id(group: Group, kind: str, operation: Operation) -> str:
+    here = group.local.here
+    named = here.node, here.boot_epoch, group.local.id, kind, operation.began_at
+    return hashlib.blake2b(repr(named).encode(), digest_size=8).hexdigest()
+
+
+def _failure(group: Group) -> str:
+    has_no_lease = group.local.saved.is_fenced and group.lease.has_expired
+    return group.home.failure() or ((group.lease.error or "it has no lease") if has_no_lease else "")
+
+
+def _health(group: Group) -> tuple[bool, str]:
+    """Return whether the group's services are healthy on this node, and why one of them fails."""
+    local, state = group.local, group.local.state
+    if not local.voter.is_home or local.durable.stage is not Stage.READY or group.reason_to_stop():
+        return False, ""
+    own = {promise.slot: promise for promise in state.promises_of(local.here.node) if promise.slot in local.slots}
+    healthy = {s for s, p in own.items() if p.state is PromiseState.HEALTHY or p.reason_code is ReasonCode.COMPLETED}
+    failing = (f"{s}: {p.reason}" for s, p in own.items() if p.state is PromiseState.FAILING and s not in healthy)
+    return healthy.issuperset(filter(state.wants, local.slots)), next(failing, "")
+
+
+def _snapshots(group: Group) -> list[ListedSnapshot]:
+    local = group.local
+    kept = kept_snapshots(local.store.snapshots, local.record, local.here.node)
+    return [
+        ListedSnapshot(
+            s.position, s.taken_s, s.size_bytes, (s.reason or "writes that lost out in a failover") if s in kept else ""
+        )
+        for s in local.store.snapshots[-SNAPSHOTS_MAX:]
+    ]
+
+
+def _operations(group: Group) -> list[Progress]:
+    def progress(kind: str, operation: Operation, target: NodeId, **more: Any) -> Progress:
+        id = operation_id(group, kind, operation)
+        return Progress(id, kind, target, operation.step, operation.is_over, operation.error, **more)
+
+    node, found = group.local.here.node, []
+    if (handover := group.home.handover) is not None and not handover.is_shutdown:
+        found.append(progress(MOVE, handover, handover.target, has_stopped=handover.stopping_since is not None))
+    if (restoration := group.home.restoration) is not None:
+        kept = short_id(restoration.kept) if restoration.kept and restoration.kept != restoration.position else ""
+        found.append(progress(RESTORE, restoration, node, kept=kept))
+    if (promotion := group.candidacy.promotion) is not None:
+        found.append(progress(PROMOTION, promotion, node))
+    return found

@@ -1,0 +1,197 @@
+"""Handles ``gary snapshots`` and ``gary restore --snapshot``."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from gary.core.commands.command import Command
+from gary.core.commands.forwarding import forward
+from gary.core.commands.node_interface import CommandedNode
+from gary.core.commands.preconditions import check_not_expelled
+from gary.core.commands.replication.group_json import GroupJson
+from gary.core.commands.replication.member_reports import RESTORE, ListedSnapshot, operation_id
+from gary.core.commands.replication.survey import (
+    STATUS_HINT,
+    Survey,
+    active_survey,
+    local_group,
+    survey_for,
+    surveys_named,
+)
+from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.restores import unfinished
+from gary.core.replication.group import Group
+from gary.core.replication.history import is_in_lineage, kept_snapshots
+from gary.core.replication.protocol import Position, descends
+from gary.core.replication.records import Snapshot, decode_position
+from gary.core.snapshot_requests import DeleteSnapshots
+from gary.errors import CommandError, ErrorCode
+from gary.identity import NodeId
+from gary.shell_commands import shell_command
+
+_RESTORE = "begin_snapshot_restore"
+_DELETE = "delete_snapshot"
+DELETE_S = 10.0
+"""How long a deletion waits for the store, which may be receiving or sending a snapshot."""
+POLL_S = 0.25
+
+
+class SnapshotCommands:
+    """Any member finds a snapshot by its ID, and forwards the command to the node that must act."""
+
+    def __init__(self, here: CommandedNode) -> None:
+        self._node = here
+        self.on_deployments = {
+            "snapshots": self.snapshots,
+            "remove_snapshot": self.remove,
+            "restore_snapshot": self.restore,
+        }
+        self.for_members = {_RESTORE: self._restore, _DELETE: self._delete}
+
+    # Operators
+
+    def snapshots(self, command: Command, deployment: Deployment) -> None:
+        """Reply with the history on the home, or else on the host of the newest copy, and with all kept snapshots."""
+        here, name = self._node, command.text("slot")
+
+        def answer(surveys: Sequence[Survey]) -> None:
+            found, json = surveys_named(surveys, deployment.name, name), GroupJson(here, deployment)
+            rows = [row for survey in found for row in json.snapshots(survey, _history_host(survey))]
+            absent = (
+                node for survey in found if survey.is_active for node in survey.record.nodes - set(survey.reports)
+            )
+            unreachable = sorted({json.names(node) for node in absent})
+            command.responder.end({"slots": list(found[0].slots), "snapshots": rows, "unreachable": unreachable})
+
+        survey_for(here, command, deployment, answer)
+
+    def restore(self, command: Command, deployment: Deployment) -> None:
+        """Reply with the snapshot. Without ``dry_run``, begin to go back to it, and add the operation's ``id``."""
+        here, name, id = self._node, command.text("slot"), command.text("id")
+        check_not_expelled(here)
+
+        def surveyed(surveys: Sequence[Survey]) -> None:
+            survey, json = active_survey(surveys, deployment.name, name), GroupJson(here, deployment)
+            home, hosts = survey.record.home, _hosts_of(deployment, [survey], id)[1]
+            if survey.home is None:
+                promote = shell_command("gary promote {}/{}", deployment.name, survey.name)
+                message = f"cannot restore {survey.name}: its home {json.names(home)} is unreachable"
+                raise CommandError(ErrorCode.CONFLICT, message, f"if that host is lost, first run: {promote}")
+            source = home if home in hosts else next(iter(hosts))
+            snapshot = {**json.snapshot(hosts[source]), "node_name": json.names(source)}
+            row = {"kind": RESTORE, "slots": list(survey.slots), "to": json.names(home), "snapshot": snapshot}
+            if command.has_flag("dry_run"):
+                command.responder.end({**row, "step": "planned"})
+                return
+            arguments = {"group": survey.id, "position": hosts[source].position, "source": source, "reply": row}
+            forward(here, deployment, home, Command(_RESTORE, arguments, command.responder), self._restore, STATUS_HINT)
+
+        survey_for(here, command, deployment, surveyed)
+
+    def remove(self, command: Command, deployment: Deployment) -> None:
+        """Delete a kept snapshot on one host, and name in ``remaining`` the other hosts that keep it."""
+        here, name, id = self._node, command.text("slot"), command.text("id")
+        check_not_expelled(here)
+
+        def surveyed(surveys: Sequence[Survey]) -> None:
+            survey, hosts = _hosts_of(deployment, surveys_named(surveys, deployment.name, name), id)
+            keepers, json = [node for node in hosts if hosts[node].kept_for], GroupJson(here, deployment)
+            if not keepers:
+                message = f"cannot remove snapshot {id}: it is part of the history"
+                raise CommandError(ErrorCode.REFUSED, message, "Gary deletes old snapshots of the history by itself")
+            snapshot = hosts[keepers[0]]
+            if survey.is_active and survey.copies()[0][1].position == snapshot.position:
+                raise _not_removable("it is the newest reachable copy of the data")
+            names = [json.names(node) for node in keepers]
+            row = {**json.snapshot(snapshot), "kept_for": snapshot.kept_for}
+            if command.has_flag("dry_run"):
+                command.responder.end({**row, "hosts": [], "remaining": names})
+                return
+            reply = {**row, "hosts": names[:1], "remaining": names[1:]}
+            arguments = {"group": survey.id, "position": snapshot.position, "reply": reply}
+            request = Command(_DELETE, arguments, command.responder)
+            forward(here, deployment, keepers[0], request, self._delete, STATUS_HINT)
+
+        survey_for(here, command, deployment, surveyed)
+
+    # Members
+
+    def _restore(self, command: Command, deployment: Deployment) -> None:
+        group, (position, reply) = local_group(self._node, command, deployment), _request(command)
+        if unfinished(deployment.state) or self._node.backups.is_saving(deployment.id):
+            message = "a backup of the application is being made or restored"
+            raise CommandError(ErrorCode.CONFLICT, message, "try again when that has ended")
+        restoration = group.restore(position, command.text("source"))
+        group.local.tell("an operator has asked to go back to a snapshot")
+        command.responder.end({**reply, "id": operation_id(group, RESTORE, restoration), "step": "running"})
+
+    def _delete(self, command: Command, deployment: Deployment) -> None:
+        clock, (position, reply) = self._node.clock, _request(command)
+        group, until = local_group(self._node, command, deployment), clock.now + DELETE_S
+        store = group.local.store
+        store.forget_failure(DeleteSnapshots)
+
+        def attempt(now: float) -> None:
+            try:
+                if (snapshot := store.find(position)) is None:
+                    group.local.tell("an operator has removed a kept snapshot")
+                    command.responder.end(reply)
+                elif DeleteSnapshots in store.errors or now >= until or group.local.is_dropped:
+                    raise _not_removable(store.errors.get(DeleteSnapshots, "its store is busy"))
+                elif not command.responder.is_cancelled:
+                    store.change(DeleteSnapshots(group.local.saved.store, _doomed(group, snapshot)))
+                    clock.after(POLL_S, attempt)
+            except CommandError as error:
+                command.responder.fail(error)
+
+        attempt(clock.now)
+
+
+def _history_host(survey: Survey) -> NodeId:
+    if survey.home is not None:
+        return survey.record.home
+    return next((node for node, _ in survey.copies() if survey.is_active), "")
+
+
+def _hosts_of(
+    deployment: Deployment, surveys: Sequence[Survey], id: str
+) -> tuple[Survey, dict[NodeId, ListedSnapshot]]:
+    """Return the group of the snapshot ``id``, and the reachable members that have it. Raises ``CommandError``."""
+    for survey in surveys:
+        if hosts := {
+            node: s for node, report in sorted(survey.reports.items()) for s in report.snapshots if s.id == id
+        }:
+            return survey, hosts
+    listing = shell_command("gary snapshots {}/{}", deployment.name, surveys[0].name)
+    raise CommandError(ErrorCode.NOT_FOUND, f"no such snapshot {id!r}", f"'{listing}' lists the snapshots")
+
+
+def _request(command: Command) -> tuple[Position, dict[str, object]]:
+    """Return the snapshot that a member's request names, and the reply that it has prepared for the operator."""
+    reply = command.arguments.get("reply")
+    try:
+        return decode_position(command.arguments.get("position")), reply if isinstance(reply, dict) else {}
+    except ValueError as error:
+        raise CommandError(ErrorCode.BAD_REQUEST, str(error)) from error
+
+
+def _doomed(group: Group, snapshot: Snapshot) -> tuple[str, ...]:
+    """Return the names of ``snapshot`` and of the diverged ones before it, which would be kept in its place.
+
+    Raises ``CommandError`` if it must stay.
+    """
+    local, home, node = group.local, group.home, group.local.here.node
+    operations = (o for o in (home.restoration, *home.holds) if o is not None and not o.is_over)
+    if snapshot not in kept_snapshots(local.store.snapshots, local.record, node):
+        raise _not_removable("it is part of the history")
+    if snapshot.position in (local.saved.start_from, *(operation.position for operation in operations)):
+        raise _not_removable("a restore or a backup is using it")
+    if snapshot.position == local.store.newest and node in local.record.nodes and not local.record.is_ended:
+        raise _not_removable("it is the newest copy on its host, and may be needed for a takeover")
+    earlier = (s for s in local.store.snapshots if descends(snapshot.position, snapshot.ancestors, s.position))
+    diverged = (s for s in earlier if s.kept_on != node and not is_in_lineage(local.record, s.position))
+    return tuple(dict.fromkeys(s.name for s in (*diverged, snapshot)))
+
+
+def _not_removable(reason: str) -> CommandError:
+    return CommandError(ErrorCode.CONFLICT, f"cannot remove the snapshot: {reason}", "try again later")

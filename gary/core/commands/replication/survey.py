@@ -1,0 +1,164 @@
+"""Collects the members' reports about a deployment's replicated groups. Each node knows only its own snapshots."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+
+from gary.core.commands.command import Command, Json
+from gary.core.commands.node_interface import CommandedNode
+from gary.core.commands.node_names import listed
+from gary.core.commands.replication.member_reports import ListedSnapshot, MemberReport, decode, encode, own_report
+from gary.core.commands.scatter_gather import gather
+from gary.core.deployments.assignment import live_members
+from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.replicated_groups import GroupSpec, is_replicating, replicated_groups
+from gary.core.deployments.state import State
+from gary.core.replication.group import Group
+from gary.core.replication.protocol import Record
+from gary.errors import CommandError, ErrorCode
+from gary.identity import NodeId, Slot, service_of
+
+GROUP_REPORTS = "group_reports"
+STATUS_HINT = "'gary status' shows the state of the copies"
+
+
+@dataclass(frozen=True, slots=True)
+class Survey:
+    """What the reachable members know about one group. ``spec`` is None if it is no longer replicated.
+
+    ``record`` is the newest that any of them has. ``is_active``: the group has begun, and not ended.
+    """
+
+    id: str
+    slots: tuple[Slot, ...]
+    spec: GroupSpec | None
+    is_active: bool
+    record: Record
+    reports: Mapping[NodeId, MemberReport]
+
+    @property
+    def name(self) -> Slot:
+        return self.slots[0]
+
+    @property
+    def home(self) -> MemberReport | None:
+        """The report of the home, unless that is unreachable or has given up the data."""
+        report = self.reports.get(self.record.home)
+        return report if report is not None and report.is_home else None
+
+    def copies(self) -> list[tuple[NodeId, ListedSnapshot]]:
+        """Return each reachable member's newest snapshot, the newest first."""
+        found = [(node, report.newest) for node, report in sorted(self.reports.items()) if report.newest is not None]
+        return sorted(found, key=lambda copy: copy[1].position, reverse=True)
+
+
+OnSurveys = Callable[[Sequence[Survey]], None]
+
+
+def report_groups(here: CommandedNode, command: Command, deployment: Deployment) -> None:
+    groups = here.replicator.groups(deployment.id)
+    command.responder.end({"groups": {id: encode(own_report(group)) for id, group in groups.items()}})
+
+
+def survey(here: CommandedNode, deployment: Deployment, done: OnSurveys) -> None:
+    """Call ``done`` with a survey of each present and former group: at once if there is none, else within a second."""
+    if not _slots_by_group(deployment.state):
+        done(())
+        return
+
+    def heard(answers: Mapping[NodeId, Json]) -> None:
+        state, own = deployment.state, here.replicator.groups(deployment.id)
+        surveys = []
+        for id, slots in _slots_by_group(state).items():
+            reports = _reports_about(here, id, answers) | ({here.node: own_report(own[id])} if id in own else {})
+            records = [report.record for report in reports.values()]
+            records += [state.group_entries[id].record] if id in state.group_entries else []
+            record = max(records, key=lambda record: record.rank, default=Record())
+            spec = replicated_groups(state).get(id)
+            surveys.append(Survey(id, slots, spec, is_replicating(state, id), record, reports))
+        done(surveys)
+
+    others = [node for node in live_members(deployment.state, deployment.view()) if node != here.node]
+    gather(here, others, GROUP_REPORTS, {"deployment": deployment.id}, heard)
+
+
+def survey_for(here: CommandedNode, command: Command, deployment: Deployment, done: OnSurveys) -> None:
+    """Like ``survey``, but ``done`` may fail ``command`` by raising ``CommandError``. It is skipped after a cancel."""
+
+    def surveyed(surveys: Sequence[Survey]) -> None:
+        try:
+            if here.deployments.get(deployment.id) is not deployment or deployment.state.effective is None:
+                raise CommandError(ErrorCode.NOT_FOUND, "the deployment is no longer on this node")
+            if not command.responder.is_cancelled:
+                done(surveys)
+        except CommandError as error:
+            command.responder.fail(error)
+
+    survey(here, deployment, surveyed)
+
+
+def survey_all(here: CommandedNode, done: Callable[[Mapping[Deployment, Sequence[Survey]]], None]) -> None:
+    """Survey all of this node's deployments at the same time."""
+    deployments = list(here.deployments.values())
+    found: dict[Deployment, Sequence[Survey]] = {}
+
+    def begin(deployment: Deployment) -> None:
+        def surveyed(surveys: Sequence[Survey]) -> None:
+            found[deployment] = surveys
+            if len(found) == len(deployments):
+                done(found)
+
+        survey(here, deployment, surveyed)
+
+    for deployment in deployments:
+        begin(deployment)
+    if not deployments:
+        done(found)
+
+
+def _slots_by_group(state: State) -> dict[str, tuple[Slot, ...]]:
+    """Return the slots of the groups in the spec, followed by those of former groups."""
+    current = {id: spec.slots for id, spec in replicated_groups(state).items()}
+    return current | {id: entry.slots for id, entry in state.group_entries.items() if id not in current}
+
+
+def _reports_about(here: CommandedNode, group: str, answers: Mapping[NodeId, Json]) -> dict[NodeId, MemberReport]:
+    reports = {}
+    for node, answer in sorted(answers.items()):
+        groups = answer.get("groups")
+        try:
+            if isinstance(groups, dict) and group in groups:
+                reports[node] = decode(groups[group])
+        except ValueError:
+            here.counters["messages_malformed"] += 1
+    return reports
+
+
+def surveys_named(surveys: Sequence[Survey], application: str, name: str) -> list[Survey]:
+    """Return the groups of ``SERVICE`` or ``SERVICE/INDEX``, the present one first. Raises ``CommandError``."""
+    slots = sorted({slot for each in surveys for slot in each.slots if name in (slot, service_of(slot))})
+    if not slots:
+        services = sorted({service_of(each.name) for each in surveys})
+        hint = f"the replicated services are {listed(services)}" if services else "x-gary.replicate turns that on"
+        raise CommandError(ErrorCode.NOT_FOUND, f"{application} has no replicated service {name!r}", hint)
+    if len(slots) > 1:
+        hint = f"name one of them, such as {application}/{slots[0]}"
+        raise CommandError(ErrorCode.BAD_REQUEST, f"{name} has {len(slots)} replicas", hint)
+    return [each for each in surveys if slots[0] in each.slots]
+
+
+def active_survey(surveys: Sequence[Survey], application: str, name: str) -> Survey:
+    """Return the named group. Raises ``CommandError`` unless its data is being replicated."""
+    found = surveys_named(surveys, application, name)[0]
+    if found.spec is None or not found.is_active:
+        raise CommandError(ErrorCode.CONFLICT, f"the data of {found.name} is not replicated now", STATUS_HINT)
+    return found
+
+
+def local_group(here: CommandedNode, command: Command, deployment: Deployment) -> Group:
+    """Return this node's part in the group that a member's request names. Raises ``CommandError``."""
+    group = here.replicator.groups(deployment.id).get(command.text("group"))
+    if group is None:
+        raise CommandError(ErrorCode.CONFLICT, "it does not know the replicated data yet")
+    return group

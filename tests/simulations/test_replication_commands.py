@@ -1,0 +1,244 @@
+"""The commands for replicated data, run by the real CLI and API against a simulated cluster."""
+
+from __future__ import annotations
+
+import json
+import shlex
+from collections.abc import AsyncGenerator, Iterator
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from gary.api.server import Answer, Arguments
+from gary.spec import Partition
+from gary.spec.replication import Replicate
+from simulations.cluster import reply_items
+from simulations.host import Host
+from tests.gary.agent_double import AgentDouble, PreparedCommands
+from tests.gary.cli.support import gary
+from tests.simulations.replicated import OFTEN, Replicated, database, live_data, snapshots
+
+POLLS = {"moves": 2.0, "replication": 6.0}
+"""The virtual seconds that pass before each of these requests."""
+
+
+class Console(PreparedCommands):
+    """Passes the CLI's requests to the agent on the simulated host ``at``."""
+
+    agent: AgentDouble
+    world: Replicated
+    home: Host
+    at: Host
+
+    def begin(self, partition: Partition, count: int = 3, replicate: Replicate = OFTEN) -> list[Host]:
+        """Deploy a database, wait for its copies, and return their hosts. Commands go to the first."""
+        self.world = world = Replicated(count)
+        self.cluster = world.cluster
+        self.home = world.deploy(database(partition, replicate))
+        assert world.cluster.run_until(lambda: len(world.holders()) == min(count, 1 + replicate.copies), 30.0)
+        world.cluster.run(12.0)
+        holders = [host for host in world.holders() if host is not self.home]
+        self.at = holders[0]
+        return holders
+
+    def run(self, line: str, exit_code: int = 0) -> str:
+        result = gary(self.agent, *shlex.split(line))
+        assert result.exit_code == exit_code, result.output
+        return result.output
+
+    def json(self, line: str) -> Any:
+        return json.loads(self.run(f"{line} --json"))
+
+    def group(self) -> Any:
+        (group,) = self.json("status shop")["replication"]
+        return group
+
+    def writers(self) -> list[str]:
+        (host,) = self.world.serving()
+        assert self.world.safely.violations == []
+        return [run.host for run in live_data(host)]
+
+    async def call(self, op: str, args: Arguments) -> Answer:
+        self.cluster.run(POLLS.get(op, 0.0))
+        return [item async for item in self.stream(op, args)][-1]
+
+    async def stream(self, op: str, args: Arguments) -> AsyncGenerator[Answer, None]:
+        number = self.cluster.post(self.at, op, args)
+        assert self.cluster.run_until(lambda: any(reply.last for reply in self.at.replies[number]), 130.0, 0.05)
+        for item in reply_items(self.at.replies.pop(number)):
+            yield item
+
+
+@pytest.fixture
+def it(tmp_path: Path) -> Iterator[Console]:
+    console = Console()
+    with AgentDouble(tmp_path / "agent.sock", console) as console.agent:
+        yield console
+
+
+def events(host: Host) -> list[str]:
+    assert host.agent is not None
+    return [event.message for event in host.agent.here.events.past]
+
+
+# Promotion
+
+
+def test_a_held_service_is_promoted_only_by_force_and_its_lost_writes_are_kept_until_removed(it: Console) -> None:
+    _, other = it.begin(Partition.HOLD)
+    assert "gary move shop/web/1" in it.run("promote shop/web --force", 5)
+    it.cluster.kill(it.home)
+    it.cluster.run(20.0)
+    for command in ("status shop", "ps", "release shop/web/1", "move shop/web"):
+        assert "gary promote" in it.run(command, 0 if command in ("status shop", "ps") else 5)
+    findings = it.cluster.command(it.at, "doctor", {}).item["findings"]
+    assert [f["check"] for f in findings if "gary promote" in f["remedy"] or "gary release" in f["remedy"]] == [
+        "replication"
+    ]
+    assert f"{it.home.name} may still be writing" in it.run("promote shop/web", 5)
+    assert it.world.serving() == []
+
+    assert "warning" in it.run(f"promote shop/web --force --to {other.name}")
+    assert it.writers() == [it.home.name, other.name]
+
+    it.cluster.start(it.home)
+    it.cluster.run(30.0)
+    (kept,) = it.group()["kept"]
+    assert kept["hosts"] == [it.home.name]
+    assert kept["id"] in it.run("status shop")
+    assert kept["id"] in it.run("snapshots shop/web")
+    assert it.home.agent.gauges()["snapshots_kept"] == 1
+    it.run(f"snapshots shop/web --remove {kept['id']}")
+    assert it.group()["kept"] == []
+
+
+def test_an_election_needs_no_force_and_waives_only_the_age_of_the_copy(it: Console) -> None:
+    it.begin(Partition.FAILOVER)
+    it.home.fails_transfers = True
+    it.cluster.run(45.0)
+    it.cluster.kill(it.home)
+    it.cluster.run(30.0)
+    assert it.group()["waiting"]["code"] == "copy_too_old"
+    assert it.json("promote shop/web")["is_elected"]
+    assert it.writers()[0] == it.home.name
+
+
+@pytest.mark.parametrize("is_home", [True, False])
+def test_a_single_survivor_needs_force(it: Console, is_home: bool) -> None:
+    holders = it.begin(Partition.FAILOVER)
+    it.at = it.home if is_home else holders[0]
+    for host in it.cluster.hosts:
+        if host is not it.at:
+            it.cluster.kill(host)
+    it.cluster.run(40.0)
+    assert it.group()["waiting"]["code"] == "no_majority"
+    it.run("promote shop/web", 5)
+    it.run("promote shop/web --force")
+    assert it.world.serving() == [it.at]
+    assert it.writers() == [it.home.name, it.at.name]
+
+
+def test_an_expelled_home_is_not_taken_to_be_stopped(it: Console) -> None:
+    it.begin(Partition.HOLD)
+    it.cluster.cut(it.home)
+    it.cluster.run(20.0)
+    it.run(f"expel {it.home.name} --yes")
+    it.cluster.run(5.0)
+    assert "may still be writing" in it.run("promote shop/web", 5)
+
+
+def test_a_home_that_has_lost_its_data_is_replaced_without_force(it: Console) -> None:
+    it.begin(Partition.HOLD)
+    it.cluster.kill(it.home)
+    it.home.data.stores.clear()
+    it.cluster.start(it.home)
+    it.cluster.run(20.0)
+    assert "warning" not in it.run("promote shop/web")
+    assert it.writers()[0] == it.home.name
+
+
+# Moves
+
+
+@pytest.mark.parametrize("partition", [Partition.HOLD, Partition.FAILOVER])
+def test_a_move_prefers_a_holder_and_ends_when_the_service_runs_there(it: Console, partition: Partition) -> None:
+    holders = it.begin(partition, 5, replace(OFTEN, copies=1))
+    assert f"{holders[0].name} has a copy" in it.run("move shop/web --dry-run")
+    assert it.world.serving() == [it.home]
+    it.run("move shop/web")
+    assert it.writers() == [it.home.name, holders[0].name]
+    assert not any(deployment.state.sends for deployment in it.at.agent.deployments.values())
+
+
+def test_a_cancelled_move_leaves_the_service_on_its_home(it: Console) -> None:
+    it.begin(Partition.HOLD, 4)
+    (target,) = (host for host in it.cluster.hosts if host not in it.world.holders())
+    it.run(f"move shop/web --to {target.name} --detach")
+    assert "cancelled the move" in it.run("move shop/web --cancel")
+    assert not it.cluster.run_until(lambda: it.world.serving() != [it.home], 20.0)
+    it.run("move shop/web --cancel", 5)
+
+
+def test_a_move_to_a_drained_node_is_refused(it: Console) -> None:
+    it.begin(Partition.HOLD)
+    it.run("drain")
+    it.cluster.run(3.0)
+    assert it.at.name in it.run(f"move shop/web --to {it.at.name}", 5)
+
+
+def test_the_home_leaves_with_move_data_and_its_copy_is_replaced(it: Console) -> None:
+    it.begin(Partition.FAILOVER, 4, replace(OFTEN, copies=3))
+    it.at = it.home
+    assert "the copy of shop/web/1 on this node will be replaced" in it.run("leave --move-data")
+    assert it.writers()[0] == it.home.name
+    assert it.world.serving() != [it.home]
+
+
+# Copies and snapshots
+
+
+def test_a_late_copy_shows_everywhere_until_it_recovers(it: Console) -> None:
+    _, lost = it.begin(Partition.FAILOVER)
+    assert [(copy["is_late"], copy["age_s"] <= 11) for copy in it.group()["copies"]] == [(False, True)] * 2
+    assert "late" not in it.run("ps") + it.run("status shop")
+    it.cluster.kill(lost)
+    it.cluster.run(40.0)
+    assert [copy["node_name"] for copy in it.group()["copies"] if copy["is_late"]] == [lost.name]
+    assert "shop has 1 late copy" in it.run("ps")
+    findings = it.cluster.command(it.at, "doctor", {}).item["findings"]
+    assert f"the copy of shop/web/1 on {lost.name} is late" in [finding["what"] for finding in findings]
+    gauges = it.home.agent.gauges()
+    assert (gauges["copies_late"], gauges["copy_age_seconds"] > 30) == (1, True)
+    it.cluster.start(lost)
+    it.cluster.run(15.0)
+    late, recovered = (message for message in events(it.home) if message.startswith("the copy on"))
+    assert ("is late" in late, "up to date again" in recovered) == (True, True)
+    assert "late" not in it.run("ps")
+
+
+def test_status_says_why_there_are_too_few_copies(it: Console) -> None:
+    it.world = Replicated()
+    it.cluster = it.world.cluster
+    it.at, *others = it.cluster.hosts
+    others[0].lacks_btrfs = True
+    it.at = it.world.deploy(database(Partition.HOLD))
+    it.cluster.run(60.0)
+    (problem,) = it.group()["problems"]
+    assert problem.startswith(f"1 of 2 copies: {others[0].name}: ")
+    assert "shop has 1 late copy" in it.run("ps")
+
+
+def test_a_restore_names_the_snapshot_that_keeps_the_state_before(it: Console) -> None:
+    it.begin(Partition.FAILOVER)
+    oldest = it.json("snapshots shop/web")["snapshots"][-1]["id"]
+    it.run("restore shop/web --snapshot 00000000", 4)
+    it.run(f"snapshots shop/web --remove {oldest}", 5)
+    before = set(snapshots(it.home))
+    it.run(f"restore shop/web --snapshot {oldest} --dry-run")
+    assert set(snapshots(it.home)) == before
+    output = it.run(f"restore shop/web --snapshot {oldest}")
+    (kept,) = it.group()["kept"]
+    assert f"gary restore shop/web/1 --snapshot {kept['id']}" in output
+    assert it.world.serving() == [it.home]
