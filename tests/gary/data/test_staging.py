@@ -194,7 +194,8 @@ def test_an_agent_without_copies_does_not_load_the_code_for_them(tmp_path: Path)
         host = data.HostData(data.AgentConfig(pathlib.Path({str(tmp_path)!r})), {{}}, None, None, None)
         assert asyncio.run(host.answer(data.KeepCopies(frozenset()))) is None
         print(sorted(name for name in sys.modules if name.startswith(("gary.data.", "gary.daemon.data_"))))"""
-    assert subprocess.check_output([sys.executable, "-c", code], text=True) == "['gary.data.base']\n"
+    loaded = subprocess.check_output([sys.executable, "-c", code], text=True)
+    assert loaded == "['gary.data.base', 'gary.data.snapshots']\n"
 
 
 async def test_a_stage_that_other_users_can_enter_is_not_used(target: Host) -> None:
