@@ -32,23 +32,20 @@ _PLAIN_NAME: Final = re.compile(r"[\w.-]+", re.ASCII)
 _TIMER: Final = """\
 table bridge {table} {{
     set timers {{ type mark; flags timeout; }}
+    set addresses {{ type ipv4_addr; }}
+    set own_ports {{ type ifname; }}
+    set other_ports {{ type ifname; }}
 }}
 create element bridge {table} timers {{ {key} timeout {timeout_ms}ms }}
 """
 _FILTER: Final = """\
 table bridge {table} {{
     set timers {{ type mark; flags timeout; }}
-    set addresses {{ type ipv4_addr; }}
-    set own_ports {{ type ifname; }}
-    set other_ports {{ type ifname; }}
     chain lease {{ }}
     chain fenced {{ }}
     chain sent {{ type filter hook prerouting priority filter; policy accept; }}
     chain received {{ type filter hook postrouting priority filter; policy accept; }}
 }}
-flush set bridge {table} addresses
-flush set bridge {table} own_ports
-flush set bridge {table} other_ports
 flush chain bridge {table} fenced
 flush chain bridge {table} sent
 flush chain bridge {table} received
@@ -67,6 +64,12 @@ table bridge {table} {{
 }}
 """
 """Everything but the timers and the rule in ``lease``. Without those, the fence is closed."""
+_CLEARING: Final = """\
+flush set bridge {table} addresses
+flush set bridge {table} own_ports
+flush set bridge {table} other_ports
+"""
+"""Only an activation replaces elements, so that a closed fence's addresses never change. It fails without the table."""
 _LEASE: Final = """\
 flush chain bridge {table} lease
 add rule bridge {table} lease meta mark & 0 | {key} @timers accept
@@ -130,8 +133,7 @@ class Fences:
         if timer is None or timer.number != number:
             raise NetworkFailed(f"cannot activate lease {number}: its timer is unknown")
         rules = await _filter(table, _parsed(addresses))
-        exists = f"add chain bridge {table} lease\n"  # This fails if a firewall flush has deleted the timer's table.
-        await _write(exists, rules, _LEASE.format(table=table, key=timer.key))
+        await _write(_CLEARING.format(table=table), rules, _LEASE.format(table=table, key=timer.key))
         self._filters[table] = rules
 
     async def _close(self, table: str) -> None:

@@ -1,11 +1,10 @@
-"""Tests of the fence in real network namespaces. ``test_debian_kernel.py`` also runs them on Linux 6.1."""
+"""Tests of the fence in real network namespaces."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
 import itertools
-import os
 import select
 import socket
 import time
@@ -29,8 +28,6 @@ from tests.gary.network.test_linux import create_network
 
 pytestmark = pytest.mark.engine
 
-SLOWNESS = float(os.environ.get("GARY_TEST_SLOWNESS", "1"))
-"""Multiplies the timeouts, for an emulated processor."""
 SILENCE_S = 0.3
 TICK_S = 0.02
 """More than the resolution of the kernel's timers."""
@@ -48,7 +45,7 @@ class Connection:
 
 def deliveries(connections: Mapping[str, Connection], timeout_s: float) -> set[str]:
     """Send a byte in both directions of each connection. Return the directions in which one arrives in time."""
-    waiting = {}
+    waiting: dict[socket.socket, str] = {}
     for name, ends in connections.items():
         waiting |= {ends.client: f"{name} (to the client)", ends.server: f"{name} (to the server)"}
     for end in waiting:
@@ -128,7 +125,7 @@ def every_path(stack: contextlib.ExitStack, place: Site, neighbour: Container) -
 
 @pytest.mark.parametrize("bridge_filter", [1, pytest.param(0, marks=pytest.mark.soak)])
 def test_renewals_keep_every_path_open_and_the_timeout_silences_them(bridge_filter: int) -> None:
-    timeout_s = 2 * SLOWNESS
+    timeout_s = 2
     with site() as place, contextlib.ExitStack() as stack:
         place.shell(f"modprobe -q br_netfilter || true; sysctl net.bridge.bridge-nf-call-iptables={bridge_filter}")
         place.publish(*WEB)
@@ -140,7 +137,7 @@ def test_renewals_keep_every_path_open_and_the_timeout_silences_them(bridge_filt
             sleep_until(end - timeout_s * 3 / 4)
             assert all_carry(paths), "a renewal did not extend the lease"
         sleep_until(end)
-        assert deliveries(paths, SILENCE_S * SLOWNESS) == set()
+        assert deliveries(paths, SILENCE_S) == set()
         assert all_carry(control)
 
 
@@ -158,7 +155,7 @@ class Pair:
 
     @property
     def is_closed(self) -> bool:
-        return not deliveries({"": self.link}, SILENCE_S * SLOWNESS)
+        return not deliveries({"": self.link}, SILENCE_S)
 
     def tables(self) -> list[str]:
         return self.host.machine.run(["nft", "list", "tables", "bridge"]).splitlines()
@@ -205,8 +202,8 @@ def test_a_lease_ends_on_time_across_an_agent_restart_and_network_repairs(pair: 
     agent, wanted = pair.host.agent, Wanted((replace(network(SHOP, 1), ingress=WEB[:1]),))
     assert agent.apply(wanted) == ""
     seconds_until(lambda: resolves(pair.near))
-    assert agent.ask(PrepareLease("shop/db", 1, 3 * SLOWNESS)) == ""
-    end = time.monotonic() + 3 * SLOWNESS + TICK_S
+    assert agent.ask(PrepareLease("shop/db", 1, 3)) == ""
+    end = time.monotonic() + 3 + TICK_S
     assert agent.ask(ActivateLease("shop/db", 1, (NEAR,))) == ""
     agent.kill()
     assert pair.is_open
