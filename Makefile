@@ -69,7 +69,7 @@ check-foreground:
 check-background:
 	@output=$$(chrt --idle 0 $(MAKE) simulations 2>&1); status=$$?; echo "$$output"; exit $$status
 
-soak: $(STAMP) $(COMPOSE) $(BACKUP_TOOLS) ## Run the tests that are too slow for CI: repetitions, all versions, fresh seeds; takes hours
+soak: $(STAMP) $(COMPOSE) $(BACKUP_TOOLS) ## Run the tests that are too slow for CI: repetitions, all versions, fresh seeds; takes hours, and also needs firewalld ufw dbus qemu-system-x86 kmod
 	$(PYTEST) -m soak --numprocesses 2 $(ARGS)
 	$(MAKE) engines DOCKER=classic
 	$(MAKE) engines DOCKER=installed

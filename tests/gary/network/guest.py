@@ -1,6 +1,6 @@
-"""Runs a command of this machine on Debian 13's kernel, in QEMU.
+"""Runs a command of this machine on a kernel of Debian, in QEMU.
 
-QEMU emulates the processor, so this works inside a virtual machine too. The guest has no network card. It sees this
+QEMU emulates the processor, so this works inside a virtual machine too. The guest reaches no network. It sees this
 machine's root read-only over 9p, below an overlay in its own memory. It can write to one directory only.
 """
 
@@ -18,12 +18,14 @@ from tests.engines.debian_packages import DOWNLOAD_TIMEOUT_S, suite
 from tests.engines.namespaces import CommandError, run
 from tests.engines.releases import REPOSITORY, once
 
-SUITE = "trixie"
-UNPACKED = REPOSITORY / "build" / "kernel"
+DEBIAN_12, DEBIAN_13 = "bookworm", "trixie"
+"""The suites with Linux 6.1 and 6.12."""
 PACKAGES = ("qemu-system-x86", "kmod", "busybox-static")
 """The Debian packages that this machine needs."""
 SHARED = Path("/run/shared")
 """The path of the writable directory inside the guest."""
+MACHINE = "10.0.2.100"
+"""The address at which the guest reaches ``Ports.machine``."""
 MEMORY_MB = 1536
 _BOOT_MODULES = ("virtio_pci", "9pnet_virtio", "9p", "overlay")
 
@@ -50,39 +52,67 @@ ln -s fd/0 /dev/stdin; ln -s fd/1 /dev/stdout; ln -s fd/2 /dev/stderr
 mkdir -p /lib/modules
 mount --bind {{modules}} /lib/modules
 ip link set lo up
+{{network}}
 cd {{directory}} && {{command}} </dev/null
 echo $? > {SHARED}/exit-code
 cat /proc/modules > {SHARED}/modules
 busybox poweroff -f
 """
 """The kernel loads further modules when they are first used, as on a real host."""
+_NETWORK = "modprobe virtio_net; ip address add 10.0.2.15/24 dev eth0; ip link set eth0 up"
+
+
+@dataclass(frozen=True, slots=True)
+class Ports:
+    """The only TCP connections between the guest and this machine's loopback address.
+
+    The guest reaches this machine's port ``machine``. This machine reaches the guest's port ``guest`` at ``to_guest``.
+    """
+
+    machine: int
+    guest: int
+    to_guest: int
 
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """The result of a run: the output of the kernel and the command, and the kernel modules loaded at the end."""
+    """The result of a run: the output of the kernel and the command, and the kernel's loaded modules and release."""
 
     exit_code: int
     console: str
     modules: frozenset[str]
+    release: str
 
 
-def run_in_guest(command: Sequence[str], environment: Mapping[str, str], shared: Path, timeout_s: float) -> Outcome:
+def run_in_guest(
+    debian: str,
+    command: Sequence[str],
+    environment: Mapping[str, str],
+    shared: Path,
+    timeout_s: float,
+    ports: Ports | None = None,
+) -> Outcome:
     """Boot, run ``command`` in the repository, and power off. The guest has the directory ``shared`` at ``SHARED``.
 
-    The first use downloads the kernel, which stays until ``make clean``. Raises ``CommandError`` with the console's
-    output if the guest does not get to the end.
+    The first use downloads the kernel of the suite ``debian``, which stays until ``make clean``. Raises
+    ``CommandError`` with the console's output if the guest does not get to the end.
     """
-    once(UNPACKED, _unpack)
+    kernel = REPOSITORY / "build" / f"kernel-{debian}"
+    once(kernel, lambda: _unpack(debian, kernel))
     line = ["env", *(f"{key}={value}" for key, value in environment.items()), *command]
-    paths = {"modules": UNPACKED / "usr/lib/modules", "directory": REPOSITORY}
+    paths = {"modules": kernel / "lib/modules", "directory": REPOSITORY}
     quoted = {name: shlex.quote(str(path)) for name, path in paths.items()}
-    (shared / "main.sh").write_text(_MAIN.format(command=shlex.join(line), **quoted))
-    _make_initramfs(shared)
+    (shared / "main.sh").write_text(_MAIN.format(command=shlex.join(line), network=_NETWORK if ports else "", **quoted))
+    _make_initramfs(kernel, shared)
     with (shared / "console").open("wb") as log:
         try:
             subprocess.run(
-                _qemu(shared), stdin=subprocess.DEVNULL, stdout=log, stderr=log, timeout=timeout_s, check=True
+                _qemu(kernel, shared, ports),
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                timeout=timeout_s,
+                check=True,
             )
             cause = "the guest stopped early"
         except subprocess.SubprocessError as error:
@@ -91,42 +121,51 @@ def run_in_guest(command: Sequence[str], environment: Mapping[str, str], shared:
     if not (shared / "modules").exists():
         raise CommandError(f"cannot run {shlex.join(command)} in QEMU: {cause}\n{console}")
     modules = frozenset(row.split()[0] for row in (shared / "modules").read_text().splitlines())
-    return Outcome(int((shared / "exit-code").read_text()), console, modules)
+    return Outcome(int((shared / "exit-code").read_text()), console, modules, _release(kernel))
 
 
-def _qemu(shared: Path) -> list[str]:
+def _qemu(kernel: Path, shared: Path, ports: Ports | None) -> list[str]:
     return [
         *("nice", "qemu-system-x86_64", "-accel", "tcg", "-cpu", "max", "-smp", "1", "-m", str(MEMORY_MB)),
         *("-nodefaults", "-nic", "none", "-display", "none", "-serial", "stdio", "-no-reboot"),
-        *("-kernel", str(UNPACKED / "boot" / f"vmlinuz-{_release()}"), "-initrd", str(shared / "initramfs.cpio")),
+        *("-kernel", str(kernel / "boot" / f"vmlinuz-{_release(kernel)}"), "-initrd", str(shared / "initramfs.cpio")),
         *("-append", "console=ttyS0 quiet panic=-1 mitigations=off"),
         *("-virtfs", "local,path=/,mount_tag=host,security_model=none,readonly=on,multidevs=remap"),
         *("-virtfs", f"local,path={shared},mount_tag=shared,security_model=none"),
+        *(_network_card(ports) if ports else ()),
     ]
 
 
-def _release() -> str:
+def _network_card(ports: Ports) -> list[str]:
+    inward = f"hostfwd=tcp:127.0.0.1:{ports.to_guest}-:{ports.guest}"
+    outward = f"guestfwd=tcp:{MACHINE}:{ports.machine}-cmd:busybox nc 127.0.0.1 {ports.machine}"
+    return ["-netdev", f"user,id=net,restrict=on,{inward},{outward}", "-device", "virtio-net-pci,netdev=net,romfile="]
+
+
+def _release(kernel: Path) -> str:
     """Return the guest's kernel release, as ``uname -r`` prints it."""
-    (modules,) = (UNPACKED / "usr/lib/modules").iterdir()
+    (modules,) = (kernel / "lib/modules").iterdir()
     return modules.name
 
 
-def _unpack() -> None:
-    with suite(SUITE) as debian:
-        debian.unpack(UNPACKED, *debian.dependencies("linux-image-amd64"))
-    (UNPACKED / "lib").symlink_to("usr/lib")
-    run(["depmod", "--basedir", str(UNPACKED), _release()], timeout_s=DOWNLOAD_TIMEOUT_S)
+def _unpack(name: str, kernel: Path) -> None:
+    with suite(name) as debian:
+        debian.unpack(kernel, *debian.dependencies("linux-image-amd64"))
+    if not (kernel / "lib").exists():  # Debian 13 has the modules in /usr/lib.
+        (kernel / "lib").symlink_to("usr/lib")
+    run(["depmod", "--basedir", str(kernel), _release(kernel)], timeout_s=DOWNLOAD_TIMEOUT_S)
 
 
-def _make_initramfs(directory: Path) -> None:
+def _make_initramfs(kernel: Path, directory: Path) -> None:
     """Write ``initramfs.cpio``: busybox, ``_INIT``, and the modules that it needs, numbered in the order of loading."""
     root = directory / "initramfs"
     (root / "modules").mkdir(parents=True)
     shutil.copy("/bin/busybox", root)
     (root / "init").write_text(_INIT)
     (root / "init").chmod(0o755)
-    modprobe = ["modprobe", f"--dirname={UNPACKED}", f"--set-version={_release()}", "--show-depends", "--all"]
+    modprobe = ["modprobe", f"--dirname={kernel}", f"--set-version={_release(kernel)}", "--show-depends", "--all"]
     steps = (line.split() for line in run([*modprobe, *_BOOT_MODULES]).splitlines())
     for number, module in enumerate(dict.fromkeys(words[1] for words in steps if words[0] == "insmod")):
-        (root / "modules" / f"{number:02}.ko").write_bytes(lzma.decompress(Path(module).read_bytes()))
+        code = Path(module).read_bytes()
+        (root / "modules" / f"{number:02}.ko").write_bytes(lzma.decompress(code) if module.endswith(".xz") else code)
     run(["env", f"--chdir={root}", "sh", "-c", "find . | busybox cpio -o -H newc > ../initramfs.cpio"])

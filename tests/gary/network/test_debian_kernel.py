@@ -1,10 +1,12 @@
-"""Runs the Linux network driver's contract tests on Debian 13's kernel, with the kernel's WireGuard.
+"""Runs the Linux network driver's contract tests on Debian 13's kernel, with the kernel's WireGuard, and the
+fence on Debian 12's.
 
 The other tests use the kernel of their machine, and ``wireguard-go`` where that has no WireGuard.
 """
 
 from __future__ import annotations
 
+import json
 import sys
 from pathlib import Path
 from xml.etree import ElementTree
@@ -12,8 +14,8 @@ from xml.etree import ElementTree
 import pytest
 
 from tests.engines.requirement import require_engines, require_packages
-from tests.gary.network import test_contract
-from tests.gary.network.guest import PACKAGES, SHARED, run_in_guest
+from tests.gary.network import lease_timing, test_contract
+from tests.gary.network.guest import DEBIAN_12, DEBIAN_13, PACKAGES, SHARED, run_in_guest
 
 pytestmark = [pytest.mark.engine, pytest.mark.soak]
 
@@ -26,7 +28,7 @@ def test_the_contract_holds_with_the_wireguard_of_debians_kernel(tmp_path: Path)
     tests = f"{test_contract.__file__}::{test_contract.TestLinux.__name__}"
     command = [sys.executable, "-m", "pytest", "--verbose", "--color=no", f"--junit-xml={SHARED}/report.xml", tests]
 
-    outcome = run_in_guest(command, {"GARY_REQUIRE_ENGINES": "1"}, tmp_path, TIMEOUT_S)
+    outcome = run_in_guest(DEBIAN_13, command, {"GARY_REQUIRE_ENGINES": "1"}, tmp_path, TIMEOUT_S)
 
     assert outcome.exit_code == 0, outcome.console
     cases = ElementTree.parse(tmp_path / "report.xml").iter("testcase")
@@ -34,3 +36,18 @@ def test_the_contract_holds_with_the_wireguard_of_debians_kernel(tmp_path: Path)
     assert passed == {name for name in dir(test_contract.TestLinux) if name.startswith("test_")}, outcome.console
     assert "wireguard" in outcome.modules
     assert "tun" not in outcome.modules, "wireguard-go, which needs this module, must not have run"
+
+
+def test_renewals_keep_a_connection_open_on_linux_6_1_and_the_fence_closes_on_time(tmp_path: Path) -> None:
+    require_engines()
+    require_packages(*PACKAGES)
+    command = [sys.executable, "-m", lease_timing.__name__, f"{SHARED}/times.json"]
+
+    outcome = run_in_guest(DEBIAN_12, command, {}, tmp_path, TIMEOUT_S)
+
+    assert outcome.exit_code == 0, outcome.console
+    assert outcome.release.startswith("6.1.")
+    times = json.loads((tmp_path / "times.json").read_text())
+    assert times["longest_gap"] <= 10, times
+    assert times["last_fenced_s"] < times["latest_end_s"] + 0.02, times
+    assert times["last_control_s"] > times["latest_end_s"] + 1, times
