@@ -10,8 +10,9 @@ import pytest
 from gary import formats
 from gary.spec import Constraint, Mount, MountType, Partition, Service, Spec, to_json
 from simulations.cluster import Cluster
+from simulations.faults.replication import OFTEN
 from simulations.host import Host
-from tests.simulations.replicated import OFTEN, VOLUME, Replicated, database
+from tests.simulations.replicated import VOLUME, Replicated, database
 from tests.simulations.support import app, cluster_of, replace_with_release, settled
 from tests.simulations.test_upgrading_gary import change, formats_of
 

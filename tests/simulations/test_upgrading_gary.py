@@ -84,7 +84,7 @@ def test_no_container_starts_or_stops_during_upgrade_and_downgrade(old: str) -> 
             change(cluster, host, release)
             assert cluster.started() == running
             assert {cluster.answer(at, "status", {"app": "shop"})["state"] for at in cluster.hosts} == {"whole"}
-    assert formats_of(cluster.hosts) == {format_of(old)}
+    assert formats_of(cluster.hosts) == {min(format_of(old), formats.AUTOMATIC)}
     assert watch.violations == []
 
 

@@ -196,10 +196,11 @@ def test_an_accepted_file_keeps_explicit_settings_and_gives_each_group_one_setti
     top: Yaml, written: dict[str, tuple[list[str], Yaml]]
 ) -> None:
     try:
-        spec, errors = parse(top, **{name: service(*mounts, **own) for name, (mounts, own) in written.items()}), ()
+        spec = parse(top, **{name: service(*mounts, **own) for name, (mounts, own) in written.items()})
     except ComposeErrors as refusal:
-        spec, errors = Spec("shop", ()), refusal.errors
-    assert all(error.hint for error in errors)
+        hints = [error.hint for error in refusal.errors]
+        assert all(hints)
+        return
     assert decode(encode(spec)) == spec
     for each in spec.services:
         own = written[each.name][1]
