@@ -273,7 +273,7 @@ class TooOld:
 
 @dataclass(frozen=True, slots=True)
 class GroupReport:
-    """Message of the protocol of a replicated group. ``replication.records`` encodes and decodes ``report``."""
+    """Message of the protocol of a replicated group. ``failover.records`` encodes and decodes ``report``."""
 
     deployment: DeploymentId
     group: str

@@ -21,7 +21,7 @@ The records, by table and name:
                  homes/<deployment> [[node, slot, turn, since, [source, ...], host], ...]: leftover volumes of a
                                     deployment that this node no longer holds (``retained_data``)
                  group/<deployment>/<group>
-                                    this node's state in a replicated group (``replication.records.SavedGroup``)
+                                    this node's state in a replicated group (``failover.records.SavedGroup``)
                  failure/<deployment>/<slot>
                                     [run, generation, fingerprint, at_s, reason, check_output, [[stream, line], ...]]:
                                     the slot's last failure on this host (``failure_logs``)

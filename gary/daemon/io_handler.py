@@ -35,7 +35,7 @@ from gary.runtime.errors import RuntimeFailure
 from gossip import GossipError, Transport, TransportFactory
 
 if TYPE_CHECKING:
-    from gary.network.fence import Fences
+    from gary.daemon.fence import Fences
 
 
 class IoHandler:
@@ -109,7 +109,7 @@ class IoHandler:
         if self._network is None and isinstance(request, PrepareLease):
             raise NetworkFailed("cannot fence containers: this host has no private networks; run 'gary doctor'")
         if self._fences is None:
-            from gary.network.fence import Fences
+            from gary.daemon.fence import Fences
 
             self._fences = Fences(self._state_dir)
         await self._fences.answer(request)

@@ -445,7 +445,7 @@ MUTATIONS = (
     Mutation(
         check="fence",
         bug="voters vote before the lease has expired",
-        file="gary/core/replication/protocol.py",
+        file="gary/core/failover/protocol.py",
         old="WAIT_S: Final = 17.0",
         new="WAIT_S: Final = 7.0",
         scenario="home-isolated",
@@ -461,7 +461,7 @@ MUTATIONS = (
     Mutation(
         check="data loss",
         bug="a copy of any age takes over",
-        file="gary/core/replication/protocol.py",
+        file="gary/core/failover/protocol.py",
         old="copy >= Position(record.term, record.minimum)",
         new="copy >= Position(record.term)",
         scenario="copies-too-old",

@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
+from gary.core.failover.records import Kind, Report
 from gary.core.replication.group import Group
-from gary.core.replication.records import Kind, Report
 from gary.spec.replication import Replicate
 from simulations.content import fence_workers
 from simulations.host import Host

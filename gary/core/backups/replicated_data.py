@@ -3,19 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Collection
+from typing import TYPE_CHECKING
 
 from gary.core.backups.job import Job, JobFailed, Steps
 from gary.core.backups.node_interface import STOP_POLL_S, BackupNode
 from gary.core.data_requests import DataOwner
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.replicated_groups import is_replicating
-from gary.core.replication.group import Group
+from gary.core.failover.records import Stage, name_of
 from gary.core.replication.operations import SnapshotHold
-from gary.core.replication.records import Stage, name_of
 from gary.data.base import DataMount
 from gary.data.snapshots import HeldSnapshot
 from gary.errors import CommandError
 from gary.identity import Slot
+
+if TYPE_CHECKING:
+    from gary.core.replication.group import Group
 
 
 def groups_with(here: BackupNode, deployment: Deployment, slots: Collection[Slot]) -> list[Group]:

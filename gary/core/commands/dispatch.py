@@ -42,7 +42,7 @@ from gary.core.commands.trust import TrustCommands
 from gary.core.commands.upgrade import UpgradeCommands
 from gary.core.commands.volumes import VolumeCommands
 from gary.core.deployments.deployment import Deployment
-from gary.core.replication.transfers import SNAPSHOT_TICKET
+from gary.core.replication.node_interface import SNAPSHOT_TICKET
 from gary.core.rpc import RemoteResponder, Responder
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId

@@ -22,7 +22,7 @@ network. The facts are decoded into a ``state.State``.
   moves/<node>/<slot>                    an operator moved the slot; only by <node>, which received the command
   sends/<node>/<slot>, receives/<node>/<source>/<slot>
                                          see ``move_records``; only by <node>
-  groups/<node>/<group>                  see ``replication.records``; only by <node>
+  groups/<node>/<group>                  see ``failover.records``; only by <node>
   backups/<node>, restores/<node>        see ``backup_records``; only by <node>
   endings/<node>/<slot>                  the slot's container has exited permanently; only by <node>
   trials/<node>/<slot>                   the status of the slot's update; only by <node>
@@ -113,7 +113,7 @@ from gary.core.deployments.state import (
     TerminalStatus,
     UpdateStatus,
 )
-from gary.core.replication.records import GroupEntry, decode_entry, encode_entry
+from gary.core.failover.records import GroupEntry, decode_entry, encode_entry
 from gary.core.trust.credentials import KEY_SIZE_BYTES, VERIFICATION_SECRET_SIZE_BYTES
 from gary.identity import Claim, Generation, NodeId, Slot, is_instance, is_node_id, slot_order
 from gary.spec import Spec

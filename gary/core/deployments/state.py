@@ -27,7 +27,7 @@ from gary.core.deployments.addresses import (
 from gary.core.deployments.backup_records import BackupRecord, RestoreRecord
 from gary.core.deployments.external_secret_values import origins
 from gary.core.deployments.move_records import DataMove, DataMoves, MoveReply
-from gary.core.replication.records import GroupEntry
+from gary.core.failover.records import GroupEntry
 from gary.identity import Claim, Generation, NodeId, Slot, index_of, service_of, slot_order
 from gary.reasons import ReasonCode, code_of
 from gary.spec import FailureAction, Mode, Network, Payload, Service, Spec

@@ -9,11 +9,7 @@ from gary.core.deployments.data_mounts import data_mounts
 from gary.core.deployments.home_nodes import home_of
 from gary.core.deployments.replicated_groups import GroupSpec, is_released, is_replicating
 from gary.core.deployments.restores import unfinished
-from gary.core.replication.document_entry import publish
-from gary.core.replication.lease import Lease
-from gary.core.replication.operations import Promotion
-from gary.core.replication.participant import Participant
-from gary.core.replication.protocol import (
+from gary.core.failover.protocol import (
     RENEW_S,
     WAIT_S,
     Election,
@@ -24,7 +20,11 @@ from gary.core.replication.protocol import (
     stand,
     win,
 )
-from gary.core.replication.records import Kind, Stage
+from gary.core.failover.records import Kind, Stage
+from gary.core.replication.document_entry import publish
+from gary.core.replication.lease import Lease
+from gary.core.replication.operations import Promotion
+from gary.core.replication.participant import Participant
 from gary.core.replication.transfers import Transfers
 from gary.core.snapshot_requests import PullSnapshot, ReserveSpace
 from gary.identity import NodeId, rendezvous

@@ -8,8 +8,8 @@ from gary.core.deployments.data_moves import services_of
 from gary.core.deployments.final_exits import inherit_completion
 from gary.core.deployments.replicated_groups import is_released, turn_of
 from gary.core.deployments.state import Home, Move
+from gary.core.failover.records import GroupEntry
 from gary.core.replication.participant import Participant
-from gary.core.replication.records import GroupEntry
 from gary.identity import NodeId
 from gary.spec import sources
 

@@ -16,16 +16,23 @@ from gary.core.deployments.home_nodes import home_of
 from gary.core.deployments.node_interface import MissingContent
 from gary.core.deployments.replicated_groups import belongs_elsewhere, is_replicating
 from gary.core.deployments.restores import unfinished
+from gary.core.failover.protocol import RENEW_S, WAIT_S, Position, Record, Term, grant, learn, step_down, vote
+from gary.core.failover.records import Kind, Report, SavedGroup, Snapshot, Stage
 from gary.core.replication.candidacy import Candidacy
 from gary.core.replication.history import kept_snapshots, surplus
-from gary.core.replication.home import DATA_MISSING, Home
+from gary.core.replication.home import Home
 from gary.core.replication.late_copies import LateCopies
 from gary.core.replication.lease import Lease
 from gary.core.replication.node_interface import ReplicatingNode
-from gary.core.replication.operations import Handover, Promotion, Restoration, RestoredImport, SnapshotHold
+from gary.core.replication.operations import (
+    DATA_MISSING,
+    Handover,
+    Promotion,
+    Restoration,
+    RestoredImport,
+    SnapshotHold,
+)
 from gary.core.replication.participant import Participant
-from gary.core.replication.protocol import RENEW_S, WAIT_S, Position, Record, Term, grant, learn, step_down, vote
-from gary.core.replication.records import Kind, Report, SavedGroup, Snapshot, Stage
 from gary.core.replication.transfers import Transfers
 from gary.core.snapshot_requests import (
     DeleteSnapshots,

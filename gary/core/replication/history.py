@@ -9,8 +9,8 @@ import math
 from collections.abc import Collection, Sequence
 from itertools import pairwise
 
-from gary.core.replication.protocol import Position, Record, descends
-from gary.core.replication.records import Snapshot
+from gary.core.failover.protocol import Position, Record, descends
+from gary.core.failover.records import Snapshot
 from gary.identity import NodeId
 
 HISTORY_MAX = 16

@@ -10,12 +10,12 @@ from gary.core.deployments.data_mounts import data_mounts
 from gary.core.deployments.data_moves import STOPPED_FOR_MOVE, services_of
 from gary.core.deployments.outages import ENGINE_FAILOVER_S
 from gary.core.deployments.replicated_groups import is_replicating
+from gary.core.failover.protocol import RENEW_S, Position, Record, hand_over, revise, step_down
+from gary.core.failover.records import Kind, Stage, name_of
 from gary.core.replication.document_entry import publish
 from gary.core.replication.lease import Lease
-from gary.core.replication.operations import Handover, Restoration, RestoredImport, SnapshotHold
+from gary.core.replication.operations import DATA_MISSING, Handover, Restoration, RestoredImport, SnapshotHold
 from gary.core.replication.participant import Participant
-from gary.core.replication.protocol import RENEW_S, Position, Record, hand_over, revise, step_down
-from gary.core.replication.records import Kind, Stage, name_of
 from gary.core.replication.recruiting import Recruiting
 from gary.core.replication.transfers import Transfers
 from gary.core.snapshot_requests import (
@@ -32,9 +32,9 @@ from gary.spec import Partition
 CATCH_UP_S = 3.0
 """A move stops the services once the target has received a snapshot within this time, or after ``PASSES_MAX``."""
 PASSES_MAX = 4
+OPEN_S_MAX = 10.0
 STOPPED_S_MAX = 60.0
 """How long a move may keep the services stopped, in addition to their ``stop_grace_period``."""
-DATA_MISSING = "its replicated data is missing on this host"
 
 
 class Home:
@@ -51,6 +51,7 @@ class Home:
         self._transfers = transfers
         self._taken: deque[tuple[Position, float]] = deque()
         """The snapshots since the agent started that are younger than ``max_data_loss``, with their times."""
+        self._open_by = group.now + OPEN_S_MAX
         self._snapshot_at = self._checked_at = self._announced_at = -math.inf
 
     # What the containers may do
@@ -127,8 +128,12 @@ class Home:
             return
         if is_alone and not is_wanted and group.durable.voter.record.all_voters == {group.here.node}:
             lease.remove()
-        elif not self.failure() and not group.here.is_expelled:
+        elif not self.failure() and not group.here.is_expelled and not self._is_store_overdue():
             lease.renew(lambda: None if is_candidate else self._raise_minimum())
+
+    def _is_store_overdue(self) -> bool:
+        """Whether opening the store hangs. The minimum cannot rise then, so the lease must end."""
+        return self._group.store.contents is None and self._group.is_due(self._open_by)
 
     def _raise_minimum(self) -> None:
         group, record = self._group, self._group.record

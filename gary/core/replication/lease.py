@@ -7,10 +7,10 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 
 from gary.core.deployments.host_networks import attachments
+from gary.core.failover.protocol import LEASE_S, RENEW_S, Record, grant, holds_lease
+from gary.core.failover.records import Kind
 from gary.core.fence_requests import ActivateLease, CloseFence, FenceRequest, PrepareLease, RemoveFence
 from gary.core.replication.participant import Participant
-from gary.core.replication.protocol import LEASE_S, RENEW_S, Record, grant, holds_lease
-from gary.core.replication.records import Kind
 from gary.identity import NodeId, Slot
 
 RESEND_S = 0.5

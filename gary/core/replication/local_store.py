@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TypeVar
 
+from gary.core.failover.protocol import Position
+from gary.core.failover.records import Snapshot, read_snapshot
 from gary.core.io_requests import IoRequest
 from gary.core.replication.node_interface import ReplicatingNode
-from gary.core.replication.protocol import Position
-from gary.core.replication.records import Snapshot, read_snapshot
 from gary.data.snapshots import StoreContents
 
 RETRY_S = 5.0

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from functools import partial
+from typing import TYPE_CHECKING
 
 from gary.core import stored_records
 from gary.core.deployments.data_mounts import data_mounts
@@ -11,14 +12,16 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.node_interface import MissingContent
 from gary.core.deployments.replicated_groups import group_with, replicated_groups
 from gary.core.deployments.state import State
+from gary.core.failover.protocol import Voter
+from gary.core.failover.records import SavedGroup, decode_report, decode_saved
 from gary.core.fence_requests import RemoveFence
 from gary.core.messages import GroupReport
-from gary.core.replication.group import Group
 from gary.core.replication.node_interface import ReplicatingNode
-from gary.core.replication.protocol import Voter
-from gary.core.replication.records import SavedGroup, decode_report, decode_saved
 from gary.data.snapshots import ReplicatedMounts, Store
 from gary.identity import DeploymentId, NodeId, Slot
+
+if TYPE_CHECKING:
+    from gary.core.replication.group import Group
 
 
 class ReplicationManager:
@@ -54,6 +57,8 @@ class ReplicationManager:
             if id not in known and id not in found:
                 found[id] = SavedGroup(Store(deployment, held.name, id, spec.name), Voter(here.node))
         for id, saved in found.items():
+            from gary.core.replication.group import Group  # An agent without replicated data never loads it.
+
             known = self._groups.setdefault(deployment, known)
             known[id] = Group(here, held, saved, partial(self._touched.setdefault, deployment))
         return known

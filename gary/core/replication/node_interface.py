@@ -9,6 +9,8 @@ from gary.core.moves.node_interface import MovingNode
 from gary.core.write_queue import After
 from gary.storage.base import Write
 
+SNAPSHOT_TICKET = "snapshot_ticket"
+
 
 class ReplicatingNode(MovingNode, Protocol):
     def persist(self, writes: Sequence[Write], after: After = ...) -> None:

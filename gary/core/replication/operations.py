@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from gary.core.replication.protocol import Position
+from gary.core.failover.protocol import Position
 from gary.core.snapshot_requests import ImportData
 from gary.identity import NodeId
+
+DATA_MISSING = "its replicated data is missing on this host"
 
 
 @dataclass(slots=True, kw_only=True)

@@ -12,12 +12,12 @@ from gary.core.deployments.data_moves import services_of
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.replicated_groups import GroupSpec, replicated_groups
 from gary.core.deployments.state import State
+from gary.core.failover.protocol import BOOT_WAIT_S, WAIT_S, Election, Position, Record, Term, Voter
+from gary.core.failover.records import Kind, Report, SavedGroup, Snapshot, encode_report, encode_saved, note_of
 from gary.core.messages import GroupReport
 from gary.core.moves.node_interface import owner_of
 from gary.core.replication.local_store import LocalStore
 from gary.core.replication.node_interface import ReplicatingNode
-from gary.core.replication.protocol import BOOT_WAIT_S, WAIT_S, Election, Position, Record, Term, Voter
-from gary.core.replication.records import Kind, Report, SavedGroup, Snapshot, encode_report, encode_saved, note_of
 from gary.core.snapshot_requests import OpenStore, PullSnapshot, TakeSnapshot
 from gary.identity import NodeId, Slot
 from gary.spec import Service

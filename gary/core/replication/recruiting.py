@@ -7,9 +7,9 @@ from dataclasses import replace
 from gary.core.deployments.assignment import live_members
 from gary.core.deployments.data_moves import refusal_to_receive, services_of
 from gary.core.deployments.placement import is_suitable
+from gary.core.failover.protocol import Record, change_voters, revise
 from gary.core.replication.choices import OTHER_VOTERS, choose_holders, choose_voters
 from gary.core.replication.participant import Participant
-from gary.core.replication.protocol import Record, change_voters, revise
 from gary.identity import NodeId, rendezvous
 from gary.spec import Partition
 

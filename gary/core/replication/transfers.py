@@ -6,17 +6,17 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from gary.core.content.peer_requests import source_in
+from gary.core.failover.protocol import Position
+from gary.core.failover.records import Kind, name_of
 from gary.core.moves.node_interface import REQUEST_TIMEOUT_S
+from gary.core.replication.node_interface import SNAPSHOT_TICKET
 from gary.core.replication.participant import Participant
-from gary.core.replication.protocol import Position
-from gary.core.replication.records import Kind, name_of
 from gary.core.snapshot_requests import OfferSnapshot, PullSnapshot
 from gary.data.snapshots import PulledSnapshot
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
 from gary.transfer.base import Ticket
 
-SNAPSHOT_TICKET = "snapshot_ticket"
 RETRY_S = 1.0
 INCREMENT_ATTEMPTS = 3
 """After this many failed increments, the whole snapshot is requested. Old btrfs-progs fail on some every time."""

@@ -12,7 +12,7 @@ from gary.core.commands.replication.survey import Survey
 from gary.core.commands.status_json import with_last_known_names
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.home_nodes import home_of
-from gary.core.replication.protocol import reaches_minimum
+from gary.core.failover.protocol import reaches_minimum
 from gary.identity import NodeId
 from gary.spec import Partition
 

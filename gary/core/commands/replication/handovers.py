@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 from gary.core.commands.command import Json
 from gary.core.commands.node_interface import CommandedNode
@@ -14,10 +15,12 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.replicated_groups import group_with
 from gary.core.deployments.restores import unfinished
 from gary.core.moves.planning import REASONS_SHOWN_MAX, ranked_targets
-from gary.core.replication.group import Group
 from gary.core.replication.operations import Handover
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, Slot
+
+if TYPE_CHECKING:
+    from gary.core.replication.group import Group
 
 _UNUSED: Json = {"copied_bytes": None, "data": [], "left_out": [], "set_aside": [], "is_replicated": True}
 """The fields of a move that only a copy of files fills in."""

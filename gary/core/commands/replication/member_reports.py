@@ -5,19 +5,20 @@ from __future__ import annotations
 import hashlib
 import math
 from dataclasses import asdict, dataclass, field
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from gary.core.commands.command import Json
 from gary.core.commands.status_json import validate_report
 from gary.core.deployments.state import PromiseState
-from gary.core.replication.group import Group
+from gary.core.failover.protocol import Position, Record
+from gary.core.failover.records import Stage, decode_position, decode_record, encode_record, name_of
 from gary.core.replication.history import kept_snapshots
-from gary.core.replication.home import DATA_MISSING
-from gary.core.replication.operations import Operation
-from gary.core.replication.protocol import Position, Record
-from gary.core.replication.records import Stage, decode_position, decode_record, encode_record, name_of
+from gary.core.replication.operations import DATA_MISSING, Operation
 from gary.identity import NodeId
 from gary.reasons import ReasonCode
+
+if TYPE_CHECKING:
+    from gary.core.replication.group import Group
 
 SNAPSHOTS_MAX = 100
 """A report lists at most this many of the newest snapshots."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 from gary.core.commands.command import Command
 from gary.core.commands.forwarding import forward
@@ -20,14 +21,16 @@ from gary.core.commands.replication.survey import (
 )
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.restores import unfinished
-from gary.core.replication.group import Group
+from gary.core.failover.protocol import Position, descends
+from gary.core.failover.records import Snapshot, decode_position
 from gary.core.replication.history import is_in_lineage, kept_snapshots
-from gary.core.replication.protocol import Position, descends
-from gary.core.replication.records import Snapshot, decode_position
 from gary.core.snapshot_requests import DeleteSnapshots
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
 from gary.shell_commands import shell_command
+
+if TYPE_CHECKING:
+    from gary.core.replication.group import Group
 
 _RESTORE = "begin_snapshot_restore"
 _DELETE = "delete_snapshot"

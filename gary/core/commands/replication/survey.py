@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
@@ -14,10 +15,12 @@ from gary.core.deployments.assignment import live_members
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.replicated_groups import GroupSpec, is_replicating, replicated_groups
 from gary.core.deployments.state import State
-from gary.core.replication.group import Group
-from gary.core.replication.protocol import Record
+from gary.core.failover.protocol import Record
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, Slot, service_of
+
+if TYPE_CHECKING:
+    from gary.core.replication.group import Group
 
 GROUP_REPORTS = "group_reports"
 STATUS_HINT = "'gary status' shows the state of the copies"

@@ -1,4 +1,4 @@
-"""Visit every state that a few nodes can reach with the functions of ``gary.core.replication.protocol``.
+"""Visit every state that a few nodes can reach with the functions of ``gary.core.failover.protocol``.
 
 The model adds only what those functions expect of their caller, the network and the kernel.
 
@@ -19,8 +19,8 @@ from inspect import isfunction
 from types import ModuleType, SimpleNamespace
 from typing import Any, NamedTuple
 
-from gary.core.replication import protocol
-from gary.core.replication.protocol import Election, Position, Record, Term, Voter
+from gary.core.failover import protocol
+from gary.core.failover.protocol import Election, Position, Record, Term, Voter
 
 
 class ViolationError(AssertionError):

@@ -5,9 +5,9 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
+from gary.core.failover.protocol import Position, Record, Term
+from gary.core.failover.records import Snapshot
 from gary.core.replication.history import HISTORY_MAX, kept_snapshots, surplus
-from gary.core.replication.protocol import Position, Record, Term
-from gary.core.replication.records import Snapshot
 
 Lineage = dict[Snapshot, frozenset[Position]]
 """Each snapshot, with its own position and those of all that it developed from."""

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 import pytest
 
-from gary.core.replication import protocol
+from gary.core.failover import protocol
 from tests.gary.core.replication import model
 from tests.gary.core.replication.model import Budget, Model
 

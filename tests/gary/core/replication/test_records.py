@@ -10,9 +10,9 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.replication import records
-from gary.core.replication.protocol import Election, Position, Record, Term, Voter
-from gary.core.replication.records import Kind, Report, SavedGroup, Snapshot, Stage
+from gary.core.failover import records
+from gary.core.failover.protocol import Election, Position, Record, Term, Voter
+from gary.core.failover.records import Kind, Report, SavedGroup, Snapshot, Stage
 from gary.data.snapshots import Store, StoredSnapshot
 
 NODE = st.sampled_from([digit * 32 for digit in "abc"])

@@ -7,7 +7,7 @@ import math
 from dataclasses import dataclass
 from enum import StrEnum
 
-from gary.core.replication.protocol import Election, Position, Record, Term, Voter
+from gary.core.failover.protocol import Election, Position, Record, Term, Voter
 from gary.data.snapshots import Store, StoredSnapshot
 from gary.identity import DeploymentId, NodeId, Slot, is_node_id
 
