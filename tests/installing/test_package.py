@@ -60,6 +60,7 @@ def test_the_package_is_installed_upgraded_and_removed_on_a_bare_debian(debian: 
     _installs(debian)
     _retries_until_it_can_start(debian)
     _serves_its_group_only(debian)
+    _shares_its_mounts_and_stops_before_they_are_unmounted(debian)
     _upgrades_without_restarting_containers(debian)
     _downgrades_and_stays_disabled(debian)
     _purges_all_but_settings_and_state(debian)
@@ -95,6 +96,23 @@ def _serves_its_group_only(debian: Debian) -> None:
     debian.run(f"cat > /hello.yaml <<'END'{APPLICATION}END\nchmod a+r /hello.yaml")
     debian.run("runuser -u member gary deploy /hello.yaml")
     debian.until("test -s /tmp/started")
+
+
+def _shares_its_mounts_and_stops_before_they_are_unmounted(debian: Debian) -> None:
+    """At shutdown, systemd stops units in the reverse order of ``After``."""
+
+    def after(unit: str) -> set[str]:
+        return set(debian.run(f"systemctl show --value -p After {unit}").split())
+
+    assert debian.run("systemctl show --value -p DevicePolicy -p DeviceAllow gary").strip() == "auto"
+    debian.run("mkdir /var/lib/gary/image")
+    debian.run("nsenter --mount -t $(systemctl show --value -p MainPID gary) mount -t tmpfs image /var/lib/gary/image")
+    debian.run("systemctl restart gary")
+    debian.until("systemctl is-active var-lib-gary-image.mount && gary ps | grep -w whole")
+    assert {"docker.service", "network.target", "sysinit.target"} <= after("gary.service")
+    assert "local-fs.target" in after("sysinit.target")
+    assert "var-lib-gary-image.mount" in after("local-fs.target")
+    debian.run("umount /var/lib/gary/image")
 
 
 def _upgrades_without_restarting_containers(debian: Debian) -> None:
