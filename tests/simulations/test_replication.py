@@ -1,4 +1,4 @@
-"""Replicated volumes on simulated clusters: copies, the three modes, planned work, and turning replication on and off."""
+"""Replicated volumes on simulated clusters: the three modes, planned work, and turning replication on and off."""
 
 from __future__ import annotations
 
