@@ -7,7 +7,8 @@ from dataclasses import replace
 import pytest
 
 from gary.spec import Partition
-from tests.simulations.replicated import OFTEN, Replicated, database, live_data, snapshots
+from simulations.content.snapshot_stores import SnapshotStores
+from tests.simulations.replicated import OFTEN, VOLUME, Replicated, database, live_data, snapshots
 
 pytestmark = pytest.mark.long
 
@@ -174,3 +175,51 @@ def test_a_removed_application_finds_its_replicated_data_again():
     world.cluster.run(30.0)
     world.cluster.kill(home)
     world.until_served(22.0)
+
+
+def test_a_home_whose_store_does_not_open_lets_another_node_take_over(monkeypatch):
+    def open_slowly(stores, host, request):
+        yield 1000.0 if host in hanging else 0.0
+        return (yield from original(stores, host, request))
+
+    original, hanging = SnapshotStores._open, []
+    monkeypatch.setattr(SnapshotStores, "_open", open_slowly)
+    world, home = with_copies()
+    hanging.append(home)
+    world.cluster.restart(home)
+    world.until_served(40.0, but=home)
+
+
+def test_a_new_service_and_its_copies_avoid_hosts_without_btrfs():
+    world = Replicated(4)
+    for host in world.cluster.hosts[:2]:
+        host.lacks_btrfs = True
+    assert not world.deploy(database(Partition.HOLD)).lacks_btrfs
+    assert world.cluster.run_until(lambda: world.holders() == world.cluster.hosts[2:], 40.0)
+
+
+def test_a_running_service_stays_up_if_its_host_cannot_replicate():
+    world = Replicated()
+    home = world.deploy(database(Partition.HOLD, None))
+    home.lacks_btrfs, started = True, world.cluster.started()
+    world.deploy(database())
+    assert not world.cluster.run_until(lambda: world.serving() != [home], 30.0)
+    assert world.cluster.started() == started
+    home.lacks_btrfs = False
+    assert world.cluster.run_until(lambda: len(world.holders()) == 3, 90.0)
+
+
+def test_another_writer_takes_over_the_data_and_its_reader_fails_over_with_it():
+    world, old = with_copies()
+    spec = database()
+    writer = replace(spec.services[0], name="db")
+    reader = replace(writer, name="web", mounts=(replace(VOLUME, read_only=True),), replicate=None)
+    world.deploy(replace(spec, services=(writer, replace(reader, partition=Partition.HEAL))))
+    world.cluster.run(40.0)
+    assert [run.slot for run in live_data(old)] == ["web/1", "db/1"]
+    world.cluster.kill(old)
+    new = world.until_served(22.0)
+    world.cluster.run(5.0)
+    assert [run.slot for run in live_data(new)] == ["web/1", "db/1", "db/1"]
+    assert world.cluster.running() == {"db/1": [new.name], "web/1": [new.name]}
+    assert world.safely.violations == []
