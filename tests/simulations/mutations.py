@@ -44,34 +44,34 @@ SCENARIOS = {
         for = "45s"
         hosts = [{ count = 3 }]
         deployments = [{ replicas = 1, volume = "data", replicate = "failover" }]
-        faults = [
-            { kind = "isolation", at = "15s", where = { running = "app" } },
-        ]
+        faults = [{ kind = "isolation", at = "15s", where = { running = "app" } }]
+    """,
+    "home-isolated-with-heal": """
+        for = "45s"
+        hosts = [{ count = 3 }]
+        deployments = [{ replicas = 1, volume = "data", replicate = "heal" }]
+        faults = [{ kind = "isolation", at = "15s", where = { running = "app" } }]
     """,
     "home-shut-down": """
         for = "45s"
         hosts = [{ count = 3 }]
         deployments = [{ replicas = 1, volume = "data", replicate = "failover" }]
-        faults = [
-            { kind = "shutdown", at = "15s", where = { running = "app" } },
-        ]
+        faults = [{ kind = "shutdown", at = "15s", where = { running = "app" } }]
     """,
     "copies-too-old": """
-        for = "85s"
+        for = "90s"
         hosts = [{ count = 3 }]
         deployments = [{ replicas = 1, volume = "data", replicate = "failover" }]
         faults = [
-            { kind = "transfers-blocked", at = "5s", where = { running = "app" } },
-            { kind = "power-loss", at = "58s", where = { running = "app" } },
+            { kind = "transfers-blocked", at = "10s", where = { running = "app" } },
+            { kind = "power-loss", at = "63s", where = { running = "app" } },
         ]
     """,
     "held-home-lost": """
         for = "45s"
         hosts = [{ count = 3 }]
         deployments = [{ replicas = 1, volume = "data", replicate = "hold" }]
-        faults = [
-            { kind = "power-loss", at = "15s", where = { running = "app" } },
-        ]
+        faults = [{ kind = "power-loss", at = "15s", where = { running = "app" } }]
     """,
     "private-networks": """
         for = "15s"
@@ -488,7 +488,7 @@ MUTATIONS = (
         file="gary/core/replication/group.py",
         old="local.saved.stage is Stage.STARTING or not local.store.has_live_data",
         new="local.store.has_live_data",
-        scenario="home-isolated",
+        scenario="home-isolated-with-heal",
     ),
     Mutation(
         check="replication",
