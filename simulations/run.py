@@ -255,12 +255,20 @@ class Run:
             self.orders.give(host, "undrain", "", {})
 
     def _release(self) -> None:
-        """Run ``gary release`` for slots whose data is on hosts that are permanently gone, as an operator would."""
+        """Run ``gary release`` for slots whose data is on hosts that are permanently gone, as an operator would.
+
+        If a copy of the data is left, run ``gary promote --force`` instead.
+        """
         now = self.cluster.clock.now
-        for app, slot in self._stranded():
+        waiting = {(store.application, store.name): has_copy for store, has_copy in waiting_groups(self.cluster)}
+        for (app, slot), has_copy in (dict.fromkeys(self._stranded(), False) | waiting).items():
             if now >= self._released.get((app, slot), -math.inf) + RELEASE_AGAIN_S:
                 self._released[app, slot] = now
-                self.orders.give(self._rng.choice(self._holders(app)), "release", app, {"app": app, "slot": slot})
+                host, named = self._rng.choice(self._holders(app)), {"app": app, "slot": slot}
+                if has_copy:
+                    self.orders.give(host, "promote", app, {**named, "force": True})
+                else:
+                    self.orders.give(host, "release", app, named)
 
     def _cancel_stranded_moves(self) -> None:
         """Force the cancellation of moves whose target is permanently gone, as an operator would."""
@@ -287,8 +295,7 @@ class Run:
     def _stranded(self) -> dict[tuple[str, Slot], None]:
         hosts = active_hosts(self.cluster)
         there = {host.node for host in hosts}
-        waiting = {(store.application, store.name): None for store, _ in waiting_groups(self.cluster)}
-        return waiting | {
+        return {
             (deployment.name, slot): None
             for host in hosts
             if host.agent is not None and not isinstance(host.agent, FirstAgent)  # Gary 0.1 has no home nodes.

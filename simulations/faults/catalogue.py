@@ -106,6 +106,8 @@ KINDS: Final[dict[str, Kind]] = _named(
     Kind(maintenance.Rebalance, 2, is_harmless=True),
     Kind(maintenance.Shutdown, 2, hosts_max=2, stops_agents=True, is_harmless=True),
     Kind(replication.TransfersBlocked, 3, hosts_max=3, needs_replication=True),
+    Kind(replication.Promote, 6, needs_replication=True),
+    Kind(replication.RestoreSnapshot, 1, needs_replication=True),
     Kind(replication.SetReplication, 4, needs_replication=True, is_harmless=True),
     Kind(versions.Downgrade, 0, hosts_max=2),
     Kind(versions.FinishUpgrade, 0),

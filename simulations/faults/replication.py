@@ -6,6 +6,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import ClassVar, Final
 
+from gary.core.commands.replication.member_reports import short_id
+from gary.core.failover.records import read_snapshot
 from gary.spec import Partition, Service, Spec, to_json
 from gary.spec.replication import Replicate
 from simulations.faults.base import FaultContext, Undo, no_undo
@@ -55,6 +57,52 @@ class SetReplication:
             return None
         changed = with_replication(spec, self.mode or world.rng.choice(MODES))
         world.order(command_host(world, holders), "deploy", app, {"spec": to_json(changed)})
+        return no_undo
+
+
+@dataclass(frozen=True, slots=True)
+class Promote:
+    """Runs ``gary promote`` for replicated data of ``app`` (default: a random one), on a host that stores it.
+
+    ``--force`` is added with the probability ``force_chance``.
+    """
+
+    app: str = ""
+    force_chance: float = 0.5
+    about: ClassVar[str] = "a copy of replicated data is promoted"
+    evidence: ClassVar[tuple[str, ...]] = ("commands",)
+
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
+        app, holders = chosen_app(world, self.app)
+        stores = [(host, store) for host in holders for store in host.data.stores if store.application == app]
+        if not stores:
+            return None
+        host, store = world.rng.choice(stores)
+        is_forced = world.rng.random() < self.force_chance
+        world.order(host, "promote", app, {"app": app, "slot": store.name, "force": is_forced})
+        return no_undo
+
+
+@dataclass(frozen=True, slots=True)
+class RestoreSnapshot:
+    """Runs ``gary restore`` with a random snapshot of ``app`` (default: a random one)."""
+
+    app: str = ""
+    about: ClassVar[str] = "replicated data goes back to a snapshot"
+    evidence: ClassVar[tuple[str, ...]] = ("commands",)
+
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
+        app, holders = chosen_app(world, self.app)
+        snapshots = [
+            {"slot": store.name, "id": short_id(read_snapshot(snapshot).position)}
+            for host in holders
+            for store, found in host.data.stores.items()
+            if store.application == app
+            for snapshot, _ in found.snapshots.values()
+        ]
+        if not snapshots:
+            return None
+        world.order(command_host(world, holders), "restore_snapshot", app, {"app": app, **world.rng.choice(snapshots)})
         return no_undo
 
 

@@ -1,0 +1,51 @@
+"""Scenarios with replicated services, and the allowances that other checkers make for them."""
+
+from __future__ import annotations
+
+import pytest
+
+from gary.core.effects import Notify
+from gary.storage.base import PutRecord, Table
+from simulations.commands.seeds import REPLICATED_DATA, play, replicated_data
+from simulations.run import Run
+from simulations.scenarios.library import find
+from simulations.scenarios.reader import ScenarioError
+from tests.simulations.replicated import Replicated, database
+
+pytestmark = pytest.mark.long
+
+
+def test_the_failover_scenario_survives_two_lost_hosts_without_a_command() -> None:
+    run = Run(find("failover").read())
+    result = run.run_to_completion()
+    assert result.findings == []
+    assert len(result.recoveries) == 2
+    assert [order.operation for order in run.orders.given] == ["deploy"]
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("seed", range(1, 31))
+def test_replicated_services_survive_random_faults(seed: int) -> None:
+    assert play(replicated_data(seed), REPLICATED_DATA).findings == []
+
+
+def test_an_unknown_mode_of_replication_is_rejected() -> None:
+    with pytest.raises(ScenarioError, match="'yes' is not one of off, heal, hold, failover"):
+        find("failover").read([("deployments.0.replicate", "yes")])
+
+
+def test_a_new_voter_does_not_try_to_take_over_from_a_healthy_home() -> None:
+    world, events = Replicated(), []
+    world.cluster.driver.watch(Notify, lambda host, effect: events.append(effect.event.message))
+    world.deploy(database())
+    world.cluster.run(5.0)
+    assert [event for event in events if "take over" in event] == []
+
+
+def test_only_a_member_may_store_the_name_of_a_replicated_application() -> None:
+    world = Replicated(4)
+    home = world.deploy(database())
+    stranger = next(host for host in world.cluster.hosts if not host.agent.deployments)
+    for host in (home, stranger):
+        world.safely.wrote(world.cluster, host, [PutRecord(Table.DEPLOYMENT, "group/a/b", b"shop")])
+    assert world.safely.violations == [f"{stranger.name} stored b'shop' with the state of a replicated group"]
