@@ -95,7 +95,14 @@ class Group:
 
     def _learn(self, record: Record) -> None:
         local, was_voter = self.local, self.local.here.node in self.local.record.all_voters
-        local.save_voter(learn(local.voter, record))
+        voter = learn(local.voter, record)
+        is_own = record.home == local.here.node and not record.successor and not record.is_ended
+        if is_own and record.term > local.record.term:
+            # The agent's state is older than this term, as after a restore. The store still has the term's live data.
+            voter, is_fenced = replace(voter, live=record.term), local.saved.is_fenced or len(record.all_voters) > 1
+            self.lease.begin()
+            local.save(replace(local.saved, voter=voter, stage=Stage.READY, start_from=None, is_fenced=is_fenced))
+        local.save_voter(voter)
         if not was_voter and local.here.node in local.record.all_voters:
             local.wait_until = max(local.wait_until, local.now + WAIT_S)  # The home has had no time to renew with it.
 
@@ -142,6 +149,8 @@ class Group:
         local, spec = self.local, self.local.spec
         if not local.voter.is_home:
             return local.voter.is_deposed
+        if local.record.successor or local.record.is_ended:
+            return True  # The agent's state is older than its own record.
         is_replaced = self.candidacy.is_promoting and self.home.failure() == DATA_MISSING
         return is_replaced or (spec is not None and belongs_elsewhere(local.state, spec, local.here.node))
 
