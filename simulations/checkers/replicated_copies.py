@@ -88,7 +88,7 @@ def waiting_groups(cluster: Cluster) -> Iterator[tuple[Store, bool]]:
     """Yield the groups that may wait for an operator although all faults have ended, and whether a copy is left.
 
     A group may wait if most of its voters are gone for good. It may also wait if its home's data is gone, and no copy
-    reaches the minimum. With ``heal``, it waits only if there is no copy at all.
+    reaches the minimum. With ``heal``, any copy must replace a lost home.
     """
     agents = [host.agent for host in active_hosts(cluster) if isinstance(host.agent, Agent)]
     there = {agent.node for agent in agents}
@@ -103,10 +103,10 @@ def waiting_groups(cluster: Cluster) -> Iterator[tuple[Store, bool]]:
         if service is None or service.replicate is None or not record.voters or record.is_ended:
             continue
         copies = [part.store.newest for part in known if part.store.newest is not None]
-        is_live = any(part.voter.live == record.term and part.voter.node == record.home for part in known)
+        is_live = any(part.voter.node == record.home and part.store.has_live_data for part in known)
         has_data = is_live or any(copy >= (record.term, record.minimum) for copy in copies)
         has_majority = all(2 * len(voters & there) > len(voters) for voters in record.voters)
-        heals = service.partition is Partition.HEAL and len(record.all_voters) == 1 and copies
+        heals = service.partition is Partition.HEAL and len(record.all_voters) == 1 and copies and not has_majority
         if not (has_data and has_majority) and not heals:
             yield store, is_live or bool(copies)
 

@@ -21,7 +21,7 @@ class Takeovers(Checker):
     """Checks each new promise to run a slot when the agent submits it to the disk.
 
     The node's document shows whether it had received another node's promise, even if its Gary version cannot parse
-    that.
+    that. ``SingleWriter`` checks the takeovers of replicated groups, whose home may be healthy but unable to write.
     """
 
     name = "vacancy"
@@ -56,6 +56,8 @@ def _known_runners(agent: AnyAgent, document: Document, mine: Promise) -> Iterat
     the disk, unless it is for a newer generation.
     """
     state, place = document.state, (PROMISES, f"{mine.node}/{mine.slot}")
+    if any(entry.record.home == mine.node and mine.slot in entry.slots for entry in state.groups):
+        return
     sources = {m.source for m in state.sends if mine.slot in m.slots and m.id in finished_moves(state, mine.node)}
     for other in active_promises(state, mine.slot):
         is_rival = other.node != mine.node and other.generation == mine.generation and not other.yielding

@@ -5,12 +5,13 @@ from __future__ import annotations
 import pytest
 
 from gary.core.effects import Notify
+from gary.spec import Partition
 from gary.storage.base import PutRecord, Table
 from simulations.commands.seeds import REPLICATED_DATA, play, replicated_data
 from simulations.run import Run
 from simulations.scenarios.library import find
 from simulations.scenarios.reader import ScenarioError
-from tests.simulations.replicated import Replicated, database
+from tests.simulations.replicated import Replicated, database, live_data
 
 pytestmark = pytest.mark.long
 
@@ -49,3 +50,21 @@ def test_only_a_member_may_store_the_name_of_a_replicated_application() -> None:
     for host in (home, stranger):
         world.safely.wrote(world.cluster, host, [PutRecord(Table.DEPLOYMENT, "group/a/b", b"shop")])
     assert world.safely.violations == [f"{stranger.name} stored b'shop' with the state of a replicated group"]
+
+
+@pytest.mark.parametrize("partition", [Partition.HOLD, Partition.FAILOVER])
+def test_a_home_whose_state_is_restored_from_before_its_term_keeps_its_live_data(partition: Partition) -> None:
+    world = Replicated()
+    home = world.deploy(database(Partition.HOLD, None))
+    world.cluster.run(2.0)
+    backup = home.storage.copy()
+    world.deploy(database(partition))
+    world.cluster.run(15.0)
+    before = live_data(home)
+
+    world.cluster.kill(home)
+    home.storage.restore(backup)
+    world.cluster.start(home)
+    world.cluster.run(30.0)
+    assert world.serving() == [home]
+    assert live_data(home)[:-1] == before != ()
