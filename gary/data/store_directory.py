@@ -19,7 +19,7 @@ from typing import Final
 from gary.data import btrfs, paths
 from gary.data.errors import DataError
 from gary.data.snapshots import StoreContents, StoredSnapshot
-from gary.data.store_disks import StoreDisk
+from gary.data.store_disks import MIB, StoreDisk, free_bytes
 from gary.printable import printable
 from gary.syscalls import exchange
 
@@ -30,6 +30,8 @@ _RECORD: Final = "snapshot.json"
 _RECORD_BYTES_MAX: Final = 2**20
 _NAME: Final = re.compile(r"[0-9a-f][0-9a-f.-]{0,199}")
 _MEASURE_S: Final = 3600
+_WRITABLE_BYTES_MIN: Final = 8 * MIB
+"""Writes fail before btrfs reports that no space is free."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,6 +114,8 @@ class StoreDirectory:
         if self.disk.is_read_only:
             error = f"{self.disk.root} is read-only, probably after a disk error; see the kernel's log"
         is_short = not error and not self.disk.grow()
+        if is_short and free_bytes(self.disk.root) < _WRITABLE_BYTES_MIN:
+            error = f"the disk that holds {self.disk.directory} is full; free up space"
         return StoreContents(str(self.path), self.has_live_data, self.stored(), error, is_short)
 
     def make_room(self, more_bytes: int) -> None:

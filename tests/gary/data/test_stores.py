@@ -158,6 +158,15 @@ async def test_on_a_full_host_the_service_comes_first_and_deleted_snapshots_make
 
 
 @pytest.mark.soak
+async def test_a_full_image_that_cannot_grow_is_unwritable_until_space_is_freed(cramped: StoreHost) -> None:
+    data = await cramped.create_live()
+    shell(data, "cat /dev/zero > filler || sync -f .")
+    assert "is full" in (await cramped.ask(OpenStore(STORE))).write_error
+    shell(data, "rm filler; sync -f .")
+    assert not (await cramped.ask(OpenStore(STORE))).write_error
+
+
+@pytest.mark.soak
 async def test_no_image_is_created_without_room(cramped: StoreHost) -> None:
     await cramped.restart(disk_free_mb=200)
     assert "lower the setting disk_free_mb" in await cramped.refusal(OpenStore(STORE))
