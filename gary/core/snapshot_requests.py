@@ -12,8 +12,13 @@ from dataclasses import dataclass
 from gary.core.data_requests import DataOwner
 from gary.core.io_requests import IoRequest
 from gary.data.base import DataMount
-from gary.data.snapshots import PulledSnapshot, Store, StoreContents
+from gary.data.snapshots import ListedStore, PulledSnapshot, Store, StoreContents
 from gary.transfer.base import Source, Ticket
+
+
+@dataclass(frozen=True, slots=True)
+class ListStores(IoRequest[tuple[ListedStore, ...]]):
+    """Request to list all stores of this host, without mounting or changing any."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -51,7 +51,7 @@ from gary.core.effects import (
     StopLogs,
 )
 from gary.core.io_requests import InstallCredentials
-from gary.core.snapshot_requests import SnapshotRequest
+from gary.core.snapshot_requests import ListStores, SnapshotRequest
 from gary.core.trust.keys import SEED_SIZE_BYTES, KeyPair
 from gary.core.trust.state import TrustState, found, founding_writes
 from gary.daemon.certificate_issuer import CertificateIssuer
@@ -469,7 +469,7 @@ class Daemon:
             self._content.credentials = effect.question.credentials
         if isinstance(effect.question, ContentRequest):
             answer = await self._content.answer(effect.question)
-        elif isinstance(effect.question, DataRequest | BackupRequest | SnapshotRequest):
+        elif isinstance(effect.question, DataRequest | BackupRequest | SnapshotRequest | ListStores):
             answer = await self._data.answer(effect.question)
         elif isinstance(effect.question, FilesRequest):
             answer = await self._files.answer(effect.question, self._data.upload_paths)

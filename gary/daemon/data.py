@@ -10,7 +10,14 @@ from gary.config import AgentConfig
 from gary.core.backup_requests import BackupRequest
 from gary.core.data_requests import CountCopied, DataRequest, FindData, KeepCopies
 from gary.core.host_policy import Policy
-from gary.core.snapshot_requests import DiscardLiveData, ExportData, ImportData, ReserveSpace, SnapshotRequest
+from gary.core.snapshot_requests import (
+    DiscardLiveData,
+    ExportData,
+    ImportData,
+    ListStores,
+    ReserveSpace,
+    SnapshotRequest,
+)
 from gary.daemon.content import HostContent
 from gary.daemon.mounts import Files
 from gary.runtime.base import ContainerRuntime, StartRequest
@@ -42,7 +49,7 @@ class HostData:
         self._live: LiveHost | None = None
         self._snapshots: SnapshotHost | None = None
 
-    async def answer(self, request: DataRequest | BackupRequest | SnapshotRequest) -> object:
+    async def answer(self, request: DataRequest | BackupRequest | SnapshotRequest | ListStores) -> object:
         """Execute a request about data, and return its result or an ``IoFailure`` for ``Agent.answered``."""
         if isinstance(request, BackupRequest):
             return await self._backup_jobs().answer(request)
@@ -50,7 +57,7 @@ class HostData:
             return await self._live_host().answer(request)
         if isinstance(request, FindData) and request.snapshot is not None:
             return await self._live_host().find(request, request.snapshot)
-        if isinstance(request, SnapshotRequest):
+        if isinstance(request, SnapshotRequest | ListStores):
             answer = await self.snapshots().answer(request)
             if isinstance(request, DiscardLiveData):
                 await self._live_host().remove_helper_volumes()

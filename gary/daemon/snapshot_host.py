@@ -9,6 +9,7 @@ from gary.core.io_requests import IoFailure
 from gary.core.snapshot_requests import (
     DeleteSnapshots,
     DiscardLiveData,
+    ListStores,
     OfferSnapshot,
     PullSnapshot,
     RemoveStore,
@@ -21,7 +22,7 @@ from gary.data import paths
 from gary.data.errors import DataError
 from gary.data.snapshots import PulledSnapshot, Store
 from gary.data.store_directory import DATA, StoreDirectory
-from gary.data.stores import ListedStore, Stores
+from gary.data.stores import Stores
 from gary.data.usage import measure
 from gary.transfer.base import Ticket
 from gary.transfer.errors import TransferFailed
@@ -42,17 +43,15 @@ class SnapshotHost:
         """Create and mount a store if necessary. Raises ``DataError`` or ``OSError``."""
         return await asyncio.to_thread(self._stores.open, store)
 
-    async def listed(self) -> list[ListedStore]:
-        """List this host's stores without mounting any. Raises ``DataError`` or ``OSError``."""
-        return await asyncio.to_thread(self._stores.listed)
-
-    async def answer(self, request: SnapshotRequest) -> object:
+    async def answer(self, request: SnapshotRequest | ListStores) -> object:
         try:
             return await self._answer(request)
         except (DataError, TransferFailed, OSError) as error:
             return IoFailure(paths.describe(error) if isinstance(error, OSError) else str(error))
 
-    async def _answer(self, request: SnapshotRequest) -> object:
+    async def _answer(self, request: SnapshotRequest | ListStores) -> object:
+        if isinstance(request, ListStores):
+            return tuple(await asyncio.to_thread(self._stores.listed))
         if isinstance(request, RemoveStore):
             return await asyncio.to_thread(self._stores.remove, request.store)
         if isinstance(request, OfferSnapshot):

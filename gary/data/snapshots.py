@@ -72,6 +72,21 @@ class StoreContents:
 
 
 @dataclass(frozen=True, slots=True)
+class ListedStore:
+    """A store on this host. If it is not ``is_mounted``, its live data and snapshots are unknown.
+
+    ``image_bytes``: the size of the image, which an application's stores share, or 0 on the host's own btrfs.
+    """
+
+    store: Store
+    path: str
+    image_bytes: int
+    is_mounted: bool
+    has_live_data: bool
+    snapshots: tuple[StoredSnapshot, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class PulledSnapshot:
     """The store after a pull, and the bytes that crossed the network for it."""
 

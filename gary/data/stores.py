@@ -5,35 +5,20 @@ from __future__ import annotations
 import json
 import re
 from contextlib import suppress
-from dataclasses import asdict, dataclass
+from dataclasses import asdict
 from pathlib import Path
 from typing import Final
 
 from gary.config import AgentConfig
 from gary.data import btrfs, paths, sandbox
 from gary.data.errors import DataError
-from gary.data.snapshots import Store, StoredSnapshot
+from gary.data.snapshots import ListedStore, Store
 from gary.data.staging import write_durably
 from gary.data.store_directory import StoreDirectory
 from gary.data.store_disks import IMAGE, ImageDisk, StoreDisk
 from gary.filesystem import exists
 
 _ID: Final = re.compile(r"[0-9a-z-]{1,64}")
-
-
-@dataclass(frozen=True, slots=True)
-class ListedStore:
-    """A store on this host. If it is not ``is_mounted``, its live data and snapshots are unknown.
-
-    ``image_bytes``: the size of the image, which an application's stores share, or 0 on the host's own btrfs.
-    """
-
-    store: Store
-    path: str
-    image_bytes: int
-    is_mounted: bool
-    has_live_data: bool
-    snapshots: tuple[StoredSnapshot, ...]
 
 
 class Stores:

@@ -12,6 +12,7 @@ from gary.core.snapshot_requests import (
     DiscardLiveData,
     ExportData,
     ImportData,
+    ListStores,
     OfferSnapshot,
     OpenStore,
     PullSnapshot,
@@ -21,7 +22,7 @@ from gary.core.snapshot_requests import (
     StartFromSnapshot,
     TakeSnapshot,
 )
-from gary.data.snapshots import PulledSnapshot, Store, StoreContents, StoredSnapshot
+from gary.data.snapshots import ListedStore, PulledSnapshot, Store, StoreContents, StoredSnapshot
 from gary.runtime.base import ContainerState
 from gary.spec.host_data import is_within
 from gary.transfer.base import Ticket
@@ -64,6 +65,7 @@ class SnapshotStores:
             DeleteSnapshots: self._delete,
         }
         self.handlers: dict[type, Callable[[Host, Any], Steps[object]]] = {
+            ListStores: self._list,
             OpenStore: self._open,
             RemoveStore: self._remove,
             OfferSnapshot: self._offer,
@@ -74,6 +76,11 @@ class SnapshotStores:
     def watch(self, see: Callable[[Host, SnapshotRequest], None]) -> None:
         """Call ``see(host, request)`` each time a request has changed a store."""
         self._watching.append(see)
+
+    def _list(self, host: Host, request: ListStores) -> Steps[tuple[ListedStore, ...]]:
+        yield CHANGE_S
+        listings = ((store, _listing(host, store)) for store in sorted(host.data.stores))
+        return tuple(ListedStore(store, it.path, 0, True, it.has_live_data, it.snapshots) for store, it in listings)
 
     def _open(self, host: Host, request: OpenStore) -> Steps[StoreContents]:
         yield CHANGE_S

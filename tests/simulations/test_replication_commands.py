@@ -49,7 +49,7 @@ class Console(PreparedCommands):
         return result.output
 
     def json(self, line: str) -> Any:
-        return json.loads(self.run(f"{line} --json"))
+        return json.loads(self.run(f"{line} --json").splitlines()[-1])
 
     def group(self) -> Any:
         (group,) = self.json("status shop")["replication"]
@@ -114,6 +114,7 @@ def test_a_held_service_is_promoted_only_by_force_and_its_lost_writes_are_kept_u
     assert it.group()["kept"] == []
 
 
+@pytest.mark.soak
 def test_an_election_needs_no_force_and_waives_only_the_age_of_the_copy(it: Console) -> None:
     it.begin(Partition.FAILOVER)
     it.home.fails_transfers = True
@@ -126,6 +127,7 @@ def test_an_election_needs_no_force_and_waives_only_the_age_of_the_copy(it: Cons
 
 
 @pytest.mark.parametrize("is_home", [True, False])
+@pytest.mark.soak
 def test_a_single_survivor_needs_force(it: Console, is_home: bool) -> None:
     holders = it.begin(Partition.FAILOVER)
     it.at = it.home if is_home else holders[0]
@@ -140,6 +142,7 @@ def test_a_single_survivor_needs_force(it: Console, is_home: bool) -> None:
     assert it.writers() == [it.home.name, it.at.name]
 
 
+@pytest.mark.soak
 def test_an_expelled_home_is_not_taken_to_be_stopped(it: Console) -> None:
     it.begin(Partition.HOLD)
     it.cluster.cut(it.home)
@@ -149,6 +152,7 @@ def test_an_expelled_home_is_not_taken_to_be_stopped(it: Console) -> None:
     assert "may still be writing" in it.run("promote shop/web", 5)
 
 
+@pytest.mark.soak
 def test_a_home_that_has_lost_its_data_is_replaced_without_force(it: Console) -> None:
     it.begin(Partition.HOLD)
     it.cluster.kill(it.home)
@@ -162,7 +166,7 @@ def test_a_home_that_has_lost_its_data_is_replaced_without_force(it: Console) ->
 # Moves
 
 
-@pytest.mark.parametrize("partition", [Partition.HOLD, Partition.FAILOVER])
+@pytest.mark.parametrize("partition", [pytest.param(Partition.HOLD, marks=pytest.mark.soak), Partition.FAILOVER])
 def test_a_move_prefers_a_holder_and_ends_when_the_service_runs_there(it: Console, partition: Partition) -> None:
     holders = it.begin(partition, 5, replace(OFTEN, copies=1))
     assert f"{holders[0].name} has a copy" in it.run("move shop/web --dry-run")
@@ -172,6 +176,7 @@ def test_a_move_prefers_a_holder_and_ends_when_the_service_runs_there(it: Consol
     assert not any(deployment.state.sends for deployment in it.at.agent.deployments.values())
 
 
+@pytest.mark.soak
 def test_a_cancelled_move_leaves_the_service_on_its_home(it: Console) -> None:
     it.begin(Partition.HOLD, 4)
     (target,) = (host for host in it.cluster.hosts if host not in it.world.holders())
@@ -181,6 +186,7 @@ def test_a_cancelled_move_leaves_the_service_on_its_home(it: Console) -> None:
     it.run("move shop/web --cancel", 5)
 
 
+@pytest.mark.soak
 def test_a_move_to_a_drained_node_is_refused(it: Console) -> None:
     it.begin(Partition.HOLD)
     it.run("drain")
@@ -188,6 +194,7 @@ def test_a_move_to_a_drained_node_is_refused(it: Console) -> None:
     assert it.at.name in it.run(f"move shop/web --to {it.at.name}", 5)
 
 
+@pytest.mark.soak
 def test_the_home_leaves_with_move_data_and_its_copy_is_replaced(it: Console) -> None:
     it.begin(Partition.FAILOVER, 4, replace(OFTEN, copies=3))
     it.at = it.home
@@ -199,6 +206,7 @@ def test_the_home_leaves_with_move_data_and_its_copy_is_replaced(it: Console) ->
 # Copies and snapshots
 
 
+@pytest.mark.soak
 def test_a_late_copy_shows_everywhere_until_it_recovers(it: Console) -> None:
     _, lost = it.begin(Partition.FAILOVER)
     assert [(copy["is_late"], copy["age_s"] <= 11) for copy in it.group()["copies"]] == [(False, True)] * 2
@@ -218,6 +226,7 @@ def test_a_late_copy_shows_everywhere_until_it_recovers(it: Console) -> None:
     assert "late" not in it.run("ps")
 
 
+@pytest.mark.soak
 def test_status_says_why_there_are_too_few_copies(it: Console) -> None:
     it.world = Replicated()
     it.cluster = it.world.cluster
@@ -242,3 +251,45 @@ def test_a_restore_names_the_snapshot_that_keeps_the_state_before(it: Console) -
     (kept,) = it.group()["kept"]
     assert f"gary restore shop/web/1 --snapshot {kept['id']}" in output
     assert it.world.serving() == [it.home]
+
+
+@pytest.mark.soak
+def test_the_store_of_a_removed_application_is_deleted_on_request_and_the_next_deploy_starts_empty(it: Console) -> None:
+    it.begin(Partition.FAILOVER)
+    (store,) = it.json("volumes")["stores"]
+    assert f"{store['name']}   shop/web/1   copy    95.4 MiB" in it.run("volumes")
+    it.run(f"volumes --remove {store['name']}", 5)
+    assert it.cluster.command(it.home, "remove", {"app": "shop"}).error is None
+    it.cluster.run(40.0)
+    it.at = it.home
+    it.run(f"volumes --remove {store['name']}")
+    assert it.home.data.stores == {}
+    it.cluster.stop(it.home)
+    it.cluster.start(it.home)
+    it.cluster.run(10.0)
+    it.world.deploy(database())
+    (host,) = it.world.serving()
+    assert [run.host for run in live_data(host)] == [host.name]
+
+
+@pytest.mark.soak
+def test_a_service_whose_replication_cannot_begin_says_why_and_is_not_moved_as_files(it: Console) -> None:
+    it.world = Replicated()
+    it.cluster = it.world.cluster
+    it.at = it.world.deploy(database(Partition.HOLD, None))
+    it.at.lacks_btrfs = True
+    it.world.deploy(database(Partition.HOLD))
+    it.cluster.run(10.0)
+    assert f"not replicated: {it.at.name}: btrfs is not installed" in it.run("status shop")
+    assert "is not replicated" in it.run("ps")
+    assert "btrfs is not installed" in it.run("move shop/web", 5)
+    it.run("promote shop/web --force", 5)
+
+
+@pytest.mark.soak
+def test_a_home_whose_engine_is_down_is_not_promoted_itself(it: Console) -> None:
+    it.begin(Partition.HOLD)
+    it.home.engine.go_down()
+    it.cluster.run(200.0)
+    assert "the container engine is down" in it.run(f"promote shop/web --to {it.home.name} --force", 5)
+    assert it.json("promote shop/web --dry-run")["risk"] == f"{it.home.name} may still be writing"

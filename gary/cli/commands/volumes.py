@@ -32,9 +32,13 @@ def volumes(
     OF is the replica that the volume belongs to. STATE is one of:
 
       \b
-      in use  a container uses the volume
-      kept    no container uses it now, but a deployed service still needs it
-      left    no service needs it; delete it with --remove
+      in use      a container uses the volume
+      kept        no container uses it now, but a deployed service still needs it
+      replicated  replicated data whose service runs on this host
+      copy        snapshots of replicated data
+      left        no service needs it; delete it with --remove
+
+    The name of replicated data has the form APP@ID. Removing it also deletes its snapshots on this host.
     """
     if remove is not None:
         answer = client(context).call("remove_volume", volume=remove)
@@ -53,3 +57,5 @@ def volumes(
     show(volumes_table(answer))
     for runtime, reason in answer.get("failures", {}).items():
         print_stderr(f"cannot list the volumes of the {runtime} engine: {reason}")
+    if reason := answer.get("stores_failure"):
+        print_stderr(f"cannot list the replicated data: {reason}")

@@ -45,9 +45,10 @@ class DataCommands:
         cluster = self._node.cluster
         silent = (node for node in survey.record.holders if node in cluster.alive and node not in survey.reports)
         if hosts := sorted(map(cluster.display_name, (*dict(survey.copies()), *silent))):
-            command = "gary move {}/{}" if survey.home is not None and survey.home.is_serving else "gary promote {}/{}"
+            verb = "move" if survey.home is not None and survey.home.is_serving else "promote"
             message = f"cannot release {survey.name}: there is a copy of its data on {listed(hosts)}"
-            hint = f"to start it elsewhere with its data, run: {shell_command(command, deployment.name, survey.name)}"
+            command = shell_command("gary {} {}/{}", verb, deployment.name, survey.name)
+            hint = f"to start it elsewhere with its data, run: {command}"
             raise CommandError(ErrorCode.REFUSED, message, hint)
 
     def _release(self, command: Command, deployment: Deployment) -> None:

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping
 
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
+from gary.core.commands.replication.stores import is_store_name, list_stores, remove_store
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.state import State
 from gary.core.io_requests import VolumesSeen
@@ -22,12 +23,16 @@ class VolumeCommands:
     def volumes(self, command: Command) -> None:
         def answer(seen: VolumesSeen) -> None:
             rows = [row for _, row in self._rows(seen)]
-            command.responder.end({"volumes": rows, "failures": dict(seen.failures)})
+            volumes = {"volumes": rows, "failures": dict(seen.failures)}
+            list_stores(self._node, lambda stores: command.responder.end(volumes | stores))
 
         self._node.volumes.look(answer, with_sizes=command.has_flag("sizes"))
 
     def remove(self, command: Command) -> None:
         name = command.text("volume")
+        if is_store_name(name):
+            remove_store(self._node, command, name)
+            return
 
         def seen(seen: VolumesSeen) -> None:
             found = next(((volume, row) for volume, row in self._rows(seen) if volume.name == name), None)

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -12,11 +14,12 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.node_interface import MissingContent
 from gary.core.deployments.replicated_groups import group_with, replicated_groups
 from gary.core.deployments.state import State
-from gary.core.failover.protocol import Voter
-from gary.core.failover.records import SavedGroup, decode_report, decode_saved
+from gary.core.failover.protocol import Voter, step_down
+from gary.core.failover.records import SavedGroup, Stage, decode_report, decode_saved, encode_saved
 from gary.core.fence_requests import RemoveFence
 from gary.core.messages import GroupReport
 from gary.core.replication.node_interface import ReplicatingNode
+from gary.core.replication.store_removal import delete_store
 from gary.data.snapshots import ReplicatedMounts, Store
 from gary.identity import DeploymentId, NodeId, Slot
 
@@ -32,6 +35,8 @@ class ReplicationManager:
         self._groups: dict[DeploymentId, dict[str, Group]] = {}
         self._saved: dict[DeploymentId, dict[str, SavedGroup]] = {}
         """The state of the groups that have no ``Group``, because this node does not have their deployment."""
+        self._removals: Counter[DeploymentId] = Counter()
+        """The stores that are being removed. The groups of a deployment that returns meanwhile wait for that."""
         self._touched: dict[DeploymentId, None] = {}
         self._decided: dict[DeploymentId, object] = {}
         for deployment, group, raw in stored_records.read_groups(records):
@@ -78,6 +83,30 @@ class ReplicationManager:
             if group.local.saved.is_fenced and not self._node.engines.containers(deployment):
                 self._node.questions.ask(RemoveFence(id), lambda _: None, group.local.tell)
 
+    def remove_store(self, store: Store, done: Callable[[str], None]) -> tuple[Slot, ...]:
+        """Delete the store of a deployment that this node no longer has. Return the slots whose home it was.
+
+        ``done`` gets the reason for a failure, or an empty string. The terms stay, so that none is used twice.
+        """
+        here, id = self._node, store.deployment
+        assert id not in here.deployments
+
+        def ended(reason: str) -> None:
+            self._removals -= Counter((id,))
+            self.look_soon(id)
+            done(reason)
+
+        self.groups(id)
+        self._removals[id] += 1
+        if (saved := self._saved.get(id, {}).get(store.group)) is None:
+            delete_store(here.questions, store, ended)
+            return ()
+        cleared = replace(saved, voter=step_down(saved.voter), stage=Stage.NONE, start_from=None, has_store=False)
+        self._saved[id][store.group] = cleared
+        write = stored_records.put_group(id, store.group, encode_saved(cleared))
+        here.persist([write], lambda now: delete_store(here.questions, store, ended))
+        return () if saved.voter.live is None else saved.slots
+
     def look_soon(self, deployment: DeploymentId) -> None:
         if self.groups(deployment):
             self._touched[deployment] = None
@@ -87,7 +116,7 @@ class ReplicationManager:
             id = next(iter(self._touched))
             del self._touched[id]
             groups, deployment = self.groups(id), self._node.deployments.get(id)
-            if deployment is None or deployment.state.spec is None:
+            if deployment is None or deployment.state.spec is None or id in self._removals:
                 continue
             for group in groups.values():
                 group.advance(may_begin=not self._has_former_data(id))

@@ -61,6 +61,7 @@ LAST = ("leave",)
 VALID = {
     "APP": ("shop", "web"),
     "APP/SERVICE/INDEX": ("shop/web/1",),
+    "APP/SERVICE[/INDEX": ("shop/web",),
     "APP[/SERVICE": ("shop/web", "web"),
     "APP[/SERVICE[/INDEX": ("shop", "shop/web"),
     "SERVICE=N…": ("web=2",),

@@ -109,6 +109,7 @@ def test_unlabelled_volumes_are_listed_or_removed_only_if_an_application_used_th
     ]
     commands.volumes(Command("volumes", {}, host))
     host.count(present)
+    host.questions.answered(host.asked[-1].number, ())
     assert [row["name"] for row in host.answers[0]["volumes"]] == ["shop_data"]
     commands.remove(Command("remove_volume", {"volume": "my_backup"}, host))
     host.count(present)

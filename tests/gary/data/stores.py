@@ -10,7 +10,14 @@ from typing import Any
 
 from gary.config import AgentConfig
 from gary.core.io_requests import IoFailure
-from gary.core.snapshot_requests import OfferSnapshot, OpenStore, PullSnapshot, SnapshotRequest, TakeSnapshot
+from gary.core.snapshot_requests import (
+    ListStores,
+    OfferSnapshot,
+    OpenStore,
+    PullSnapshot,
+    SnapshotRequest,
+    TakeSnapshot,
+)
 from gary.daemon.content import HostContent
 from gary.daemon.snapshot_host import SnapshotHost
 from gary.data import paths
@@ -41,7 +48,7 @@ class StoreHost:
         self.config = replace(self.config, **settings)
         self._start()
 
-    async def ask(self, request: SnapshotRequest) -> Any:
+    async def ask(self, request: SnapshotRequest | ListStores) -> Any:
         answer = await self.snapshots.answer(request)
         assert not isinstance(answer, IoFailure), answer.reason
         return answer

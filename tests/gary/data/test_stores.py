@@ -12,6 +12,7 @@ import pytest
 from gary.core.snapshot_requests import (
     DeleteSnapshots,
     DiscardLiveData,
+    ListStores,
     OfferSnapshot,
     OpenStore,
     RemoveStore,
@@ -58,14 +59,14 @@ async def test_a_power_loss_keeps_what_was_answered_and_nothing_unfinished(home:
     with losing_writes([home.directory.disk.root]):
         shell(home.config.state_dir, f"umount --lazy {home.directory.disk.root}")
     await home.restart()
-    assert [(found.store, found.is_mounted) for found in await home.snapshots.listed()] == [(STORE, False)]
+    assert [(found.store, found.is_mounted) for found in await home.ask(ListStores())] == [(STORE, False)]
 
     assert (await home.ask(OpenStore(STORE))).snapshots == (taken,)
     assert [path.name for path in data.iterdir()] == ["file"]
     assert (home.directory.snapshot("1") / DATA / "file").read_text() == "one"
     assert not home.directory.snapshot("2").exists()
     assert sorted(path.name for path in home.directory.path.iterdir()) == ["live", "snapshots"]
-    [listed] = await home.snapshots.listed()
+    [listed] = await home.ask(ListStores())
     assert (listed.has_live_data, listed.snapshots, listed.image_bytes) == (True, (taken,), 256 * MIB)
 
 

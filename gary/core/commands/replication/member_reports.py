@@ -58,6 +58,7 @@ class MemberReport:
     """One member's part in a group.
 
     - ``failure``: why it does not serve the data although it is the home. ``is_data_missing``: it has lost that data.
+      ``lacks_only_lease``: it could serve if it had a lease.
     - ``is_running``: it is the home, and the services are healthy. ``failing``: why one of them fails.
     - ``errors``: those of its store. ``obstacle``: why it could not run the services.
     - ``waiting``: why it does not take over.
@@ -70,6 +71,7 @@ class MemberReport:
     is_home: bool = False
     failure: str = ""
     is_data_missing: bool = False
+    lacks_only_lease: bool = False
     is_running: bool = False
     failing: str = ""
     errors: list[str] = field(default_factory=list)
@@ -98,7 +100,7 @@ _REPORT: Json = {
     "record": object,
     "snapshots": [{"position": object, "taken_s": float, "size_bytes": int, "kept_for": str}],
     "operations": [_PROGRESS],
-    **dict.fromkeys(("is_home", "is_data_missing", "is_running"), bool),
+    **dict.fromkeys(("is_home", "is_data_missing", "lacks_only_lease", "is_running"), bool),
     **dict.fromkeys(("failure", "failing", "obstacle", "waiting"), str),
     **dict.fromkeys(("pulled_bytes", "unplaced"), int),
     "errors": [str],
@@ -141,6 +143,7 @@ def own_report(group: Group) -> MemberReport:
         is_home=is_home,
         failure=_failure(group) if is_home else "",
         is_data_missing=is_home and group.home.failure() == DATA_MISSING,
+        lacks_only_lease=is_home and bool(_failure(group)) and not group.home.failure(),
         is_running=is_running,
         failing=failing,
         errors=list(dict.fromkeys(filter(None, (local.problem(), *local.store.errors.values())))),

@@ -41,26 +41,30 @@ def plan_promotion(
     not run the services.
     """
     record, home, copies = survey.record, survey.home, dict(survey.copies())
-    has_live_data = home is not None and not home.is_data_missing
-    if not copies and not has_live_data:
+    able = {*copies, record.home} if home is not None and home.lacks_only_lease else set(copies)
+    if home is not None and not (home.lacks_only_lease or home.is_data_missing):
+        able.discard(record.home)
+        if to == record.home or (copies and not able and not to):
+            raise CommandError(
+                ErrorCode.CONFLICT, f"cannot promote {survey.name} on {names(record.home)}: {home.failure}"
+            )
+
+    def rank(node: NodeId) -> tuple[bool, bool, bool, bool, NodeId]:
+        report = survey.reports[node]
+        is_unfit = node in unfit or bool(report.errors or report.obstacle)
+        return is_unfit, node not in record.all_voters, not report.lacks_only_lease, node not in record.nodes, node
+
+    target = to or min(able, key=rank, default="")
+    # The target asks only the nodes in the record for their copies.
+    source = next((node for node in copies if node in record.nodes or node == target), "")
+    if target and survey.reports[target].lacks_only_lease:
+        source, snapshot = target, None
+    elif source:
+        snapshot = copies[source]
+        source = target if target in copies and copies[target].position == snapshot.position else source
+    else:
         hint = "bring back a host that has one, restore a backup, or see 'gary release --help'"
         raise CommandError(ErrorCode.CONFLICT, f"cannot promote {survey.name}: no reachable node has a copy", hint)
-
-    def rank(node: NodeId) -> tuple[bool, ...]:
-        report = survey.reports[node]
-        is_failing = bool(report.errors or report.obstacle)
-        is_current = report.is_home and has_live_data
-        return node in unfit or is_failing, node not in record.all_voters, not is_current, node not in record.nodes
-
-    target = to or min([*copies, *([record.home] if has_live_data else [])], key=rank)
-    keeps_live_data = has_live_data and target == record.home
-    # The target asks only the nodes in the record for their copies.
-    source = next((node for node in copies if node in record.nodes or node == target), next(iter(copies), target))
-    snapshot = None if keeps_live_data else copies.get(source)
-    if snapshot is None and not keeps_live_data:
-        raise CommandError(ErrorCode.CONFLICT, f"cannot promote {survey.name}: no reachable node has a copy")
-    if keeps_live_data or (target in copies and copies[target].position == copies[source].position):
-        source = target
     can_elect = target in record.all_voters and record.has_majority(survey.reports.keys())
     if can_elect and not is_forced and not (home is not None and len(record.all_voters) == 1):
         return PromotionPlan(target, source, snapshot, False, "")

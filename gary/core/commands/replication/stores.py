@@ -1,0 +1,84 @@
+"""The part of ``gary volumes`` that lists and removes this host's stores of replicated data."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Sequence
+
+from gary.core.commands.command import Command, Json
+from gary.core.commands.node_interface import CommandedNode
+from gary.core.snapshot_requests import ListStores
+from gary.data.snapshots import ListedStore, Store
+from gary.errors import CommandError, ErrorCode
+from gary.shell_commands import shell_command
+
+_NAME = re.compile(r".+@[0-9a-f]{8}")
+"""Matches the name of a store. No volume has ``@`` in its name."""
+
+
+def is_store_name(name: str) -> bool:
+    return _NAME.fullmatch(name) is not None
+
+
+def list_stores(here: CommandedNode, done: Callable[[Json], None]) -> None:
+    """Call ``done`` with the fields that describe the stores in the response to ``gary volumes``."""
+
+    def listed(found: Sequence[ListedStore]) -> None:
+        done({"stores": [_row(here, each) for each in found]})
+
+    here.questions.ask(ListStores(), listed, lambda reason: done({"stores": [], "stores_failure": reason}))
+
+
+def remove_store(here: CommandedNode, command: Command, name: str) -> None:
+    def fail(code: ErrorCode, reason: str, hint: str = "") -> None:
+        command.responder.fail(CommandError(code, f"cannot remove {name}: {reason}", hint))
+
+    def removed(reason: str) -> None:
+        if reason:
+            fail(ErrorCode.CONFLICT, reason)
+        else:
+            command.responder.end({"removed": name})
+
+    def listed(found: Sequence[ListedStore]) -> None:
+        store = next((each.store for each in found if _name(each.store) == name), None)
+        if store is None:
+            fail(ErrorCode.NOT_FOUND, "this host has no such replicated data", "'gary volumes' lists what it has")
+        elif _is_needed(here, store):
+            remove = shell_command("gary remove {}", store.application)
+            hint = f"if the data is no longer needed, remove the application first: '{remove}'"
+            fail(ErrorCode.CONFLICT, f"it has the data of {store.application}/{store.name}", hint)
+        else:
+            _forget_home(here, store, here.replicator.remove_store(store, removed))
+
+    here.questions.ask(ListStores(), listed, removed)
+
+
+def _forget_home(here: CommandedNode, store: Store, slots: Sequence[str]) -> None:
+    """Stop advertising the data of ``slots``, so that the next deploy is not tied to this host."""
+    for home in here.retained_data.of(store.deployment):
+        for source in home.sources if not home.node and home.slot in slots else ():
+            here.volume_is_gone(store.deployment, store.application, source)
+
+
+def _is_needed(here: CommandedNode, store: Store) -> bool:
+    return store.deployment in here.deployments or bool(here.engines.containers(store.deployment))
+
+
+def _name(store: Store) -> str:
+    return f"{store.application}@{store.group[:8]}"
+
+
+def _row(here: CommandedNode, listed: ListedStore) -> Json:
+    store = listed.store
+    newest = max(listed.snapshots, key=lambda snapshot: snapshot.written_bytes, default=None)
+    return {
+        "name": _name(store),
+        "deployment": store.application,
+        "slot": store.name,
+        "path": listed.path,
+        "is_needed": _is_needed(here, store),
+        "has_live_data": listed.has_live_data if listed.is_mounted else None,
+        "snapshots": len(listed.snapshots) if listed.is_mounted else None,
+        "size_bytes": None if newest is None else newest.size_bytes,
+        "image_bytes": listed.image_bytes or None,
+    }
