@@ -105,11 +105,12 @@ def test_every_command_that_a_message_quotes_is_valid() -> None:
 
 def test_every_flag_that_a_message_names_exists() -> None:
     known = set().union(*_flags_by_command().values())
+    other_programs = ("gary/data/rsync.py", "gary/transfer/snapshot_streams.py")
     named = [
         (place, flag)
         for place, text in _messages()
         for flag in FLAG.findall(OTHER_PROGRAM_COMMAND.sub("", text))
-        if flag.startswith("--") and place.startswith("gary/") and not place.startswith("gary/data/rsync.py")
+        if flag.startswith("--") and place.startswith("gary/") and not place.startswith(other_programs)
     ]
     assert [(place, flag) for place, flag in named if flag not in known] == []
 
