@@ -233,8 +233,14 @@ class Cluster:
         )
 
     def _attach_private_network(self, host: Host, public_key: bytes) -> None:
-        """Attach a simulated private network driver to the host, if the cluster uses private networks."""
-        if self.wire is not None and host.private_network is None:
+        """Attach a simulated private network driver to the host, if the cluster uses private networks.
+
+        A host with a new node key gets a new one, because its tunnel key changes too.
+        """
+        if self.wire is not None and (host.private_network is None or host.public_key != public_key):
+            if host.private_network is not None:
+                self.wire.take_out(host.private_network)
+            host.public_key = public_key
             host.private_network = MemoryNetwork(wireguard_public(public_key), self.wire)
 
     def form(self, hosts: Sequence[Host] | None = None) -> None:

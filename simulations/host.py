@@ -74,6 +74,7 @@ class Host:
     Network:
 
     - ``private_network``: the driver that connects its containers to those of other hosts, if any.
+    - ``public_key``: the node key for which that driver was made.
     - ``lacks_network``: the host does not support private networks.
     - ``fences``: the fences in its kernel, by ID.
     """
@@ -118,6 +119,7 @@ class Host:
     hanging: list[HungRequest] = field(default_factory=list)
     replies: dict[int, list[Reply]] = field(default_factory=dict)
     private_network: MemoryNetwork | None = None
+    public_key: bytes = b""
     lacks_network: bool = False
     content_store: HostContent = field(default_factory=HostContent)
     files: Files = field(default_factory=Files)
