@@ -10,7 +10,6 @@ from dataclasses import replace
 from pathlib import Path
 
 from gary import __version__
-from gary.core.agent import Agent
 from gary.identity import Slot
 from gary.spec import Spec, to_json
 from gary.spec.external import external_files
@@ -22,6 +21,7 @@ from simulations.checkers.connections import Connections
 from simulations.checkers.crashes import Crashes
 from simulations.checkers.data_loss import DataLoss
 from simulations.checkers.disk_records import DiskRecords
+from simulations.checkers.documents import active_groups
 from simulations.checkers.draining import MaintenanceEnded, drained_hosts
 from simulations.checkers.durable_copies import DurableCopies
 from simulations.checkers.failover import BoundedLoss, CurrentData, SingleWriter, Successions
@@ -302,8 +302,7 @@ class Run:
             for deployment in host.agent.deployments.values()
             for slot, assignment in deployment.situation().items()
             if assignment.held and there.isdisjoint(assignment.places)
-            if not isinstance(host.agent, Agent)
-            or not any(slot in e.slots and e.nodes for e in deployment.state.group_entries.values())
+            if not any(slot in entry.slots for entry in active_groups(deployment.state))
         }
 
     def _problems(self) -> list[tuple[Checker, str]]:

@@ -10,7 +10,7 @@ from gary.runtime.base import Container, ContainerState
 from gary.spec.external import PREFIX, external_files
 from simulations.checkers.base import Checker
 from simulations.checkers.disk_records import DiskRecords
-from simulations.checkers.documents import active_promises, is_former_member
+from simulations.checkers.documents import active_groups, active_promises, is_former_member
 from simulations.checkers.expected import expected_slots, version_of
 from simulations.checkers.membership import active_hosts, expelled
 from simulations.cluster import Cluster
@@ -129,10 +129,8 @@ class Members(Checker):
 
 def _group_nodes(state: State) -> Iterator[NodeId]:
     """Yield the nodes that keep copies or vote. ``RestoredCopies`` checks that there are not too many copies."""
-    newest = {entry.group: entry for entry in sorted(state.groups, key=lambda e: (e.record.term, e.record.version))}
-    for entry in newest.values():
-        if not entry.record.is_ended:
-            yield from (entry.record.home, *entry.record.holders, *entry.record.all_voters)
+    for entry in active_groups(state):
+        yield from (entry.record.home, *entry.record.holders, *entry.record.all_voters)
 
 
 def _uses(host: Host, secret: str) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from gary.core.deployments.state import Promise, PromiseState, Role, State
+from gary.core.failover.records import GroupEntry
 from gary.identity import NodeId, Slot
 
 
@@ -25,3 +26,9 @@ def finished_moves(state: State, target: NodeId) -> set[str]:
 def move_target(state: State, slot: Slot) -> NodeId:
     """Return the node to which an operator last moved ``slot``, or an empty string."""
     return max(((move.turn, move.to) for move in state.moves if move.slot == slot), default=(0, ""))[1]
+
+
+def active_groups(state: State) -> list[GroupEntry]:
+    """Return the newest entry of each replicated group that has not ended."""
+    newest = {entry.group: entry for entry in sorted(state.groups, key=lambda e: (e.record.term, e.record.version))}
+    return [entry for entry in newest.values() if not entry.record.is_ended]

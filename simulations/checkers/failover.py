@@ -30,7 +30,7 @@ _MOVING: Final = ("move", "drain", "leave", "promote")
 class Succession:
     """``writer`` has become reachable in place of ``before``, and lacks ``lost_s`` seconds of reachable writes.
 
-    ``modes``: the values of ``partition`` that its host has known. ``is_allowed``: an operator has accepted any loss.
+    ``modes``: the values of ``partition`` that its host has known. ``is_allowed``: any loss is allowed.
     """
 
     writer: Writer
@@ -78,7 +78,10 @@ class Successions:
         lost_s = self.writes.lost_s(before.had, writer.had)
         is_replicated = writer.store is not None or before.store is not None
         modes = frozenset(each.service.partition for each in (writer.request, before.request)) | _mode(writer)
-        is_allowed = not is_replicated or any(_accepts_loss(order, before) for order in self.commands(writer))
+        is_untied = writer.host is not before.host and (_has_no_home(writer) or _has_no_home(before))
+        is_allowed = (
+            not is_replicated or is_untied or any(_accepts_loss(order, before) for order in self.commands(writer))
+        )
         if lost_s and (is_allowed or Partition.HEAL in modes):
             latest[:] = [other for other in latest if other.host is not writer.host]
         else:
@@ -204,6 +207,12 @@ class CurrentData(Checker):
         trees = () if writer.store is None else snapshots_of(writer.host, writer.store).values()
         losses = (self._successions.writes.lost_s(had, writes_in(tree.contents.values())) for tree in trees)
         return any(lost_s < succession.lost_s for lost_s in losses)
+
+
+def _has_no_home(writer: Writer) -> bool:
+    """Whether the writer has only anonymous volumes and no replication, which do not tie a slot to its host."""
+    service = writer.request.service
+    return writer.store is None and service.replicate is None and not any(mount.source for mount in service.mounts)
 
 
 def _has_other_writes(writer: Writer, before: Writer) -> bool:

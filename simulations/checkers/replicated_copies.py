@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from gary.core.agent import Agent
+from gary.core.deployments.state import State
 from gary.core.replication.participant import Participant
 from gary.core.snapshot_requests import SnapshotRequest
 from gary.data.snapshots import Store
@@ -13,6 +14,7 @@ from gary.runtime.base import ContainerState
 from gary.spec import Partition
 from simulations.checkers.base import Checker
 from simulations.checkers.convergence import states_by_deployment
+from simulations.checkers.documents import active_groups
 from simulations.checkers.membership import active_hosts
 from simulations.checkers.replicated_writes import ReplicatedWrites, Writer, Writes, snapshots_of, writes_in
 from simulations.cluster import Cluster
@@ -64,7 +66,10 @@ class RestoredCopies(Checker):
 
     def judge(self, cluster: Cluster) -> Iterator[str]:
         hosts, now = active_hosts(cluster), cluster.clock.now
-        specs = {id: next(iter(states.values())).spec for id, states in states_by_deployment(cluster).items()}
+        states = {id: next(iter(by_host.values())) for id, by_host in states_by_deployment(cluster).items()}
+        specs = {id: state.spec for id, state in states.items()}
+        for state in states.values():
+            yield from _unreplaced_nodes(state, hosts)
         for host in hosts:
             for container in host.engine.present(now):
                 spec, slot = specs.get(container.labels.deployment), container.labels.slot
@@ -109,6 +114,17 @@ def waiting_groups(cluster: Cluster) -> Iterator[tuple[Store, bool]]:
         heals = service.partition is Partition.HEAL and len(record.all_voters) == 1 and copies and not has_majority
         if not (has_data and has_majority) and not heals:
             yield store, is_live or bool(copies)
+
+
+def _unreplaced_nodes(state: State, hosts: Sequence[Host]) -> Iterator[str]:
+    """Yield the groups that still count on a node that is gone, although another host could take its place."""
+    there, able = {host.node for host in hosts}, {host.node for host in hosts if not host.lacks_btrfs}
+    for entry in active_groups(state):
+        record = entry.record
+        if record.holders - there and able - record.holders - {record.home}:
+            yield f"a lost holder of {entry.slots[0]} has not been replaced"
+        if record.all_voters - there and there - record.all_voters:
+            yield f"a lost voter of {entry.slots[0]} has not been replaced"
 
 
 def _has_copy(host: Host, writer: Writer, since_s: float) -> bool:
