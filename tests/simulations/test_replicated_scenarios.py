@@ -68,3 +68,16 @@ def test_a_home_whose_state_is_restored_from_before_its_term_keeps_its_live_data
     world.cluster.run(30.0)
     assert world.serving() == [home]
     assert live_data(home)[:-1] == before != ()
+
+
+def test_a_replaced_home_does_not_adopt_its_container_while_the_new_home_seems_down() -> None:
+    world = Replicated()
+    old = world.deploy(database(Partition.HEAL))
+    world.cluster.run(15.0)
+    world.cluster.cut(old)
+    assert world.cluster.run_until(lambda: len(world.serving()) == 2, 40.0)
+    world.cluster.run(2.0)
+    (new,) = (host for host in world.serving() if host is not old)
+    (stale,), (current,) = (host.agent.deployments.values() for host in (old, new))
+    supervisor = stale.slot_supervisor
+    assert supervisor.adoptable(current.state, stale.view(), supervisor.containers()) == []

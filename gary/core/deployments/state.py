@@ -369,7 +369,11 @@ class State:
 
     def is_superseded(self, promise: Promise) -> bool:
         """Whether another node has taken over the slot's replicated data, so that the promise no longer counts."""
-        return bool(self.groups) and self._group_homes.get(promise.slot, promise.node) != promise.node
+        return self.is_replicated_from_elsewhere(promise.node, promise.slot)
+
+    def is_replicated_from_elsewhere(self, node: NodeId, slot: Slot) -> bool:
+        """Whether the slot belongs to a replicated group whose home is another node than ``node``."""
+        return bool(self.groups) and self._group_homes.get(slot, node) != node
 
     def data_at(self, node: NodeId) -> Mapping[Slot, Home]:
         """Return the slots that have valid data on ``node``, even if another node's copy takes precedence."""

@@ -245,6 +245,8 @@ class SlotSupervisor:
             is_open = is_wanted(state, view, slot) and slot not in self._operations.busy and not is_barred
             if service is None or not is_open or not state.is_understood(slot):
                 continue
+            if state.is_replicated_from_elsewhere(self._node.node, slot):
+                continue
             fits = any(
                 c.state is ContainerState.RUNNING and c.labels.fingerprint == specs.fingerprint(service)
                 for c in present
