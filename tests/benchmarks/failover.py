@@ -109,8 +109,11 @@ class Database:
 
 
 def tree_cpu_s(pid: int) -> float:
-    children = (path.read_text().split() for path in Path(f"/proc/{pid}/task").glob("*/children"))
-    return cpu_s(pid) + children_cpu_s(pid) + sum(tree_cpu_s(int(child)) for each in children for child in each)
+    children = subprocess.run(["pgrep", "-P", str(pid)], capture_output=True, text=True, check=False).stdout.split()
+    try:
+        return cpu_s(pid) + children_cpu_s(pid) + sum(tree_cpu_s(int(child)) for child in children)
+    except (FileNotFoundError, ProcessLookupError):  # It has just exited, and its parent will count it.
+        return 0.0
 
 
 def cost(database: Database, for_s: float) -> str:
