@@ -81,3 +81,21 @@ def test_a_replaced_home_does_not_adopt_its_container_while_the_new_home_seems_d
     (stale,), (current,) = (host.agent.deployments.values() for host in (old, new))
     supervisor = stale.slot_supervisor
     assert supervisor.adoptable(current.state, stale.view(), supervisor.containers()) == []
+
+
+def test_a_copy_can_be_promoted_after_its_application_was_removed_and_its_home_was_lost() -> None:
+    world = Replicated()
+    cluster, home = world.cluster, world.deploy(database(Partition.HOLD))
+    cluster.run(15.0)
+    other = next(host for host in cluster.hosts if host is not home)
+    cluster.answer(other, "remove", {"app": "shop"})
+    cluster.run(10.0)
+    cluster.kill(home)
+    cluster.run(15.0)
+    assert cluster.deploy(other, database(Partition.HOLD)).error is None
+    cluster.run(10.0)
+    assert world.serving() == []
+
+    cluster.answer(other, "promote", {"app": "shop", "slot": "web", "force": True})
+    new = world.until_served(20.0)
+    assert [run.host for run in live_data(new)] == [home.name, new.name]

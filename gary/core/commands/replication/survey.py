@@ -79,7 +79,9 @@ def survey(here: CommandedNode, deployment: Deployment, done: OnSurveys) -> None
             records += [state.group_entries[id].record] if id in state.group_entries else []
             record = max(records, key=lambda record: record.rank, default=Record())
             spec = replicated_groups(state).get(id)
-            surveys.append(Survey(id, slots, spec, is_replicating(state, id), record, reports))
+            # After a removal and a new deploy, the document has no entry until the home has returned.
+            is_resumed = id not in state.group_entries and bool(record.voters) and not record.is_ended
+            surveys.append(Survey(id, slots, spec, is_replicating(state, id) or is_resumed, record, reports))
         done(surveys)
 
     others = [node for node in live_members(deployment.state, deployment.view()) if node != here.node]
