@@ -11,12 +11,12 @@ from gary.core.commands.command import Command, Json
 from gary.core.commands.deploy_replication import newly_replicated
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
-from gary.core.data_requests import FindData
+from gary.core.data_requests import DataOwner, FindData
 from gary.core.deployments.data_mounts import data_mounts
+from gary.core.deployments.data_moves import services_of
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.home_nodes import home_of
 from gary.core.deployments.state import State
-from gary.core.moves.node_interface import owner_of
 from gary.data.base import FoundData
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, Slot, service_of
@@ -116,7 +116,8 @@ def _measure_locally(
     def found(data: tuple[FoundData, ...]) -> None:
         measured(sum(each.size_bytes for each in data))
 
-    request = FindData(owner_of(here, deployment, slots), data_mounts(deployment.state, slots), may_be_shared=True)
+    owner = DataOwner(deployment.id, deployment.name, here.node, services_of(deployment.state, slots))
+    request = FindData(owner, data_mounts(deployment.state, slots), may_be_shared=True)
     here.questions.ask(request, found, failed)
 
 

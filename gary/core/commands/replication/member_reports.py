@@ -176,7 +176,7 @@ def _health(group: Group) -> tuple[bool, str]:
     own = {promise.slot: promise for promise in state.promises_of(local.here.node) if promise.slot in local.slots}
     healthy = {s for s, p in own.items() if p.state is PromiseState.HEALTHY or p.reason_code is ReasonCode.COMPLETED}
     failing = (f"{s}: {p.reason}" for s, p in own.items() if p.state is PromiseState.FAILING and s not in healthy)
-    return healthy.issuperset(filter(state.wants, local.slots)), next(failing, "")
+    return all(slot in healthy for slot in local.slots if state.wants(slot)), next(failing, "")
 
 
 def _snapshots(group: Group) -> list[ListedSnapshot]:

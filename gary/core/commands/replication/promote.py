@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 
 from gary.core.commands.command import Command, Json
@@ -38,7 +38,10 @@ class PromoteCommands:
     def __init__(self, here: CommandedNode) -> None:
         self._node = here
         self.on_deployments = {"promote": self.promote, "replication": self.replication}
-        self.for_members = {_BEGIN: self._begin, GROUP_REPORTS: partial(report_groups, here)}
+        self.for_members: dict[str, Callable[[Command, Deployment], None]] = {
+            _BEGIN: self._begin,
+            GROUP_REPORTS: partial(report_groups, here),
+        }
 
     def replication(self, command: Command, deployment: Deployment) -> None:
         def answer(surveys: Sequence[Survey]) -> None:
