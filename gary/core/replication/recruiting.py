@@ -17,19 +17,21 @@ LOST_S = 60.0
 """A holder or voter is replaced after it has been down or failing this long."""
 UNABLE_S = 5.0
 """The same for a holder that reports a problem before it has any copy."""
-DECLINED_S = 600.0
-"""How long a node that could not keep a copy is not asked again."""
+DECLINED_S = 60.0
+DECLINED_S_MAX = 600.0
+"""How long a node that could not keep a copy is not asked again. The time doubles with each failure."""
 CHECK_S = 10.0
 
 
 class Recruiting:
-    """``declined``: the nodes that could not keep a copy, with the reason and the time. ``witness``: see the entry."""
+    """``declined``: the nodes that could not keep a copy, with why and until when. ``witness``: see the entry."""
 
     def __init__(self, group: Participant) -> None:
         self.declined: dict[NodeId, tuple[str, float]] = {}
         self.witness = ""
         self._group = group
         self._failing_since: dict[NodeId, float] = {}
+        self._pauses_s: dict[NodeId, float] = {}
 
     def advance(self, leased: Record | None, target: NodeId) -> None:
         """Revise the record. ``leased``: that of the current lease, if any. ``target``: that of a move, if any."""
@@ -65,14 +67,16 @@ class Recruiting:
 
     def _holders(self, copies: int, lost: set[NodeId], target: NodeId) -> frozenset[NodeId]:
         group, record, cluster = self._group, self._group.record, self._group.here.cluster
-        self.declined = {node: why for node, why in self.declined.items() if group.now < why[1] + DECLINED_S}
+        self.declined = {node: why for node, why in self.declined.items() if group.now < why[1]}
+        self._pauses_s = {node: pause_s for node, pause_s in self._pauses_s.items() if node in cluster.alive}
         reports = {node: report for node in sorted(record.holders) if (report := group.report_of(node)) is not None}
         empty = {node for node, report in reports.items() if report.problem and report.newest is None}
         since = self._failing_since
         unable = {node for node in empty if node in since and group.is_due(since[node] + UNABLE_S)}
         for node in sorted(lost & reports.keys() | unable):
-            if reports[node].problem:
-                self.declined[node] = reports[node].problem, group.now
+            if reports[node].problem and node not in self.declined:
+                self._pauses_s[node] = min(DECLINED_S_MAX, max(DECLINED_S, 2 * self._pauses_s.get(node, 0.0)))
+                self.declined[node] = reports[node].problem, group.now + self._pauses_s[node]
         current = record.holders - (empty & self.declined.keys()) - cluster.left - cluster.expelled
         complete = {
             node
