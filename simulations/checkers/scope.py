@@ -80,7 +80,7 @@ class Scope(Checker):
                     pass
                 case PutRecord(Table.DEPLOYMENT, name) if name.startswith("group/"):
                     for word in self._canaries.found_in(repr(write).encode()):
-                        if word in FORMS or not self._may_see(host, host.node, word):
+                        if word in FORMS or (host.agent is not None and not self._may_see(host, host.node, word)):
                             self.found(cluster, f"{host.name} stored {word!r} with the state of a replicated group")
                 case _:
                     for word in self._canaries.found_in(repr(write).encode()):

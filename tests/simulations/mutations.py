@@ -507,14 +507,6 @@ MUTATIONS = (
         scenario="no-faults",
     ),
     Mutation(
-        check="steadiness",
-        bug="each renewal of a lease is written to disk",
-        file="gary/core/failover/protocol.py",
-        old="voter if record == voter.record else replace",
-        new="voter if record is voter.record else replace",
-        scenario="home-isolated",
-    ),
-    Mutation(
         check="answering",
         bug="the agent crashes on an empty list",
         file="gary/core/deployments/volunteer_search.py",

@@ -12,6 +12,7 @@ from simulations.run import Run
 from simulations.scenarios.library import find
 from simulations.scenarios.reader import ScenarioError
 from tests.simulations.replicated import Replicated, database, live_data
+from tests.simulations.support import growth
 
 pytestmark = pytest.mark.long
 
@@ -99,3 +100,23 @@ def test_a_copy_can_be_promoted_after_its_application_was_removed_and_its_home_w
     cluster.answer(other, "promote", {"app": "shop", "slot": "web", "force": True})
     new = world.until_served(20.0)
     assert [run.host for run in live_data(new)] == [home.name, new.name]
+
+
+def test_holders_whose_first_copy_failed_are_soon_asked_again() -> None:
+    world = Replicated()
+    for host in world.cluster.hosts:
+        host.fails_transfers = True
+    home = world.deploy(database(Partition.HOLD))
+    world.cluster.run(15.0)
+    home.fails_transfers = False
+    assert world.cluster.run_until(lambda: len(world.holders()) == 3, 90.0, step_s=1.0)
+
+
+def test_an_idle_group_may_not_write_to_disk_with_each_renewal() -> None:
+    world = Replicated()
+    home = world.deploy(database())
+    world.cluster.run(40.0)
+    assert growth(world.cluster, 20.0) == []
+    for number in range(6):
+        world.cluster.clock.after(3.0 * number, home.storage.write, [PutRecord(Table.DEPLOYMENT, "x", b"")])
+    assert ["wrote to disk" in message for message in growth(world.cluster, 20.0)] == [True]
