@@ -6,12 +6,14 @@ A snapshot exists once it has a Received UUID and is read-only. Anything else is
 
 from __future__ import annotations
 
+import fcntl
 import json
 import os
 import re
 import stat
 import time
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass, fields
 from pathlib import Path
 from typing import Final
@@ -26,6 +28,7 @@ from gary.syscalls import exchange
 DATA: Final = "data"
 INCOMING: Final = "incoming"
 """The subvolume among the snapshots into which one is received."""
+_SENDING: Final = "sending-"
 _RECORD: Final = "snapshot.json"
 _RECORD_BYTES_MAX: Final = 2**20
 _NAME: Final = re.compile(r"[0-9a-f][0-9a-f.-]{0,199}")
@@ -98,6 +101,7 @@ class StoreDirectory:
         """Delete what interrupted requests have left, and make the rest durable. No request may be running."""
         for path in (self._new_live, self.incoming, *(self.snapshot(n) for n in self._names() if not self.has(n))):
             btrfs.delete(path)
+        self._delete_abandoned_copies()
         btrfs.commit(self.path)
 
     def stored(self) -> tuple[StoredSnapshot, ...]:
@@ -176,6 +180,7 @@ class StoreDirectory:
         for name in names:
             with suppress(PermissionError):  # It is being sent.
                 btrfs.delete(self.snapshot(name))
+        self._delete_abandoned_copies()
         btrfs.commit(self.path)
         if not self.disk.grow():
             self.disk.wait_for_freed_space()
@@ -210,11 +215,18 @@ class StoreDirectory:
     def remove(self) -> None:
         if self.has_live_data or any(map(self.has, self._names())):
             raise DataError(f"cannot remove {self.path}: it has snapshots or live data")
+        self._delete_abandoned_copies()
         btrfs.delete(self._new_live)
         btrfs.delete(self.snapshots)
         with suppress(FileNotFoundError):
             self.path.rmdir()
         btrfs.commit(self.disk.root)
+
+    def _delete_abandoned_copies(self) -> None:
+        """Delete what a killed process has left of ``copy_for_sending``."""
+        for path in self.path.glob(f"{_SENDING}*"):
+            with suppress(BlockingIOError, PermissionError, FileNotFoundError), _locked(path):  # It is still in use.
+                btrfs.delete(path)
 
     def _names(self) -> list[str]:
         try:
@@ -231,6 +243,33 @@ class StoreDirectory:
                 "replace it with an ordinary directory"
             )
         return live
+
+
+@contextmanager
+def copy_for_sending(snapshot: Path) -> Iterator[Path]:
+    """Yield a temporary snapshot of ``snapshot``, with the same name and Received UUID, which nothing else reads.
+
+    ``btrfs send`` removes the pages that it has sent from the cache. On Linux 7.3, another reader of the same file can
+    get zeros at that moment, without an error. Each subvolume has its own pages.
+    """
+    directory = snapshot.parents[1] / f"{_SENDING}{os.urandom(8).hex()}"
+    btrfs.create(directory)
+    with _locked(directory):
+        try:
+            btrfs.snapshot(snapshot, directory / snapshot.name, is_read_only=True)
+            yield directory / snapshot.name
+        finally:
+            btrfs.delete(directory)
+
+
+@contextmanager
+def _locked(directory: Path) -> Iterator[None]:
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        yield
+    finally:
+        os.close(descriptor)
 
 
 def _read(subvolume: Path) -> SnapshotRecord | None:

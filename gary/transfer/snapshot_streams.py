@@ -18,6 +18,7 @@ from typing import IO, Any, Final
 from gary.data import paths
 from gary.data.errors import DataError
 from gary.data.sandbox import Bind, Sandbox, error_text, find_program
+from gary.data.store_directory import copy_for_sending
 from gary.data.store_disks import free_bytes, used_bytes
 from gary.transfer.errors import DiskFull, TransferFailed
 from gary.transfer.ipc import ReceiveSnapshot, SnapshotOffer
@@ -74,7 +75,8 @@ def send(connection: Connection, offer: SnapshotOffer, count: Count) -> None:
             command = [find_program(name), *arguments]
             return stack.enter_context(closing(_Program(command, stdin=stdin, stdout=subprocess.PIPE, env={})))
 
-        sender = start("btrfs", "-q", "send", *parent, str(offer.path), stdin=subprocess.DEVNULL)
+        path = stack.enter_context(copy_for_sending(offer.path))
+        sender = start("btrfs", "-q", "send", *parent, str(path), stdin=subprocess.DEVNULL)
         compressor = start("zstd", "-cq1", "--single-thread", stdin=sender.process.stdout)
         assert compressor.process.stdout is not None
         for chunk in _chunks(compressor.process.stdout):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import random
@@ -18,7 +19,7 @@ import pytest
 from gary.core.io_requests import IoFailure
 from gary.core.snapshot_requests import DeleteSnapshots, OpenStore, PullSnapshot, StartFromSnapshot
 from gary.data import btrfs
-from gary.data.store_directory import DATA, SnapshotRecord
+from gary.data.store_directory import DATA, SnapshotRecord, copy_for_sending
 from tests.gary.data.hosts import described, shell
 from tests.gary.data.stores import STORE, StoreHost
 
@@ -71,6 +72,33 @@ async def test_a_snapshot_that_is_being_sent_stays(home: StoreHost) -> None:
     with sending(home.directory.snapshot("1")):
         assert (await home.ask(DeleteSnapshots(STORE, ("1",)))).snapshots
     assert not (await home.ask(DeleteSnapshots(STORE, ("1",)))).snapshots
+
+
+@pytest.mark.soak
+async def test_holders_that_pull_at_once_get_exact_copies(home: StoreHost, holder: StoreHost, third: StoreHost) -> None:
+    data = await home.create_live()
+    for name in map(str, range(10)):
+        # Like InnoDB: small direct writes, which make many extents and leave nothing in the page cache.
+        shell(data, "tr -c x x < /dev/zero | dd of=file bs=16k count=1000 iflag=fullblock oflag=direct status=none")
+        await home.take(name)
+        await asyncio.gather(holder.pull(home, name), third.pull(home, name))
+        for each in (holder, third):
+            assert not (each.directory.snapshot(name) / DATA / "file").read_bytes().count(0)
+            await each.ask(DeleteSnapshots(STORE, (name,)))
+        await home.ask(DeleteSnapshots(STORE, (name,)))
+
+
+async def test_a_copy_for_sending_is_deleted_afterwards_even_if_its_worker_was_killed(home: StoreHost) -> None:
+    await home.create_live()
+    await home.take("1")
+    before = set(home.directory.path.iterdir())
+    with copy_for_sending(home.directory.snapshot("1")) as path:
+        left_over = path.parent.with_name(f"{path.parent.name}0")
+        btrfs.create(left_over)
+        btrfs.snapshot(path, left_over / "1", is_read_only=True)
+        await home.ask(DeleteSnapshots(STORE, ("1",)))
+        assert (path.exists(), left_over.exists()) == (True, False)
+    assert set(home.directory.path.iterdir()) == before
 
 
 @contextmanager
