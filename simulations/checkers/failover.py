@@ -14,7 +14,7 @@ from simulations.checkers.base import Checker
 from simulations.checkers.membership import expelled
 from simulations.checkers.replicated_writes import ReplicatedWrites, Writer, snapshots_of, writes_in
 from simulations.cluster import Cluster
-from simulations.content.host_data import TORN
+from simulations.content.host_data import TORN, Tree
 from simulations.host import Host
 from simulations.operator_commands import CommandLog, IssuedCommand
 
@@ -193,7 +193,7 @@ class CurrentData(Checker):
             return "although it has a newer snapshot"
         if Partition.HEAL in succession.modes:
             return ""
-        if lost_s and (writer.store is None or _has_other_writes(writer, before)):
+        if lost_s and (not _own_snapshots(succession) or _has_other_writes(writer, before)):
             return "on outdated data"
         if succession.modes == {Partition.HOLD} and lost_s:
             return f"without {lost_s:.1f} s of its writes and without a command"
@@ -203,10 +203,15 @@ class CurrentData(Checker):
         return ""
 
     def _has_newer_snapshot(self, succession: Succession) -> bool:
-        writer, had = succession.writer, succession.before.had
-        trees = () if writer.store is None else snapshots_of(writer.host, writer.store).values()
+        had, trees = succession.before.had, _own_snapshots(succession)
         losses = (self._successions.writes.lost_s(had, writes_in(tree.contents.values())) for tree in trees)
         return any(lost_s < succession.lost_s for lost_s in losses)
+
+
+def _own_snapshots(succession: Succession) -> list[Tree]:
+    """Return the snapshots on the new writer's host. It may have exported one, if replication has just ended."""
+    store = succession.writer.store or succession.before.store
+    return [] if store is None else list(snapshots_of(succession.writer.host, store).values())
 
 
 def _has_no_home(writer: Writer) -> bool:
