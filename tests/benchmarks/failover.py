@@ -65,6 +65,11 @@ class Database:
     def query(self, sql: str) -> str:
         return self.hosts.eventually(lambda: self.run("psql", "-Atc", sql).strip(), TIMEOUT_S, "PostgreSQL answers")
 
+    def has_copies(self) -> bool:
+        time.sleep(1.0)
+        (group,) = self.servers[0].agent.ask("/v1/deployments/shop")["replication"]
+        return sum(copy["age_s"] is not None for copy in group["copies"]) == 2
+
     def peak_per_s(self) -> float:
         self.query("CHECKPOINT")
         os.sync()
@@ -146,7 +151,7 @@ def measure(hosts: Cluster, scale: int, every_s: int) -> Iterator[str]:
     size_mb = int(database.query("SELECT pg_database_size('postgres')")) / 1e6
     yield f"turning replication on for {size_mb:.0f} MB of tables: {time.monotonic() - began:.1f} s"
     holders = [host for host in database.servers if host is not first]
-    hosts.eventually_constant(lambda: [h.bytes_carried() // 10**6 for h in holders], 5.0, TIMEOUT_S, "copies are made")
+    hosts.eventually(database.has_copies, TIMEOUT_S, "the first copies are made")
     replicated = database.peak_per_s()
     yield f"peak rate: {replicated:.0f} a second, {replicated / plain:.0%} of a plain volume's {plain:.0f}"
     with database.under_load():

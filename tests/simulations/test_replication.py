@@ -103,6 +103,16 @@ def test_a_handover_reaches_a_node_that_has_no_copy_yet(partition):
     assert world.safely.violations == []
 
 
+def test_only_the_target_of_a_move_pulls_while_the_service_is_stopped():
+    world, old = with_copies()
+    target, other = (host for host in world.cluster.hosts if host is not old)
+    handover = group_on(old).hand_over(target.node)
+    assert world.cluster.run_until(lambda: handover.is_over, 30.0, step_s=0.01)
+    assert group_on(other).local.store.newest < handover.awaited
+    assert not group_on(other).local.store.is_busy
+    assert world.cluster.run_until(lambda: group_on(other).local.store.newest > handover.awaited, 15.0)
+
+
 @pytest.mark.parametrize("partition", [Partition.FAILOVER, Partition.HEAL])
 def test_a_shutdown_hands_over(partition):
     world, old = with_copies(partition=partition)

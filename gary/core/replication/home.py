@@ -100,7 +100,9 @@ class Home:
 
     def advance(self, *, is_candidate: bool) -> None:
         """Do what is due. A candidate keeps its record unchanged, because the votes refer to it."""
-        group = self._group
+        group, handover = self._group, self.handover
+        is_stopped = handover and not (handover.is_over or handover.is_shutdown or handover.stopping_since is None)
+        group.only_puller = handover.target if handover and is_stopped else ""
         self._keep_lease(is_candidate=is_candidate)
         if group.deployment.replication.is_synced and group.is_durable and not is_candidate:
             if is_replicating(group.state, group.id) or group.deployment.replication.is_synced_with_all:

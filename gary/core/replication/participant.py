@@ -29,6 +29,7 @@ class Participant:
     - ``saved``: its state, which may not be on disk yet. ``durable``: what is.
     - ``reports``: each peer's last report, with the time at which it arrived.
     - ``is_dropped``: this node no longer has the deployment, so late results of requests change nothing.
+    - ``only_puller``: the target of a move that has stopped the services. Other transfers would prolong the downtime.
     - ``wait_until``: when it may vote for a node other than its last grantee.
     """
 
@@ -43,6 +44,7 @@ class Participant:
         has_booted = here.advertising.host_epoch == here.boot_epoch and saved.voter.record != Record()
         self.wait_until = here.clock.now + (BOOT_WAIT_S if has_booted else WAIT_S)
         self.is_dropped = False
+        self.only_puller: NodeId = ""
         self._look_soon = look_soon
         self._unwritten = 0
         self._unsent: dict[tuple[NodeId, Kind], Report] = {}
@@ -135,7 +137,8 @@ class Participant:
         report = Report(kind, number, voter.term, voter.record, newest, self.problem(), self.obstacle(), election)
         for node in sorted(nodes):
             if node != self.here.node and node in self.state.holders:
-                self._unsent[node, kind] = report
+                may_pull = not voter.is_home or self.only_puller in ("", node)
+                self._unsent[node, kind] = report if may_pull else replace(report, newest=None)
         self._flush()
 
     def _flush(self) -> None:
