@@ -19,7 +19,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from tests.benchmarks.measuring import children_cpu_s, cpu_s, resident_mb
+from tests.benchmarks.measuring import cpu_s, resident_mb
 from tests.engines.databases import BALANCES, IMAGE, POSTGRESQL
 from tests.engines.engines import image_archive
 from tests.engines.hosts import Cluster, Host, cluster, in_parallel
@@ -113,28 +113,15 @@ class Database:
         return f"down for {down_s:.1f} s, {loss}; load {os.getloadavg()[0]:.1f}"
 
 
-def tree_cpu_s(pid: int) -> float:
-    children = subprocess.run(["pgrep", "-P", str(pid)], capture_output=True, text=True, check=False).stdout.split()
-    try:
-        return cpu_s(pid) + children_cpu_s(pid) + sum(tree_cpu_s(int(child)) for child in children)
-    except (FileNotFoundError, ProcessLookupError):  # It has just exited, and its parent will count it.
-        return 0.0
-
-
 def cost(database: Database, for_s: float) -> str:
-    """Return the traffic of each holder, and the CPU time of each agent and of the programs that it runs."""
+    """Return each host's traffic, and its agent's CPU time and memory. That leaves out the programs that it runs."""
     hosts = sorted(database.servers, key=lambda host: not host.running())
-
-    def totals() -> list[tuple[float, float, float]]:
-        return [(h.bytes_carried() / 1e6, cpu_s(h.agent.pid), tree_cpu_s(h.agent.pid)) for h in hosts]
-
-    before = totals()
+    before = [(host.bytes_carried(), cpu_s(host.agent.pid)) for host in hosts]
     time.sleep(for_s)
-    used = [[new - old for old, new in zip(*pair, strict=True)] for pair in zip(before, totals(), strict=True)]
     return "; ".join(
-        f"{role}: {mb:.1f} MB, agent {own_s:.2f} and programs {all_s - own_s:.2f} CPU-s, "
-        f"{resident_mb(h.agent.pid):.1f} MB RSS"
-        for role, h, (mb, own_s, all_s) in zip(("home", "holder", "holder"), hosts, used, strict=True)
+        f"{role}: {(host.bytes_carried() - carried) / 1e6:.1f} MB, agent {cpu_s(host.agent.pid) - used_s:.2f} CPU-s "
+        f"and {resident_mb(host.agent.pid):.1f} MB RSS"
+        for role, host, (carried, used_s) in zip(("home", "holder", "holder"), hosts, before, strict=True)
     )
 
 
@@ -165,11 +152,6 @@ def measure(hosts: Cluster, scale: int, every_s: int) -> Iterator[str]:
         time.sleep(max(0.0, moved_at + 0.85 * every_s - time.monotonic()))
         holders[0].power_off_losing_writes()
         yield f"power loss: {database.outcome(time.monotonic())}"
-    holders[0].power_on()
-    holders[0].agent.start()
-    database.query("CHECKPOINT")
-    time.sleep(1.5 * every_s)
-    yield f"{every_s} s idle: {cost(database, every_s)}"
 
 
 def main() -> None:

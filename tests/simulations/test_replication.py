@@ -107,9 +107,10 @@ def test_only_the_target_of_a_move_pulls_while_the_service_is_stopped():
     world, old = with_copies()
     target, other = (host for host in world.cluster.hosts if host is not old)
     handover = group_on(old).hand_over(target.node)
-    assert world.cluster.run_until(lambda: handover.is_over, 30.0, step_s=0.01)
-    assert group_on(other).local.store.newest < handover.awaited
-    assert not group_on(other).local.store.is_busy
+    assert world.cluster.run_until(lambda: handover.step == "sending the final snapshot", 30.0, step_s=0.01)
+    world.cluster.run(0.3)
+    offered = group_on(old).transfers.offered
+    assert (handover.awaited in offered[target.node], handover.awaited in offered[other.node]) == (True, False)
     assert world.cluster.run_until(lambda: group_on(other).local.store.newest > handover.awaited, 15.0)
 
 
