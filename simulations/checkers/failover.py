@@ -78,7 +78,9 @@ class Successions:
         lost_s = self.writes.lost_s(before.had, writer.had)
         is_replicated = writer.store is not None or before.store is not None
         modes = frozenset(each.service.partition for each in (writer.request, before.request)) | _mode(writer)
-        is_untied = writer.host is not before.host and (_has_no_home(writer) or _has_no_home(before))
+        is_untied = writer.host is not before.host and (
+            _has_no_home(writer) or _has_no_home(before) or self._is_unaware(writer, before)
+        )
         is_allowed = (
             not is_replicated or is_untied or any(_accepts_loss(order, before) for order in self.commands(writer))
         )
@@ -90,6 +92,17 @@ class Successions:
         if is_replicated and writer.node not in expelled(self._cluster):
             for see in self._watching:
                 see(Succession(writer, before, lost_s, modes, is_allowed))
+
+    def _is_unaware(self, writer: Writer, before: Writer) -> bool:
+        """Whether the application was deployed anew where no reachable host knows of ``before``, as in ``DataLoss``."""
+        host, connect_error = writer.host, self._cluster.network.connect_error
+        reachable = (h for h in self._cluster.live() if h is host or not connect_error(host.address, h.address))
+        for other in reachable:
+            deployment = None if other.agent is None else other.agent.deployments.get(writer.slot[0])
+            has_copy = other is not host and before.store in other.data.stores
+            if other is before.host or has_copy or (deployment is not None and before.node in deployment.state.members):
+                return False
+        return all(run.host == host.name for run in writer.had)
 
     def _distance(self, before: Writer, writer: Writer) -> tuple[bool, float]:
         return _has_other_writes(writer, before), self.writes.lost_s(before.had, writer.had)
