@@ -102,11 +102,12 @@ def test_a_copy_can_be_promoted_after_its_application_was_removed_and_its_home_w
     assert [run.host for run in live_data(new)] == [home.name, new.name]
 
 
-def test_holders_whose_first_copy_failed_are_soon_asked_again() -> None:
+@pytest.mark.parametrize("partition", [Partition.HOLD, Partition.FAILOVER])
+def test_holders_whose_first_copy_failed_are_soon_asked_again(partition: Partition) -> None:
     world = Replicated()
     for host in world.cluster.hosts:
         host.fails_transfers = True
-    home = world.deploy(database(Partition.HOLD))
+    home = world.deploy(database(partition))
     world.cluster.run(15.0)
     home.fails_transfers = False
     assert world.cluster.run_until(lambda: len(world.holders()) == 3, 90.0, step_s=1.0)
