@@ -32,9 +32,16 @@ def others(app: Bank, host: Host) -> list[Host]:
 
 
 def protected_home(app: Bank) -> Host:
-    """Return the home, once both other servers have a copy with the tables."""
+    """Return the home, once all servers are voters and have a new copy."""
+    home = app.home()
+
+    def all_vote() -> bool:
+        (group,) = home.agent.ask("/v1/deployments/bank")["replication"]
+        return len(group["voters"]) == len(app.servers)
+
+    app.hosts.eventually(all_vote, TIMEOUT_S, "all servers are voters")
     app.wait_for_copies()
-    return app.home()
+    return home
 
 
 @contextlib.contextmanager
