@@ -107,6 +107,10 @@ class Member:
         self.cluster, self.engines = _Cluster(self), _Engines(self)
         self.advertising, self.upgrade = _Advertising(self), _Upgrade(self)
         self.retained_data = RetainedData({})
+        self.moves = SimpleNamespace(holds_volumes=lambda id: False)
+        self.replicator = SimpleNamespace(
+            look_soon=lambda id: None, reasons_to_stop=lambda id: {}, lack=lambda *_: None, mounts=lambda *_: None
+        )
         self.failures = SimpleNamespace(observe=lambda id, failed: None, being_read=lambda id: set())
         self.networks = _Networks(self)
         self.supply = _Supply(self.engines)

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from gary.core.commands.command import Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
-from gary.core.commands.replication.member_reports import MOVE, ListedSnapshot, MemberReport, Progress
+from gary.core.commands.replication.member_reports import MOVE, ListedSnapshot, MemberReport, OperationProgress
 from gary.core.commands.replication.survey import Survey
 from gary.core.commands.status_json import with_last_known_names
 from gary.core.deployments.deployment import Deployment
@@ -143,7 +143,7 @@ class GroupJson:
             "size_bytes": snapshot.size_bytes,
         }
 
-    def operation(self, survey: Survey, node: NodeId, progress: Progress) -> Json:
+    def operation(self, survey: Survey, node: NodeId, progress: OperationProgress) -> Json:
         """Describe an operation of ``node``. It is ``done`` once the services are healthy where it has put them."""
         step, reason = self._step(survey, progress)
         return {
@@ -158,7 +158,7 @@ class GroupJson:
             "kept": progress.kept or None,
         }
 
-    def _step(self, survey: Survey, progress: Progress) -> tuple[str, str]:
+    def _step(self, survey: Survey, progress: OperationProgress) -> tuple[str, str]:
         record, target = survey.record, survey.reports.get(progress.target)
         if not progress.is_over and progress.kind == MOVE:
             return ("stopped" if progress.has_stopped else "copying"), progress.step

@@ -40,7 +40,7 @@ class ListedSnapshot:
 
 
 @dataclass(frozen=True, slots=True)
-class Progress:
+class OperationProgress:
     """The state of an operation. ``target``: where the services will run. ``kept``: the ID of the state before."""
 
     id: str
@@ -67,7 +67,7 @@ class MemberReport:
 
     record: Record
     snapshots: list[ListedSnapshot]
-    operations: list[Progress]
+    operations: list[OperationProgress]
     is_home: bool = False
     failure: str = ""
     is_data_missing: bool = False
@@ -124,7 +124,7 @@ def decode(fields: object) -> MemberReport:
     known: dict[str, Any] = validate_report(fields, _REPORT)
     try:
         snapshots = [ListedSnapshot(**{**s, "position": decode_position(s["position"])}) for s in known["snapshots"]]
-        operations = [Progress(**progress) for progress in known["operations"]]
+        operations = [OperationProgress(**progress) for progress in known["operations"]]
         record = decode_record(known["record"])
     except (KeyError, TypeError) as error:
         raise ValueError("invalid report: a field is missing or has the wrong type") from error
@@ -190,10 +190,10 @@ def _snapshots(group: Group) -> list[ListedSnapshot]:
     ]
 
 
-def _operations(group: Group) -> list[Progress]:
-    def progress(kind: str, operation: Operation, target: NodeId, **more: Any) -> Progress:
+def _operations(group: Group) -> list[OperationProgress]:
+    def progress(kind: str, operation: Operation, target: NodeId, **more: Any) -> OperationProgress:
         id = operation_id(group, kind, operation)
-        return Progress(id, kind, target, operation.step, operation.is_over, operation.error, **more)
+        return OperationProgress(id, kind, target, operation.step, operation.is_over, operation.error, **more)
 
     node, found = group.local.here.node, []
     if (handover := group.home.handover) is not None and not handover.is_shutdown:
