@@ -72,7 +72,9 @@ class Home:
         if handover is not None and not handover.is_over and handover.stopping_since is not None:
             return STOPPED_FOR_MOVE
         if group.saved.is_fenced and self._lease.has_expired:
-            return f"fenced: {self.failure() or self._lease.error or 'no other voter has renewed the lease'}"
+            disk_error = group.here.write_queue.failure and f"cannot write to disk: {group.here.write_queue.failure}"
+            reason = self.failure() or disk_error or self._lease.error or "no other voter has renewed the lease"
+            return f"fenced: {reason}"
         return ""
 
     def failure(self) -> str:

@@ -6,12 +6,14 @@ from collections.abc import Sequence
 from typing import Protocol
 
 from gary.core.moves.node_interface import MovingNode
-from gary.core.write_queue import After
+from gary.core.write_queue import After, WriteQueue
 from gary.storage.base import Write
 
 SNAPSHOT_TICKET = "snapshot_ticket"
 
 
 class ReplicatingNode(MovingNode, Protocol):
+    write_queue: WriteQueue
+
     def persist(self, writes: Sequence[Write], after: After = ...) -> None:
         """Queue disk writes, and call ``after`` once they are durable."""
