@@ -149,11 +149,10 @@ def _api_responses(agent: RealAgent) -> dict[str, bytes]:
     found = {}
     for target in [*(route.path for route in ROUTES if route.method == "GET"), "/metrics"]:
         connection = UnixConnection(agent.client.socket_path, 10.0)
-        tail = "?tail=100" if target.endswith("/logs") else ""
-        connection.request("GET", target.replace("{app}", "shop") + tail)
+        query = {"logs": "?tail=100", "snapshots": "?slot=web"}.get(kind := target.rpartition("/")[2], "")
+        connection.request("GET", target.replace("{app}", "shop") + query)
         with connection.getresponse() as response:
-            is_for_another_kind = target.endswith(("/network", "/secret"))
-            assert response.status == (409 if is_for_another_kind else 200), target
+            assert response.status == {"network": 409, "secret": 409, "snapshots": 404}.get(kind, 200), target
             found[f"GET {target} on {agent.directory.name}"] = response.read()
     return found
 
