@@ -233,7 +233,8 @@ async def test_revoking_the_ticket_ends_the_pass(source: Host, target: Host) -> 
 async def test_rsync_dies_with_the_transfer_worker(source: Host, target: Host) -> None:
     _, copying = await endless_pass(source, target)
     running = rsync_processes()
-    workers = [int(pid) for pid in Path("/proc/thread-self/children").read_text().split()]  # noqa: ASYNC240
+    children = map(int, Path("/proc/thread-self/children").read_text().split())  # noqa: ASYNC240
+    workers = [pid for pid in children if "gary.transfer.worker" in str(command_line(pid))]
     for number in (signal.SIGSTOP, signal.SIGKILL):
         for pid in running if number is signal.SIGSTOP else workers:
             os.kill(pid, number)  # A stopped rsync cannot notice that its connection has closed.
