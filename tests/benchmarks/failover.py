@@ -66,7 +66,7 @@ class Database:
         return self.hosts.eventually(lambda: self.run("psql", "-Atc", sql).strip(), TIMEOUT_S, "PostgreSQL answers")
 
     def has_copies(self) -> bool:
-        time.sleep(1.0)
+        time.sleep(1.0)  # polling interval; a status request asks every member
         (group,) = self.servers[0].agent.ask("/v1/deployments/shop")["replication"]
         return sum(copy["age_s"] is not None for copy in group["copies"]) == 2
 
@@ -117,7 +117,7 @@ def cost(database: Database, for_s: float) -> str:
     """Return each host's traffic, and its agent's CPU time and memory. That leaves out the programs that it runs."""
     hosts = sorted(database.servers, key=lambda host: not host.running())
     before = [(host.bytes_carried(), cpu_s(host.agent.pid)) for host in hosts]
-    time.sleep(for_s)
+    time.sleep(for_s)  # the measurement itself
     return "; ".join(
         f"{role}: {(host.bytes_carried() - carried) / 1e6:.1f} MB, agent {cpu_s(host.agent.pid) - used_s:.2f} CPU-s "
         f"and {resident_mb(host.agent.pid):.1f} MB RSS"
@@ -142,7 +142,7 @@ def measure(hosts: Cluster, scale: int, every_s: int) -> Iterator[str]:
     replicated = database.peak_per_s()
     yield f"peak rate: {replicated:.0f} a second, {replicated / plain:.0%} of a plain volume's {plain:.0f}"
     with database.under_load():
-        time.sleep(every_s)
+        time.sleep(every_s)  # let the snapshot with the writes of the peak run pass
         yield f"{every_s} s under load: {cost(database, every_s)}"
         since = time.monotonic()
         first.agent.gary("move", "shop/db", "--to", holders[0].name, timeout_s=TIMEOUT_S)
