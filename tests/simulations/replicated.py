@@ -10,7 +10,7 @@ from gary.spec.replication import Replicate
 from simulations.content.host_data import Contents, Tree
 from simulations.faults.replication import OFTEN
 from simulations.host import Host
-from tests.simulations.support import Safely, app, cluster_of
+from tests.simulations.support import Safely, app, cluster_of, replace_with_release
 
 VOLUME = Mount(MountType.VOLUME, "data", "/data")
 
@@ -23,8 +23,11 @@ def database(partition: Partition = Partition.FAILOVER, replicate: Replicate | N
 class Replicated:
     """A cluster with private networks and the safety checkers. Nothing is deployed at first."""
 
-    def __init__(self, count: int = 3, seed: int = 1) -> None:
+    def __init__(self, count: int = 3, seed: int = 1, *, release: str = "") -> None:
         self.cluster = cluster_of(count, seed, has_private_networks=True)
+        for host in self.cluster.hosts if release else ():
+            replace_with_release(self.cluster, host, release)
+            self.cluster.run(2.0)
         self.safely = Safely(b"shop")
         self.cluster.watch(self.safely)
 

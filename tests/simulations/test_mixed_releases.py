@@ -14,8 +14,9 @@ from gary.storage.base import PutRecord
 from simulations.cluster import Cluster
 from simulations.content.placeholders import with_files
 from simulations.releases.archive import releases
-from simulations.releases.release import release_of
+from simulations.releases.release import format_of, release_of
 from tests.gary.spec.test_codec import EVERYTHING
+from tests.simulations.replicated import Replicated, database, live_data
 from tests.simulations.support import Safely, app, is_whole, runs, settled
 from tests.simulations.test_content import ONE
 from tests.simulations.test_private_networks import all_reach, host_of
@@ -84,6 +85,28 @@ def test_three_versions_run_one_application_in_the_format_of_the_oldest() -> Non
     assert cluster.answer(new, "deploy", {**later, "no_way_back": True})["waits_for"] == [oldest.name]
     change(cluster, oldest, SECOND)
     assert cluster.run_until(lambda: formats_of(cluster.hosts) == {2}, 10.0), "0.2 can read that"
+
+
+@pytest.mark.parametrize("old", [version for version in releases() if format_of(version) >= formats.REPLICATION])
+def test_replicated_data_survives_an_upgrade_and_fails_over_between_versions(old: str) -> None:
+    world = Replicated(release=old)
+    cluster, first = world.cluster, world.deploy(database())
+    cluster.run(15.0)
+    running = cluster.started()
+    change(cluster, first, "")
+    cluster.run(20.0)
+    assert (cluster.started(), world.serving()) == (running, [first])
+
+    cluster.kill(first)
+    second = world.until_served(but=first)
+    cluster.start(first)
+    change(cluster, next(host for host in cluster.hosts if host not in (first, second)), "")
+    cluster.run(30.0)
+    cluster.kill(second)
+    third = world.until_served(but=second)
+    assert (second.release, third.release) == (old, "")
+    assert [run.host for run in live_data(third)] == [first.name, second.name, third.name]
+    assert world.safely.violations == []
 
 
 def test_a_downgraded_node_ignores_a_pending_deploy_in_a_newer_format() -> None:
