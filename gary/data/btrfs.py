@@ -26,7 +26,8 @@ _ROOT_IS_READ_ONLY: Final = 1
 
 _VOLUME: Final = struct.Struct("=q4088s")
 _VOLUME_V2: Final = struct.Struct("=q8xQ32x4040s")
-_SUBVOLUME_INFO: Final = struct.Struct("=Q280xQ16s16s16s160x")
+_SUBVOLUME_INFO: Final = struct.Struct("=Q280xQ16s16s16s8xQ144x")
+_INODE_LOOKUP: Final = struct.Struct("=QQ4080s")
 _RECEIVED: Final = struct.Struct("=16s184x")
 _DEVICE_INFO: Final = struct.Struct("=Q16xQQ3032x1024s")
 _SEARCH: Final = struct.Struct("=7Q3I36xQ")
@@ -40,7 +41,7 @@ _Key = tuple[int, int, int]
 @dataclass(frozen=True, slots=True)
 class Subvolume:
     """``parent_uuid``: the ``uuid`` of the subvolume of which it is a snapshot. ``btrfs receive`` sets
-    ``received_uuid`` and then ``is_read_only``.
+    ``received_uuid`` and then ``is_read_only``. ``transaction``: the one that created it.
     """
 
     id: int
@@ -48,6 +49,7 @@ class Subvolume:
     parent_uuid: bytes
     received_uuid: bytes
     is_read_only: bool
+    transaction: int
 
     @property
     def is_complete(self) -> bool:
@@ -78,10 +80,10 @@ def subvolume(path: Path) -> Subvolume | None:
     try:
         if path.lstat().st_ino != _ROOT_INODE:
             return None
-        id, flags, *uuids = _SUBVOLUME_INFO.unpack(_call(path, _OUT, 60, bytes(_SUBVOLUME_INFO.size)))
+        id, flags, *uuids, transaction = _SUBVOLUME_INFO.unpack(_call(path, _OUT, 60, bytes(_SUBVOLUME_INFO.size)))
     except FileNotFoundError:
         return None
-    return Subvolume(id, uuids[0], uuids[1], uuids[2], bool(flags & _ROOT_IS_READ_ONLY))
+    return Subvolume(id, uuids[0], uuids[1], uuids[2], bool(flags & _ROOT_IS_READ_ONLY), transaction)
 
 
 def create(path: Path) -> None:
@@ -128,14 +130,30 @@ def last_snapshot_transaction(path: Path, id: int) -> int:
 
 def written_bytes(path: Path, after_transaction: int) -> int:
     """Estimate the data and metadata of a subvolume that are newer than a transaction. It reads only what changed."""
-    total = 0
+    return sum(len(item) + size_bytes for _, item, size_bytes in _changed_items(path, after_transaction))
+
+
+def written_extents(path: Path, after_transaction: int) -> Iterator[tuple[int, int, int]]:
+    """Yield the inode, offset and size of each piece of a subvolume's files that is newer than a transaction.
+
+    Other items in the same tree blocks have the size 0. They let the caller stop a long search.
+    """
+    return ((key[0], key[2], size_bytes) for key, _, size_bytes in _changed_items(path, after_transaction))
+
+
+def path_of_inode(path: Path, inode: int) -> Path:
+    """Return one of the names of ``inode`` in the subvolume ``path``."""
+    _, _, name = _INODE_LOOKUP.unpack(_call(path, _BOTH, 18, _INODE_LOOKUP.pack(0, inode, b"")))
+    return path / os.fsdecode(name.partition(b"\0")[0])
+
+
+def _changed_items(path: Path, after_transaction: int) -> Iterator[tuple[_Key, memoryview, int]]:
+    """Yield the items in the tree blocks that are newer than a transaction, each with the size of its newer data."""
     for key, item in _search(path, 0, (0, 0, 0), (_LARGEST, 255, _LARGEST), after_transaction + 1):
-        total += len(item)
-        if key[1] == _EXTENT_DATA and len(item) == _EXTENT.size:
-            transaction, kind, address, size_bytes = _EXTENT.unpack(item)
-            if transaction > after_transaction and kind and address:  # Neither inline data nor a hole.
-                total += size_bytes
-    return total
+        is_extent = key[1] == _EXTENT_DATA and len(item) == _EXTENT.size
+        transaction, kind, address, size_bytes = _EXTENT.unpack(item) if is_extent else (0, 0, 0, 0)
+        is_new = transaction > after_transaction and kind and address  # Neither inline data nor a hole.
+        yield key, item, size_bytes if is_new else 0
 
 
 def is_freeing(path: Path) -> bool:

@@ -17,6 +17,7 @@ from typing import IO, Any, Final
 
 from gary.data import paths
 from gary.data.errors import DataError
+from gary.data.read_ahead import read_changes_ahead
 from gary.data.sandbox import Bind, Sandbox, error_text, find_program
 from gary.data.store_directory import copy_for_sending
 from gary.data.store_disks import free_bytes, used_bytes
@@ -76,6 +77,9 @@ def send(connection: Connection, offer: SnapshotOffer, count: Count) -> None:
             return stack.enter_context(closing(_Program(command, stdin=stdin, stdout=subprocess.PIPE, env={})))
 
         path = stack.enter_context(copy_for_sending(offer.path))
+        if offer.parent is not None:
+            connection.send_message(wait=True)
+            read_changes_ahead(path, offer.parent)
         sender = start("btrfs", "-q", "send", *parent, str(path), stdin=subprocess.DEVNULL)
         compressor = start("zstd", "-cq1", "--single-thread", stdin=sender.process.stdout)
         assert compressor.process.stdout is not None

@@ -19,7 +19,9 @@ import pytest
 from gary.core.io_requests import IoFailure
 from gary.core.snapshot_requests import DeleteSnapshots, OpenStore, PullSnapshot, StartFromSnapshot
 from gary.data import btrfs
+from gary.data.read_ahead import read_changes_ahead
 from gary.data.store_directory import DATA, SnapshotRecord, copy_for_sending
+from tests.benchmarks.measuring import wait_until
 from tests.gary.data.hosts import described, shell
 from tests.gary.data.stores import STORE, StoreHost
 
@@ -49,6 +51,28 @@ async def test_increments_work_between_holders_and_back_to_a_former_home(
     assert described(home.directory.snapshot("3") / DATA) == described(holder.directory.live / DATA)
     assert (await home.ask(OpenStore(STORE))).snapshots == (await holder.ask(OpenStore(STORE))).snapshots
     assert holder.content.counters["couriers_started"] == 1
+
+
+def cached_bytes(path: Path) -> int:
+    return int(subprocess.check_output(["fincore", "--bytes", "--noheadings", "--output=RES", path]))
+
+
+async def test_scattered_changes_are_read_ahead_and_arrive_intact(home: StoreHost, holder: StoreHost) -> None:
+    data, rng, page = await home.create_live(), random.Random(1), 8192
+    (data / "base").mkdir()
+    (table := data / "base" / "table").write_bytes(rng.randbytes(1000 * page))
+    await home.take("1")
+    await holder.pull(home, "1")
+    with table.open("r+b") as file:
+        for number in rng.sample(range(0, 1000, 2), 100):
+            os.pwrite(file.fileno(), rng.randbytes(page), number * page)
+    await home.take("2")
+
+    with copy_for_sending(home.directory.snapshot("2")) as path:
+        read_changes_ahead(path, home.directory.snapshot("1"))
+        wait_until(lambda: cached_bytes(path / DATA / "base" / "table") == 100 * page, 10.0, "the changes are cached")
+    await holder.pull(home, "2", "1")
+    assert (holder.directory.snapshot("2") / DATA / "base" / "table").read_bytes() == table.read_bytes()
 
 
 @pytest.mark.soak
