@@ -1,6 +1,6 @@
 """Measures a replicated PostgreSQL: write speed, the cost of a round, a planned move, and a failover.
 
-    python -m tests.benchmarks.failover [--scale 57] [--every 60]
+    python -m tests.benchmarks.failover [--scale 57] [--every 60] [--rounds]
 
 The hosts are real engines that share this machine's CPUs and disk. pgbench runs on a fourth host. The default scale
 gives 1 GB. Needs root, the prerequisites of the engine tests, and disk space for ten times the database.
@@ -11,6 +11,7 @@ from __future__ import annotations
 import argparse
 import contextlib
 import itertools
+import math
 import os
 import re
 import subprocess
@@ -19,7 +20,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from tests.benchmarks.measuring import cpu_s, resident_mb
+from tests.benchmarks.measuring import children_cpu_s, cpu_s, resident_mb
 from tests.engines.databases import BALANCES, IMAGE, POSTGRESQL
 from tests.engines.engines import image_archive
 from tests.engines.hosts import Cluster, Host, cluster, in_parallel
@@ -28,6 +29,7 @@ from tests.engines.requirement import postgresql
 
 TIMEOUT_S = 1800.0
 PEAK_S = 15
+DATABASE_SIZE = "SELECT pg_database_size('postgres')"
 
 
 class Database:
@@ -65,10 +67,10 @@ class Database:
     def query(self, sql: str) -> str:
         return self.hosts.eventually(lambda: self.run("psql", "-Atc", sql).strip(), TIMEOUT_S, "PostgreSQL answers")
 
-    def has_copies(self) -> bool:
+    def has_copies(self, count: int = 2, within_s: float = math.inf) -> bool:
         time.sleep(1.0)  # polling interval; a status request asks every member
         (group,) = self.servers[0].agent.ask("/v1/deployments/shop")["replication"]
-        return sum(copy["age_s"] is not None for copy in group["copies"]) == 2
+        return sum(copy["age_s"] is not None and copy["age_s"] < within_s for copy in group["copies"]) == count
 
     def peak_per_s(self) -> float:
         self.query("CHECKPOINT")
@@ -125,6 +127,45 @@ def cost(database: Database, for_s: float) -> str:
     )
 
 
+def process_tree_cpu_s(pid: int) -> float:
+    """Return the CPU time of a process, of its children, and of the programs that these have run."""
+    children = [
+        int(child) for task in Path(f"/proc/{pid}/task").iterdir() for child in (task / "children").read_text().split()
+    ]
+    return sum(cpu_s(each) + children_cpu_s(each) for each in (pid, *children))
+
+
+def measure_rounds(hosts: Cluster, scale: int, every_s: int) -> Iterator[str]:
+    """Measure rounds with one holder and no lease. A round's CPU time is what the two hosts use more than a third."""
+    database = Database(hosts)
+    database.deploy(replicate={"every": f"{every_s}s", "copies": 1})
+    database.query("CREATE TABLE IF NOT EXISTS marks (number int)")
+    database.run("pgbench", "-iq", "-I", "dtGvp", f"-s{scale}")
+    database.query("CHECKPOINT")
+    yield f"{int(database.query(DATABASE_SIZE)) / 1e6:.0f} MB of tables"
+    loaded_at, home = time.monotonic(), database.home
+    hosts.eventually(lambda: database.has_copies(1, time.monotonic() - loaded_at), TIMEOUT_S, "the copy is complete")
+    (group,) = home.agent.ask("/v1/deployments/shop")["replication"]
+    (holder,) = (host for host in database.servers if host.name == group["copies"][0]["node_name"])
+    (third,) = (host for host in database.servers if host not in (home, holder))
+
+    def totals() -> tuple[int, float]:
+        home_s, holder_s, third_s = (process_tree_cpu_s(host.agent.pid) for host in (home, holder, third))
+        return holder.bytes_carried(), home_s + holder_s - 2 * third_s
+
+    def rounds(count: int) -> str:
+        hosts.eventually(lambda: database.has_copies(1, every_s / 2), TIMEOUT_S, "a round has ended")
+        time.sleep(every_s)  # let the round with the earlier writes pass
+        carried, used_s = totals()
+        time.sleep(count * every_s)  # the measurement itself
+        carried_after, used_after_s = totals()
+        return f"{(carried_after - carried) / count / 1e6:.1f} MB, {(used_after_s - used_s) / count:.2f} CPU-s"
+
+    yield f"an idle round: {rounds(2)}"
+    with database.under_load():
+        yield f"a round under load: {rounds(2)}"
+
+
 def measure(hosts: Cluster, scale: int, every_s: int) -> Iterator[str]:
     database = Database(hosts)
     database.deploy()
@@ -135,7 +176,7 @@ def measure(hosts: Cluster, scale: int, every_s: int) -> Iterator[str]:
     (container,) = first.running()
     database.deploy(replicate={"every": f"{every_s}s"}, partition="failover")
     hosts.eventually(lambda: [c for c in first.running() if c.id != container.id], TIMEOUT_S, "it has restarted")
-    size_mb = int(database.query("SELECT pg_database_size('postgres')")) / 1e6
+    size_mb = int(database.query(DATABASE_SIZE)) / 1e6
     yield f"turning replication on for {size_mb:.0f} MB of tables: {time.monotonic() - began:.1f} s"
     holders = [host for host in database.servers if host is not first]
     hosts.eventually(database.has_copies, TIMEOUT_S, "the first copies are made")
@@ -158,9 +199,10 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--scale", type=int, default=57, help="pgbench's scale")
     parser.add_argument("--every", type=int, default=60, help="seconds between snapshots")
+    parser.add_argument("--rounds", action="store_true", help="measure the traffic and CPU time of a round instead")
     options = parser.parse_args()
     with cluster(4) as hosts:
-        for line in measure(hosts, options.scale, options.every):
+        for line in (measure_rounds if options.rounds else measure)(hosts, options.scale, options.every):
             print(line, flush=True)
 
 
