@@ -358,6 +358,9 @@ class Driver:
         return container
 
     def _start(self, host: Host, request: StartRequest) -> Container:
+        for old in host.engine.present(self._clock.now) if request.replicated is not None else ():
+            if old.name == request.name and host.data.requests[old.id].replicated is None:
+                host.engine.stop(old.id, 0.0, self._clock.now)  # As in ``LiveHost.redirected``.
         container = self._run_container_request(host, request, host.engine.start)
         if container.started_at_s == self._clock.now:  # Otherwise the container was already running.
             host.data.started(container.id, Run(host.name, request.labels.slot, self._clock.now))

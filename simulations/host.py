@@ -56,6 +56,7 @@ class Host:
     - ``unwritten``: pending writes, which complete by ``written_at``.
     - ``content_store``: images and blobs. ``files``: files that containers mount. ``data``: what they wrote.
     - ``lacks_btrfs``: the host cannot keep snapshots. ``fails_transfers``: other hosts cannot pull them.
+    - ``is_joining``: the operator is trying to join it to the cluster.
 
     Container engine:
 
@@ -126,6 +127,7 @@ class Host:
     data: HostData = field(default_factory=HostData)
     lacks_btrfs: bool = False
     fails_transfers: bool = False
+    is_joining: bool = False
     fences: dict[str, Fence] = field(default_factory=dict)
 
     def __post_init__(self) -> None:

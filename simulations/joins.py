@@ -59,6 +59,7 @@ class Joins:
             return
         if self._is_alone_in_cluster(host) or not host.storage.load().records[Table.PEER] or _lacks_ca_key(host):
             self._attempts.setdefault(host.name, _Attempt(host, self._cluster.clock.now))
+            host.is_joining = len(self._cluster.hosts) > 1
 
     def look(self) -> None:
         """Advance all pending join attempts, and restart those that have timed out."""
@@ -68,6 +69,7 @@ class Joins:
                 continue  # Keep the attempt: after a restart the host may consider itself a cluster of its own.
             if len(agent.alive) > 1 and not _lacks_ca_key(attempt.host):
                 del self._attempts[name]
+                attempt.host.is_joining = False
             elif attempt.asked is not None:
                 self._advance(attempt)
             if name in self._attempts and self._cluster.clock.now >= attempt.again_s:

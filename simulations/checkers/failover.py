@@ -78,8 +78,8 @@ class Successions:
         lost_s = self.writes.lost_s(before.had, writer.had)
         is_replicated = writer.store is not None or before.store is not None
         modes = frozenset(each.service.partition for each in (writer.request, before.request)) | _mode(writer)
-        is_untied = writer.host is not before.host and (
-            _has_no_home(writer) or _has_no_home(before) or self._is_unaware(writer, before)
+        is_untied = (_has_no_home(writer) and any(other.host is not writer.host for other in latest)) or (
+            writer.host is not before.host and (_has_no_home(before) or self._is_unaware(writer, before))
         )
         is_allowed = (
             not is_replicated or is_untied or any(_accepts_loss(order, before) for order in self.commands(writer))
@@ -202,7 +202,13 @@ class CurrentData(Checker):
             return ""
         if lost_s == math.inf:
             return "without the data from before it was replicated"
-        if lost_s and self._has_newer_snapshot(succession):
+        # A host that has lost a split keeps its last writes, but continues from the snapshots of the other side.
+        has_lost_split = writer.host is before.host and self._successions.is_split(writer)
+        if (
+            lost_s
+            and self._has_newer_snapshot(succession)
+            and not (has_lost_split and Partition.HEAL in succession.modes)
+        ):
             return "although it has a newer snapshot"
         if Partition.HEAL in succession.modes:
             return ""

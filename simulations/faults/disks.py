@@ -123,6 +123,9 @@ class DiskDamaged:
             host.storage.damage(table, world.rng.choice(records[table]))
             world.cluster.counters["records_damaged"] += 1
 
+        members = [host for host in world.cluster.live() if not host.is_joining]
+        if len(members) == 1 < len(world.cluster.hosts) and members[0] in hosts:
+            return None  # The others may have lost their records too, and no node would be left to invite them.
         return kill_agents(world, hosts, meanwhile=damage)
 
 

@@ -275,9 +275,11 @@ class Drain:
 def command_hosts(cluster: Cluster) -> list[Host]:
     """Return the hosts on which an operator can run commands: those with a responsive agent in the largest cluster.
 
-    A host that has lost its state forms a cluster of its own, so commands there would miss the main cluster.
+    A host that has lost its state forms a cluster of its own, so commands there would miss the main cluster. A
+    deploy there would also keep it from joining again.
     """
-    able = [(host, host.agent.swim.cluster) for host in cluster.live() if host.agent and not host.is_paused]
+    awake = [(host, host.agent) for host in cluster.live() if host.agent and not host.is_paused]
+    able = [(host, agent.swim.cluster) for host, agent in awake if agent.deployments or not host.is_joining]
     main = Counter(cluster_id for _, cluster_id in able).most_common(1)
     return [host for host, cluster_id in able if cluster_id == main[0][0]]
 

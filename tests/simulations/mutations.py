@@ -476,6 +476,14 @@ MUTATIONS = (
     ),
     Mutation(
         check="current data",
+        bug="with heal, the new home starts from its oldest snapshot",
+        file="gary/core/replication/candidacy.py",
+        old="base = group.store.snapshots[-1]",
+        new="base = group.store.snapshots[0]",
+        scenario="home-isolated-with-heal",
+    ),
+    Mutation(
+        check="current data",
         bug="hold heals",
         file="gary/core/replication/candidacy.py",
         old="spec.mode is Partition.HEAL and",
