@@ -6,9 +6,11 @@ from dataclasses import replace
 
 import pytest
 
+from gary.core.commands import deploy_replication
 from gary.spec import Partition
 from simulations.content.snapshot_stores import SnapshotStores
 from tests.simulations.replicated import OFTEN, VOLUME, Replicated, database, live_data, snapshots
+from tests.simulations.support import app
 
 pytestmark = pytest.mark.long
 
@@ -234,3 +236,84 @@ def test_another_writer_takes_over_the_data_and_its_reader_fails_over_with_it():
     assert [run.slot for run in live_data(new)] == ["web/1", "db/1", "db/1"]
     assert world.cluster.running() == {"db/1": [new.name], "web/1": [new.name]}
     assert world.safely.violations == []
+
+
+def two_replicas_on_one_host():
+    """Fail ``web/2`` over to the home of ``web/1``. Return that host, and the one that was lost."""
+    world = Replicated(2)
+    world.cluster.deploy(world.cluster.hosts[0], replicas(2, Partition.HEAL, OFTEN))
+    world.cluster.run(30.0)
+    (home,), (lost,) = ([h for h in world.serving() if slot in slots_on(world, h)] for slot in ("web/1", "web/2"))
+    world.cluster.kill(lost)
+    assert world.cluster.run_until(lambda: slots_on(world, home) == ["web/1", "web/2"], 30.0)
+    return world, home, lost
+
+
+def replicas(count, partition, replicate):
+    return app(count, mounts=(VOLUME,), partition=partition, replicate=replicate)
+
+
+def slots_on(world, host):
+    return [slot for slot, names in world.cluster.running().items() if host.name in names]
+
+
+def test_replication_is_not_turned_off_for_two_replicas_on_one_host():
+    world, home, _ = two_replicas_on_one_host()
+    reply = world.cluster.deploy(home, replicas(2, Partition.HOLD, None))
+    assert "web/1 and web/2 have the same host" in str(reply.error)
+
+
+def test_a_scaled_down_replica_does_not_export_its_data_over_that_of_another():
+    world, home, _ = two_replicas_on_one_host()
+    world.deploy(replicas(1, Partition.HOLD, None))
+    world.cluster.run(30.0)
+    assert slots_on(world, home) == ["web/1"]
+    assert {run.slot for run in home.data.contents["shop_data"]} == {"web/1"}
+    assert {run.slot for run in live_data(home)} == {"web/2"}
+
+
+def test_an_export_that_races_a_failover_stops_the_second_replica_and_can_be_undone(monkeypatch):
+    world, home, _ = two_replicas_on_one_host()
+    monkeypatch.setattr(deploy_replication, "check_separate_homes", lambda state, spec: None)
+    world.deploy(replicas(2, Partition.HOLD, None))
+    world.cluster.run(30.0)
+    assert slots_on(world, home) == ["web/1"]
+    monkeypatch.undo()
+    world.deploy(replicas(2, Partition.HOLD, OFTEN))
+    world.cluster.run(30.0)
+    assert slots_on(world, home) == ["web/1", "web/2"]
+    stores = {store.name: found.live.contents["shop_data"] for store, found in home.data.stores.items()}
+    assert all({run.slot for run in runs} == {slot} and len(runs) > 1 for slot, runs in stores.items())
+
+
+def test_a_home_without_a_lease_cannot_abandon_the_data():
+    world, old = with_copies(4)
+    (outsider,) = (host for host in world.cluster.hosts if host not in world.holders())
+    world.cluster.partition([old, outsider], [host for host in world.holders() if host is not old])
+    new = world.until_served(but=old)
+    reply = world.cluster.command(old, "leave", {"abandon_data": True})
+    assert "this node has no lease" in str(reply.error)
+    world.cluster.heal()
+    world.cluster.run(20.0)
+    assert world.serving() == [new]
+
+
+def test_a_leaving_home_does_not_take_back_the_data_that_it_abandons():
+    world, old = with_copies(partition=Partition.HOLD)
+    starts = []
+    world.cluster.driver.watch_starts(lambda host, request: starts.append(host))
+    assert world.cluster.command(old, "leave", {"abandon_data": True}, 60.0).error is None
+    assert starts == [world.until_served(but=old)]
+
+
+def test_with_heal_a_node_that_was_cut_off_first_listens_for_the_home():
+    world, home = with_copies(partition=Partition.HEAL)
+    returning, other = (host for host in world.cluster.hosts if host is not home)
+    world.cluster.cut(returning)
+    world.cluster.run(30.0)
+    world.cluster.partition([home], [returning, other])
+    assert world.cluster.run_until(lambda: other.node in returning.agent.alive, 30.0)
+    world.cluster.run(2.0)
+    world.cluster.heal()
+    world.cluster.run(30.0)
+    assert (world.serving(), writers(home)) == ([home], [home.name])

@@ -11,13 +11,16 @@ from gary.core.commands.command import Json
 from gary.core.commands.node_names import listed
 from gary.core.deployments.data_affinity import declares_data
 from gary.core.deployments.data_mounts import OmittedMount, omitted_mounts
+from gary.core.deployments.home_nodes import slots_on_same_host
 from gary.core.deployments.placement import AvailableResources, is_suitable
+from gary.core.deployments.replicated_groups import replica_with_same_paths, replicated_slots
 from gary.core.deployments.state import State
 from gary.core.node_profile import Profile
 from gary.core.replication.choices import OTHER_VOTERS
 from gary.errors import CommandError, ErrorCode
 from gary.identity import Generation, service_of
-from gary.spec import Partition, Service, Spec
+from gary.shell_commands import shell_command
+from gary.spec import Partition, Service, Spec, has_home
 from gary.spec.replication_faults import replicated_groups
 
 _VOTERS: Final = 1 + OTHER_VOTERS
@@ -53,6 +56,23 @@ def check_failover_possible(old: Spec | None, new: Spec, rooms: Sequence[Availab
             "or use partition: hold, and run 'gary promote' when a host is lost"
         )
         raise CommandError(ErrorCode.REFUSED, message, hint)
+
+
+def check_separate_homes(state: State, new: Spec) -> None:
+    """Raise ``CommandError`` if ``new`` turns replication on or off for two replicas that have the same home."""
+    for service in filter(has_home, new.services):
+        old = state.services.get(service.name)
+        is_changed = old is not None and (old.replicate is None) != (service.replicate is None)
+        for slot in (f"{service.name}/{index}" for index in range(2, service.replicas + 1) if is_changed):
+            is_still_replicated = service.replicate is not None and slot in replicated_slots(state)
+            other = replica_with_same_paths(state, (slot, *slots_on_same_host(state, slot)))
+            if other and not is_still_replicated:
+                message = (
+                    f"cannot turn replication {'off' if service.replicate is None else 'on'} for {service.name}: "
+                    f"{other} and {slot} have the same host, where replicas share their ordinary volumes"
+                )
+                hint = shell_command("first reduce the replicas, or run: gary move {}/{}", state.name, slot)
+                raise CommandError(ErrorCode.REFUSED, message, hint)
 
 
 def _failover_services(services: Iterable[Service]) -> set[str]:

@@ -275,7 +275,7 @@ class DeploymentCommands:
         planned["warnings"] = self._warnings(spec, None, command)
         planned["notes"] += self._notes_on_unreachable_data(id)
         _add_mount_notes(seeding, planned)
-        self._plan_replication(None, spec, command, planned)
+        self._plan_replication(State(), spec, command, planned)
         if command.has_flag("dry_run"):
             DiskEstimate(here, None, command, planned).begin(spec)
             return
@@ -293,14 +293,15 @@ class DeploymentCommands:
         self._answer_when_durable(deployment, change, planned, command.responder)
         deployment.evaluate(now)
 
-    def _plan_replication(self, old: Spec | None, spec: Spec, command: Command, planned: Json) -> None:
+    def _plan_replication(self, state: State, spec: Spec, command: Command, planned: Json) -> None:
         """Add to ``planned`` what a deploy means for the application's data. Raises ``CommandError``.
 
         A restore is never refused, because it may have to run on the only host that is left.
         """
         if command.operation != "deploy":
             return
-        cluster = self._node.cluster
+        cluster, old = self._node.cluster, state.spec
+        deploy_replication.check_separate_homes(state, spec)
         rooms = deploy_replication.participants(map(cluster.profile, sorted(cluster.alive)))
         deploy_replication.check_failover_possible(old, spec, rooms)
         planned["notes"] += deploy_replication.replication_notes(old, spec)
@@ -381,7 +382,7 @@ class DeploymentCommands:
         planned["replicas_before"] = {service.name: service.replicas for service in state.spec.services}
         _add_mount_notes(seeding, planned)
         self._check_downgrade_possible(spec, state.format, command)
-        self._plan_replication(state.spec, spec, command, planned)
+        self._plan_replication(state, spec, command, planned)
         if command.has_flag("dry_run"):
             DiskEstimate(here, deployment, command, planned).begin(spec)
             return

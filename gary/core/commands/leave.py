@@ -10,6 +10,7 @@ from gary.core.commands.stuck_handovers import explain_stuck
 from gary.core.deployments.state import Promise
 from gary.core.rpc import Responder
 from gary.errors import CommandError, ErrorCode
+from gary.shell_commands import shell_command
 
 LEAVE_WAIT_S = 120.0
 POLL_S = 0.25
@@ -74,6 +75,7 @@ class LeaveCommands:
         if not command.has_flag("abandon_data"):
             check_no_data_left_behind(here.deployments.values(), here.node)
             return
+        self._check_still_home()
         for deployment in here.deployments.values():
             draft = deployment.document.draft()
             for slot in slots_with_data_on(deployment, here.node):
@@ -84,6 +86,20 @@ class LeaveCommands:
                     "leave", "the replica's data is left behind on this host", deployment=deployment.name, slot=slot
                 )
             deployment.write(draft, here.clock.now)
+
+    def _check_still_home(self) -> None:
+        """Raise ``CommandError`` if another node may have taken over data that this node would abandon."""
+        for group in self._node.replicator.all_groups():
+            local = group.local
+            is_listed = local.saved.store.name in slots_with_data_on(local.deployment, self._node.node)
+            is_sure = local.voter.is_home and (group.lease.is_held or not local.saved.is_fenced)
+            if is_listed and len(local.record.all_voters) > 1 and not is_sure:
+                name = f"{local.deployment.name}/{local.saved.store.name}"
+                message = f"cannot abandon the data of {name}: this node has no lease, so another one may serve it"
+                hint = shell_command(
+                    "wait until its voters are reachable; if they are lost, run: gary promote {}", name
+                )
+                raise CommandError(ErrorCode.REFUSED, message, hint)
 
     def cancel(self, responder: Responder) -> None:
         """Stay in the cluster, if ``responder`` belongs to a cancelled leave command."""

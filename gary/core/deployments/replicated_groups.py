@@ -7,13 +7,13 @@ write the data. If those change, the old group ends and a new one begins, so the
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
 from gary.core.deployments.home_nodes import home_of, slots_on_same_host
 from gary.core.deployments.state import State
 from gary.identity import NodeId, Slot, index_of, service_of, slot_order
-from gary.spec import Partition, Service
+from gary.spec import Partition, Service, sources
 from gary.spec.replication import Replicate
 
 
@@ -96,6 +96,20 @@ def belongs_elsewhere(state: State, group: GroupSpec, node: NodeId) -> bool:
     if is_replicating(state, group.id):
         return is_released(state, group) and home != node
     return home not in ("", node)
+
+
+def replica_with_same_paths(state: State, slots: Collection[Slot]) -> Slot:
+    """Return an earlier replica, outside ``slots``, that has the same home as one of them; empty if there is none.
+
+    Replicated, each has its own data. In ordinary volumes and paths, they would share it.
+    """
+    for slot in slots:
+        service, home = state.service(slot), home_of(state, slot)
+        for other in sorted(state.home_by_slot, key=slot_order) if service and home and sources(service) else ():
+            is_earlier = service_of(other) == service_of(slot) and slot_order(other) < slot_order(slot)
+            if is_earlier and other not in slots and home_of(state, other) == home:
+                return other
+    return ""
 
 
 def held_services(state: State, node: NodeId) -> list[Service]:

@@ -39,6 +39,8 @@ SUCCESSOR_S = 10.0
 """How long the old home leaves to its successor."""
 ISOLATED_S = 60.0
 """With ``heal``, a node that reaches no other one waits this long, because it may be the one that is cut off."""
+RECONNECTED_S = 10.0
+"""With ``heal``, how long a node that was cut off waits for news of the home."""
 PROMOTION_S = WAIT_S + 13.0
 """How long a promotion waits for votes."""
 
@@ -56,6 +58,8 @@ class Candidacy:
         self._due_since: float | None = None
         self._asked_at = self._stood_at = -math.inf
         self._not_before = 0.0
+        self._connected_at = -math.inf
+        """When this node last ceased to be cut off from all others. It is infinite while it is cut off."""
 
     @property
     def is_promoting(self) -> bool:
@@ -73,6 +77,8 @@ class Candidacy:
     def advance(self, *, has_failed: bool = False) -> None:
         """``has_failed``: this node is the home and cannot serve. A new term would outrank all copies that can."""
         group, spec = self._group, self._group.spec
+        is_cut_off = group.here.cluster.is_isolated and len(group.here.cluster.away()) > 1
+        self._connected_at = math.inf if is_cut_off else min(self._connected_at, group.now)
         promotion = self.promotion if self.is_promoting else None
         if promotion is not None and spec is None:
             promotion.end("the service is no longer replicated")
@@ -109,8 +115,10 @@ class Candidacy:
         may_heal = spec.mode is Partition.HEAL and here.node in record.nodes and len(record.all_voters) == 1
         if not may_heal or not is_down or not group.is_due(group.wait_until):
             return None
-        delay_s = ISOLATED_S if here.cluster.is_isolated and len(here.cluster.away()) > 1 else STAGGER_S
-        return True if group.is_due(here.cluster.missing_since(responsible) + delay_s) else None
+        missing_since = here.cluster.missing_since(responsible)
+        if self._connected_at == math.inf:
+            return group.is_due(missing_since + ISOLATED_S) or None
+        return group.is_due(max(missing_since + STAGGER_S, self._connected_at + RECONNECTED_S)) or None
 
     def _delay_s(self) -> float:
         """Return how long this node leaves to better candidates."""
@@ -264,9 +272,15 @@ class Candidacy:
         if any(promise.slot in spec.slots for promise in state.promises_of(node)):
             homes = {home_of(state, slot) for slot in spec.writers} - {""}
             if is_replicating(state, spec.id):
-                return is_released(state, spec) and homes <= {node}
+                return is_released(state, spec) and homes <= {node} and not self._has_newer_home()
             return homes == {node} and not state.data_moves.unanswered and not unfinished(state)
         return False
+
+    def _has_newer_home(self) -> bool:
+        """Whether a live node has begun a term that the document does not show yet. Its entry may undo the release."""
+        group, record = self._group, self._group.record
+        is_newer = record.term > group.state.group_entries[group.id].record.term
+        return is_newer and record.home != group.here.node and record.home in group.here.cluster.alive
 
     def found(self) -> None:
         """Begin the group with this node's data. A released group continues from this node's copy, if it has one."""
@@ -280,7 +294,7 @@ class Candidacy:
                 publish(group)
                 group.tell("moving the data into replicated storage")
 
-        if not self._is_store_settled() or group.saved.stage is Stage.RELEASED:
+        if not self._is_store_settled() or group.saved.stage is Stage.RELEASED or group.here.advertising.is_leaving:
             return
         if is_replicating(group.state, group.id) and store.snapshots and not store.has_live_data:
             self._force()

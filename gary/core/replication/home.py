@@ -9,7 +9,7 @@ from dataclasses import replace
 from gary.core.deployments.data_mounts import data_mounts
 from gary.core.deployments.data_moves import STOPPED_FOR_MOVE, services_of
 from gary.core.deployments.outages import ENGINE_FAILOVER_S
-from gary.core.deployments.replicated_groups import is_replicating
+from gary.core.deployments.replicated_groups import is_replicating, replica_with_same_paths
 from gary.core.failover.protocol import RENEW_S, Position, Record, hand_over, revise, step_down
 from gary.core.failover.records import Kind, Stage, name_of
 from gary.core.replication.document_entry import publish
@@ -26,7 +26,7 @@ from gary.core.snapshot_requests import (
     StartFromSnapshot,
     TakeSnapshot,
 )
-from gary.identity import NodeId
+from gary.identity import NodeId, Slot
 from gary.spec import Partition
 
 CATCH_UP_S = 3.0
@@ -61,6 +61,11 @@ class Home:
         is_importing = self.restored_import is not None and not self.restored_import.is_over
         if Stage.IMPORTING in (group.saved.stage, group.durable.stage) or is_importing:
             return errors.get(ImportData) or "stopped while its data is moved into replicated storage"
+        if self._is_exporting() and (other := self.export_conflict):
+            return (
+                f"its data stays replicated, because {other} uses the same volumes on this host; "
+                "turn replicate on again, and move one of them"
+            )
         if self._is_exporting():
             failure = errors.get(ExportData) or errors.get(TakeSnapshot)
             return failure or "stopped while its data is moved out of replicated storage"
@@ -90,6 +95,11 @@ class Home:
         if away_since is not None and group.is_due(away_since + ENGINE_FAILOVER_S):
             return "the container engine is down"
         return contents.write_error
+
+    @property
+    def export_conflict(self) -> Slot:
+        """The replica whose ordinary data an export of this group would replace, or an empty string."""
+        return replica_with_same_paths(self._group.state, self._group.slots)
 
     def _is_exporting(self) -> bool:
         return self._group.spec is None and not self._group.saved.is_fenced
@@ -171,7 +181,8 @@ class Home:
         group, saved = self._group, self._group.saved
         if self._is_exporting():
             self.end_operations("the service is no longer replicated")
-            self._export()
+            if not self.export_conflict:
+                self._export()
         elif saved.stage is Stage.IMPORTING:
             if group.has_stopped():
                 request = ImportData(saved.store, group.owner, data_mounts(group.state, group.slots))

@@ -131,7 +131,8 @@ class ReplicationManager:
 
     def _has_former_data(self, deployment: DeploymentId) -> bool:
         """Whether a group that the spec no longer has must still move its data back to ordinary volumes."""
-        former = (group.local for group in self.groups(deployment).values() if group.local.spec is None)
+        groups = self.groups(deployment).values()
+        former = (group.local for group in groups if group.local.spec is None and not group.home.export_conflict)
         return any(local.voter.live is not None or local.durable.voter.live is not None for local in former)
 
     def received(self, sender: NodeId, message: GroupReport) -> None:
