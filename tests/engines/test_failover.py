@@ -187,6 +187,40 @@ def test_a_database_serves_again_after_its_host_loses_power(hosts: Cluster) -> N
 
 
 @pytest.mark.soak
+def test_heal_starts_from_the_newest_copy_and_keeps_the_last_writes_of_the_old_home(hosts: Cluster) -> None:
+    with bank(hosts, SQLITE) as app:
+        app.deploy_together({**FAILOVER, "partition": "heal"})
+        with app.under_load():
+            app.wait_for_commits()
+            old, runs = app.home(), app.runs()
+            app.wait_for_copies()
+            Inside(old, SQLITE.slot).run("sh", "-ec", "echo copied > /common/marker")
+            copied_at = time.monotonic()
+            for _ in range(2):  # The first snapshot may have begun before the write.
+                app.wait_for_copies()
+            old.cut()
+            Inside(old, SQLITE.slot).run("sh", "-ec", "echo diverged > /common/marker; sync /common/marker")
+            old.power_off_losing_writes()
+
+            new = app.home(among=others(app, old))
+            app.wait_for_commits(not_in=runs)
+            app.check("power loss", may_lose_since=copied_at)
+            runs = app.runs()
+
+            boot(old)
+            app.wait_for_copies()
+            app.check("return of the old home")
+            assert (app.home(), app.runs()) == (new, runs)
+            assert Inside(new, SQLITE.slot).run("cat", "/common/marker").strip() == "copied"
+
+        (kept,) = (row for row in new.agent.gary("snapshots", "bank/sqlite")["snapshots"] if row["kept_for"])
+        assert kept["hosts"] == [old.name]
+        new.agent.gary("restore", "bank/sqlite", "--snapshot", kept["id"], "--yes")
+        assert app.query(SQLITE, SQLITE.verify) == ["ok"]
+        assert Inside(app.home(), SQLITE.slot).run("cat", "/common/marker").strip() == "diverged"
+
+
+@pytest.mark.soak
 def test_busy_databases_survive_one_fault_after_another(hosts: Cluster) -> None:
     with busy_databases(hosts) as app:
         boot(lose_power(app))
