@@ -139,7 +139,7 @@ def test_a_non_member_cannot_reuse_a_proof() -> None:
 
 def test_a_member_that_left_is_sent_a_dismissal_and_no_further_changes() -> None:
     members = group(A, B, C)
-    members[C].deployment.leave(members[C].now)
+    members[C].deployment.departure.leave(members[C].now)
     talk(members)
     assert members[A].document.state.members[C].role is Role.LEFT
     members[A].write(lambda draft: draft.deploy(replace(G1, clock=9 << 16), spec(service(image="secret"))))
@@ -155,7 +155,7 @@ def test_a_member_that_left_is_sent_a_dismissal_and_no_further_changes() -> None
 def test_a_leaving_member_finishes_leaving_after_its_peers_stop_syncing_with_it() -> None:
     """The other members received its departure, but their acknowledgements were lost."""
     members = group(A, B, C)
-    members[C].deployment.leave(members[C].now)
+    members[C].deployment.departure.leave(members[C].now)
     talk(
         members,
         lose=lambda message: (
@@ -204,7 +204,7 @@ def test_a_member_that_left_but_stayed_on_alone_is_a_member_again_after_the_part
     """The others received its departure but their acknowledgements were lost, so it believed it was the last member."""
     members = group(A, B, C)
     alone = members[C]
-    alone.deployment.leave(alone.now)
+    alone.deployment.departure.leave(alone.now)
     talk(members, lose=is_acknowledgement)
     alone.present, members[A].present, members[B].present = [C], [A, B], [A, B]
     later(members, 60.0)
@@ -237,7 +237,7 @@ def test_a_new_deploy_by_a_former_member_merges_only_if_the_operator_is_the_same
             members[A].write(lambda draft: draft.record_failure(G1, f"web/{next(_numbers)}"))
         members[A].write(lambda draft: draft.forget(C))
     else:
-        members[C].deployment.leave(members[C].now)
+        members[C].deployment.departure.leave(members[C].now)
     talk(members)
     secret = (b"w" if is_same_operator else b"x") * VERIFICATION_SECRET_SIZE_BYTES
     reset = members[C] = Member(C, [A, B, C])

@@ -1,8 +1,8 @@
 """Manage one deployment on one of its member nodes.
 
-``Replication`` stores and syncs the deployment's document, ``SlotSupervisor`` runs this node's containers, and
-``Recruitment`` finds nodes for unassigned slots. ``Deployment`` passes inputs to them and combines them in
-``evaluate``.
+``Replication`` stores and syncs the deployment's document, ``SlotSupervisor`` runs this node's containers,
+``Recruitment`` finds nodes for unassigned slots, and ``Departure`` ends this node's membership. ``Deployment`` passes
+inputs to them and combines them in ``evaluate``.
 
 ``evaluate`` is level-triggered. After any input it reads the whole state again, decides with the functions in
 ``assignment``, ``rollout`` and ``reconciler``, writes this node's changes and requests the resulting effects. It is
@@ -25,14 +25,12 @@ from gary.core.deployments.assignment import (
     current_assignments,
     depends_on_all_nodes,
     is_believed_healthy,
-    is_dispensable,
     live_members,
     live_promises,
-    resilience,
-    staying_members,
 )
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.connection_draining import Drains, Wait
+from gary.core.deployments.departure import Departure
 from gary.core.deployments.deploy_notices import DeployNotices
 from gary.core.deployments.document import Document, Draft
 from gary.core.deployments.document_sync import Replication
@@ -47,7 +45,7 @@ from gary.core.deployments.reconciler import Containers
 from gary.core.deployments.removal import LOOK_AGAIN_S, Removal
 from gary.core.deployments.renumbering import Renumbering
 from gary.core.deployments.secret_propagation import SecretPropagation
-from gary.core.deployments.state import GONE, Move, Role, State
+from gary.core.deployments.state import Move, Role, State
 from gary.core.deployments.stopping import NetworkState
 from gary.core.deployments.supervisor import SlotSupervisor
 from gary.core.deployments.updates.rollbacks import rollback_plan
@@ -59,8 +57,6 @@ from gary.formats import AUTOMATIC, BACKUPS
 from gary.identity import DeploymentId, NodeId, Slot, rendezvous, service_of
 from gary.runtime.base import Container
 
-IDLE_MEMBER_S = 30.0
-"""How long a node that is no longer needed stays a member of a deployment, in case it is needed again."""
 EVALUATION_INTERVAL_S = 60.0
 """A deployment is evaluated after every change, and at least this often, times the node's ``idle_factor``."""
 LARGE_PROMISES = 64
@@ -102,6 +98,7 @@ class Deployment:
         self.replication = Replication(
             id, document, here, lambda: self.slot_supervisor.slots_here(self.state), now, is_restored=is_restored
         )
+        self.departure = Departure(id, here, self.replication, self.slot_supervisor, self.view)
         self._node = here
         self._notices = DeployNotices(here, document.state)
         self._propagation = SecretPropagation(here)
@@ -112,14 +109,11 @@ class Deployment:
         self._alarm_token = 0
         self._evaluate_at = now
         self._paused_until = now
-        self._idle_since: float | None = None
         self._is_reporting_data = False
         self._resent_at: dict[NodeId, float] = {}
         """When the document was last resent to each member that had lost it."""
         self._without_since: dict[NodeId, float] = {}
         """When each member first reported that it does not have the deployment's document."""
-        self._without_document: set[NodeId] = set()
-        """Listed members that no longer have the document. When this node leaves, it does not wait for them."""
         self._is_dropped = False
         """This node has deleted the document. The input that caused this may still call ``evaluate``."""
 
@@ -239,7 +233,7 @@ class Deployment:
         if node not in members and node not in invited:
             return
         if has_left or self.replication.is_leaving:
-            self._without_document.add(node)
+            self.departure.without_document.add(node)
             self.evaluate(now)
         if self.replication.is_leaving:
             return
@@ -283,8 +277,7 @@ class Deployment:
                 declined.append((slot, reason))
         self._claim_addresses(state, view, accepted, draft, now)
         answer = Acceptance(invitation.id, self.id, tuple(accepted), tuple(declined))
-        self._idle_since = None
-        self.replication.cancel_leaving()
+        self.departure.cancel()
         self.write(draft, now, lambda at: self._node.outbox.send(sender, answer))
         if invitation.snapshot and any(uses_data(state, slot) for slot in accepted):
             self.replication.ask_all(now)
@@ -393,9 +386,10 @@ class Deployment:
         compare_at = self.replication.compare_if_due(now)
         if state.is_removed:
             self._finish_removal(now, wake_up)
-        elif self.replication.is_leaving or self._is_gone(state):
-            self.leave(now)
-            self._finish_leaving(now)
+        elif self.replication.is_leaving or self.departure.is_gone(state):
+            self.departure.leave(now)
+            if self.departure.finish(now):
+                self._drop_document()
         elif state.spec is not None:
             self._hand_over_retained_data(now)
             self._apply_pending_deploy(now)
@@ -443,7 +437,7 @@ class Deployment:
         self._claim_addresses(state, view, placement.own, draft, now)
         self._write_and_invite(draft, placement, now)
         self._operate(containers, now, wake_up)
-        self._consider_leaving(view, containers, now, wake_up)
+        self.departure.consider(view, containers, now, wake_up, has_pending_deploy=self.pending_deploy is not None)
 
     def _record_membership(self, state: State, draft: Draft) -> None:
         """Record that this node is a member of the deployment, if the document does not show it yet."""
@@ -685,7 +679,7 @@ class Deployment:
         self.replication.write_local((stored_records.drop_waiting(self.id),))
         self.pending_deploy = None
 
-    # Removal and leaving
+    # Removal
 
     def removal(self) -> Removal:
         """Return the progress of stopping the containers of this removed deployment."""
@@ -716,73 +710,6 @@ class Deployment:
         if nothing_is_left and not self.replication.unwritten:
             self._is_dropped = True
             self._node.drop_removed(self.id, sorted({g.instance for g in state.specs} | set(state.removed)))
-
-    def _consider_leaving(self, view: ClusterView, containers: Containers, now: float, wake_up: WakeUp) -> None:
-        """Leave the deployment after this node has run none of its containers for a while, if enough members remain.
-
-        A node that leaves the cluster does so as soon as it has handed everything over. Any other draining node stays a
-        member, and keeps publishing the deployment's ports.
-        """
-        is_leaving = self._node.advertising.is_leaving
-        is_in_use = (
-            bool(containers) or self.slot_supervisor.is_busy or self.replication.is_awaited or self.pending_deploy
-        )
-        is_idle = not is_in_use and not self.handover.is_rebalancing and is_dispensable(self.state, view)
-        if not is_idle and not (is_leaving and self.is_handed_over(view)):
-            self._node.supply.stay(self.id)
-            self._idle_since = None
-            return
-        if self._idle_since is None:
-            self._idle_since = now
-        if not is_leaving and now - self._idle_since < IDLE_MEMBER_S:
-            wake_up.by(self._idle_since + IDLE_MEMBER_S)
-        elif self._node.supply.hand_over(self.id):
-            self.leave(now)
-
-    def is_handed_over(self, view: ClusterView | None = None) -> bool:
-        """Whether this node runs nothing of the deployment any more, and enough other members store its document."""
-        state, view = self.state, view or self.view()
-        others = [node for node in staying_members(state, view) if node != self._node.node]
-        is_in_use = (
-            state.runs_on(self._node.node) or bool(self.slot_supervisor.containers()) or self.slot_supervisor.is_busy
-        )
-        is_in_use = is_in_use or self._node.node in state.data_moves.nodes
-        return not is_in_use and len(others) >= max(1, resilience(state, view))
-
-    def leave(self, now: float) -> None:
-        """Record that this node leaves the deployment. The document is deleted once the other members know."""
-        if not self.replication.is_leaving:
-            draft = self.document.draft()
-            draft.leave()
-            self.write(draft, now)
-            self.replication.begin_leaving(now)
-
-    def _is_gone(self, state: State) -> bool:
-        """Whether the document shows that this node has left the deployment or was removed from its members.
-
-        The node may still have the document. It may have been down when it was removed. Or it deployed the same name
-        again where the old document was unknown, and the two documents have since merged. The other members now have
-        all its information, so it leaves. An expelled node stays, because no member would confirm its departure.
-        """
-        membership = state.members.get(self._node.node)
-        return membership is not None and membership.role in GONE and not self._node.is_expelled
-
-    def _finish_leaving(self, now: float) -> None:
-        """Delete the document once enough members know that this node is leaving. Stay if no other member is left."""
-        state, view = self.state, self.view()
-        staying = (node for node in staying_members(state, view) if node != self._node.node)
-        others = [node for node in staying if node not in self._without_document]
-        if not others and not self._node.advertising.is_leaving:
-            draft = self.document.draft()
-            draft.stay(self._node.node)
-            self.replication.cancel_leaving()
-            self._idle_since = None
-            self.write(draft, now)
-            return
-        knowing = self.replication.members_aware_of_leaving().intersection(others)
-        needed = min(len(others), max(1, resilience(state, view)))
-        if not self.replication.unwritten and others and len(knowing) >= needed:
-            self._drop_document()
 
     def _drop_document(self) -> None:
         self._is_dropped = True

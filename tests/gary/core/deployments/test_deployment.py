@@ -429,7 +429,7 @@ def test_a_leaving_member_does_not_wait_for_members_without_the_document() -> No
     members = resilient_group()
     leaving = members[C]
     leaving.write(lambda draft: draft.promise(replace(leaving.keeps, state=PromiseState.WITHDRAWN)))
-    leaving.deployment.leave(leaving.now)
+    leaving.deployment.departure.leave(leaving.now)
     leaving.flush()
     leaving.sent.clear()
     assert leaving.left_deployments == []
@@ -445,7 +445,7 @@ def test_a_leaving_member_drops_its_document_once_when_the_last_peer_reports_hav
     members = resilient_group()
     leaving = members[C]
     leaving.write(lambda draft: draft.promise(replace(leaving.keeps, state=PromiseState.WITHDRAWN)))
-    leaving.deployment.leave(leaving.now)
+    leaving.deployment.departure.leave(leaving.now)
     talk({A: members[A], C: leaving})
     assert leaving.left_deployments == []
     leaving.deployment.replication.is_synced_with_all = False

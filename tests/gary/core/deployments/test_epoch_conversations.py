@@ -158,7 +158,7 @@ def test_a_leaving_member_waits_until_its_departure_is_recorded_in_the_new_epoch
     leaving, others = members[A], {node: members[node] for node in (B, C)}
     withdrawn = replace(leaving.keeps, state=PromiseState.WITHDRAWN)
     leaving.write(lambda draft: draft.promise(withdrawn))
-    leaving.deployment.leave(leaving.now)
+    leaving.deployment.departure.leave(leaving.now)
     leaving.flush()
     leaving.sent.clear()
     members[B].fill()
