@@ -12,7 +12,7 @@ from gary.identity import Claim, DeploymentId, NodeId, Slot
 from gary.reasons import ReasonCode
 from gary.storage.base import AppendChanges, PutSnapshot
 from simulations.checkers.base import Checker
-from simulations.checkers.documents import active_promises, finished_moves, is_former_member
+from simulations.checkers.documents import active_groups, active_promises, finished_moves, is_former_member
 from simulations.cluster import Cluster
 from simulations.host import AnyAgent, Host
 
@@ -56,7 +56,7 @@ def _known_runners(agent: AnyAgent, document: Document, mine: Promise) -> Iterat
     the disk, unless it is for a newer generation.
     """
     state, place = document.state, (PROMISES, f"{mine.node}/{mine.slot}")
-    if any(entry.record.home == mine.node and mine.slot in entry.slots for entry in state.groups):
+    if any(entry.record.home == mine.node and mine.slot in entry.slots for entry in active_groups(state)):
         return
     sources = {m.source for m in state.sends if mine.slot in m.slots and m.id in finished_moves(state, mine.node)}
     for other in active_promises(state, mine.slot):

@@ -40,6 +40,11 @@ SCENARIOS = {
         hosts = [{ count = 3 }]
         faults = [{ kind = "update", at = "10s" }]
     """,
+    "idle-group": """
+        for = "15s"
+        hosts = [{ count = 3 }]
+        deployments = [{ replicas = 1, volume = "data", replicate = "failover" }]
+    """,
     "home-isolated": """
         for = "45s"
         hosts = [{ count = 3 }]
@@ -513,6 +518,14 @@ MUTATIONS = (
         old="now + pause_s",
         new="pause_s",
         scenario="no-faults",
+    ),
+    Mutation(
+        check="steadiness",
+        bug="a voter writes its unchanged state to disk with each renewal",
+        file="gary/core/replication/group.py",
+        old="WAIT_S, Kind.GRANT",
+        new="WAIT_S, Kind.GRANT; local.saved = replace(local.saved, voter=None)",
+        scenario="idle-group",
     ),
     Mutation(
         check="answering",

@@ -1,0 +1,148 @@
+"""The checkers that make exemptions for replicated data still find their faults in a replicated application."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from gary.core.agent import Agent
+from gary.core.cluster import Cluster as ClusterState
+from gary.core.effects import Effect
+from gary.core.snapshot_requests import ExportData, SnapshotRequest
+from gary.spec import Constraint, Partition, Spec
+from gary.spec.replication import Replicate
+from simulations.checkers.base import Checker
+from simulations.checkers.convergence import Members
+from simulations.checkers.data_loss import DataLoss
+from simulations.checkers.failover import CurrentData, Successions
+from simulations.checkers.replicated_writes import ReplicatedWrites
+from simulations.faults.replication import OFTEN
+from simulations.host import Host
+from simulations.operator_commands import CommandLog
+from tests.simulations.replicated import Replicated, database
+
+pytestmark = pytest.mark.long
+
+HOLD = Partition.HOLD
+ONE_COPY = replace(OFTEN, copies=1)
+
+
+def claim(world: Replicated, host: Host) -> list[str]:
+    """Make ``host`` promise the slot without a reason. Return the findings of the safety checkers."""
+
+    def write(agent: Agent, now: float) -> list[Effect]:
+        (deployment,) = agent.deployments.values()
+        draft = deployment.document.draft()
+        deployment.slot_supervisor.claim(draft, deployment.state, deployment.view(), "web/1")
+        deployment.write(draft, now)
+        return agent.here.take_effects()
+
+    assert world.safely.violations == []
+    world.cluster.act(host, write)
+    return world.safely.violations
+
+
+@pytest.mark.parametrize("has_copy", [False, True])
+def test_a_drained_node_may_take_a_replicated_slot_only_if_it_has_a_copy(has_copy: bool) -> None:
+    world = Replicated()
+    home = world.deploy(database(HOLD, ONE_COPY))
+    world.cluster.run(5.0)
+    drained = next(host for host in world.cluster.hosts if host is not home and (host in world.holders()) == has_copy)
+    world.cluster.answer(drained, "drain")
+    assert (f"{drained.name} took web/1 although it is drained" in claim(world, drained)) != has_copy
+
+
+@pytest.mark.parametrize("was_home", [False, True])
+def test_only_the_present_home_may_take_a_replicated_slot_that_is_healthy_elsewhere(was_home: bool) -> None:
+    world = Replicated()
+    first = world.deploy(database(HOLD))
+    world.cluster.run(5.0)
+    world.cluster.answer(first, "move", {"app": "shop", "slot": "web/1"})
+    home = world.until_served(but=first)
+    world.cluster.run(5.0)
+    holder = next(host for host in world.cluster.hosts if host is not home and (host is first) == was_home)
+    assert claim(world, holder) == [f"{holder.name} took over web/1, which is healthy on {home.name}"]
+
+
+def test_a_member_that_no_longer_keeps_a_copy_is_one_too_many() -> None:
+    world = Replicated(4)
+    cluster = world.cluster
+    world.deploy(database(HOLD, replace(OFTEN, copies=3)))
+    cluster.run(5.0)
+    assert list(Members().judge(cluster)) == []
+    world.deploy(database(HOLD))
+    cluster.run(5.0)
+    assert list(Members().judge(cluster)) == ["shop is stored on 4 nodes (n0, n1, n2, n3), expected 3"]
+
+
+class Redeploy:
+    """``n0`` runs a database, ``n1`` has its copy, and ``n2`` has nothing. The checkers of data watch them."""
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.world = Replicated()
+        self.cluster = cluster = self.world.cluster
+        self.home, self.holder, self.stranger = cluster.hosts
+        self._monkeypatch = monkeypatch
+        orders = CommandLog(cluster)
+        self.histories = DataLoss(cluster, orders)
+        self.current_data = CurrentData(cluster, Successions(cluster, ReplicatedWrites(cluster), orders))
+        cluster.watch(self.histories)
+        self.world.deploy(self.spec(Constraint("node.hostname", True, "n0"), ONE_COPY))
+        self.change(ONE_COPY)
+        assert self.world.holders() == [self.home, self.holder]
+
+    def spec(self, where: Constraint, replicate: Replicate | None) -> Spec:
+        return replace(database(HOLD, replicate, constraints=(where,)), resilience=1)
+
+    def change(self, replicate: Replicate | None) -> None:
+        self.world.deploy(self.spec(Constraint("node.hostname", False, "n2"), replicate))
+        self.cluster.run(10.0)
+
+    def start_empty(self, host: Host, replicate: Replicate | None, *, off: tuple[Host, ...] = ()) -> None:
+        """Remove the application, and deploy it on ``host`` with a bug that ignores the data of other nodes."""
+        self.cluster.answer(self.home, "remove", {"app": "shop"})
+        self.cluster.run(5.0)
+        for other in off:
+            self.cluster.kill(other)
+        assert said(self.histories) == said(self.current_data) == []
+        self._monkeypatch.setattr(ClusterState, "owners", lambda cluster, id: [])
+        reply = self.cluster.deploy(host, self.spec(Constraint("node.hostname", True, host.name), replicate))
+        assert reply.error is None
+        assert self.world.until_served() is host
+
+
+def said(checker: Checker) -> list[str]:
+    return [finding.said for finding in checker.findings]
+
+
+@pytest.fixture
+def it(monkeypatch: pytest.MonkeyPatch) -> Redeploy:
+    return Redeploy(monkeypatch)
+
+
+def test_data_that_is_no_longer_replicated_has_a_home_again(it: Redeploy) -> None:
+    it.change(None)
+    it.start_empty(it.stranger, None)
+    assert said(it.histories) == ["n2 started web/1 without the data that it wrote to shop_data on n0"]
+
+
+def test_a_service_may_not_lose_data_when_replication_ends_on_a_host_without_a_copy(it: Redeploy) -> None:
+    it.start_empty(it.stranger, None)
+    assert said(it.current_data) == ["n2 serves web/1 after n0, on outdated data"]
+
+
+def test_a_service_may_not_ignore_the_snapshots_on_its_host_when_replication_ends(it: Redeploy) -> None:
+    def export_nothing(host: Host, request: SnapshotRequest) -> None:
+        if isinstance(request, ExportData):
+            host.data.contents["shop_data"] = ()
+
+    it.cluster.transfer_service.stores.watch(export_nothing)
+    it.change(None)
+    assert said(it.current_data) == ["n0 serves web/1 after n0, although it has a newer snapshot"]
+
+
+@pytest.mark.parametrize("off", [("n0",), ("n1",), ("n0", "n1")], ids=" and ".join)
+def test_a_new_deploy_may_start_empty_only_if_no_host_with_its_data_is_up(it: Redeploy, off: tuple[str, ...]) -> None:
+    it.start_empty(it.stranger, ONE_COPY, off=tuple(host for host in it.cluster.hosts if host.name in off))
+    assert len(said(it.current_data)) == (0 if len(off) == 2 else 1)
