@@ -38,6 +38,11 @@ class CheckDataHost(IoRequest[int]):
 
 
 @dataclass(frozen=True, slots=True)
+class CheckReplicationHost(IoRequest[tuple[str, ...]]):
+    """Request for the reasons why this host cannot keep replicated data, such as missing packages. It never fails."""
+
+
+@dataclass(frozen=True, slots=True)
 class FindData(IoRequest[tuple[FoundData, ...]]):
     """Request to find and measure ``mounts``, and the anonymous volumes of the owner's slots, sorted by mount.
 

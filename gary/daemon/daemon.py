@@ -32,7 +32,7 @@ from gary.config import AgentConfig, advertised_address, content_ports, local_ad
 from gary.core.agent import Agent, Settings
 from gary.core.backup_requests import BackupRequest
 from gary.core.boot import Boot, boot, refused
-from gary.core.data_requests import DataRequest
+from gary.core.data_requests import CheckReplicationHost, DataRequest
 from gary.core.effects import (
     Alarm,
     CreateContainer,
@@ -469,7 +469,9 @@ class Daemon:
             self._content.credentials = effect.question.credentials
         if isinstance(effect.question, ContentRequest):
             answer = await self._content.answer(effect.question)
-        elif isinstance(effect.question, DataRequest | BackupRequest | SnapshotRequest | ListStores):
+        elif isinstance(
+            effect.question, DataRequest | BackupRequest | SnapshotRequest | ListStores | CheckReplicationHost
+        ):
             answer = await self._data.answer(effect.question)
         elif isinstance(effect.question, FilesRequest):
             answer = await self._files.answer(effect.question, self._data.upload_paths)

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from gary.config import AgentConfig
 from gary.core.backup_requests import BackupRequest
-from gary.core.data_requests import CountCopied, DataRequest, FindData, KeepCopies
+from gary.core.data_requests import CheckReplicationHost, CountCopied, DataRequest, FindData, KeepCopies
 from gary.core.host_policy import Policy
 from gary.core.snapshot_requests import (
     DiscardLiveData,
@@ -49,8 +50,12 @@ class HostData:
         self._live: LiveHost | None = None
         self._snapshots: SnapshotHost | None = None
 
-    async def answer(self, request: DataRequest | BackupRequest | SnapshotRequest | ListStores) -> object:
+    async def answer(
+        self, request: DataRequest | BackupRequest | SnapshotRequest | ListStores | CheckReplicationHost
+    ) -> object:
         """Execute a request about data, and return its result or an ``IoFailure`` for ``Agent.answered``."""
+        if isinstance(request, CheckReplicationHost):
+            return await asyncio.to_thread(_replication_problems)
         if isinstance(request, BackupRequest):
             return await self._backup_jobs().answer(request)
         if isinstance(request, ReserveSpace | ImportData | ExportData):
@@ -113,3 +118,17 @@ class HostData:
 
             self._host = DataHost(self._config, self._runtimes, self._policy, self._files, self._content)
         return self._host
+
+
+def _replication_problems() -> tuple[str, ...]:
+    """Check each package by itself, so that one deploy names all that are missing."""
+    from gary.data import sandbox
+    from gary.data.errors import DataError
+
+    problems = []
+    for programs in (("btrfs", "mkfs.btrfs"), ("zstd",), ("rsync",), ("bwrap",)):
+        try:
+            sandbox.require(programs)
+        except DataError as error:
+            problems.append(str(error))
+    return tuple(dict.fromkeys(problems))

@@ -3,9 +3,15 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import Final
 
 from gary.data.base import DataMount
 from gary.identity import DeploymentId
+
+HEADROOM_BYTES: Final = 2**30
+"""The free space that even a small image should have, because a service may write this much between two checks."""
+FULL_AFTER_GROWTH: Final = 0.6
+"""An image grows until it has ``HEADROOM_BYTES`` free and is at most this full."""
 
 
 @dataclass(frozen=True, slots=True, order=True)

@@ -21,15 +21,14 @@ from typing import Final
 from gary.data import btrfs, paths
 from gary.data.errors import DataError
 from gary.data.sandbox import error_text, find_program
+from gary.data.snapshots import FULL_AFTER_GROWTH, HEADROOM_BYTES
 from gary.filesystem import exists
 
 MIB: Final = 2**20
-HEADROOM_BYTES = 1024 * MIB
-"""The free space that even a small image should have, because a service may write this much between two checks."""
 IMAGE: Final = "image.btrfs"
 _IMAGE_BYTES_MIN: Final = 256 * MIB
 _GROWTH_BYTES_MIN: Final = 32 * MIB
-_FULL, _FULL_AFTER_GROWTH = 0.7, 0.6
+_FULL: Final = 0.7
 _FREEING_S_MAX: Final = 10.0
 _MKFS_OPTIONS: Final = ("-q", "-K", "-m", "single", "-d", "single", "-s", str(mmap.PAGESIZE), "-n", str(mmap.PAGESIZE))
 _MOUNT_OPTIONS: Final = "loop,noatime,nodiscard"
@@ -155,7 +154,7 @@ class ImageDisk(StoreDisk):
             needed = device.size_bytes - self._available_bytes() + more_bytes
             wanted = device.size_bytes
             if needed > min(_FULL * device.size_bytes, device.size_bytes - HEADROOM_BYTES * 3 // 4):
-                wanted = max(int(needed / _FULL_AFTER_GROWTH), needed + HEADROOM_BYTES)
+                wanted = max(int(needed / FULL_AFTER_GROWTH), needed + HEADROOM_BYTES)
             # Metadata cannot use the free space that btrfs has assigned to data, in steps of this size.
             step = min(device.size_bytes // 10, 1024 * MIB)
             if device.unallocated_bytes < step:

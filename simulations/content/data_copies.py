@@ -8,6 +8,7 @@ from typing import Any, Final, TypeVar
 
 from gary.core.data_requests import (
     CheckDataHost,
+    CheckReplicationHost,
     CopyData,
     CountCopied,
     DataOwner,
@@ -27,6 +28,7 @@ from simulations.content.images import ContentFailed
 from simulations.host import Host
 from simulations.network import Network
 
+NO_BTRFS = "btrfs is not installed; install the package btrfs-progs"
 PORT: Final = 7948
 SIZE_BYTES: Final = 10**8
 """The size of every simulated volume."""
@@ -52,6 +54,7 @@ class DataCopies:
         self._issuers: dict[str, Host] = {}
         self.handlers: dict[type, Callable[[Host, Any], Steps[object]]] = {
             CheckDataHost: self._check,
+            CheckReplicationHost: self._check_replication,
             FindData: self._find,
             OfferData: self._offer,
             PrepareCopy: self._prepare,
@@ -64,6 +67,10 @@ class DataCopies:
     def _check(self, host: Host, request: CheckDataHost) -> Steps[int]:
         yield from self._engine(host)
         return FREE_BYTES if host.storage.failing is None else 0
+
+    def _check_replication(self, host: Host, request: CheckReplicationHost) -> Steps[tuple[str, ...]]:
+        yield 0.0
+        return (NO_BTRFS,) if host.lacks_btrfs else ()
 
     def _find(self, host: Host, request: FindData) -> Steps[tuple[FoundData, ...]]:
         yield from self._engine(host)

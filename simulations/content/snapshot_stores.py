@@ -27,7 +27,7 @@ from gary.runtime.base import ContainerState
 from gary.spec.host_data import is_within
 from gary.transfer.base import Ticket
 from simulations.clock import Clock
-from simulations.content.data_copies import PORT, SIZE_BYTES, Steps, users_of
+from simulations.content.data_copies import NO_BTRFS, PORT, SIZE_BYTES, Steps, users_of
 from simulations.content.host_data import Run, SimulatedStore, Tree, key_of
 from simulations.content.images import ContentFailed
 from simulations.host import Host
@@ -85,7 +85,7 @@ class SnapshotStores:
     def _open(self, host: Host, request: OpenStore) -> Steps[StoreContents]:
         yield CHANGE_S
         if host.lacks_btrfs:
-            raise ContentFailed("btrfs is not installed; install the package btrfs-progs")
+            raise ContentFailed(NO_BTRFS)
         if request.store not in host.data.stores:
             _check_space(host)
         host.data.stores.setdefault(request.store, SimulatedStore()).opened_in = host.life

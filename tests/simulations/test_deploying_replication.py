@@ -72,6 +72,23 @@ def test_a_deploy_names_the_mounts_and_privileges_that_weaken_replication() -> N
     assert "remove NET_ADMIN" in answer["warnings"][-1]
 
 
+def test_a_deploy_names_the_hosts_that_could_keep_its_data_but_lack_a_package() -> None:
+    cluster = cluster_of(5, 1)
+    first, _, *others = cluster.hosts
+    for host in (first, *others):
+        host.lacks_btrfs = True
+    spec = database(HOLD, constraints=(Constraint("node.hostname", False, "n2"),))
+    cluster.kill(others[-1])
+    warning = "n0, n3 cannot keep replicated data: btrfs is not installed; install the package btrfs-progs"
+    assert planned(cluster, spec)["warnings"] == [warning]
+    assert not any("btrfs" in each for each in planned(cluster, database(HOLD, None))["warnings"])
+    cluster.run(20.0)
+    for deployed in (spec, spec, replace(spec, resilience=2)):
+        assert cluster.deploy(first, deployed).item["warnings"] == [warning]
+    first.lacks_btrfs = others[1].lacks_btrfs = False
+    assert planned(cluster, spec)["warnings"] == []
+
+
 def test_turning_replication_on_and_off_is_announced_and_a_dry_run_measures_the_data() -> None:
     it = Replicated()
     home = it.deploy(database(HOLD, None))

@@ -18,24 +18,24 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.home_nodes import home_of
 from gary.core.deployments.state import State
 from gary.data.base import FoundData
+from gary.data.snapshots import FULL_AFTER_GROWTH, HEADROOM_BYTES
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, Slot, service_of
 from gary.spec import Service, Spec
 
 MEASURE_DATA: Final = "measure_data"
 MEASURE_WAIT_S: Final = 10.0
-_HEADROOM_BYTES: Final = 2**30
-_FULL: Final = 0.6
-"""An image grows until it has ``_HEADROOM_BYTES`` free and is at most this full."""
 
 
 class DiskEstimate:
-    """Ends a dry run with ``planned``, after adding a note for each place where ``spec`` begins to replicate data."""
+    """Calls ``done`` with ``planned``, after adding a note for each place where ``spec`` begins to replicate data."""
 
-    def __init__(self, here: CommandedNode, deployment: Deployment | None, command: Command, planned: Json) -> None:
+    def __init__(
+        self, here: CommandedNode, deployment: Deployment | None, planned: Json, done: Callable[[Json], None]
+    ) -> None:
         self._node = here
         self._deployment = deployment
-        self._responder = command.responder
+        self._done = done
         self._planned = planned
         self._notes: list[str] = []
 
@@ -48,7 +48,7 @@ class DiskEstimate:
         ]
         self._notes = [""] * len(places)
         if not places:
-            self._responder.end(self._planned)
+            self._done(self._planned)
         for index, (group, node, slots) in enumerate(places):
             host = here.cluster.display_name(node) if node else "its host"
             done = partial(self._add_note, index, group, host)
@@ -89,7 +89,7 @@ class DiskEstimate:
             return
         self._notes[index] = _note(group, host, size)
         if all(self._notes):
-            self._responder.end({**self._planned, "notes": [*self._planned["notes"], *self._notes]})
+            self._done({**self._planned, "notes": [*self._planned["notes"], *self._notes]})
 
 
 def answer_measurement(here: CommandedNode, command: Command, deployment: Deployment) -> None:
@@ -138,7 +138,7 @@ def _note(group: Sequence[Service], host: str, size: int | str) -> str:
     if isinstance(size, str):
         return f"{subject} {place}; its size is unknown: {size}"
     used_bytes = size + settings.history_bytes
-    needed = _gigabytes(max(used_bytes / _FULL, used_bytes + _HEADROOM_BYTES))
+    needed = _gigabytes(max(used_bytes / FULL_AFTER_GROWTH, used_bytes + HEADROOM_BYTES))
     others = "the host with the copy" if settings.copies == 1 else f"each of the {settings.copies} hosts with a copy"
     if not size:
         return f"{subject} {place}; it needs about {needed} there and on {others}, and more as it grows"

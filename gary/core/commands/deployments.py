@@ -13,6 +13,7 @@ from gary.core.commands import deploy_replication, deploy_warnings, networks, re
 from gary.core.commands.backup_json import deploy_notes
 from gary.core.commands.command import Command, Json
 from gary.core.commands.deploy_disk_estimate import DiskEstimate
+from gary.core.commands.deploy_host_check import add_host_warnings
 from gary.core.commands.deployment_lookup import DeploymentLookup
 from gary.core.commands.mounts.carry_over import former_sources, with_host_paths, with_sources, writable_relative_mounts
 from gary.core.commands.mounts.host_paths import host_paths_to_search, with_new_directories
@@ -36,7 +37,6 @@ from gary.core.deployments.home_nodes import GUESSED_TURN, HOMES_SINCE
 from gary.core.deployments.missing_mount_directories import without_used_directories
 from gary.core.deployments.pending_deploy import PendingDeploy
 from gary.core.deployments.state import Move, Promise, State
-from gary.core.rpc import Responder
 from gary.core.trust.credentials import Credential
 from gary.errors import CommandError, ErrorCode
 from gary.identity import DeploymentId, Generation, NodeId, next_clock, service_of
@@ -277,7 +277,7 @@ class DeploymentCommands:
         _add_mount_notes(seeding, planned)
         self._plan_replication(State(), spec, command, planned)
         if command.has_flag("dry_run"):
-            DiskEstimate(here, None, command, planned).begin(spec)
+            DiskEstimate(here, None, planned, partial(self._end, spec, command)).begin(spec)
             return
         check_not_expelled(self._node)
         if here.advertising.is_leaving:
@@ -290,7 +290,7 @@ class DeploymentCommands:
         deployment = here.adopt(id, document)
         deployment.replication.save(now)
         here.events.tell("deploy", f"generation 1 was deployed by {here.settings.name}", deployment=spec.name)
-        self._answer_when_durable(deployment, change, planned, command.responder)
+        self._answer_when_durable(deployment, change, planned, command, spec)
         deployment.evaluate(now)
 
     def _plan_replication(self, state: State, spec: Spec, command: Command, planned: Json) -> None:
@@ -383,16 +383,17 @@ class DeploymentCommands:
         _add_mount_notes(seeding, planned)
         self._check_downgrade_possible(spec, state.format, command)
         self._plan_replication(state, spec, command, planned)
+        end = partial(self._end, spec, command)
         if command.has_flag("dry_run"):
-            DiskEstimate(here, deployment, command, planned).begin(spec)
+            DiskEstimate(here, deployment, planned, end).begin(spec)
             return
         # A repeated command finds its own earlier change in memory, even if the disk has refused it.
         may_be_unsaved = state.effective.author == here.node and deployment.replication.unwritten
         if not (is_new or may_be_unsaved):
-            responder.end(planned)
+            end(planned)
             return
         if not is_new:
-            self._answer_when_durable(deployment, deployment.document.replica.heads()[0], planned, responder)
+            self._answer_when_durable(deployment, deployment.document.replica.heads()[0], planned, command, spec)
             return
         check_not_expelled(self._node)
         generation = Generation(state.effective.instance, next_clock(here.clock.wall_s(), state.clock), here.node)
@@ -407,7 +408,7 @@ class DeploymentCommands:
                 raise CommandError(ErrorCode.REFUSED, message, "upgrade Gary on those nodes, and deploy again")
             answer = {**planned, "waits_for": names, "needs": list(specs.needs(spec, state.format))}
             responder.has_acted = True
-            deployment.defer(PendingDeploy(generation, spec), lambda at: responder.end(answer))
+            deployment.defer(PendingDeploy(generation, spec), lambda at: end(answer))
             return
         draft = deployment.document.draft()
         draft.deploy(generation, spec, state.format)
@@ -416,7 +417,9 @@ class DeploymentCommands:
             restored_specs.release_lost_slots(draft, state, deployment.view(), spec, here.node)
         change = deployment.write(draft, now)
         here.events.tell("deploy", f"generation {number} was deployed by {here.settings.name}", deployment=spec.name)
-        self._answer_when_durable(deployment, change, {**planned, "stamp": status_json.stamp(generation)}, responder)
+        self._answer_when_durable(
+            deployment, change, {**planned, "stamp": status_json.stamp(generation)}, command, spec
+        )
         deployment.evaluate(now)
 
     def _check_downgrade_possible(self, spec: Spec, format: int, command: Command) -> None:
@@ -430,9 +433,17 @@ class DeploymentCommands:
         hint += f"or add --no-way-back, after which the nodes that hold {spec.name} cannot be downgraded"
         raise CommandError(ErrorCode.REFUSED, message, hint)
 
-    def _answer_when_durable(self, deployment: Deployment, change: bytes, answer: Json, responder: Responder) -> None:
+    def _end(self, spec: Spec, command: Command, answer: Json) -> None:
+        if command.operation == "deploy":
+            add_host_warnings(self._node, spec, answer, command.responder.end)
+        else:
+            command.responder.end(answer)
+
+    def _answer_when_durable(
+        self, deployment: Deployment, change: bytes, answer: Json, command: Command, spec: Spec
+    ) -> None:
         """Send ``answer`` once enough live members have saved ``change`` to disk, or fail with a timeout error."""
-        here = self._node
+        here, responder = self._node, command.responder
         responder.has_acted = True
 
         def enough() -> int:
@@ -449,7 +460,7 @@ class DeploymentCommands:
 
         def durable(nodes: tuple[NodeId, ...]) -> None:
             here.clock.forget(deadline)
-            responder.end({**answer, "durable_on": sorted(here.cluster.display_name(node) for node in nodes)})
+            self._end(spec, command, {**answer, "durable_on": sorted(map(here.cluster.display_name, nodes))})
 
         deadline = here.clock.after(DURABLE_WAIT_S, late)
         deployment.replication.when_durable(change, enough, durable)

@@ -11,6 +11,7 @@ from gary.core.commands.backups import BackupCommands
 from gary.core.commands.command import Command, LocalResponder
 from gary.core.commands.content import ContentCommands
 from gary.core.commands.deploy_disk_estimate import MEASURE_DATA, answer_measurement
+from gary.core.commands.deploy_host_check import CHECK_REPLICATION, answer_check
 from gary.core.commands.deployment_lookup import ADVERTISEMENT_WAIT_S, DeploymentLookup
 from gary.core.commands.deployments import DeploymentCommands
 from gary.core.commands.doctor.examination import Doctor
@@ -123,6 +124,7 @@ class Commands:
             "clock": doctor.clock,
             "dial_back": doctor.dial_back,
             DRAIN_NODE: drain.requested,
+            CHECK_REPLICATION: partial(answer_check, here),
             SEARCH_PATHS: partial(answer_search, here),
             "local_events": events.local_events,
             **moves.for_any_node,

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from gary.core.data_requests import CheckDataHost, FindData, OfferData
+from gary.core.data_requests import CheckDataHost, CheckReplicationHost, FindData, OfferData
 from gary.data.base import FoundData
 from gary.spec import Mount, MountType
 from tests.gary.data.hosts import ANONYMOUS, COPY, VOLUME, Host, path_mount, shell, write
@@ -92,6 +92,19 @@ async def test_the_directories_of_the_agent_and_the_engine_are_never_copied(sour
     (source.files / "link").symlink_to(source.config.state_dir)
     for path in (source.files / "link/copies", source.create_volume(VOLUME.name), source.files.parent):
         assert "which belongs to the" in await refusal(source, path)
+
+
+async def test_a_host_names_each_package_that_it_lacks_for_replication(
+    source: Host, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    missing = {"btrfs", "mkfs.btrfs", "zstd"}
+    monkeypatch.setattr(shutil, "which", lambda name, path=None: None if name in missing else f"/bin/{name}")
+    assert await source.data.answer(CheckReplicationHost()) == (
+        "btrfs is not installed; install the package btrfs-progs",
+        "zstd is not installed; install the package zstd",
+    )
+    missing.clear()
+    assert await source.data.answer(CheckReplicationHost()) == ()
 
 
 async def test_a_host_that_cannot_copy_says_why(source: Host, monkeypatch: pytest.MonkeyPatch) -> None:
