@@ -3,7 +3,7 @@
     python -m tests.benchmarks.failover [--scale 57] [--every 60] [--rounds]
 
 The hosts are real engines that share this machine's CPUs and disk. pgbench runs on a fourth host. The default scale
-gives 1 GB. Needs root, the prerequisites of the engine tests, and disk space for ten times the database.
+gives 1 GB. Needs root, the prerequisites of the engine tests, and disk space for several times the database.
 """
 
 from __future__ import annotations
@@ -14,7 +14,9 @@ import itertools
 import math
 import os
 import re
+import shutil
 import subprocess
+import tempfile
 import threading
 import time
 from collections.abc import Iterator
@@ -29,6 +31,7 @@ from tests.engines.requirement import postgresql
 
 TIMEOUT_S = 1800.0
 PEAK_S = 15
+BYTES_PER_SCALE = 16 * 10**6
 DATABASE_SIZE = "SELECT pg_database_size('postgres')"
 
 
@@ -51,6 +54,13 @@ class Database:
             "x-gary": settings,
         }
         self.hosts.deploy(self.servers[0], {"name": "shop", "services": {"db": service}, "volumes": {"data": {}}})
+
+    def replicate(self, **settings: object) -> None:
+        """Turn replication on, and wait for the restart."""
+        home = self.home
+        (old,) = home.running()
+        self.deploy(**settings)
+        self.hosts.eventually(lambda: [c for c in home.running() if c.id != old.id], TIMEOUT_S, "it has restarted")
 
     @property
     def home(self) -> Host:
@@ -138,10 +148,11 @@ def process_tree_cpu_s(pid: int) -> float:
 def measure_rounds(hosts: Cluster, scale: int, every_s: int) -> Iterator[str]:
     """Measure rounds with one holder and no lease. A round's CPU time is what the two hosts use more than a third."""
     database = Database(hosts)
-    database.deploy(replicate={"every": f"{every_s}s", "copies": 1})
+    database.deploy()
     database.query("CREATE TABLE IF NOT EXISTS marks (number int)")
-    database.run("pgbench", "-iq", "-I", "dtGvp", f"-s{scale}")
+    database.run("pgbench", "-iq", "-I", "dtgvp", f"-s{scale}")
     database.query("CHECKPOINT")
+    database.replicate(replicate={"every": f"{every_s}s", "copies": 1})
     yield f"{int(database.query(DATABASE_SIZE)) / 1e6:.0f} MB of tables"
     loaded_at, home = time.monotonic(), database.home
     hosts.eventually(lambda: database.has_copies(1, time.monotonic() - loaded_at), TIMEOUT_S, "the copy is complete")
@@ -173,9 +184,7 @@ def measure(hosts: Cluster, scale: int, every_s: int) -> Iterator[str]:
     database.run("pgbench", "-iq", "-I", "dtGvp", f"-s{scale}")
     plain = database.peak_per_s()
     began, first = time.monotonic(), database.home
-    (container,) = first.running()
-    database.deploy(replicate={"every": f"{every_s}s"}, partition="failover")
-    hosts.eventually(lambda: [c for c in first.running() if c.id != container.id], TIMEOUT_S, "it has restarted")
+    database.replicate(replicate={"every": f"{every_s}s"}, partition="failover")
     size_mb = int(database.query(DATABASE_SIZE)) / 1e6
     yield f"turning replication on for {size_mb:.0f} MB of tables: {time.monotonic() - began:.1f} s"
     holders = [host for host in database.servers if host is not first]
@@ -201,6 +210,9 @@ def main() -> None:
     parser.add_argument("--every", type=int, default=60, help="seconds between snapshots")
     parser.add_argument("--rounds", action="store_true", help="measure the traffic and CPU time of a round instead")
     options = parser.parse_args()
+    needed_bytes = options.scale * BYTES_PER_SCALE * (6 if options.rounds else 15)
+    if shutil.disk_usage(tempfile.gettempdir()).free < needed_bytes:
+        parser.error(f"this needs {needed_bytes / 1e9:.0f} GB in {tempfile.gettempdir()}")
     with cluster(4) as hosts:
         for line in (measure_rounds if options.rounds else measure)(hosts, options.scale, options.every):
             print(line, flush=True)
