@@ -6,7 +6,7 @@ import math
 from collections import Counter
 from collections.abc import Iterator
 
-from gary.core.deployments.outages import ENGINE_NOT_RESPONDING
+from gary.core.agent import Agent
 from gary.identity import service_of
 from gary.spec import Partition, Service
 from simulations.checkers.base import Checker
@@ -33,9 +33,8 @@ class GossipSettled(Checker):
         if gossiping:
             yield f"{len(gossiping)} of {len(hosts)} agents, including {gossiping[0].name}, are still gossiping"
         for host in hosts:
-            states = [] if host.agent is None else [each.state for each in host.agent.deployments.values()]
-            if any(ENGINE_NOT_RESPONDING in p.reason for state in states for p in state.promises_of(host.node)):
-                yield f"{host.name} has not reported yet that its engine responds again"
+            if isinstance(host.agent, Agent) and host.agent.deployments and host.agent.here.engines.away():
+                yield f"{host.name} has not noticed yet that its engine responds again"
         views = Counter(host.agent.swim.digest for host in hosts if host.agent is not None)
         if len(views) > 1:
             differing = len(hosts) - max(views.values())

@@ -93,7 +93,7 @@ def waiting_groups(cluster: Cluster) -> Iterator[tuple[Store, bool]]:
     """Yield the groups that may wait for an operator although all faults have ended, and whether a copy is left.
 
     A group may wait if most of its voters are gone for good. It may also wait if its home's data is gone, and no copy
-    reaches the minimum. With ``heal``, any copy must replace a lost home.
+    reaches the minimum. With ``heal``, any copy must replace a lost home, unless the application was removed since.
     """
     agents = [host.agent for host in active_hosts(cluster) if isinstance(host.agent, Agent)]
     there = {agent.node for agent in agents}
@@ -112,7 +112,8 @@ def waiting_groups(cluster: Cluster) -> Iterator[tuple[Store, bool]]:
         has_data = is_live or any(copy >= (record.term, record.minimum) for copy in copies)
         has_majority = all(2 * len(voters & there) > len(voters) for voters in record.voters)
         heals = service.partition is Partition.HEAL and len(record.all_voters) == 1 and copies and not has_majority
-        if not (has_data and has_majority) and not heals:
+        has_begun = any(entry.group == store.group for entry in newest.state.groups)
+        if not (has_data and has_majority) and not (heals and has_begun):
             yield store, is_live or bool(copies)
 
 

@@ -7,6 +7,8 @@ from dataclasses import replace
 import pytest
 
 from gary.core.commands import deploy_replication
+from gary.core.failover.records import Kind, Report, encode_report
+from gary.core.messages import GroupReport
 from gary.spec import Partition
 from simulations.content.snapshot_stores import SnapshotStores
 from tests.simulations.replicated import OFTEN, VOLUME, Replicated, database, live_data, snapshots
@@ -317,3 +319,26 @@ def test_with_heal_a_node_that_was_cut_off_first_listens_for_the_home():
     world.cluster.heal()
     world.cluster.run(30.0)
     assert (world.serving(), writers(home)) == ([home], [home.name])
+
+
+def test_a_former_home_that_turned_replication_off_does_not_start_on_an_empty_volume():
+    world, old = with_copies()
+    world.cluster.cut(old)
+    world.cluster.run(8.0)
+    world.cluster.deploy(old, database(Partition.HOLD, None))
+    new = world.until_served(but=old)
+    starts = []
+    world.cluster.driver.watch_starts(lambda host, request: starts.append(host))
+    record = group_on(new).local.record
+    report = GroupReport(
+        group_on(old).local.deployment.id,
+        group_on(old).local.id,
+        encode_report(Report(Kind.REPLY, 0, record.term, record)),
+    )
+    world.cluster.act(old, lambda agent, now: agent.here.replicator.received(new.node, report) or agent._finish())
+    world.cluster.run(20.0)
+    assert (starts, live_data(old)) == ([], ())
+    world.cluster.heal()
+    world.cluster.run(30.0)
+    assert starts == world.serving() == [new]
+    assert len(new.data.contents["shop_data"]) == 3

@@ -289,6 +289,16 @@ class Group:
         is_covered = self.lease.is_held and addresses <= self.lease.addresses
         return None if is_covered else MissingContent(self.lease.error or "waiting for a lease from its voters")
 
+    @property
+    def is_home_outdated(self) -> bool:
+        """Whether the document still places a former group on this node, although another node has its data now."""
+        local, state = self.local, self.local.state
+        entry = state.group_entries.get(local.id)
+        if local.spec is not None or entry is None or entry.record.is_ended or local.voter.is_home:
+            return False
+        home = state.home_by_slot.get(entry.slots[0]) if state.has_data(entry.slots[0]) else None
+        return home is not None and (home.node, home.turn) == (local.here.node, entry.turn)
+
     def _reason_before_beginning(self, slot: Slot) -> MissingContent | None:
         """A new slot first gets an ordinary container that is not started. If replication fails, the data stays put."""
         local, state = self.local, self.local.state

@@ -171,6 +171,8 @@ class ReplicationManager:
         may_use_it = is_former or (service is not None and bool(service.mounts))
         if may_use_it and self._has_former_data(deployment) and not (group and group.local.voter.is_home):
             return MissingContent("waiting until data is moved out of replicated storage")
+        if any(slot in former.local.slots and former.is_home_outdated for former in groups.values()):
+            return MissingContent("another node has taken over its replicated data")
         return None if group is None else group.reason_to_wait(slot)
 
     def mounts(self, deployment: DeploymentId, state: State, slot: Slot) -> ReplicatedMounts | None:
