@@ -90,3 +90,12 @@ def test_a_repeated_scale_is_not_acknowledged_while_the_first_one_is_only_in_mem
     host.storage.failing = None
     assert cluster.run_until(lambda: bool(host.replies[delayed]), 60.0)
     assert host.replies[delayed][-1].error is None
+
+
+def test_a_removal_does_not_acknowledge_an_earlier_command_that_is_not_on_disk() -> None:
+    cluster, host = alone(1)
+    host.storage.failing = FULL
+    scale = cluster.post(host, "scale", {"app": "shop", "services": {"web": 3}})
+    cluster.post(host, "remove", {"app": "shop"})
+    cluster.run(30.0)
+    assert "cannot write to its disk" in str(host.replies[scale][-1].error)

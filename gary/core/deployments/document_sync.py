@@ -326,7 +326,9 @@ class Replication:
                 wait.done(holding)
 
     def end_waiting(self) -> None:
-        """Call all pending ``when_durable`` callbacks at once, because the deployment was removed."""
+        """Call all pending ``when_durable`` callbacks once this node has saved the removal of the deployment."""
+        if self.unwritten:
+            return
         for wait in self._waits:
             wait.done((self._node.node,))
         self._waits.clear()
