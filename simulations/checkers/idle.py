@@ -6,7 +6,6 @@ import math
 from collections import Counter
 from collections.abc import Iterator
 
-from gary.core.agent import Agent
 from gary.identity import service_of
 from gary.spec import Partition, Service
 from simulations.checkers.base import Checker
@@ -33,8 +32,9 @@ class GossipSettled(Checker):
         if gossiping:
             yield f"{len(gossiping)} of {len(hosts)} agents, including {gossiping[0].name}, are still gossiping"
         for host in hosts:
-            if isinstance(host.agent, Agent) and host.agent.deployments and host.agent.here.engines.away():
-                yield f"{host.name} has not noticed yet that its engine responds again"
+            states = [] if host.agent is None else [each.state for each in host.agent.deployments.values()]
+            if any("engine is not responding" in p.reason for state in states for p in state.promises_of(host.node)):
+                yield f"{host.name} has not reported yet that its engine responds again"
         views = Counter(host.agent.swim.digest for host in hosts if host.agent is not None)
         if len(views) > 1:
             differing = len(hosts) - max(views.values())

@@ -321,6 +321,25 @@ def test_with_heal_a_node_that_was_cut_off_first_listens_for_the_home():
     assert (world.serving(), writers(home)) == ([home], [home.name])
 
 
+def test_two_readers_on_a_former_home_do_not_keep_each_other_there():
+    def with_readers(spec):
+        reader = replace(spec.services[0], name="reader", replicas=2, replicate=None, partition=Partition.HEAL)
+        return replace(spec, services=(replace(reader, mounts=(replace(VOLUME, read_only=True),)), *spec.services))
+
+    world = Replicated()
+    old = world.deploy(with_readers(database()))
+    world.cluster.run(20.0)
+    world.cluster.cut(old)
+    new = world.until_served(but=old)
+    world.cluster.deploy(new, with_readers(database(Partition.HOLD, None)))
+    world.cluster.run(30.0)
+    starts = []
+    world.cluster.driver.watch_starts(lambda host, request: starts.append(host))
+    world.cluster.heal()
+    world.cluster.run(30.0)
+    assert (starts, world.serving()) == ([], [new])
+
+
 def test_a_former_home_that_turned_replication_off_does_not_start_on_an_empty_volume():
     world, old = with_copies()
     world.cluster.cut(old)

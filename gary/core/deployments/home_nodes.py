@@ -110,7 +110,10 @@ def places(state: State, view: ClusterView, slot: Slot) -> frozenset[NodeId]:
     if home:
         return frozenset((home,))
     together = slots_on_same_host(state, slot)
-    nodes = {_node_with_data(state, view, companion) for companion in together} - {""}
+    # Once data exists, the slots that only read it do not count. Two of them would keep each other away from it.
+    has_home = any(home_of(state, companion) for companion in together)
+    deciding = filter(state.has_data, together) if has_home else together
+    nodes = {_node_with_data(state, view, companion) for companion in deciding} - {""}
     if not nodes and view.owners and any(_may_have_data(state, companion) for companion in together):
         return view.owners
     if not nodes and state.has_data(slot):
