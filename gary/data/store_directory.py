@@ -105,12 +105,10 @@ class StoreDirectory:
         btrfs.commit(self.path)
 
     def stored(self) -> tuple[StoredSnapshot, ...]:
-        records = ((name, _read(self.snapshot(name))) for name in self._names() if self.has(name))
-        return tuple(
-            StoredSnapshot(name, record.note, record.size_bytes, record.written_bytes)
-            for name, record in records
-            if record is not None
-        )
+        known = self.disk.listings.get(self.path, {})
+        found = {name: each for name in self._names() if (each := known.get(name) or self._described(name))}
+        self.disk.listings[self.path] = found
+        return tuple(found.values())
 
     def contents(self) -> StoreContents:
         """Grow the file system if it is getting full, and list the store."""
@@ -221,6 +219,10 @@ class StoreDirectory:
         with suppress(FileNotFoundError):
             self.path.rmdir()
         btrfs.commit(self.disk.root)
+
+    def _described(self, name: str) -> StoredSnapshot | None:
+        record = _read(self.snapshot(name)) if self.has(name) else None
+        return record and StoredSnapshot(name, record.note, record.size_bytes, record.written_bytes)
 
     def _delete_abandoned_copies(self) -> None:
         """Delete what a killed process has left of ``copy_for_sending``."""

@@ -21,7 +21,7 @@ from typing import Final
 from gary.data import btrfs, paths
 from gary.data.errors import DataError
 from gary.data.sandbox import error_text, find_program
-from gary.data.snapshots import FULL_AFTER_GROWTH, HEADROOM_BYTES
+from gary.data.snapshots import FULL_AFTER_GROWTH, HEADROOM_BYTES, StoredSnapshot
 from gary.filesystem import exists
 
 MIB: Final = 2**20
@@ -41,13 +41,15 @@ _log = logging.getLogger("gary")
 class StoreDisk:
     """An application's ``directory`` on the host's own btrfs. ``host_free_bytes`` must stay free on the host's disk.
 
-    Hold ``lock`` to change it.
+    Hold ``lock`` to change it. ``listings``: each store's snapshots when it was last listed. They never change, and a
+    home lists them every few seconds.
     """
 
     def __init__(self, directory: Path, host_free_bytes: int) -> None:
         self.directory = directory
         self.root = directory / "groups"
         self.lock = threading.RLock()
+        self.listings: dict[Path, dict[str, StoredSnapshot]] = {}
         self._promised_bytes = self._used_bytes_then = 0
         self._host_free_bytes = host_free_bytes
 
