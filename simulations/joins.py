@@ -85,7 +85,7 @@ class Joins:
         able = [h for h in self._cluster.live() if h is not attempt.host and _can_invite(h)]
         # A lone host counts as a cluster too, unless it is trying to join another one.
         alone = [h for h in able if h.name not in self._attempts and h.node not in out]
-        if all(host.is_joining or host.node in out for host in self._cluster.hosts):  # They all join the first.
+        if all(h.agent and (h.is_joining or h.node in out) for h in self._cluster.hosts):  # They all join the first.
             alone = [h for h in sorted(able, key=_rank) if _rank(h) < _rank(attempt.host) and h.node not in out][:1]
         others = [h for h in able if h.agent is not None and len(h.agent.alive) > 1] or alone
         attempt.again_s = self._cluster.clock.now + AGAIN_S
