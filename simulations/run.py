@@ -38,6 +38,7 @@ from simulations.content.placeholders import FORMS, external
 from simulations.fault_schedule import Schedule
 from simulations.faults.base import FaultContext
 from simulations.faults.operators import command_hosts
+from simulations.faults.replication import with_replication
 from simulations.host import Host
 from simulations.joins import Joins
 from simulations.observer import Observer
@@ -257,7 +258,7 @@ class Run:
     def _release(self) -> None:
         """Run ``gary release`` for slots whose data is on hosts that are permanently gone, as an operator would.
 
-        If a copy of the data is left, run ``gary promote --force`` instead.
+        If a copy of the data is left, run ``gary promote --force`` instead, after turning replication on again.
         """
         now = self.cluster.clock.now
         waiting = {(store.application, store.name): has_copy for store, has_copy in waiting_groups(self.cluster)}
@@ -265,7 +266,10 @@ class Run:
             if now >= self._released.get((app, slot), -math.inf) + RELEASE_AGAIN_S:
                 self._released[app, slot] = now
                 host, named = self._rng.choice(self._holders(app)), {"app": app, "slot": slot}
-                if has_copy:
+                spec = _spec_on(host, app)
+                if has_copy and spec is not None and not any(service.replicate for service in spec.services):
+                    self._deploy(with_replication(as_written(spec), "hold"))
+                elif has_copy:
                     self.orders.give(host, "promote", app, {**named, "force": True})
                 else:
                     self.orders.give(host, "release", app, named)
@@ -385,6 +389,11 @@ class Run:
         able = [host for host in command_hosts(self.cluster) if host.node not in out]
         if able:
             self.orders.give(self._rng.choice(able), "deploy", spec.name, {"spec": to_json(spec)})
+
+
+def _spec_on(host: Host, app: str) -> Spec | None:
+    states = () if host.agent is None else (deployment.state for deployment in host.agent.deployments.values())
+    return next((state.spec for state in states if state.name == app), None)
 
 
 def _canaries(specs: list[Spec]) -> list[bytes]:

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
+from gary.core.deployments.state import State
 from gary.core.effects import Effect, Exit
 from gary.identity import DeploymentId, Slot, service_of
 from gary.spec import Partition
@@ -23,6 +24,8 @@ DRIFT: Final = 1.02
 """Allows for clocks that run slow."""
 CALM_S: Final = 60.0
 """How long a failure can still affect a planned stop."""
+TAKEOVER_S: Final = 10.0
+"""How long after a takeover its containers start. The host may learn of another mode meanwhile."""
 _MOVING: Final = ("move", "drain", "leave", "promote")
 
 
@@ -56,7 +59,15 @@ class Successions:
         self._cluster = cluster
         self._orders = orders
         self._watching: list[Callable[[Succession], None]] = []
+        self._healed_s: dict[tuple[Host, DeploymentId, Slot], float] = {}
         writes.watch(self._became_reachable)
+
+    def look(self) -> None:
+        """Note which hosts believe that a slot has ``heal``."""
+        for latest in self.latest.values() if self.writes.writers else ():
+            for host in self._cluster.live():
+                if Partition.HEAL in _mode(host, latest[0]):
+                    self._healed_s[host, *latest[0].slot] = self._cluster.clock.now
 
     def watch(self, see: Callable[[Succession], None]) -> None:
         self._watching.append(see)
@@ -77,12 +88,21 @@ class Successions:
         before = min(reversed(latest), key=lambda other: self._distance(other, writer))
         lost_s = self.writes.lost_s(before.had, writer.had)
         is_replicated = writer.store is not None or before.store is not None
-        modes = frozenset(each.service.partition for each in (writer.request, before.request)) | _mode(writer)
+        modes = frozenset(each.service.partition for each in (writer.request, before.request))
+        modes |= _mode(writer.host, writer)
+        if self._cluster.clock.now < self._healed_s.get((writer.host, *writer.slot), -math.inf) + TAKEOVER_S:
+            modes |= {Partition.HEAL}
         is_untied = (_has_no_home(writer) and any(other.host is not writer.host for other in latest)) or (
             writer.host is not before.host and (_has_no_home(before) or self._is_unaware(writer, before))
         )
+        # As without replication, an expelled host's data is given up once no group refers to it.
+        was_removed = any(o.operation == "remove" and o.at_s > before.run.started_s for o in self.commands(writer))
+        is_given_up = (writer.store is None or was_removed) and before.node in expelled(self._cluster)
         is_allowed = (
-            not is_replicated or is_untied or any(_accepts_loss(order, before) for order in self.commands(writer))
+            not is_replicated
+            or is_untied
+            or is_given_up
+            or any(_accepts_loss(order, before) for order in self.commands(writer))
         )
         if lost_s and (is_allowed or Partition.HEAL in modes):
             latest[:] = [other for other in latest if other.host is not writer.host]
@@ -94,13 +114,13 @@ class Successions:
                 see(Succession(writer, before, lost_s, modes, is_allowed))
 
     def _is_unaware(self, writer: Writer, before: Writer) -> bool:
-        """Whether the application was deployed anew where no reachable host knows of ``before``, as in ``DataLoss``."""
+        """Whether the slot was started anew where no reachable host knows of ``before``, as in ``DataLoss``."""
         host, connect_error = writer.host, self._cluster.network.connect_error
         reachable = (h for h in self._cluster.live() if h is host or not connect_error(host.address, h.address))
         for other in reachable:
             deployment = None if other.agent is None else other.agent.deployments.get(writer.slot[0])
             has_copy = other is not host and before.store in other.data.stores
-            if other is before.host or has_copy or (deployment is not None and before.node in deployment.state.members):
+            if other is before.host or has_copy or (deployment is not None and _lists(deployment.state, before)):
                 return False
         return all(run.host == host.name for run in writer.had)
 
@@ -190,6 +210,9 @@ class CurrentData(Checker):
         self._successions = successions
         successions.watch(self._check)
 
+    def look(self, cluster: Cluster) -> None:
+        self._successions.look()
+
     def _check(self, succession: Succession) -> None:
         if problem := self._problem(succession):
             self.found(self._cluster, f"{succession}, {problem}")
@@ -245,9 +268,14 @@ def _has_other_writes(writer: Writer, before: Writer) -> bool:
     return any(writer.had[run] > before.had.get(run, 0.0) for run in earlier)
 
 
-def _mode(writer: Writer) -> frozenset[Partition]:
-    """Return the value of ``partition`` in the newest spec on the writer's host."""
-    agent = writer.host.agent
+def _lists(state: State, writer: Writer) -> bool:
+    """Whether a document says that the writer's node has run its slot."""
+    return any((fact.node, fact.slot) == (writer.node, writer.run.slot) for fact in (*state.promises, *state.homes))
+
+
+def _mode(host: Host, writer: Writer) -> frozenset[Partition]:
+    """Return the writer's value of ``partition`` in the newest spec on ``host``."""
+    agent = host.agent
     deployment = None if agent is None else agent.deployments.get(writer.slot[0])
     spec = None if deployment is None else deployment.state.spec
     service = None if spec is None else spec.service(service_of(writer.run.slot))

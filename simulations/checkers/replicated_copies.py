@@ -105,10 +105,14 @@ def waiting_groups(cluster: Cluster) -> Iterator[tuple[Store, bool]]:
         newest = max(known, key=lambda part: (part.record.term, part.record.version))
         record, spec = newest.record, newest.state.spec
         service = None if spec is None else spec.service(service_of(store.name))
-        if service is None or service.replicate is None or not record.voters or record.is_ended:
+        if service is None or not record.voters or record.is_ended:
             continue
         copies = [part.store.newest for part in known if part.store.newest is not None]
         is_live = any(part.voter.node == record.home and part.store.has_live_data for part in known)
+        if service.replicate is None:
+            if record.home not in there:
+                yield store, bool(copies)
+            continue
         has_data = is_live or any(copy >= (record.term, record.minimum) for copy in copies)
         has_majority = all(2 * len(voters & there) > len(voters) for voters in record.voters)
         heals = service.partition is Partition.HEAL and len(record.all_voters) == 1 and copies and not has_majority
