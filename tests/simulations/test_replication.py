@@ -300,12 +300,20 @@ def test_a_home_without_a_lease_cannot_abandon_the_data():
     assert world.serving() == [new]
 
 
-def test_a_leaving_home_does_not_take_back_the_data_that_it_abandons():
-    world, old = with_copies(partition=Partition.HOLD)
+def with_readers(spec):
+    reader = replace(spec.services[0], name="reader", replicas=2, replicate=None, partition=Partition.HEAL)
+    return replace(spec, services=(replace(reader, mounts=(replace(VOLUME, read_only=True),)), *spec.services))
+
+
+@pytest.mark.parametrize("spec", [database(Partition.HOLD), with_readers(database(Partition.HOLD))])
+def test_a_leaving_home_does_not_take_back_the_data_that_it_abandons(spec):
+    world = Replicated()
+    old = world.deploy(spec)
+    world.cluster.run(20.0)
     starts = []
     world.cluster.driver.watch_starts(lambda host, request: starts.append(host))
     assert world.cluster.command(old, "leave", {"abandon_data": True}, 60.0).error is None
-    assert starts == [world.until_served(but=old)]
+    assert {world.until_served(but=old)} == set(starts)
 
 
 def test_with_heal_a_node_that_was_cut_off_first_listens_for_the_home():
@@ -322,10 +330,6 @@ def test_with_heal_a_node_that_was_cut_off_first_listens_for_the_home():
 
 
 def test_two_readers_on_a_former_home_do_not_keep_each_other_there():
-    def with_readers(spec):
-        reader = replace(spec.services[0], name="reader", replicas=2, replicate=None, partition=Partition.HEAL)
-        return replace(spec, services=(replace(reader, mounts=(replace(VOLUME, read_only=True),)), *spec.services))
-
     world = Replicated()
     old = world.deploy(with_readers(database()))
     world.cluster.run(20.0)
@@ -361,3 +365,28 @@ def test_a_former_home_that_turned_replication_off_does_not_start_on_an_empty_vo
     world.cluster.run(30.0)
     assert starts == world.serving() == [new]
     assert len(new.data.contents["shop_data"]) == 3
+
+
+def test_a_late_result_on_a_node_that_has_left_the_deployment_sends_nothing():
+    world, home = with_copies(4, replicate=replace(OFTEN, copies=3))
+    holder = next(host for host in world.holders() if host is not home)
+    local, here = group_on(holder).local, holder.agent.here
+    assert world.cluster.command(holder, "leave", {}, 120.0).error is None
+    here.take_effects()
+    local.send({home.node}, Kind.QUERY)
+    assert here.take_effects() == []
+
+
+def test_a_release_ends_a_group_that_was_turned_off_after_its_only_data_was_lost():
+    world = Replicated()
+    home = world.deploy(database())
+    home.fails_transfers = True
+    world.cluster.run(10.0)
+    world.cluster.kill(home)
+    world.cluster.run(10.0)
+    survivor = world.cluster.live()[0]
+    assert world.cluster.deploy(survivor, database(Partition.HOLD, None)).error is None
+    world.cluster.answer(survivor, "release", {"app": "shop", "slot": "web/1"})
+    world.until_served(but=home)
+    world.cluster.run(5.0)
+    assert [entry.record.is_ended for entry in group_on(survivor).local.state.group_entries.values()] == [True]

@@ -32,7 +32,7 @@ from gary.core.deployments.dependencies import awaited_before_start, is_start_aw
 from gary.core.deployments.document import REASON_LENGTH_MAX, Draft
 from gary.core.deployments.final_exits import record_terminal_status, reset_terminal_status
 from gary.core.deployments.handover import Handover
-from gary.core.deployments.home_nodes import HOMES_SINCE, demoted_home, places, uses_data
+from gary.core.deployments.home_nodes import HOMES_SINCE, demoted_home, recorded_home_nodes, uses_data
 from gary.core.deployments.home_records import record_home
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
@@ -366,7 +366,7 @@ class SlotSupervisor:
             return self._withdrawn(promise, withdrawal)
         if reason := self.paused(state).get(promise.slot):
             paused = as_paused(promise, self._node.boot_epoch, reason)
-            is_abandoned = self._node.advertising.is_leaving and not places(state, view, promise.slot)
+            is_abandoned = self._node.advertising.is_leaving and not recorded_home_nodes(state, promise.slot)
             return replace(paused, yielding=True) if is_abandoned and uses_data(state, promise.slot) else paused
         if promise.boot_epoch != self._node.boot_epoch:
             restart_state = self.restart_states.get(promise.slot, RestartState())

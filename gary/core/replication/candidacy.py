@@ -17,7 +17,9 @@ from gary.core.failover.protocol import (
     Voter,
     copy_of,
     force,
+    revise,
     stand,
+    step_down,
     win,
 )
 from gary.core.failover.records import Kind, Stage
@@ -261,6 +263,20 @@ class Candidacy:
         self.election, self._due_since, self.waiting = None, None, ""
         if self.promotion is not None and not self.promotion.is_over:
             self.promotion.end()
+
+    def end_if_released(self) -> None:
+        """End a former group whose home is lost and whose data an operator has released. No export will end it."""
+        group, state = self._group, self._group.state
+        entry = state.group_entries.get(group.id)
+        if group.spec is not None or entry is None or entry.record.is_ended or group.voter.live is not None:
+            return
+        is_lost = group.record.home not in group.here.cluster.alive and not group.record.is_ended
+        is_released = state.next_turn(entry.slots[0]) > entry.turn + 1
+        if is_lost and is_released and group.deployment.replication.is_synced_with_all:
+            voter = force(group.voter, self._force_count(), ())
+            voter = step_down(revise(voter, replace(voter.record, is_ended=True)))
+            group.save(replace(group.saved, voter=voter, slots=entry.slots))
+            publish(group)
 
     # Beginning
 

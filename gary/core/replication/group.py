@@ -127,6 +127,7 @@ class Group:
             self._clean_up()
             self._copy()
             self._remind_successor()
+            self.candidacy.end_if_released()
             if not self.candidacy.is_founder():
                 self.candidacy.advance()
             elif may_begin:

@@ -52,7 +52,7 @@ class ReplicationManager:
         """Return the deployment's groups by ID: those of its spec, and former ones of which this node has a record."""
         here, held = self._node, self._node.deployments.get(deployment)
         known = self._groups.get(deployment, {})
-        if any(group.local.deployment is not held for group in known.values()):
+        if any(group.local.is_dropped for group in known.values()):
             self._drop(deployment)
             known = {}
         if held is None or held.state.spec is None:
@@ -78,7 +78,6 @@ class ReplicationManager:
             group.home.end_operations("the application was removed")
             if group.candidacy.promotion is not None and group.candidacy.is_promoting:
                 group.candidacy.promotion.end("the application was removed")
-            group.local.is_dropped = True
             self._saved.setdefault(deployment, {})[id] = group.local.saved
             if group.local.saved.is_fenced and not self._node.engines.containers(deployment):
                 self._node.questions.ask(RemoveFence(id), lambda _: None, group.local.tell)

@@ -28,7 +28,6 @@ class Participant:
 
     - ``saved``: its state, which may not be on disk yet. ``durable``: what is.
     - ``reports``: each peer's last report, with the time at which it arrived.
-    - ``is_dropped``: this node no longer has the deployment, so late results of requests change nothing.
     - ``only_puller``: the target of a move that has stopped the services. Other transfers would prolong the downtime.
     - ``wait_until``: when it may vote for a node other than its last grantee.
     """
@@ -43,7 +42,6 @@ class Participant:
         self.reports: dict[NodeId, tuple[Report, float]] = {}
         has_booted = here.advertising.host_epoch == here.boot_epoch and saved.voter.record != Record()
         self.wait_until = here.clock.now + (BOOT_WAIT_S if has_booted else WAIT_S)
-        self.is_dropped = False
         self.only_puller: NodeId = ""
         self._look_soon = look_soon
         self._unwritten = 0
@@ -82,6 +80,11 @@ class Participant:
     @property
     def owner(self) -> DataOwner:
         return owner_of(self.here, self.deployment, self.slots)
+
+    @property
+    def is_dropped(self) -> bool:
+        """Whether this node no longer has the deployment. Late results of requests then change and send nothing."""
+        return self.here.deployments.get(self.deployment.id) is not self.deployment
 
     @property
     def is_durable(self) -> bool:
@@ -133,6 +136,8 @@ class Participant:
 
     def send(self, nodes: Iterable[NodeId], kind: Kind, number: int = 0, election: Election | None = None) -> None:
         """Send this node's present state to the members among ``nodes``, once it is on disk."""
+        if self.is_dropped:
+            return
         voter, newest = self.voter, self.store.newest
         report = Report(kind, number, voter.term, voter.record, newest, self.problem(), self.obstacle(), election)
         for node in sorted(nodes):
@@ -166,7 +171,7 @@ class Participant:
     def obstacle(self) -> str:
         """Return why this node could not start the services now, or an empty string."""
         here = self.here
-        if here.advertising.is_shutting_down or here.advertising.is_leaving or here.is_expelled:
+        if here.advertising.is_shutting_down or here.advertising.is_leaving or here.is_expelled or self.is_dropped:
             return "it is shutting down or leaving the cluster"
         if self.engine_away_since() is not None:
             return "its container engine is down"

@@ -157,7 +157,8 @@ def active_survey(surveys: Sequence[Survey], application: str, name: str) -> Sur
     """Return the named group. Raises ``CommandError`` unless its data is being replicated."""
     found = surveys_named(surveys, application, name)[0]
     if found.spec is None or not found.is_active:
-        raise CommandError(ErrorCode.CONFLICT, f"the data of {found.name} is not replicated now", STATUS_HINT)
+        hint = "to use its copies, first deploy it with replicate again" if found.is_active else STATUS_HINT
+        raise CommandError(ErrorCode.CONFLICT, f"the data of {found.name} is not replicated now", hint)
     return found
 
 
