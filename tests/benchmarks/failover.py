@@ -146,35 +146,36 @@ def process_tree_cpu_s(pid: int) -> float:
 
 
 def measure_rounds(hosts: Cluster, scale: int, every_s: int) -> Iterator[str]:
-    """Measure rounds with one holder and no lease. A round's CPU time is what the two hosts use more than a third."""
+    """Measure rounds with one holder and no lease: what all hosts use in an interval, less what they used before."""
     database = Database(hosts)
     database.deploy()
     database.query("CREATE TABLE IF NOT EXISTS marks (number int)")
     database.run("pgbench", "-iq", "-I", "dtgvp", f"-s{scale}")
     database.query("CHECKPOINT")
-    database.replicate(replicate={"every": f"{every_s}s", "copies": 1})
-    yield f"{int(database.query(DATABASE_SIZE)) / 1e6:.0f} MB of tables"
-    loaded_at, home = time.monotonic(), database.home
-    hosts.eventually(lambda: database.has_copies(1, time.monotonic() - loaded_at), TIMEOUT_S, "the copy is complete")
-    (group,) = home.agent.ask("/v1/deployments/shop")["replication"]
-    (holder,) = (host for host in database.servers if host.name == group["copies"][0]["node_name"])
-    (third,) = (host for host in database.servers if host not in (home, holder))
+    others = [host for host in database.servers if not host.running()]
 
     def totals() -> tuple[int, float]:
-        home_s, holder_s, third_s = (process_tree_cpu_s(host.agent.pid) for host in (home, holder, third))
-        return holder.bytes_carried(), home_s + holder_s - 2 * third_s
+        used_s = sum(process_tree_cpu_s(host.agent.pid) for host in database.servers)
+        return sum(host.bytes_carried() for host in others), used_s
 
-    def rounds(count: int) -> str:
+    def per_interval(count: int) -> tuple[float, float]:
+        before = totals()
+        time.sleep(count * every_s)  # the measurement itself
+        after = totals()
+        return (after[0] - before[0]) / count, (after[1] - before[1]) / count
+
+    def rounds() -> str:
         hosts.eventually(lambda: database.has_copies(1, every_s / 2), TIMEOUT_S, "a round has ended")
         time.sleep(every_s)  # let the round with the earlier writes pass
-        carried, used_s = totals()
-        time.sleep(count * every_s)  # the measurement itself
-        carried_after, used_after_s = totals()
-        return f"{(carried_after - carried) / count / 1e6:.1f} MB, {(used_after_s - used_s) / count:.2f} CPU-s"
+        size_bytes, used_s = per_interval(2)
+        return f"{(size_bytes - plain_bytes) / 1e6:.1f} MB, {used_s - plain_s:.2f} CPU-s"
 
-    yield f"an idle round: {rounds(2)}"
+    plain_bytes, plain_s = per_interval(1)
+    yield f"{int(database.query(DATABASE_SIZE)) / 1e6:.0f} MB of tables; {plain_s:.2f} CPU-s an interval without copies"
+    database.replicate(replicate={"every": f"{every_s}s", "copies": 1})
+    yield f"an idle round: {rounds()}"
     with database.under_load():
-        yield f"a round under load: {rounds(2)}"
+        yield f"a round under load: {rounds()}"
 
 
 def measure(hosts: Cluster, scale: int, every_s: int) -> Iterator[str]:
