@@ -94,6 +94,7 @@ def waiting_groups(cluster: Cluster) -> Iterator[tuple[Store, bool]]:
 
     A group may wait if most of its voters are gone for good. It may also wait if its home's data is gone, and no copy
     reaches the minimum. With ``heal``, any copy must replace a lost home, unless the application was removed since.
+    A group also waits if an operator has released it to a host that cannot replicate.
     """
     agents = [host.agent for host in active_hosts(cluster) if isinstance(host.agent, Agent)]
     there = {agent.node for agent in agents}
@@ -117,7 +118,10 @@ def waiting_groups(cluster: Cluster) -> Iterator[tuple[Store, bool]]:
         has_majority = all(2 * len(voters & there) > len(voters) for voters in record.voters)
         heals = service.partition is Partition.HEAL and len(record.all_voters) == 1 and copies and not has_majority
         has_begun = any(entry.group == store.group for entry in newest.state.groups)
-        if not (has_data and has_majority) and not (heals and has_begun):
+        unable = {host.node for host in active_hosts(cluster) if host.lacks_btrfs}
+        moves = sorted((move.turn, move.to) for move in newest.state.moves if move.slot == store.name)
+        is_misplaced = bool(moves) and moves[-1][1] in unable
+        if is_misplaced or (not (has_data and has_majority) and not (heals and has_begun)):
             yield store, is_live or bool(copies)
 
 
