@@ -221,8 +221,9 @@ class StoreDirectory:
         btrfs.commit(self.disk.root)
 
     def _described(self, name: str) -> StoredSnapshot | None:
-        record = _read(self.snapshot(name)) if self.has(name) else None
-        return record and StoredSnapshot(name, record.note, record.size_bytes, record.written_bytes)
+        if not self.has(name) or (record := _read(self.snapshot(name))) is None:
+            return None
+        return StoredSnapshot(name, record.note, record.size_bytes, record.written_bytes)
 
     def _delete_abandoned_copies(self) -> None:
         """Delete what a killed process has left of ``copy_for_sending``."""

@@ -270,7 +270,8 @@ def _has_other_writes(writer: Writer, before: Writer) -> bool:
 
 def _lists(state: State, writer: Writer) -> bool:
     """Whether a document says that the writer's node has run its slot."""
-    return any((fact.node, fact.slot) == (writer.node, writer.run.slot) for fact in (*state.promises, *state.homes))
+    place = writer.node, writer.run.slot
+    return state.promise(*place) is not None or any((home.node, home.slot) == place for home in state.homes)
 
 
 def _mode(host: Host, writer: Writer) -> frozenset[Partition]:
