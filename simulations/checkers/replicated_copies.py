@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Sequence
 
 from gary.core.agent import Agent
@@ -132,8 +133,15 @@ def _unreplaced_nodes(state: State, hosts: Sequence[Host]) -> Iterator[str]:
         record = entry.record
         if record.holders - there and able - record.holders - {record.home}:
             yield f"a lost holder of {entry.slots[0]} has not been replaced"
+        if record.holders - there and len(record.holders & able) >= _copies(state, entry.slots[0]):
+            yield f"a lost holder of {entry.slots[0]} is still listed"
         if record.all_voters - there and there - record.all_voters:
             yield f"a lost voter of {entry.slots[0]} has not been replaced"
+
+
+def _copies(state: State, slot: str) -> float:
+    service = state.service(slot)
+    return math.inf if service is None or service.replicate is None else service.replicate.copies
 
 
 def _has_copy(host: Host, writer: Writer, since_s: float) -> bool:

@@ -390,3 +390,18 @@ def test_a_release_ends_a_group_that_was_turned_off_after_its_only_data_was_lost
     world.until_served(but=home)
     world.cluster.run(5.0)
     assert [entry.record.is_ended for entry in group_on(survivor).local.state.group_entries.values()] == [True]
+
+
+def test_a_released_replica_is_not_claimed_again_while_its_connections_drain():
+    world = Replicated(2)
+    world.cluster.deploy(world.cluster.hosts[0], replicas(2, Partition.HOLD, None))
+    world.cluster.run(10.0)
+    (home,), (other,) = ([h for h in world.serving() if slot in slots_on(world, h)] for slot in ("web/1", "web/2"))
+    (deployment,) = home.agent.deployments.values()
+    claims, claim = [], deployment.slot_supervisor.claim
+    deployment.slot_supervisor.claim = lambda *arguments: (
+        claims.append(arguments) or len(claims) > 3 or claim(*arguments)
+    )
+    world.cluster.answer(home, "release", {"app": "shop", "slot": "web/1", "to": other.name})
+    world.cluster.run(20.0)
+    assert (claims, slots_on(world, other)) == ([], ["web/1", "web/2"])

@@ -252,7 +252,9 @@ class SlotSupervisor:
                 for c in present
             )
             if fits and assignment_of(state, view, slot).holder is None:
-                found.append(slot)
+                again = own and replace(own, state=PromiseState.STARTING, once_healthy=False, yielding=False)
+                if not (again and reason_to_withdraw(state, view, again)):  # It would claim and withdraw without end.
+                    found.append(slot)
         return found
 
     # Promises
