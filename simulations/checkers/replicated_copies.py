@@ -94,8 +94,8 @@ def waiting_groups(cluster: Cluster) -> Iterator[tuple[Store, bool]]:
     """Yield the groups that may wait for an operator although all faults have ended, and whether a copy is left.
 
     A group may wait if most of its voters are gone for good. It may also wait if its home's data is gone, and no copy
-    reaches the minimum. With ``heal``, any copy must replace a lost home, unless the application was removed since.
-    A group also waits if an operator has released it to a host that cannot replicate.
+    reaches the minimum. With ``heal``, any copy must replace a lost home. In every mode, a group waits if its home was
+    lost while the application was removed, or if an operator has released it to a host that cannot replicate.
     """
     agents = [host.agent for host in active_hosts(cluster) if isinstance(host.agent, Agent)]
     there = {agent.node for agent in agents}
@@ -122,7 +122,7 @@ def waiting_groups(cluster: Cluster) -> Iterator[tuple[Store, bool]]:
         unable = {host.node for host in active_hosts(cluster) if host.lacks_btrfs}
         moves = sorted((move.turn, move.to) for move in newest.state.moves if move.slot == store.name)
         is_misplaced = bool(moves) and moves[-1][1] in unable
-        if is_misplaced or (not (has_data and has_majority) and not (heals and has_begun)):
+        if is_misplaced or not (has_begun or is_live) or not ((has_data and has_majority) or heals):
             yield store, is_live or bool(copies)
 
 
