@@ -192,7 +192,8 @@ class BoundedLoss(Checker):
         settings = (each.request.service.replicate for each in (succession.writer, succession.before))
         limit_s = max((each.max_data_loss_s for each in settings if each), default=0.0) + LEASE_S
         lost = f"{succession}, without {succession.lost_s:.1f} s of its writes"
-        if self._failed_s < min(succession.before.ended_s, self._cluster.clock.now) - CALM_S:
+        reachable_until_s = max((until_s for _, until_s in succession.before.reachable), default=math.inf)
+        if self._failed_s < min(reachable_until_s, self._cluster.clock.now) - CALM_S:
             self.found(self._cluster, f"{lost}, although nothing has failed")
         elif succession.lost_s > limit_s * DRIFT and Partition.HEAL not in succession.modes:
             self.found(self._cluster, f"{lost}; the limit is {limit_s:g} s")

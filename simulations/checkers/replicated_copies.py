@@ -133,7 +133,10 @@ def _unreplaced_nodes(state: State, hosts: Sequence[Host]) -> Iterator[str]:
         record = entry.record
         if record.holders - there and able - record.holders - {record.home}:
             yield f"a lost holder of {entry.slots[0]} has not been replaced"
-        if record.holders - there and len(record.holders & able) >= _copies(state, entry.slots[0]):
+        copies = _copies(state, entry.slots[0])
+        if len(record.holders) < min(copies, len(able - {record.home})) and copies < math.inf:
+            yield f"{entry.slots[0]} has {len(record.holders)} holders, although more hosts could keep a copy"
+        if record.holders - there and len(record.holders & able) >= copies:
             yield f"a lost holder of {entry.slots[0]} is still listed"
         if record.all_voters - there and there - record.all_voters:
             yield f"a lost voter of {entry.slots[0]} has not been replaced"

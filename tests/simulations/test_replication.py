@@ -405,3 +405,47 @@ def test_a_released_replica_is_not_claimed_again_while_its_connections_drain():
     world.cluster.answer(home, "release", {"app": "shop", "slot": "web/1", "to": other.name})
     world.cluster.run(20.0)
     assert (claims, slots_on(world, other)) == ([], ["web/1", "web/2"])
+
+
+def restore_state(world, host, copy):
+    world.cluster.kill(host, with_host=False)
+    host.storage.restore(copy)
+
+
+def test_a_home_whose_state_is_older_than_the_group_still_exports_its_data():
+    world = Replicated()
+    home = world.deploy(database(Partition.HOLD, None))
+    copy = home.storage.copy()
+    world.deploy(database(Partition.HOLD))
+    world.cluster.run(20.0)
+    restore_state(world, home, copy)
+    world.cluster.deploy(world.cluster.live()[0], database(Partition.HOLD, None))
+    world.cluster.start(home)
+    world.cluster.run(60.0)
+    assert (world.serving(), len(home.data.contents["shop_data"])) == ([home], 3)
+
+
+def test_a_holder_copies_again_after_it_has_lost_the_record_of_its_own_forced_term():
+    world, home = with_copies(partition=Partition.HOLD)
+    holder = next(host for host in world.cluster.hosts if host is not home)
+    copy = holder.storage.copy()
+    world.cluster.cut(holder)
+    world.cluster.run(10.0)
+    world.cluster.answer(holder, "promote", {"app": "shop", "slot": "web/1", "force": True})
+    world.cluster.run(5.0)
+    restore_state(world, holder, copy)
+    world.cluster.heal()
+    world.cluster.start(holder)
+    world.cluster.run(60.0)
+    assert world.serving() == [home]
+    assert max(snapshots(home)) in snapshots(holder) or sorted(snapshots(home))[-2] in snapshots(holder)
+    assert any(holder.name in (run.host for run in runs) for runs in snapshots(holder).values())
+
+
+def test_a_voter_that_could_not_open_its_store_keeps_a_copy_once_it_can():
+    world = Replicated()
+    (unable := world.cluster.hosts[2]).lacks_btrfs = True
+    world.deploy(database())
+    world.cluster.run(30.0)
+    unable.lacks_btrfs = False
+    assert world.cluster.run_until(lambda: unable in world.holders(), 150.0)

@@ -244,13 +244,14 @@ class Candidacy:
 
     def _force_count(self) -> int:
         """Return a count above those of earlier deploys too, whose records the document may no longer have."""
-        effective, newest = self._group.state.effective, self._group.store.newest
-        return max(0 if effective is None else effective.clock, 0 if newest is None else newest.term.force + 1)
+        effective, snapshots = self._group.state.effective, self._group.store.snapshots
+        return max([0 if effective is None else effective.clock, *(each.position.term.force + 1 for each in snapshots)])
 
     def _become_home(self, voter: Voter, how: str) -> None:
         group, saved = self._group, self._group.saved
         if saved.voter.live is None:
-            base = group.store.snapshots[-1]
+            base = group.store.find(group.store.newest)
+            assert base is not None
             age_s = max(0.0, group.here.clock.wall_s() - base.taken_s)
             group.tell(f"{how}; starting from a snapshot that is {age_s:.0f} s old")
             saved = replace(saved, stage=Stage.STARTING, start_from=base.position)
@@ -312,7 +313,7 @@ class Candidacy:
 
         if not self._is_store_settled() or group.saved.stage is Stage.RELEASED or group.here.advertising.is_leaving:
             return
-        if is_replicating(group.state, group.id) and store.snapshots and not store.has_live_data:
+        if is_replicating(group.state, group.id) and store.newest and not store.has_live_data:
             self._force()
         else:
             store.change(ReserveSpace(group.saved.store, group.owner, data_mounts(group.state, group.slots)), reserved)

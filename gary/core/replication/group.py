@@ -96,8 +96,9 @@ class Group:
     def _learn(self, record: Record) -> None:
         local, was_voter = self.local, self.local.here.node in self.local.record.all_voters
         voter = learn(local.voter, record)
-        if local.here.node in local.record.holders - voter.record.holders:
-            local.store.forget_failure(PullSnapshot)  # Otherwise the home would drop it each time that it asks again.
+        if local.here.node in local.record.holders ^ voter.record.holders:
+            for kind in (OpenStore, PullSnapshot):  # Otherwise the home would drop it each time that it asks again.
+                local.store.forget_failure(kind)
         is_own = record.home == local.here.node and not record.successor and not record.is_ended
         if is_own and record.term > local.record.term:
             # The agent's state is older than this term, as after a restore. The store still has the term's live data.

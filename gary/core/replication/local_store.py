@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TypeVar
 
-from gary.core.failover.protocol import Position
+from gary.core.failover.protocol import NO_TERM, Position, Term
 from gary.core.failover.records import Snapshot, read_snapshot
 from gary.core.io_requests import IoRequest
 from gary.core.replication.node_interface import ReplicatingNode
@@ -20,9 +20,16 @@ class LocalStore:
     """``contents`` is None until the store is open. ``errors``: why each kind of request failed the last time.
 
     A kind of request that has failed is not sent again until its backoff is over. ``wake`` sets a timer.
+    ``term`` returns that of the node's record.
     """
 
-    def __init__(self, here: ReplicatingNode, wake: Callable[[float], None], report: Callable[[str], None]) -> None:
+    def __init__(
+        self,
+        here: ReplicatingNode,
+        wake: Callable[[float], None],
+        report: Callable[[str], None],
+        term: Callable[[], Term],
+    ) -> None:
         self.contents: StoreContents | None = None
         self.snapshots: tuple[Snapshot, ...] = ()
         self.errors: dict[type, str] = {}
@@ -30,11 +37,14 @@ class LocalStore:
         self._node = here
         self._wake = wake
         self._report = report
+        self._term = term
         self._retries: dict[type, tuple[float, float]] = {}
 
     @property
     def newest(self) -> Position | None:
-        return self.snapshots[-1].position if self.snapshots else None
+        """The newest snapshot, except those of a term that the agent has lost its record of. No node continues that."""
+        term, positions = self._term(), (snapshot.position for snapshot in reversed(self.snapshots))
+        return next((position for position in positions if position.term <= term or term == NO_TERM), None)
 
     @property
     def has_live_data(self) -> bool:

@@ -61,6 +61,10 @@ class ReplicationManager:
         for id, spec in replicated_groups(held.state).items():
             if id not in known and id not in found:
                 found[id] = SavedGroup(Store(deployment, held.name, id, spec.name), Voter(here.node))
+        for id, entry in held.state.group_entries.items():
+            # The spec no longer has the group, and the agent's state is older than it. Its data must be exported.
+            if id not in known and id not in found and here.node in entry.nodes:
+                found[id] = SavedGroup(Store(deployment, held.name, id, entry.slots[0]), Voter(here.node), entry.slots)
         for id, saved in found.items():
             from gary.core.replication.group import Group  # An agent without replicated data never loads it.
 

@@ -38,7 +38,7 @@ class Participant:
         self.here = here
         self.deployment = deployment
         self.saved = self.durable = saved
-        self.store = LocalStore(here, self.wake, self.tell)
+        self.store = LocalStore(here, self.wake, self.tell, lambda: self.record.term)
         self.reports: dict[NodeId, tuple[Report, float]] = {}
         has_booted = here.advertising.host_epoch == here.boot_epoch and saved.voter.record != Record()
         self.wait_until = here.clock.now + (BOOT_WAIT_S if has_booted else WAIT_S)

@@ -40,6 +40,8 @@ class Recruiting:
         if spec is not None:
             holders = self._holders(spec.settings.copies, lost, target)
             self._report(holders)
+            for node in holders - group.record.holders:
+                self._failing_since.pop(node, None)  # A voter's last report may have the problem of an earlier attempt.
             group.save_voter(revise(group.voter, replace(group.record, holders=holders)))
         wanted = frozenset({group.here.node})
         if spec is not None and spec.mode is Partition.FAILOVER:
