@@ -102,7 +102,7 @@ class Successions:
             not is_replicated
             or is_untied
             or is_given_up
-            or any(_accepts_loss(order, before) for order in self.commands(writer))
+            or any(_accepts_loss(order, each) for order in self.commands(writer) for each in latest)
         )
         if lost_s and (is_allowed or Partition.HEAL in modes):
             latest[:] = [other for other in latest if other.host is not writer.host]

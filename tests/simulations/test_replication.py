@@ -449,3 +449,18 @@ def test_a_voter_that_could_not_open_its_store_keeps_a_copy_once_it_can():
     world.cluster.run(30.0)
     unable.lacks_btrfs = False
     assert world.cluster.run_until(lambda: unable in world.holders(), 150.0)
+
+
+def test_a_new_home_removes_a_fence_that_its_restored_state_does_not_know():
+    world = Replicated()
+    old = world.deploy(database(Partition.HOLD, None))
+    copy = old.storage.copy()
+    world.deploy(database())
+    world.cluster.run(20.0)
+    restore_state(world, old, copy)
+    new = world.until_served(but=old)
+    world.cluster.start(old)
+    world.cluster.deploy(new, database(Partition.HOLD))
+    world.cluster.run(30.0)
+    group_on(new).hand_over(old.node)
+    assert world.until_served(but=new) is old

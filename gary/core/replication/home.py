@@ -139,8 +139,8 @@ class Home:
             lease.begin()
             group.save(replace(group.saved, is_fenced=True))
         if not group.saved.is_fenced:
-            return
-        if is_alone and not is_wanted and group.durable.voter.record.all_voters == {group.here.node}:
+            lease.remove_leftover()
+        elif is_alone and not is_wanted and group.durable.voter.record.all_voters == {group.here.node}:
             lease.remove()
         elif not self.failure() and not group.here.is_expelled and not self._is_store_overdue():
             lease.renew(lambda: None if is_candidate else self._raise_minimum())

@@ -42,6 +42,7 @@ class Lease:
         self._is_busy = False
         self._is_closed = False
         self._retry_at = 0.0
+        self._may_be_left_over = False
 
     @property
     def is_held(self) -> bool:
@@ -54,6 +55,7 @@ class Lease:
 
     def begin(self) -> None:
         self._needed_since, self._began_at, self._renewal = self._group.now, -math.inf, None
+        self._may_be_left_over = True
 
     def addresses_of(self, slot: Slot) -> frozenset[str]:
         """Return the addresses of the slot's container on this node, in its promised and its current version."""
@@ -133,6 +135,12 @@ class Lease:
         self._renewal, voters = None, self._group.record.voters
         if not self._is_busy and self._group.is_durable and self._group.is_due(self._retry_at):
             self._ask(RemoveFence(self._group.id), removed)
+
+    def remove_leftover(self) -> None:
+        """Remove the fence of an earlier term, once, for a new home that needs none. Its record may have been lost."""
+        if self._may_be_left_over and not self._is_busy and any(map(self.addresses_of, self._group.slots)):
+            self.remove()
+            self._may_be_left_over = not self._is_busy  # A failure is not retried: the kernel may support no fences.
 
     @property
     def is_busy(self) -> bool:
