@@ -10,6 +10,7 @@ from gary.core.agent import Agent
 from gary.core.cluster import Cluster as ClusterState
 from gary.core.effects import Effect
 from gary.core.snapshot_requests import ExportData, SnapshotRequest
+from gary.core.stored_records import put_waiting
 from gary.spec import Constraint, Partition, Spec
 from gary.spec.replication import Replicate
 from simulations.checkers.base import Checker
@@ -105,6 +106,9 @@ class Redeploy:
         self.cluster.run(5.0)
         for other in off:
             self.cluster.kill(other)
+        self.deploy_empty(host, replicate)
+
+    def deploy_empty(self, host: Host, replicate: Replicate | None) -> None:
         assert said(self.histories) == said(self.current_data) == []
         self._monkeypatch.setattr(ClusterState, "owners", lambda cluster, id: [])
         reply = self.cluster.deploy(host, self.spec(Constraint("node.hostname", True, host.name), replicate))
@@ -146,3 +150,40 @@ def test_a_service_may_not_ignore_the_snapshots_on_its_host_when_replication_end
 def test_a_new_deploy_may_start_empty_only_if_no_host_with_its_data_is_up(it: Redeploy, off: tuple[str, ...]) -> None:
     it.start_empty(it.stranger, ONE_COPY, off=tuple(host for host in it.cluster.hosts if host.name in off))
     assert len(said(it.current_data)) == (0 if len(off) == 2 else 1)
+
+
+@pytest.mark.parametrize("is_expelled", [False, True])
+def test_a_new_deploy_may_ignore_a_copy_only_if_the_home_was_expelled(it: Redeploy, is_expelled: bool) -> None:
+    it.cluster.answer(it.home, "remove", {"app": "shop"})
+    it.cluster.run(5.0)
+    if is_expelled:
+        it.cluster.answer(it.holder, "expel", {"node": it.home.node})
+    it.deploy_empty(it.stranger, None)
+    assert len(said(it.current_data)) == (0 if is_expelled else 1)
+
+
+def test_a_host_that_once_knew_heal_may_not_take_over_with_hold() -> None:
+    world = Replicated()
+    cluster = world.cluster
+    checker = CurrentData(cluster, Successions(cluster, ReplicatedWrites(cluster), CommandLog(cluster)))
+    home = world.deploy(database(Partition.HEAL))
+    checker.look(cluster)
+    world.deploy(database(HOLD, image="registry.example/app:2"))
+    cluster.run(20.0)
+    cluster.kill(home)
+    holder = cluster.live()[0]
+    (group,) = holder.agent.here.replicator.all_groups()
+    group.promote(is_forced=True)  # Not through a command, so that no operator has allowed it.
+    assert world.until_served(but=home) is holder
+    assert [text.endswith("without a command") for text in said(checker)] == [True]
+
+
+def test_only_a_member_may_store_a_deploy_that_waits() -> None:
+    world = Replicated(4)
+    home = world.deploy(database(HOLD, ONE_COPY))
+    world.cluster.run(5.0)
+    (id,) = home.agent.deployments
+    outsider = next(host for host in world.cluster.hosts if not host.agent.deployments)
+    for host in (home, outsider):
+        world.safely.wrote(world.cluster, host, [put_waiting(id, "1", b"shop")])
+    assert world.safely.violations == [f"{outsider.name} stored b'shop' on disk outside a deployment's document"]
