@@ -9,11 +9,12 @@ from typing import Final
 
 from gary.core.deployments.state import State
 from gary.core.effects import Effect, Exit
+from gary.core.failover.records import read_snapshot
 from gary.identity import DeploymentId, Slot, service_of
 from gary.spec import Partition
 from simulations.checkers.base import Checker
 from simulations.checkers.membership import expelled
-from simulations.checkers.replicated_writes import ReplicatedWrites, Writer, snapshots_of, writes_in
+from simulations.checkers.replicated_writes import ReplicatedWrites, Writer, writes_in
 from simulations.cluster import Cluster
 from simulations.content.host_data import TORN, Tree
 from simulations.host import Host
@@ -226,13 +227,7 @@ class CurrentData(Checker):
             return ""
         if lost_s == math.inf:
             return "without the data from before it was replicated"
-        # A host that has lost a split keeps its last writes, but continues from the snapshots of the other side.
-        has_lost_split = writer.host is before.host and self._successions.is_split(writer)
-        if (
-            lost_s
-            and self._has_newer_snapshot(succession)
-            and not (has_lost_split and Partition.HEAL in succession.modes)
-        ):
+        if lost_s and self._has_newer_snapshot(succession):
             return "although it has a newer snapshot"
         if Partition.HEAL in succession.modes:
             return ""
@@ -252,9 +247,16 @@ class CurrentData(Checker):
 
 
 def _own_snapshots(succession: Succession) -> list[Tree]:
-    """Return the snapshots on the new writer's host. It may have exported one, if replication has just ended."""
-    store = succession.writer.store or succession.before.store
-    return [] if store is None else list(snapshots_of(succession.writer.host, store).values())
+    """Return the snapshots on the new writer's host. It may have exported one, if replication has just ended.
+
+    Those from before another node's later term do not count. Their last writes have lost out, and are only kept.
+    """
+    writer, store = succession.writer, succession.writer.store or succession.before.store
+    found = None if store is None else writer.host.data.stores.get(store)
+    stored = () if found is None else found.snapshots.values()
+    trees = [(read_snapshot(snapshot).position.term, tree) for snapshot, tree in stored]
+    later = [term for term, _ in trees if term.candidate != writer.node]
+    return [tree for term, tree in trees if all(term >= other for other in later)]
 
 
 def _has_no_home(writer: Writer) -> bool:

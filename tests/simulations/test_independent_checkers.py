@@ -29,7 +29,7 @@ COMPARES_DECISIONS = "decisions.py"
 DATA_MODULES = {f"gary.core.deployments.{name}" for name in ("document", "document_entries", "state")}
 DECODERS = {
     *("author_of", "open_change", "decode", "decode_message", "encode", "from_json", "external_files"),
-    *("service_of", "node_id_of", "volume_name", "default_host_name"),
+    *("service_of", "node_id_of", "volume_name", "default_host_name", "read_snapshot"),
 }
 """The only functions of the product that checkers may import. They convert data or build names."""
 LOOKUPS = {"spec", "effective", "name", "value", "service", "promise", "promises_of", "by_slot"}
