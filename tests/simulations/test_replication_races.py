@@ -241,3 +241,16 @@ def test_a_new_home_removes_a_fence_that_its_restored_state_does_not_know():
     world.cluster.run(30.0)
     group_on(new).hand_over(old.node)
     assert world.until_served(but=new) is old
+
+
+def test_anonymous_data_that_moved_while_replication_was_off_is_replicated_from_its_new_host():
+    anonymous = {"mounts": (replace(VOLUME, source=""),)}
+    world, old = with_copies(partition=Partition.HOLD, **anonymous)
+    world.deploy(database(Partition.HOLD, None, **anonymous))
+    world.cluster.run(20.0)
+    world.cluster.answer(old, "move", {"app": "shop", "slot": "web/1"})
+    new = world.until_served(but=old)
+    world.cluster.run(10.0)
+    world.deploy(database(Partition.HOLD, **anonymous))
+    world.cluster.run(30.0)
+    assert (world.serving(), writers(new)) == ([new], [old.name, old.name, new.name, new.name])

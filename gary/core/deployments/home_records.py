@@ -13,7 +13,7 @@ from gary.core.deployments.reconciler import (
     Containers,
     promised_container,
 )
-from gary.core.deployments.state import Home, Promise, State
+from gary.core.deployments.state import Home, Move, Promise, State
 from gary.spec.host_data import has_initial_contents
 
 
@@ -22,7 +22,10 @@ def record_home(
 ) -> None:
     """Record that a stateful slot's data is on this node. Call this once the slot's container exists."""
     node, slot, service = here.node, promise.slot, state.promised(promise)
-    if state.format < HOMES_SINCE or service is None or not state.has_data(slot):
+    if state.format < HOMES_SINCE or service is None:
+        return
+    if not state.has_data(slot):
+        _follow_former_group(state, promise, draft)
         return
     may_make_paths = any(has_initial_contents(service, mount) for mount in service.mounts) or mounts_new_directory(
         state, service
@@ -37,6 +40,17 @@ def record_home(
         draft.settle(Home(node, slot, turn, since, written, host))
     elif home is not None and home.node == node and not set(written) <= set(home.sources):
         draft.settle(replace(home, sources=tuple(sorted({*written, *home.sources}))))
+
+
+def _follow_former_group(state: State, promise: Promise, draft: Draft) -> None:
+    """Move the home of a slot that replication once bound to another node. It counts again if that is turned on."""
+    slot, entries = promise.slot, [entry for entry in state.group_entries.values() if promise.slot in entry.slots]
+    if not entries or not all(entry.record.is_ended for entry in entries) or not promise.once_healthy:
+        return
+    home, moved = state.home_by_slot.get(slot), state.latest_moves.get(slot)
+    bound_to = home.node if home is not None else "" if moved is None else moved.to
+    if bound_to not in ("", promise.node) and state.active_promises[slot][0].node == promise.node:
+        draft.move(Move(slot, state.next_turn(slot), promise.node))
 
 
 def inherit_homes(here: MemberNode, state: State, containers: Containers, draft: Draft) -> None:
