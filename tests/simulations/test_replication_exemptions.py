@@ -21,7 +21,7 @@ from simulations.checkers.replicated_writes import ReplicatedWrites
 from simulations.faults.replication import OFTEN
 from simulations.host import Host
 from simulations.operator_commands import CommandLog
-from tests.simulations.replicated import Replicated, database
+from tests.simulations.replicated import VOLUME, Replicated, database
 
 pytestmark = pytest.mark.long
 
@@ -187,3 +187,37 @@ def test_only_a_member_may_store_a_deploy_that_waits() -> None:
     for host in (home, outsider):
         world.safely.wrote(world.cluster, host, [put_waiting(id, "1", b"shop")])
     assert world.safely.violations == [f"{outsider.name} stored b'shop' on disk outside a deployment's document"]
+
+
+def test_abandoning_data_on_a_host_that_never_served_allows_no_loss() -> None:
+    world = Replicated(4)
+    cluster = world.cluster
+    orders = CommandLog(cluster)
+    checker = CurrentData(cluster, Successions(cluster, ReplicatedWrites(cluster), orders))
+    home = world.deploy(database(HOLD))
+    cluster.run(20.0)
+    (outsider,) = (host for host in cluster.hosts if host not in world.holders())
+    orders.give(outsider, "leave", "", {"abandon_data": True})
+    cluster.run(5.0)
+    cluster.kill(home)
+    holder = next(host for host in world.holders() if host is not home)
+    (group,) = holder.agent.here.replicator.all_groups()
+    group.promote(is_forced=True)  # Not through a command, so that no operator has allowed it.
+    assert world.until_served(but=home) is holder
+    assert [text.endswith("without a command") for text in said(checker)] == [True]
+
+
+def test_an_anonymous_volume_may_not_lose_data_on_its_own_host_when_replication_ends() -> None:
+    def export_nothing(host: Host, request: SnapshotRequest) -> None:
+        if isinstance(request, ExportData):
+            host.data.contents.update(dict.fromkeys(host.data.contents, ()))
+
+    world, anonymous = Replicated(), (replace(VOLUME, source=""),)
+    cluster = world.cluster
+    checker = CurrentData(cluster, Successions(cluster, ReplicatedWrites(cluster), CommandLog(cluster)))
+    home = world.deploy(database(HOLD, mounts=anonymous))
+    cluster.run(10.0)
+    cluster.transfer_service.stores.watch(export_nothing)
+    world.deploy(database(HOLD, None, mounts=anonymous, image="registry.example/app:2"))
+    cluster.run(10.0)
+    assert said(checker) == [f"{home.name} serves web/1 after {home.name}, although it has a newer snapshot"]
