@@ -242,6 +242,7 @@ class Run:
         problems = self._problems()
         while problems and self.cluster.clock.now < until and not self._is_stopped():
             self._undrain()
+            self._install_btrfs()
             self._release()
             self._cancel_stranded_moves()
             self._redeploy_missing_images()
@@ -254,6 +255,14 @@ class Run:
         """Run ``gary undrain`` on the hosts that are still drained, as an operator would."""
         for host in drained_hosts(self.cluster):
             self.orders.give(host, "undrain", "", {})
+
+    def _install_btrfs(self) -> None:
+        """Install btrfs-progs on the hosts that already had data when it was to be replicated, as an operator would."""
+        for host in active_hosts(self.cluster):
+            if host.lacks_btrfs and host.agent is not None:
+                states = [deployment.state for deployment in host.agent.deployments.values()]
+                owned = (s.service(h.slot) for s in states for h in s.home_by_slot.values() if h.node == host.node)
+                host.lacks_btrfs = not any(service and service.replicate for service in owned)
 
     def _release(self) -> None:
         """Run ``gary release`` for slots whose data is on hosts that are permanently gone, as an operator would.

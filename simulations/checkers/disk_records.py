@@ -25,7 +25,7 @@ class DiskRecords(Checker):
     """Records disk writes for other checkers, and must be registered before them. It reports no violations.
 
     - ``named``: every node that a deployment's members have ever listed as a member.
-    - ``durable``: every document change that each host's disk has ever stored.
+    - ``durable``: the checksum of every document change that each host's disk has ever stored.
     - ``hosts``: every host whose disk has ever stored part of a document or its tombstone.
     """
 
@@ -44,10 +44,10 @@ class DiskRecords(Checker):
             match write:
                 case AppendChanges(id, changes):
                     self._record_holder(host, id)
-                    self.durable.setdefault((host.name, id), set()).update(changes)
+                    self.durable.setdefault((host.name, id), set()).update(map(checksum_of, changes))
                 case PutSnapshot(id, snapshot):
                     self._record_holder(host, id)
-                    self.durable.setdefault((host.name, id), set()).update(changes_in(snapshot))
+                    self.durable.setdefault((host.name, id), set()).update(map(checksum_of, changes_in(snapshot)))
                 case PutRecord(Table.TOMBSTONE, id):
                     self._record_holder(host, id)
 
@@ -104,6 +104,11 @@ def removed_instances(host: Host, id: DeploymentId) -> frozenset[str]:
     """Return the instances of the deployment that the host's disk records as removed."""
     tombstone = host.storage.record(Table.TOMBSTONE, id)
     return frozenset(msgpack.unpackb(tombstone)) if tombstone else frozenset()
+
+
+def checksum_of(change: bytes) -> bytes:
+    """Return the checksum in a change's header. A compressed change with a damaged byte may still be intact."""
+    return change[4:8]
 
 
 @lru_cache(64)

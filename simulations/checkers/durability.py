@@ -10,7 +10,7 @@ from gary.storage.base import Table
 from gossip import Lane, Send
 from gossip.transport import GUEST
 from simulations.checkers.base import Checker
-from simulations.checkers.disk_records import DiskRecords
+from simulations.checkers.disk_records import DiskRecords, checksum_of
 from simulations.checkers.frames import changes_of, messages
 from simulations.cluster import Cluster
 from simulations.host import Host
@@ -39,7 +39,7 @@ class Durability(Checker):
         match message:
             case Invitation(_, id) | Snapshot(id) | Sync(id):
                 durable = self._disk_log.durable.get((host.name, id), set())
-                unwritten = sum(change not in durable for change in changes_of(message))
+                unwritten = sum(checksum_of(change) not in durable for change in changes_of(message))
                 if unwritten:
                     self.found(cluster, f"{host.name} sent {unwritten} document changes before writing them to disk")
             case LedgerStatements(statements):

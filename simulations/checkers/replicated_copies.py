@@ -8,23 +8,27 @@ from collections.abc import Iterator, Sequence
 from gary.core.agent import Agent
 from gary.core.deployments.state import State
 from gary.core.replication.participant import Participant
-from gary.core.snapshot_requests import SnapshotRequest
+from gary.core.snapshot_requests import SnapshotRequest, StartFromSnapshot
 from gary.data.snapshots import Store
 from gary.identity import service_of
 from gary.runtime.base import ContainerState
 from gary.spec import Partition
 from simulations.checkers.base import Checker
 from simulations.checkers.convergence import states_by_deployment
-from simulations.checkers.documents import active_groups
+from simulations.checkers.documents import active_groups, is_former_member
 from simulations.checkers.membership import active_hosts
 from simulations.checkers.replicated_writes import ReplicatedWrites, Writer, Writes, snapshots_of, writes_in
 from simulations.cluster import Cluster
-from simulations.content.host_data import Contents, written_keys
+from simulations.content.host_data import Contents, Run, written_keys
 from simulations.host import Host
 
 
 class KeptWrites(Checker):
-    """Checks each change of a store. What the store no longer has must still be on some host."""
+    """Checks each change of a store. What the store no longer has must still be on some host.
+
+    The state before a restore is kept only on the home. If that machine is destroyed, the other hosts need not keep
+    the writes that the operator has undone.
+    """
 
     name = "kept writes"
     about = "no agent deletes the last copy of a write to replicated data"
@@ -34,6 +38,7 @@ class KeptWrites(Checker):
         self._cluster = cluster
         self._writes = writes
         self._stored: dict[tuple[Host, int, Store], Writes] = {}
+        self._undone: dict[tuple[Host, int], list[Contents]] = {}
         cluster.transfer_service.stores.watch(self._changed)
         cluster.driver.watch_starts(lambda host, request: self._note(host))
 
@@ -41,14 +46,25 @@ class KeptWrites(Checker):
         for store in host.data.stores:
             self._stored[host, host.machine, store] = writes_in(_in_store(host, store))
 
+    def _note_restore(self, host: Host, store: Store) -> None:
+        """A home that starts from an older snapshot than its newest one is restoring. A failover uses the newest."""
+        live, snapshots = host.data.live(store), list(snapshots_of(host, store).values())
+        assert live is not None
+        has = writes_in(live.contents.values())
+        undone = (tuple(run for run in runs if not _contains(has, run)) for runs in snapshots[-1].contents.values())
+        self._undone.setdefault((host, host.machine), []).extend(undone)
+
     def _changed(self, host: Host, request: SnapshotRequest) -> None:
         key = host, host.machine, request.store
         before = self._stored.get(key, {})
         self._note(host)
+        if isinstance(request, StartFromSnapshot):
+            self._note_restore(host, request.store)
         gone = {run: until_s for run, until_s in before.items() if self._stored[key].get(run, 0.0) < until_s}
         if not gone:
             return
-        left = writes_in(contents for other in self._cluster.hosts for contents in _on_host(other))
+        destroyed = (c for (home, machine), undone in self._undone.items() if home.machine != machine for c in undone)
+        left = writes_in((*destroyed, *(contents for other in self._cluster.hosts for contents in _on_host(other))))
         for run, until_s in gone.items():
             writer = self._writes.writers.get(run)
             if left.get(run, 0.0) < min(until_s, until_s if writer is None else writer.ended_s):
@@ -93,9 +109,10 @@ class RestoredCopies(Checker):
 def waiting_groups(cluster: Cluster) -> Iterator[tuple[Store, bool]]:
     """Yield the groups that may wait for an operator although all faults have ended, and whether a copy is left.
 
-    A group may wait if most of its voters are gone for good. It may also wait if its home's data is gone, and no copy
+    A group may wait if most of its voters are gone or have left. It also may if its home's data is gone, and no copy
     reaches the minimum. With ``heal``, any copy must replace a lost home. In every mode, a group waits if its home was
-    lost while the application was removed, or if an operator has released it to a host that cannot replicate.
+    lost while the application was removed, or if an operator has released it to a host that cannot replicate. After
+    replication is turned off, it waits if its home is gone or also has another replica of the service.
     """
     agents = [host.agent for host in active_hosts(cluster) if isinstance(host.agent, Agent)]
     there = {agent.node for agent in agents}
@@ -112,11 +129,14 @@ def waiting_groups(cluster: Cluster) -> Iterator[tuple[Store, bool]]:
         copies = [part.store.newest for part in known if part.store.newest is not None]
         is_live = any(part.voter.node == record.home and part.store.has_live_data for part in known)
         if service.replicate is None:
-            if record.home not in there:
+            homes = (home for home in newest.state.home_by_slot.values() if home.slot != store.name)
+            is_shared = any((home.node, service_of(home.slot)) == (record.home, service.name) for home in homes)
+            if record.home not in there or is_shared:
                 yield store, bool(copies)
             continue
         has_data = is_live or any(copy >= (record.term, record.minimum) for copy in copies)
-        has_majority = all(2 * len(voters & there) > len(voters) for voters in record.voters)
+        members = {node for node in there if not is_former_member(newest.state, node)}
+        has_majority = all(2 * len(voters & members) > len(voters) for voters in record.voters)
         heals = service.partition is Partition.HEAL and len(record.all_voters) == 1 and copies and not has_majority
         has_begun = any(entry.group == store.group for entry in newest.state.groups)
         unable = {host.node for host in active_hosts(cluster) if host.lacks_btrfs}
@@ -151,6 +171,10 @@ def _has_copy(host: Host, writer: Writer, since_s: float) -> bool:
     assert writer.store is not None
     trees = snapshots_of(host, writer.store).values()
     return any(writes_in(tree.contents.values()).get(writer.run, 0.0) > max(0.0, since_s) for tree in trees)
+
+
+def _contains(writes: Writes, run: Run) -> bool:
+    return writes.get(Run(run.host, run.slot, run.started_s), 0.0) >= run.until_s
 
 
 def _in_store(host: Host, store: Store) -> Iterator[Contents]:

@@ -34,10 +34,11 @@ class HostReplaced:
     evidence: ClassVar[tuple[str, ...]] = ("hosts_lost",)
 
     def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
-        return kill_agents(world, hosts, with_host=True, meanwhile=lambda host: _empty(host, world.now))
+        return kill_agents(world, hosts, with_host=True, meanwhile=lambda host: empty_host(host, world.now))
 
 
-def _empty(host: Host, now: float) -> None:
+def empty_host(host: Host, now: float) -> None:
+    """Replace the machine of a host that is off with one that has no data."""
     host.machine += 1
     host.backup = None
     host.content_store = HostContent()

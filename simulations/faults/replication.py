@@ -8,7 +8,7 @@ from typing import ClassVar, Final
 
 from gary.core.commands.replication.member_reports import short_id
 from gary.core.failover.records import read_snapshot
-from gary.spec import Partition, Service, Spec, to_json
+from gary.spec import Partition, Service, Spec, SpecError, from_json, to_json
 from gary.spec.replication import Replicate
 from simulations.faults.base import FaultContext, Undo, no_undo
 from simulations.faults.operators import chosen_app, command_host, known_spec
@@ -56,6 +56,10 @@ class SetReplication:
         if spec is None or not any(map(_writes, spec.services)):
             return None
         changed = with_replication(spec, self.mode or world.rng.choice(MODES))
+        try:
+            from_json(to_json(changed))
+        except SpecError:
+            return None  # The command would refuse the file before it contacts an agent.
         world.order(command_host(world, holders), "deploy", app, {"spec": to_json(changed)})
         return no_undo
 

@@ -9,7 +9,7 @@ import pytest
 from gary.core.agent import Agent
 from gary.core.cluster import Cluster as ClusterState
 from gary.core.effects import Effect
-from gary.core.snapshot_requests import ExportData, SnapshotRequest
+from gary.core.snapshot_requests import DeleteSnapshots, ExportData, SnapshotRequest
 from gary.core.stored_records import put_waiting
 from gary.spec import Constraint, Partition, Spec
 from gary.spec.replication import Replicate
@@ -17,7 +17,9 @@ from simulations.checkers.base import Checker
 from simulations.checkers.convergence import Members
 from simulations.checkers.data_loss import DataLoss
 from simulations.checkers.failover import CurrentData, Successions
+from simulations.checkers.replicated_copies import KeptWrites
 from simulations.checkers.replicated_writes import ReplicatedWrites
+from simulations.faults.hosts import empty_host
 from simulations.faults.replication import OFTEN
 from simulations.host import Host
 from simulations.operator_commands import CommandLog
@@ -221,3 +223,39 @@ def test_an_anonymous_volume_may_not_lose_data_on_its_own_host_when_replication_
     world.deploy(database(HOLD, None, mounts=anonymous, image="registry.example/app:2"))
     cluster.run(10.0)
     assert said(checker) == [f"{home.name} serves web/1 after {home.name}, although it has a newer snapshot"]
+
+
+@pytest.mark.parametrize(
+    ("is_destroyed", "spared", "is_reported"),
+    [(True, 1, False), (True, 0, True), (False, 1, True)],
+    ids=["undone writes of a destroyed home", "current writes of a destroyed home", "undone writes of a living home"],
+)
+def test_only_writes_that_a_restore_undid_on_a_destroyed_home_may_lose_their_last_copy(
+    is_destroyed: bool, spared: int, is_reported: bool
+) -> None:
+    def restore(agent: Agent, now: float) -> list[Effect]:
+        (group,) = agent.here.replicator.all_groups()
+        group.restore(group.local.store.snapshots[0].position, agent.node)
+        return agent.here.take_effects()
+
+    def delete(agent: Agent, now: float) -> list[Effect]:
+        (group,) = agent.here.replicator.all_groups()
+        names = [snapshot.name for snapshot in group.local.store.snapshots]
+        group.local.store.change(DeleteSnapshots(group.local.saved.store, tuple(names[: len(names) - spared])))
+        return agent.here.take_effects()
+
+    world = Replicated()
+    cluster = world.cluster
+    checker = KeptWrites(cluster, ReplicatedWrites(cluster))
+    home = world.deploy(database(HOLD, ONE_COPY))
+    cluster.run(35.0)
+    cluster.act(home, restore)
+    cluster.run(25.0)
+    if is_destroyed:
+        cluster.kill(home)
+        empty_host(home, cluster.clock.now)
+    assert said(checker) == []
+    for host in world.holders():
+        cluster.act(host, delete)
+    cluster.run(1.0)
+    assert bool(said(checker)) == is_reported
