@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import ClassVar
 
+from simulations.checkers.membership import active_hosts
 from simulations.content.files import ON_DISK
 from simulations.faults.base import FaultContext, Undo, kill_agents
 from simulations.host import Host
@@ -123,7 +124,7 @@ class DiskDamaged:
             host.storage.damage(table, world.rng.choice(records[table]))
             world.cluster.counters["records_damaged"] += 1
 
-        members = [host for host in world.cluster.live() if not host.is_joining]
+        members = [host for host in active_hosts(world.cluster) if not host.is_joining]
         if len(members) == 1 < len(world.cluster.hosts) and members[0] in hosts:
             return None  # The others may have lost their records too, and no node would be left to invite them.
         return kill_agents(world, hosts, meanwhile=damage)
