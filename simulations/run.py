@@ -267,7 +267,7 @@ class Run:
     def _release(self) -> None:
         """Run ``gary release`` for slots whose data is on hosts that are permanently gone, as an operator would.
 
-        If a copy of the data is left, run ``gary promote --force`` instead, after turning replication on again.
+        If a copy of the data is left, run ``gary promote --force`` instead, after turning replication on again if possible.
         """
         now = self.cluster.clock.now
         waiting = {(store.application, store.name): has_copy for store, has_copy in waiting_groups(self.cluster)}
@@ -276,9 +276,11 @@ class Run:
                 self._released[app, slot] = now
                 host, named = self._rng.choice(self._holders(app)), {"app": app, "slot": slot}
                 spec = _spec_on(host, app)
-                if has_copy and spec is not None and not any(service.replicate for service in spec.services):
+                is_off = spec is not None and not any(service.replicate for service in spec.services)
+                last = self.orders.of(app)[-1]
+                if has_copy and spec is not None and is_off and not (last.operation == "deploy" and last.error):
                     self._deploy(with_replication(as_written(spec), "hold"))
-                elif has_copy:
+                elif has_copy and not is_off:
                     self.orders.give(host, "promote", app, {**named, "force": True})
                 else:
                     self.orders.give(host, "release", app, named)

@@ -14,7 +14,7 @@ from gary.runtime.base import Container, ContainerState
 from gary.storage.base import AppendChanges, PutSnapshot, Write
 from simulations.checkers.base import Checker
 from simulations.checkers.disk_records import DiskRecords
-from simulations.checkers.documents import active_promises, move_target
+from simulations.checkers.documents import active_groups, active_promises, move_target
 from simulations.checkers.expected import colocated_slots, is_expected
 from simulations.cluster import Cluster
 from simulations.host import Host
@@ -28,7 +28,7 @@ class JustifiedStops(Checker):
     place. Finally, it is a violation if the host still promises that the slot is healthy there.
 
     A slot is not wanted on a host if an operator has moved it elsewhere, or if it was about to start without the data
-    that another service writes elsewhere.
+    that another service writes elsewhere, or if another host has taken over its replicated data.
     """
 
     name = "absence"
@@ -118,7 +118,8 @@ def _is_unjustified_withdrawal(state: State, host: Host, promise: Promise, was: 
     others = [other for other in active_promises(state, promise.slot) if other.node != host.node]
     is_misplaced = was is PromiseState.STARTING and _belongs_elsewhere(state, host, promise.slot)
     is_kept = any(other.state is not PromiseState.FAILING or _takes_over_failed(other, host, was) for other in others)
-    return not is_kept and not is_misplaced
+    homes = {entry.record.home for entry in active_groups(state) if promise.slot in entry.slots}
+    return not is_kept and not is_misplaced and not homes - {host.node}
 
 
 def _belongs_elsewhere(state: State, host: Host, slot: Slot) -> bool:

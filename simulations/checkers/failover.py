@@ -10,6 +10,8 @@ from typing import Final
 from gary.core.deployments.state import State
 from gary.core.effects import Effect, Exit
 from gary.core.failover.records import read_snapshot
+from gary.core.snapshot_requests import ExportData, ImportData, SnapshotRequest
+from gary.data.snapshots import Store
 from gary.identity import DeploymentId, Slot, service_of
 from gary.spec import Partition
 from simulations.checkers.base import Checker
@@ -61,7 +63,15 @@ class Successions:
         self._orders = orders
         self._watching: list[Callable[[Succession], None]] = []
         self._healed_s: dict[tuple[Host, DeploymentId, Slot], float] = {}
+        self._exported_on: dict[Store | None, Host] = {}
         writes.watch(self._became_reachable)
+        cluster.transfer_service.stores.watch(self._changed)
+
+    def _changed(self, host: Host, request: SnapshotRequest) -> None:
+        if isinstance(request, ExportData):
+            self._exported_on[request.store] = host
+        elif isinstance(request, ImportData):
+            self._exported_on.pop(request.store, None)
 
     def look(self) -> None:
         """Note which hosts believe that a slot has ``heal``."""
@@ -93,7 +103,8 @@ class Successions:
         modes |= _mode(writer.host, writer)
         if self._cluster.clock.now < self._healed_s.get((writer.host, *writer.slot), -math.inf) + TAKEOVER_S:
             modes |= {Partition.HEAL}
-        is_untied = (_has_no_home(writer) and any(other.host is not writer.host for other in latest)) or (
+        hosts = {self._exported_on.get(before.store, writer.host), *(other.host for other in latest)}
+        is_untied = (_has_no_home(writer) and hosts != {writer.host}) or (
             writer.host is not before.host and (_has_no_home(before) or self._is_unaware(writer, before))
         )
         # As without replication, an expelled host's data is given up once no group refers to it.

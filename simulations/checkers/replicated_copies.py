@@ -16,6 +16,7 @@ from gary.spec import Partition
 from simulations.checkers.base import Checker
 from simulations.checkers.convergence import states_by_deployment
 from simulations.checkers.documents import active_groups, is_former_member
+from simulations.checkers.expected import is_expected
 from simulations.checkers.membership import active_hosts
 from simulations.checkers.replicated_writes import ReplicatedWrites, Writer, Writes, snapshots_of, writes_in
 from simulations.cluster import Cluster
@@ -151,6 +152,8 @@ def _unreplaced_nodes(state: State, hosts: Sequence[Host]) -> Iterator[str]:
     there, able = {host.node for host in hosts}, {host.node for host in hosts if not host.lacks_btrfs}
     for entry in active_groups(state):
         record = entry.record
+        if record.home not in there and not is_expected(state.spec, entry.slots[0]):
+            continue  # Only a home replaces nodes, and a replica that is scaled down may have none.
         if record.holders - there and able - record.holders - {record.home}:
             yield f"a lost holder of {entry.slots[0]} has not been replaced"
         copies = _copies(state, entry.slots[0])

@@ -7,9 +7,10 @@ from dataclasses import replace
 import pytest
 
 from gary.core.commands import deploy_replication
+from gary.core.failover.protocol import Voter, force, learn
 from gary.core.failover.records import Kind, Report, encode_report
 from gary.core.messages import GroupReport
-from gary.spec import Partition
+from gary.spec import Partition, to_json
 from tests.simulations.replicated import OFTEN, VOLUME, Replicated, database, live_data, snapshots
 from tests.simulations.support import app
 from tests.simulations.test_replication import group_on, with_copies, writers
@@ -254,3 +255,51 @@ def test_anonymous_data_that_moved_while_replication_was_off_is_replicated_from_
     world.deploy(database(Partition.HOLD, **anonymous))
     world.cluster.run(30.0)
     assert (world.serving(), writers(new)) == ([new], [old.name, old.name, new.name, new.name])
+
+
+def test_a_former_home_that_is_dismissed_while_its_engine_is_down_stays_fenced():
+    world, old = with_copies(4)
+    node = old.node
+    old.engine.go_down()
+    world.cluster.kill(old, with_host=False)
+    new = world.until_served(but=old)
+    assert world.cluster.run_until(lambda: node not in group_on(new).local.record.nodes, 120.0)
+    (deployment,) = new.agent.deployments.values()
+
+    def forget(agent, now):
+        draft = deployment.document.draft()
+        draft.forget(node)
+        deployment.write(draft, now)
+        return agent.here.take_effects()
+
+    world.cluster.act(new, forget)
+    world.cluster.start(old)
+    world.cluster.run(20.0)
+    assert (old.agent.deployments, world.serving()) == ({}, [new])
+
+
+def test_anonymous_data_stays_with_the_new_home_if_the_old_one_turns_replication_off():
+    anonymous = {"mounts": (replace(VOLUME, source=""),)}
+    world, old = with_copies(**anonymous)
+    world.cluster.cut(old)
+    new = world.until_served(but=old)
+    world.cluster.command(old, "deploy", {"spec": to_json(database(Partition.HOLD, None, **anonymous))})
+    world.cluster.heal()
+    world.cluster.run(30.0)
+    assert world.serving() == [new]
+    assert [[run.host for run in runs] for runs in new.data.contents.values()] == [[old.name, new.name, new.name]]
+
+
+def test_a_deposed_home_that_begins_a_group_again_continues_from_its_snapshot():
+    world, old = with_copies(2, Partition.HOLD)
+    (other,) = (host for host in world.cluster.hosts if host is not old)
+    world.cluster.answer(old, "remove", {"app": "shop"})
+    world.cluster.run(5.0)
+    ((saved,),) = (list(groups.values()) for groups in old.agent.here.replicator._saved.values())
+    newer = force(Voter(other.node), saved.voter.term.force + 1, ()).record
+    world.cluster.kill(other)
+    old.agent.here.replicator._saved[saved.store.deployment][saved.store.group] = replace(
+        saved, voter=learn(saved.voter, newer)
+    )
+    assert world.deploy(database(Partition.HOLD)) is old
+    assert writers(old) == [old.name, old.name]

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from gary.core.deployments.home_nodes import home_of, slots_on_same_host
 from gary.core.deployments.state import State
 from gary.identity import NodeId, Slot, index_of, service_of, slot_order
-from gary.spec import Partition, Service, sources
+from gary.spec import Partition, Service, has_home, sources
 from gary.spec.replication import Replicate
 
 
@@ -51,11 +51,12 @@ def _find_groups(state: State) -> dict[str, GroupSpec]:
     begun = (entry.slots[0] for entry in state.group_entries.values() if not entry.record.is_ended)
     for slot in (*state.current_replicas, *begun):
         service = state.service(slot)
-        if slot in grouped or service is None or service.replicate is None or not state.has_data(slot):
+        if slot in grouped or service is None or service.replicate is None or not has_home(service):
             continue
         together = sorted({slot, *slots_on_same_host(state, slot)}, key=slot_order) if state.wants(slot) else [slot]
-        writers = tuple(filter(state.has_data, together))
-        names = sorted(name for name in state.sharing.get(service.name, {service.name}) if state.has_data(f"{name}/1"))
+        writers = tuple(other for other in together if has_home(state.services[service_of(other)]))
+        sharing = state.sharing.get(service.name, {service.name})
+        names = sorted(name for name in sharing if has_home(state.services[name]))
         id = hashlib.blake2b(repr((state.name, names, index_of(writers[0]))).encode(), digest_size=8).hexdigest()
         slots = (*writers, *(other for other in together if other not in writers))
         found.setdefault(id, GroupSpec(id, slots, writers, service.replicate, service.partition))

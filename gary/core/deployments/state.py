@@ -514,7 +514,14 @@ class State:
 
     def has_data(self, slot: Slot) -> bool:
         """Whether ``slot`` is stateful: the current spec has it write data that would be missing on another host."""
-        return service_of(slot) in self._with_data
+        return service_of(slot) in self._with_data or slot in self._awaiting_export
+
+    @cached_property
+    def _awaiting_export(self) -> frozenset[Slot]:
+        """The slots whose anonymous volumes are still in replicated storage. They are stateful until the group ends."""
+        slots = (slot for entry in self.group_entries.values() if not entry.record.is_ended for slot in entry.slots)
+        homes = (home for slot in slots if (home := self.home_by_slot.get(slot)) and not home.sources)
+        return frozenset(home.slot for home in homes if self.service(home.slot) is not None)
 
     @cached_property
     def sharing(self) -> Mapping[str, frozenset[str]]:

@@ -22,13 +22,13 @@ from gary.core.failover.protocol import (
     step_down,
     win,
 )
-from gary.core.failover.records import Kind, Stage
+from gary.core.failover.records import Kind, Stage, name_of
 from gary.core.replication.document_entry import publish
 from gary.core.replication.lease import Lease
 from gary.core.replication.operations import Promotion
 from gary.core.replication.participant import Participant
 from gary.core.replication.transfers import Transfers
-from gary.core.snapshot_requests import PullSnapshot, ReserveSpace
+from gary.core.snapshot_requests import PullSnapshot, ReserveSpace, StartFromSnapshot
 from gary.identity import NodeId, rendezvous
 from gary.spec import Partition
 
@@ -315,5 +315,8 @@ class Candidacy:
             return
         if is_replicating(group.state, group.id) and store.newest and not store.has_live_data:
             self._force()
+        elif store.newest and not store.has_live_data and not group.record.is_ended:
+            # An earlier deploy left only this copy. The import replaces the mounts of which the host has ordinary ones.
+            store.change(StartFromSnapshot(group.saved.store, name_of(store.newest)))
         else:
             store.change(ReserveSpace(group.saved.store, group.owner, data_mounts(group.state, group.slots)), reserved)

@@ -83,7 +83,8 @@ class ReplicationManager:
             if group.candidacy.promotion is not None and group.candidacy.is_promoting:
                 group.candidacy.promotion.end("the application was removed")
             self._saved.setdefault(deployment, {})[id] = group.local.saved
-            if group.local.saved.is_fenced and not self._node.engines.containers(deployment):
+            has_stopped = group.local.engine_away_since() is None and not self._node.engines.containers(deployment)
+            if group.local.saved.is_fenced and has_stopped:
                 self._node.questions.ask(RemoveFence(id), lambda _: None, group.local.tell)
 
     def remove_store(self, store: Store, done: Callable[[str], None]) -> tuple[Slot, ...]:
