@@ -267,7 +267,7 @@ class Run:
     def _release(self) -> None:
         """Run ``gary release`` for slots whose data is on hosts that are permanently gone, as an operator would.
 
-        If a copy of the data is left, run ``gary promote --force`` instead, after turning replication on again if possible.
+        If a copy of the data is left, run ``gary promote --force`` instead, once replication is on again.
         """
         now = self.cluster.clock.now
         waiting = {(store.application, store.name): has_copy for store, has_copy in waiting_groups(self.cluster)}

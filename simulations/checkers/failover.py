@@ -12,7 +12,7 @@ from gary.core.effects import Effect, Exit
 from gary.core.failover.records import read_snapshot
 from gary.core.snapshot_requests import ExportData, ImportData, SnapshotRequest
 from gary.data.snapshots import Store
-from gary.identity import DeploymentId, Slot, service_of
+from gary.identity import DeploymentId, Generation, Slot, service_of
 from gary.spec import Partition
 from simulations.checkers.base import Checker
 from simulations.checkers.membership import expelled
@@ -65,9 +65,10 @@ class Successions:
         self._healed_s: dict[tuple[Host, DeploymentId, Slot], float] = {}
         self._exported_on: dict[Store | None, Host] = {}
         writes.watch(self._became_reachable)
-        cluster.transfer_service.stores.watch(self._changed)
+        cluster.transfer_service.stores.watch(self.changed)
 
-    def _changed(self, host: Host, request: SnapshotRequest) -> None:
+    def changed(self, host: Host, request: SnapshotRequest) -> None:
+        """Note where each store was last exported. Anonymous volumes stay on that host."""
         if isinstance(request, ExportData):
             self._exported_on[request.store] = host
         elif isinstance(request, ImportData):
@@ -110,10 +111,13 @@ class Successions:
         # As without replication, an expelled host's data is given up once no group refers to it.
         was_removed = any(o.operation == "remove" and o.at_s > before.run.started_s for o in self.commands(writer))
         is_given_up = (writer.store is None or was_removed) and before.node in expelled(self._cluster)
+        # While an application is removed, its home's own record of the data decides, also as without replication.
+        is_forgotten = before.host.storage.losses_count(before.slot[0]) != before.state_losses
         is_allowed = (
             not is_replicated
             or is_untied
             or is_given_up
+            or (is_forgotten and writer.host is not before.host and _is_redeployed(writer, before))
             or any(_accepts_loss(order, each) for order in self.commands(writer) for each in latest)
         )
         if lost_s and (is_allowed or Partition.HEAL in modes):
@@ -274,6 +278,11 @@ def _has_no_home(writer: Writer) -> bool:
     """Whether the writer has only anonymous volumes and no replication, which do not tie a slot to its host."""
     service = writer.request.service
     return writer.store is None and service.replicate is None and not any(mount.source for mount in service.mounts)
+
+
+def _is_redeployed(writer: Writer, before: Writer) -> bool:
+    first, second = (Generation.parse(each.request.labels.generation) for each in (before, writer))
+    return first.instance != second.instance
 
 
 def _has_other_writes(writer: Writer, before: Writer) -> bool:

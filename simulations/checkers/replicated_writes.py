@@ -24,6 +24,7 @@ class Writer:
 
     - ``store``: the store whose live data it uses, if any. The times are recorded only for such a run.
     - ``had``: what the slot had written to the data that it uses, including this run.
+    - ``state_losses``: how often the host had lost its record of the deployment when the run began.
     - ``reachable``: the periods in which no fence dropped its traffic. The last one may end in the future.
     """
 
@@ -34,6 +35,7 @@ class Writer:
     run: Run
     store: Store | None
     had: Writes
+    state_losses: int
     reachable: list[tuple[float, float]] = field(default_factory=list)
     ended_s: float = math.inf
 
@@ -87,7 +89,8 @@ class ReplicatedWrites:
         written = writes_in(host.data.contents_for(created, key)[key] for key in written_keys(created))
         had = {each: until_s for each, until_s in written.items() if each.slot == run.slot}
         store = None if created.replicated is None else created.replicated.store
-        writer = Writer(host, request.labels.node, container.id, request, run, store, had)
+        losses = host.storage.losses_count(request.labels.deployment)
+        writer = Writer(host, request.labels.node, container.id, request, run, store, had, losses)
         if store is None:
             self._tell(writer)
             return

@@ -164,6 +164,16 @@ def test_a_new_deploy_may_ignore_a_copy_only_if_the_home_was_expelled(it: Redepl
     assert len(said(it.current_data)) == (0 if is_expelled else 1)
 
 
+@pytest.mark.parametrize("forgetful", ["n0", "n1"])
+def test_a_new_deploy_may_ignore_a_copy_only_if_the_home_has_lost_its_state(it: Redeploy, forgetful: str) -> None:
+    it.cluster.answer(it.home, "remove", {"app": "shop"})
+    it.cluster.run(5.0)
+    host = next(host for host in it.cluster.hosts if host.name == forgetful)
+    host.storage.restore(host.storage.copy())
+    it.deploy_empty(it.stranger, ONE_COPY)
+    assert len(said(it.current_data)) == (0 if host is it.home else 1)
+
+
 def test_a_host_that_once_knew_heal_may_not_take_over_with_hold() -> None:
     world = Replicated()
     cluster = world.cluster
@@ -209,22 +219,6 @@ def test_abandoning_data_on_a_host_that_never_served_allows_no_loss() -> None:
     assert [text.endswith("without a command") for text in said(checker)] == [True]
 
 
-def test_an_anonymous_volume_may_not_lose_data_on_its_own_host_when_replication_ends() -> None:
-    def export_nothing(host: Host, request: SnapshotRequest) -> None:
-        if isinstance(request, ExportData):
-            host.data.contents.update(dict.fromkeys(host.data.contents, ()))
-
-    world, anonymous = Replicated(), (replace(VOLUME, source=""),)
-    cluster = world.cluster
-    checker = CurrentData(cluster, Successions(cluster, ReplicatedWrites(cluster), CommandLog(cluster)))
-    home = world.deploy(database(HOLD, mounts=anonymous))
-    cluster.run(10.0)
-    cluster.transfer_service.stores.watch(export_nothing)
-    world.deploy(database(HOLD, None, mounts=anonymous, image="registry.example/app:2"))
-    cluster.run(10.0)
-    assert said(checker) == [f"{home.name} serves web/1 after {home.name}, although it has a newer snapshot"]
-
-
 @pytest.mark.parametrize(
     ("is_destroyed", "spared", "is_reported"),
     [(True, 1, False), (True, 0, True), (False, 1, True)],
@@ -259,3 +253,25 @@ def test_only_writes_that_a_restore_undid_on_a_destroyed_home_may_lose_their_las
         cluster.act(host, delete)
     cluster.run(1.0)
     assert bool(said(checker)) == is_reported
+
+
+@pytest.mark.parametrize("exporter", ["home", "other"])
+def test_anonymous_data_may_stay_behind_only_if_another_host_has_exported_it(exporter: str) -> None:
+    world, anonymous = Replicated(), (replace(VOLUME, source=""),)
+    cluster = world.cluster
+    successions = Successions(cluster, ReplicatedWrites(cluster), CommandLog(cluster))
+    checker = CurrentData(cluster, successions)
+    home = world.deploy(database(HOLD, mounts=anonymous))
+    cluster.run(10.0)
+    other = next(host for host in cluster.hosts if host is not home)
+
+    def export_nothing(host: Host, request: SnapshotRequest) -> None:
+        if isinstance(request, ExportData):
+            host.data.contents.update(dict.fromkeys(host.data.contents, ()))
+            successions.changed(other if exporter == "other" else host, request)
+
+    cluster.transfer_service.stores.watch(export_nothing)
+    world.deploy(database(HOLD, None, mounts=anonymous, image="registry.example/app:2"))
+    cluster.run(10.0)
+    found = [f"{home.name} serves web/1 after {home.name}, although it has a newer snapshot"]
+    assert said(checker) == (found if exporter == "home" else [])
