@@ -8,6 +8,7 @@ import pytest
 
 from gary.core.agent import Agent
 from gary.core.cluster import Cluster as ClusterState
+from gary.core.deployments.state import PromiseState
 from gary.core.effects import Effect
 from gary.core.snapshot_requests import DeleteSnapshots, ExportData, SnapshotRequest
 from gary.core.stored_records import put_waiting
@@ -17,7 +18,7 @@ from simulations.checkers.base import Checker
 from simulations.checkers.convergence import Members
 from simulations.checkers.data_loss import DataLoss
 from simulations.checkers.failover import CurrentData, Successions
-from simulations.checkers.replicated_copies import KeptWrites
+from simulations.checkers.replicated_copies import KeptWrites, RestoredCopies
 from simulations.checkers.replicated_writes import ReplicatedWrites
 from simulations.faults.hosts import empty_host
 from simulations.faults.replication import OFTEN
@@ -169,7 +170,7 @@ def test_a_new_deploy_may_ignore_a_copy_only_if_the_home_has_lost_its_state(it: 
     it.cluster.answer(it.home, "remove", {"app": "shop"})
     it.cluster.run(5.0)
     host = next(host for host in it.cluster.hosts if host.name == forgetful)
-    host.storage.restore(host.storage.copy())
+    host.storage.wipe()
     it.deploy_empty(it.stranger, ONE_COPY)
     assert len(said(it.current_data)) == (0 if host is it.home else 1)
 
@@ -275,3 +276,33 @@ def test_anonymous_data_may_stay_behind_only_if_another_host_has_exported_it(exp
     cluster.run(10.0)
     found = [f"{home.name} serves web/1 after {home.name}, although it has a newer snapshot"]
     assert said(checker) == (found if exporter == "home" else [])
+
+
+def test_the_home_of_a_group_may_not_give_up_its_slot() -> None:
+    def withdraw(agent: Agent, now: float) -> list[Effect]:
+        (deployment,) = agent.deployments.values()
+        draft = deployment.document.draft()
+        draft.promise(replace(deployment.state.promise(agent.node, "web/1"), state=PromiseState.WITHDRAWN))
+        deployment.write(draft, now)
+        (container,) = agent.here.engines.containers(deployment.id)
+        agent.here.engines.stop_container(deployment.id, "web/1", container, 1.0)
+        return agent.here.take_effects()
+
+    world = Replicated()
+    home = world.deploy(database(HOLD))
+    world.cluster.run(10.0)
+    world.cluster.act(home, withdraw)
+    assert world.safely.violations == [f"{home.name} stopped web/1 without knowing of another node that runs it"]
+
+
+@pytest.mark.parametrize("replicas", [0, 1])
+def test_only_a_scaled_down_group_may_keep_a_lost_home_as_its_voter(replicas: int) -> None:
+    world = Replicated()
+    cluster = world.cluster
+    home = world.deploy(database(HOLD))
+    cluster.answer(home, "scale", {"app": "shop", "services": {"web": replicas}})
+    cluster.run(10.0)
+    cluster.kill(home)
+    cluster.run(10.0)
+    found = list(RestoredCopies(ReplicatedWrites(cluster)).judge(cluster))
+    assert found == ["a lost voter of web/1 has not been replaced"] * replicas
