@@ -111,6 +111,11 @@ class Generation:
     def order(self) -> tuple[int, int, str]:
         return (self.clock, int(self.author, 16), self.instance)
 
+    @property
+    def wall_s(self) -> int:
+        """The Unix time of its creation, or a later one if a clock was ahead."""
+        return (self.clock >> 16) // 1000
+
     @staticmethod
     def parse(text: str) -> Generation:
         """Parse a generation from the string that ``str`` produces. Raises ``ValueError`` for any other string."""

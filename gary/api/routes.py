@@ -185,6 +185,15 @@ ROUTES = (
     Route(
         "POST", "/v1/deployments/{app}/release", "release", body=(Field("slot", _text(512)), Field("to", _text(64), ""))
     ),
+    Route("POST", "/v1/deployments/{app}/stop", "stop", body=(Field("services", _list, None),)),
+    Route("POST", "/v1/deployments/{app}/start", "start", body=(Field("services", _list, None),)),
+    Route("GET", "/v1/deployments/{app}/history", "history"),
+    Route(
+        "POST",
+        "/v1/deployments/{app}/rollback",
+        "rollback",
+        body=(Field("generation", _count, None), Field("expected", _text(128), None), Field("dry_run", _flag, False)),
+    ),
     Route("POST", "/v1/deployments/{app}/backup", "backup", streams=True),
     Route("POST", "/v1/deployments/{app}/backups/list", "backups", body=_REPOSITORY, streams=True),
     Route(

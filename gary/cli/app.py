@@ -21,6 +21,7 @@ from gary.cli.commands import (
     events,
     expel,
     grant,
+    history,
     invite,
     join,
     key,
@@ -36,12 +37,14 @@ from gary.cli.commands import (
     release,
     remove,
     restart,
+    rollback,
     rotate,
     scale,
     secret,
     simulate,
     snapshots,
     status,
+    stop,
     upgrade,
     version,
     volumes,
@@ -113,6 +116,9 @@ promises.add_to(app)
 endpoints.add_to(app)
 scale.add_to(app)
 restart.add_to(app)
+stop.add_to(app)
+history.add_to(app)
+rollback.add_to(app)
 rebalance.add_to(app)
 move.add_to(app)
 promote.add_to(app)

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from gary.cli.client import Client
-from gary.cli.exit_codes import AgentUnreachable
+from gary.cli.exit_codes import AgentUnreachable, NotConverged
 from gary.cli.terminal import print_json, print_stderr, print_stdout, wrapped
 from gary.errors import CommandError
 from gary.shell_commands import shell_command
@@ -118,3 +118,14 @@ def _print_addresses(client: Client, app: str, status: Answer) -> None:
         return
     for line in address_lines(status, found):
         print_stdout(f"  {line}")
+
+
+def wait_for_upgrade(answer: Answer, *, detach: bool) -> None:
+    """Report that a deploy is postponed until other nodes are upgraded. Raises ``NotConverged`` unless ``detach``."""
+    nodes, needs = (", ".join(map(str, answer.get(key, ()))) for key in ("waits_for", "needs"))
+    name = answer.get("name")
+    message = f"{name}: the deploy is waiting for an upgrade of {nodes} to a Gary version that supports {needs}"
+    if not detach:
+        status = shell_command("gary status {}", name)
+        raise NotConverged(f"{message}.", f"Until then {name} keeps running unchanged; see: {status}")
+    print_stderr(message)

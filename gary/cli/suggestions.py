@@ -38,10 +38,9 @@ _HINT_GROUPS = {
         "use 'gary deploy compose.yaml' to deploy or update an application; add -d to skip waiting"
     ),
     ("down", "delete"): "use 'gary remove APP' to stop an application on all nodes; named volumes are kept",
-    ("stop", "kill", "pause"): "use 'gary scale APP SERVICE=0' to stop a service; named volumes are kept",
-    ("start", "unpause", "scale"): (
-        "use 'gary scale APP SERVICE=N' to run N replicas, or 'gary deploy FILE' to run as many as the file specifies"
-    ),
+    ("stop", "kill", "pause"): "use 'gary stop APP/SERVICE' to stop a service; named volumes are kept",
+    ("start", "unpause"): "use 'gary start APP/SERVICE' to start a stopped service",
+    ("scale",): "use 'gary scale APP SERVICE=N' to run N replicas",
     ("restart",): "use 'gary restart APP/SERVICE' to replace a service's containers one at a time",
     (
         "exec",
@@ -51,7 +50,8 @@ _HINT_GROUPS = {
         "stats",
     ): "use 'gary status APP' to find the container's host, then run docker on that host",
     ("build", "push", "pull"): "'gary deploy FILE' builds and pulls images, and copies them to the hosts",
-    ("rollback", "undo"): "to roll back, deploy the previous version of the file: 'gary deploy FILE'",
+    ("rollback", "undo"): "use 'gary rollback APP' to deploy the previous version again",
+    ("stat",): "did you mean 'gary status'?",
     ("config",): "use 'gary deploy FILE --dry-run' to validate a file and see what it would change",
     ("port",): "use 'gary endpoints APP' to list the published ports",
     ("service ps", "service inspect"): "use 'gary status APP' to show all services of an application",

@@ -29,6 +29,7 @@ from gary.spec.model import (
 from gary.spec.pins import Pin
 from gary.spec.replication_faults import replica_count_faults
 from gary.spec.restarts import is_restart
+from gary.spec.stops import as_started, is_stopped
 
 
 class Action(StrEnum):
@@ -73,6 +74,7 @@ def scaled(spec: Spec, replicas: Mapping[str, int]) -> Spec:
     """Return ``spec`` with new replica counts. Raises ``SpecError`` for an unknown or global service, or an invalid
     count.
     """
+    spec = replace(spec, services=tuple(as_started(each) if each.name in replicas else each for each in spec.services))
     for name, count in sorted(replicas.items()):
         service = spec.service(name)
         if service is None:
@@ -103,7 +105,10 @@ def _change(name: str, old: Service | None, new: Service | None) -> Change:
         return Change(name, Action.ADD, _summary(new))
     if is_restart(old, new):
         return Change(name, Action.REPLACE, "restart")
-    differing, detail = _differences(_entries(old), _entries(new))
+    if is_stopped(old) != is_stopped(new):
+        rest = _change(name, as_started(old), as_started(new)).detail
+        return Change(name, Action.SCALE, "; ".join(filter(None, ("stop" if is_stopped(new) else "start", rest))))
+    differing, detail = _differences(_entries(as_started(old)), _entries(as_started(new)))
     return Change(name, _action(old, new, differing), detail)
 
 

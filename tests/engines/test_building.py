@@ -79,6 +79,16 @@ def test_each_build_is_deployed_regardless_of_tags_and_a_rollback_finds_the_prev
     )
     assert page_at(first) == ["page", "two"]
 
+    outcomes = [row["outcome"] for row in first.agent.gary("history", "app")["generations"]]
+    assert outcomes[1:] == ["failed", "succeeded", "succeeded"]
+    first.agent.gary("rollback", "app", "1")
+    assert page_at(first) == ["page", "one", "page", "hunter2"]
+    first.agent.gary("stop", "app")
+    assert not first.running()
+    first.agent.gary("rollback", "app")
+    first.agent.gary("start", "app")
+    assert page_at(first) == ["page", "two"]
+
     second.engine.reinstall(CLASSIC)
     second.agent.start()
     second.agent.gary("join", "--token", first.agent.invite())

@@ -116,7 +116,9 @@ def test_values_unknown_to_the_other_version_are_dropped_or_raise_an_error() -> 
 # Clusters of several versions
 
 
-@pytest.mark.parametrize("version", releases())
+@pytest.mark.parametrize(
+    "version", [pytest.param(v, marks=pytest.mark.soak) if v in ("0.4.0", "0.5.0") else v for v in releases()]
+)
 def test_released_and_current_hosts_form_a_cluster_and_containers_survive_version_changes(version: str) -> None:
     cluster = Cluster(6, 1)
     for host in cluster.hosts[::2]:

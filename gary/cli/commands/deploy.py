@@ -17,15 +17,16 @@ from gary.cli.deploy_steps import (
     print_host_loss,
     wait_and_report,
     wait_for_replication,
+    wait_for_upgrade,
     warn_about_networks,
 )
-from gary.cli.exit_codes import NotConverged, reports_errors
+from gary.cli.exit_codes import reports_errors
 from gary.cli.options import AsJson, client, example
-from gary.cli.terminal import print_stderr, progress_message
+from gary.cli.terminal import progress_message
 from gary.shell_commands import shell_command
 
 if TYPE_CHECKING:
-    from gary.cli.client import Answer
+    pass
 
 
 def add_to(app: typer.Typer) -> None:
@@ -145,31 +146,17 @@ def deploy(
             answer = bundle.with_notes(client(context).deploy({"spec": to_json(bundle.spec), **body}, local_artifacts))
     print_changes(answer, as_json, dry_run=dry_run or bool(answer.get("waits_for")))
     if answer.get("waits_for"):
-        _wait_for_upgrade(answer, detach=detach)
+        wait_for_upgrade(answer, detach=detach)
         return
     if not dry_run and not detach:
         flags = {"--replace": replace, "--build": build, "--no-build": build is False, "--no-way-back": no_way_back}
-        redeploy = choice.deploy_command(flags)
-        advice = (
-            "To retry, fix the file and run"
-            if answer.get("created")
-            else "To roll back, restore the previous file and run"
-        )
-        wait_and_report(client(context), answer, timeout_s, as_json, f"{advice}: {redeploy}")
+        advice = f"To roll back, run: {shell_command('gary rollback {}', app)}"
+        if answer.get("created"):
+            advice = f"To retry, fix the file and run: {choice.deploy_command(flags)}"
+        wait_and_report(client(context), answer, timeout_s, as_json, advice)
     else:
         if not dry_run:
             wait_for_replication(client(context), answer, timeout_s)
         warn_about_networks(answer)
     if not as_json:
         print_host_loss(answer)
-
-
-def _wait_for_upgrade(answer: Answer, *, detach: bool) -> None:
-    """Report that a deploy is postponed until other nodes are upgraded. Raises ``NotConverged`` unless ``detach``."""
-    nodes, needs = (", ".join(map(str, answer.get(key, ()))) for key in ("waits_for", "needs"))
-    name = answer.get("name")
-    message = f"{name}: the deploy is waiting for an upgrade of {nodes} to a Gary version that supports {needs}"
-    if not detach:
-        status = shell_command("gary status {}", name)
-        raise NotConverged(f"{message}.", f"Until then {name} keeps running unchanged; see: {status}")
-    print_stderr(message)

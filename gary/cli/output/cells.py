@@ -24,6 +24,10 @@ _STYLES = {
     "completed": GOOD,
     "alive": GOOD,
     "open": GOOD,
+    "succeeded": GOOD,
+    "in progress": PENDING,
+    "stopped": DIM,
+    "replaced": DIM,
     "kept": GOOD,
     "converging": PENDING,
     "starting": PENDING,
@@ -92,6 +96,8 @@ def ratio(part: object, total: object) -> str:
 
 def healthy_ratio(count: object, row: Answer) -> str:
     """Format healthy and desired replica counts, such as ``2/2`` or ``1/2, 1 exited``."""
+    if row.get("stopped") is True:
+        return "stopped"
     return ratio(count, row.get("wanted")) + (f", {cell(row['exited'])} exited" if row.get("exited") else "")
 
 

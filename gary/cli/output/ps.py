@@ -23,11 +23,14 @@ def ps_table(answer: Answer) -> RenderableType:
         if row.get("network") or row.get("secret"):
             continue
         services = row.get("services")
+        stopped = row.get("stopped")
+        is_stopped = bool(stopped) and stopped == services and row.get("state") == "whole"
+        note = f" ({cell(stopped)} stopped)" if stopped and not is_stopped else ""
         table.add(
             cell(row.get("name")),
-            styled_state(row.get("state")),
+            styled_state("stopped" if is_stopped else row.get("state")),
             healthy_ratio(row.get("healthy"), row),
-            ", ".join(as_strings(services)) if isinstance(services, list) else cell(services),
+            ", ".join(as_strings(services)) if isinstance(services, list) else cell(services) + note,
             ", ".join(as_strings(row.get("members"))),
         )
     return table

@@ -33,6 +33,8 @@ from gary.core.commands.release_data import unshared_data_notes
 from gary.core.deployments.assignment import resilience
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.document import Document, Draft
+from gary.core.deployments.history import add_generation
+from gary.core.deployments.history_records import Cause
 from gary.core.deployments.home_nodes import GUESSED_TURN, HOMES_SINCE
 from gary.core.deployments.missing_mount_directories import without_used_directories
 from gary.core.deployments.pending_deploy import PendingDeploy
@@ -212,12 +214,6 @@ class DeploymentCommands:
         """Replace the containers of one service, or of all services except finished jobs, like a rolling update."""
         state = deployment.state
         assert state.spec is not None
-        if deployment.pending_deploy is not None:
-            message = (
-                f"cannot restart {state.name}: that would discard a deploy that is waiting for nodes to be upgraded"
-            )
-            hint = f"'{shell_command('gary status {}', state.name)}' lists the nodes to upgrade"
-            raise CommandError(ErrorCode.CONFLICT, message, hint)
         finished = {service_of(promise.slot) for promise in state.promises if _has_completed(state, promise)}
         names = {command.text("service")} if command.arguments.get("service") else state.services.keys() - finished
         if unknown := names - state.services.keys():
@@ -231,7 +227,7 @@ class DeploymentCommands:
                 state.spec, with_restart_dependents(state.spec, names), self._node.random_hex(MARK_SIZE_BYTES)
             )
             specs.encode(spec)
-        self._write(deployment, spec, command, MountPlan())
+        self.change(deployment, spec, command, {})
 
     def remove(self, command: Command, deployment: Deployment) -> None:
         check_not_expelled(self._node)
@@ -285,7 +281,7 @@ class DeploymentCommands:
                 ErrorCode.REFUSED, "cannot deploy: this node is leaving the cluster", "deploy through another node"
             )
         operator = parse_credential(command) if command.arguments.get("operator") else None
-        document = self._first_document(id, spec, operator, seeding)
+        document = self._first_document(id, spec, operator, seeding, self._cause(command))
         change = document.replica.heads()[0]
         deployment = here.adopt(id, document)
         deployment.replication.save(now)
@@ -298,7 +294,7 @@ class DeploymentCommands:
 
         A restore is never refused, because it may have to run on the only host that is left.
         """
-        if command.operation != "deploy":
+        if command.operation not in ("deploy", "rollback"):
             return
         cluster, old = self._node.cluster, state.spec
         deploy_replication.check_separate_homes(state, spec)
@@ -326,12 +322,12 @@ class DeploymentCommands:
                 kept = () if state is None else map(state.promised, state.promises_of(node))
                 rooms.append(deploy_warnings.max_free_capacity(profile, filter(None, kept)))
         warnings = deploy_warnings.capacity_warnings(spec, rooms) if len(rooms) == len(cluster.alive) else []
-        if command.operation != "scale":
+        if command.operation not in ("scale", "stop", "start"):
             warnings += updates.warnings(None if state is None else state.spec, spec)
         return warnings + (deploy_warnings.failover_warnings(spec, rooms) if command.operation == "deploy" else [])
 
     def _first_document(
-        self, id: DeploymentId, spec: Spec, operator: Credential | None, seeding: MountPlan
+        self, id: DeploymentId, spec: Spec, operator: Credential | None, seeding: MountPlan, cause: Cause
     ) -> Document:
         """Create the document of a new deployment, with its first spec and this node as the only member.
 
@@ -345,7 +341,7 @@ class DeploymentCommands:
         generation = Generation(here.random_hex(INSTANCE_SIZE_BYTES), next_clock(here.clock.wall_s(), 0), here.node)
         if (format := min(here.upgrade.settled, formats.AUTOMATIC)) > formats.FIRST:
             draft.raise_format(format)
-        draft.deploy(generation, spec, format)
+        add_generation(draft, State(format=format), here.cluster.view(State()), generation, spec, cause)
         _record_home_nodes(seeding, draft)
         if operator is not None:
             draft.grant(generation.instance, operator.key, operator.watchword)
@@ -367,7 +363,26 @@ class DeploymentCommands:
             )
         ]
 
-    def _write(self, deployment: Deployment, spec: Spec, command: Command, seeding: MountPlan) -> None:
+    def _cause(self, command: Command) -> Cause:
+        here, key = self._node, command.operator
+        if not key and command.arguments.get("operator"):
+            with contextlib.suppress(CommandError):  # An update does not need the credential, so it may be invalid.
+                key = parse_credential(command).key
+        host = here.cluster.display_name(command.asker or here.node)
+        return Cause(command.operation, host, int(here.clock.wall_s()), key.hex())
+
+    def change(self, deployment: Deployment, spec: Spec, command: Command, plan: Json) -> None:
+        """Save a ``spec`` that was derived from the deployment's own. ``plan`` is added to the answer."""
+        if deployment.pending_deploy is not None:
+            name, verb = deployment.name, "roll back" if command.operation == "rollback" else command.operation
+            message = f"cannot {verb} {name}: that would discard a deploy that is waiting for nodes to be upgraded"
+            hint = f"'{shell_command('gary status {}', name)}' lists the nodes to upgrade"
+            raise CommandError(ErrorCode.CONFLICT, message, hint)
+        self._write(deployment, spec, command, MountPlan(), plan)
+
+    def _write(
+        self, deployment: Deployment, spec: Spec, command: Command, seeding: MountPlan, plan: Json | None = None
+    ) -> None:
         """Save ``spec`` as the deployment's next generation (version), unless nothing changed or this is a dry run."""
         here, state, now, responder = self._node, deployment.state, self._node.clock.now, command.responder
         assert state.spec is not None
@@ -376,9 +391,9 @@ class DeploymentCommands:
         spec = without_used_directories(state, spec)
         is_new = _differs(state.spec, spec) or state.is_failing
         number = state.number(state.effective) + is_new
-        planned = {**_planned(spec.name, deployment.id, state.spec, spec), "generation": number}
+        planned = {**_planned(spec.name, deployment.id, state.spec, spec), "generation": number, **(plan or {})}
         planned["without_network"] = self._hosts_without_network(spec)
-        planned["warnings"] = self._warnings(spec, state, command)
+        planned["warnings"] = [*planned.get("warnings", ()), *self._warnings(spec, state, command)]
         planned["replicas_before"] = {service.name: service.replicas for service in state.spec.services}
         _add_mount_notes(seeding, planned)
         self._check_downgrade_possible(spec, state.format, command)
@@ -411,7 +426,7 @@ class DeploymentCommands:
             deployment.defer(PendingDeploy(generation, spec), lambda at: end(answer))
             return
         draft = deployment.document.draft()
-        draft.deploy(generation, spec, state.format)
+        add_generation(draft, state, deployment.view(), generation, spec, self._cause(command))
         _record_home_nodes(seeding, draft)
         if command.operation == restored_specs.RESTORE:
             restored_specs.release_lost_slots(draft, state, deployment.view(), spec, here.node)

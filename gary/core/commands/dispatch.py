@@ -17,6 +17,7 @@ from gary.core.commands.deployments import DeploymentCommands
 from gary.core.commands.doctor.examination import Doctor
 from gary.core.commands.drain import DRAIN_NODE, DrainCommands
 from gary.core.commands.events import Events
+from gary.core.commands.history import HistoryCommands
 from gary.core.commands.images.member_engines import ASK_ENGINE, MemberEngines
 from gary.core.commands.images.resolve import ResolveCommands
 from gary.core.commands.join import JoinCommands
@@ -38,6 +39,7 @@ from gary.core.commands.secrets import SecretCommands
 from gary.core.commands.signed_commands import ClusterOperation, DeploymentOperation, SignedCommands, SignedOperations
 from gary.core.commands.snapshot_tickets import offer_snapshot
 from gary.core.commands.status import StatusCommands
+from gary.core.commands.stops import StopCommands
 from gary.core.commands.streams import Streams
 from gary.core.commands.trust import TrustCommands
 from gary.core.commands.upgrade import UpgradeCommands
@@ -157,6 +159,8 @@ class Commands:
             "grant": operators.grant,
             "logs": logs.logs,
             "events": events.of_deployment,
+            **HistoryCommands(here, deployments).on_deployments,
+            **StopCommands(deployments).on_deployments,
             **moves.on_deployments,
             **promote.on_deployments,
             **snapshots.on_deployments,

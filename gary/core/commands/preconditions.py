@@ -31,3 +31,11 @@ def check_not_expelled(here: CommandedNode) -> None:
     if here.is_expelled:
         message = "this node was expelled from its cluster, so the change would not reach any other node"
         raise CommandError(ErrorCode.REFUSED, message, "run the command on another node")
+
+
+def check_is_application(deployment: Deployment) -> None:
+    """Raise ``CommandError`` if the deployment is a shared network or an external secret."""
+    if deployment.state.is_shared_resource:
+        kind = "a network" if deployment.state.is_network else "a secret"
+        message = f"{deployment.name!r} is {kind}, not an application"
+        raise CommandError(ErrorCode.CONFLICT, message, "'gary ps' lists the applications")

@@ -39,6 +39,7 @@ from gary.reasons import ReasonCode, code_of, exit_code_of
 from gary.runtime.base import Container, ContainerState
 from gary.spec import DEFAULT_NETWORK, Pin
 from gary.spec.external import PREFIX
+from gary.spec.stops import as_started, is_stopped
 
 Naming = Callable[[NodeId], str]
 KEPT, NOT_KEPT, UNKNOWN = "kept", "not kept", "unknown"
@@ -180,7 +181,7 @@ def _validate(data: Any, schema: Any) -> Any:
 
 
 def is_converged(state: State, view: ClusterView) -> bool:
-    """Whether the deployment has converged, which the API calls ``non_negative_integer``.
+    """Whether the deployment has converged, which the API calls ``whole``.
 
     Every desired replica runs exactly once, is healthy and is up to date. There are no extra replicas, all jobs and
     updates have completed, and enough members store the document.
@@ -211,7 +212,7 @@ def is_converged(state: State, view: ClusterView) -> bool:
 def condition(state: State, view: ClusterView) -> str:
     """Return the deployment's overall state.
 
-    It is ``non_negative_integer`` if it has converged, ``degraded`` if a replica is unassigned or failing, and
+    It is ``whole`` if it has converged, ``degraded`` if a replica is unassigned or failing, and
     otherwise ``converging``.
     """
     if is_converged(state, view):
@@ -282,6 +283,7 @@ def summary(state: State, view: ClusterView, deployment: str, names: Naming) -> 
         "id": deployment,
         "generation": state.number(state.effective),
         "services": len(state.services),
+        "stopped": sum(map(is_stopped, state.services.values())),
         "wanted": len(wanted_slots(state, view)),
         "healthy": len(healthy) - len(exited),
         "exited": len(exited),
@@ -323,6 +325,9 @@ def status(
     )
     exited = Counter(map(service_of, jobs.exited(state, counted)))
     to_complete = jobs.names(state)
+    containers = Counter(
+        service_of(row.get("slot", "")) for own in reports.values() for row in own.get("containers", ())
+    )
     slots = [
         {**_slot_row(state, slot, assignment, names, reports), **jobs.progress(state, assignment, to_complete)}
         for slot, assignment in situation.items()
@@ -350,7 +355,9 @@ def status(
                 "image": service.image,
                 "pin": None if service.pin is None else _pin(service.pin),
                 "runtime": service.runtime.value,
-                "labels": dict(service.service_labels),
+                "labels": dict(as_started(service).service_labels),
+                "stopped": is_stopped(service),
+                "containers": containers[service.name],
             }
             for service in state.services.values()
         ],

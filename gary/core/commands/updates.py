@@ -69,7 +69,7 @@ def _update(state: State, view: ClusterView, service: Service) -> Json:
     elif is_paused:
         phase = "paused"
         if plan(state, service).failure_action is FailureAction.ROLLBACK:
-            reason += "; cannot roll back automatically: deploy the previous Compose file"
+            reason += "; cannot roll back automatically: use 'gary rollback'"
     else:
         phase = "failed" if failed and not is_under_way else "updating"
     return {"service": service.name, "state": phase, "reason": reason, "under_way": is_under_way}

@@ -10,6 +10,7 @@ from gary.core.capabilities import Capabilities
 from gary.core.deployments.assignment import is_dispensable, resilience, staying_members
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.data_moves import incoming_services
+from gary.core.deployments.history import rollback_targets
 from gary.core.deployments.replicated_groups import held_services
 from gary.core.deployments.state import Stage, State
 from gary.identity import NodeId, rendezvous
@@ -129,6 +130,7 @@ def retained(state: State) -> tuple[Artifact, ...]:
     living = (generation for generation in latest_first if generation.instance in state.instances)
     counting = {
         state.effective,
+        *rollback_targets(state),
         next((generation for generation in living if artifacts_of(state.specs[generation]) != present), None),
         *(promise.generation for promises in state.active_promises.values() for promise in promises),
         *(trial.before for trial in state.last_update_statuses.values() if trial.stage is not Stage.OVER),

@@ -34,6 +34,8 @@ from gary.core.deployments.departure import Departure
 from gary.core.deployments.deploy_notices import DeployNotices
 from gary.core.deployments.document import Document, Draft
 from gary.core.deployments.document_sync import Replication
+from gary.core.deployments.history import add_generation
+from gary.core.deployments.history_records import Cause
 from gary.core.deployments.home_nodes import GUESSED_TURN, HOMES_SINCE, slots_with_leftover_data, uses_data
 from gary.core.deployments.home_records import inherit_homes
 from gary.core.deployments.membership_proofs import digest, is_proven, proof_of_instance, proofs
@@ -561,7 +563,7 @@ class Deployment:
         if due is None:
             return False
         draft = self.document.draft()
-        draft.deploy(due.generation, due.spec, state.format)
+        add_generation(draft, state, self.view(), due.generation, due.spec, self._cause("automatic rollback"))
         for rollback in due.rollbacks:
             draft.roll_back(rollback)
             message = (
@@ -571,6 +573,9 @@ class Deployment:
             self._node.events.tell("deploy", message, deployment=self.name)
         self.write(draft, now)
         return True
+
+    def _cause(self, action: str) -> Cause:
+        return Cause(action, self._node.cluster.display_name(self._node.node), int(self._node.clock.wall_s()))
 
     def _propagate_secrets(self, now: float, wake_up: WakeUp) -> None:
         """Write a new generation with the changed values of external secrets, if one is due."""
@@ -669,7 +674,7 @@ class Deployment:
             if self.unable_to_read(specs.needed_format(pending.spec)):
                 return
             draft = self.document.draft()
-            draft.deploy(pending.generation, pending.spec, state.format)
+            add_generation(draft, state, self.view(), pending.generation, pending.spec, self._cause("deploy"))
             self.write(draft, now)
             message = "the pending deploy was applied: all nodes of the deployment now support it"
         else:

@@ -24,6 +24,7 @@ network. The facts are decoded into a ``state.State``.
                                          see ``move_records``; only by <node>
   groups/<node>/<group>                  see ``failover.records``; only by <node>
   backups/<node>, restores/<node>        see ``backup_records``; only by <node>
+  history/<node>/<generation>            see ``history_records``; only by <node>
   endings/<node>/<slot>                  the slot's container has exited permanently; only by <node>
   trials/<node>/<slot>                   the status of the slot's update; only by <node>
   rollbacks/<node>/<service>             the service was rolled back, and why; only by <node>, which decided it
@@ -70,6 +71,7 @@ from gary.core.deployments.document_entries import (
     FORMATS,
     GROUPS,
     GUESTS,
+    HISTORY,
     HOMES,
     MEMBERS,
     META,
@@ -98,6 +100,7 @@ from gary.core.deployments.document_entries import (
     read,
     register,
 )
+from gary.core.deployments.history_records import HistoryRecord, decode_history, encode_history
 from gary.core.deployments.move_records import DataMove, MoveReply, decode_move, decode_reply, encode_move, encode_reply
 from gary.core.deployments.state import (
     DocumentMember,
@@ -204,6 +207,10 @@ class Draft:
         needed = specs.needed_format(spec)
         if needed > format:
             self.raise_format(needed)
+
+    def record_history(self, record: HistoryRecord) -> None:
+        assert record.generation.author == self._node
+        self._writes[HISTORY, f"{self._node}/{record.generation}"] = _pack(encode_history(record))
 
     def remove(self, instance: str, *, is_second_hand: bool = False) -> None:
         """Mark an instance of the deployment as removed.
@@ -463,6 +470,7 @@ class Document:
         promises = (promise for promise in registers(PROMISES, _promise) if promise.node not in left)
         known = dict(registers(SPECS, _spec))
         format = max(registers(FORMATS, _format), default=formats.FIRST)
+        history = registers(HISTORY, lambda key, raw: decode_history(key, _unpack(raw)))
         state = State(
             specs={generation: spec for generation, spec in known.items() if spec is not None},
             superseded=frozenset(generation for generation, spec in known.items() if spec is None),
@@ -471,6 +479,7 @@ class Document:
             sends=tuple(registers(SENDS, lambda key, raw: decode_move(key.partition("/")[0], _unpack(raw)))),
             receives=tuple(registers(RECEIVES, lambda key, raw: decode_reply(key.partition("/")[0], _unpack(raw)))),
             groups=tuple(registers(GROUPS, lambda key, raw: decode_entry(key.partition("/")[0], _unpack(raw)))),
+            history={record.generation: record for record in history},
             backups=tuple(registers(BACKUPS, lambda key, raw: backup_records.decode_backup(key, _unpack(raw)))),
             restores=tuple(registers(RESTORES, lambda key, raw: backup_records.decode_restore(key, _unpack(raw)))),
             endings=tuple(registers(ENDINGS, _terminal_status)),

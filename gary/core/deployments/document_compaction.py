@@ -12,6 +12,7 @@ These facts of other nodes are copied, and it is safe to drop the rest:
 - Removals and failure records: always.
 - Specs: the latest of each instance, and those that a slot still runs or may be rolled back to. The others become
   placeholders, so that generations keep their numbers.
+- History records: those of the latest ``HISTORY_MAX`` generations.
 - Memberships, and all promises of nodes that have not left, including nodes that are down. So slots that are reserved
   for a down node stay reserved, and no slot looks unassigned just because its node has not switched yet.
 - A node's withdrawn promises are dropped once the node has written its promises in an epoch. It raises its ``breaks``
@@ -25,7 +26,7 @@ These facts of other nodes are copied, and it is safe to drop the rest:
 
 from __future__ import annotations
 
-from collections.abc import Container, Sequence
+from collections.abc import Container, Iterator, Sequence
 from dataclasses import replace
 
 from gary.core.deployments.document import (
@@ -49,12 +50,15 @@ from gary.core.deployments.document_entries import (
     decode_number,
     merged,
 )
+from gary.core.deployments.history import HISTORY_MAX, rollback_targets
 from gary.core.deployments.state import GONE, Role
 from gary.identity import Generation, NodeId, Slot, rendezvous
 
 CHANGES_PER_EPOCH = 1000
 SIZE_BYTES_PER_EPOCH = 1 << 20
 """How much obsolete data a document may contain before compaction. It is sent as one message of limited size."""
+ROLLBACK_SIZE_BYTES_MAX = 1 << 20
+"""The most that earlier specs may add to that message."""
 EPOCHS_AHEAD_MAX = 100_000
 """The most epochs that a member skips at once. This limits how far a malicious member can raise the number."""
 GONE_MAX = 256
@@ -83,7 +87,7 @@ def has_too_much_obsolete_data(document: Document, members: Sequence[NodeId]) ->
     )
     if spare_bytes < 0:
         return False
-    return spare_bytes >= sum(len(fact.value) for fact in _lasting(document.facts, document.epoch).values())
+    return spare_bytes >= sum(len(fact.value) for fact in _lasting(document.facts, document).values())
 
 
 def is_reachable(epoch: int, present: int) -> bool:
@@ -110,7 +114,7 @@ def facts_to_copy(before: Document, present: Document, slots: Container[Slot] = 
     role = _role(known, node)
     # A node that was removed meanwhile, or has lost the record that it left, has stale information about the others.
     is_stale = role in GONE and not (role is _role(before.facts, node) is Role.LEFT)
-    for place, fact in _lasting(facts, before.epoch).items():
+    for place, fact in _lasting(facts, before).items():
         if known.get(place) == fact or _is_own(place, fact, node):
             continue
         if fact.value == SUPERSEDED and place in known:
@@ -120,8 +124,18 @@ def facts_to_copy(before: Document, present: Document, slots: Container[Slot] = 
     return draft
 
 
-def _lasting(facts: Facts, epoch: int) -> Facts:
-    """Return the facts that must survive the compaction of ``epoch``."""
+def _for_rollbacks(document: Document) -> Iterator[str]:
+    """Yield the generations to keep for ``gary rollback``, as far as their specs fit ``ROLLBACK_SIZE_BYTES_MAX``."""
+    free_bytes = ROLLBACK_SIZE_BYTES_MAX
+    for generation in map(str, rollback_targets(document.state)):
+        free_bytes -= len(document.facts[SPECS, generation].value)
+        if free_bytes >= 0:
+            yield generation
+
+
+def _lasting(facts: Facts, document: Document) -> Facts:
+    """Return the ``facts`` that must survive the compaction of ``document``. They include its own."""
+    epoch = document.epoch
     roles = {place[1]: _role(facts, place[1]) for place in facts if place[0] == MEMBERS}
     gone = sorted((node for node, role in roles.items() if role in GONE), key=lambda node: facts[MEMBERS, node])
     dropped = frozenset(gone[:-GONE_MAX])
@@ -142,7 +156,9 @@ def _lasting(facts: Facts, epoch: int) -> Facts:
             )
         elif is_promised(place, fact) and not is_withdrawn(place, fact):
             promised.update((place[1], _owner(place), str(generation)))
-    needed = promised.union(map(str, latest.values()))
+    needed = promised.union(map(str, latest.values()), _for_rollbacks(document))
+    every = filter(None, (generation_in(place, fact) for place, fact in facts.items() if place[0] == SPECS))
+    recent = set(map(str, sorted(every, key=lambda generation: generation.order)[-HISTORY_MAX:]))
     needed.update(str(earlier) for place, fact in facts.items() for earlier in rollback_targets_in(place, fact))
 
     def lasts(place: Place, fact: Fact) -> bool:
@@ -155,6 +171,8 @@ def _lasting(facts: Facts, epoch: int) -> Facts:
                 return place[1] in promised or (place[1] in roles and place[1] not in dropped)
             case "calling":
                 return place[1] in promised or place[1] == NOBODY
+            case "history":
+                return place[1].partition("/")[2] in recent
             case "releases":
                 return place[1] in promised
         return True

@@ -26,6 +26,7 @@ and every reader passes them on, even if it does not know the kind:
   meta/endings/<node>/<slot>       the slot's container on <node> has exited permanently
   meta/trials/<node>/<slot>        the status of the slot's update on <node>
   meta/rollbacks/<node>/<service>  <node> decided to roll back the service
+  meta/history/<node>/<generation> who made a generation of <node>, and what it changed
   meta/backups/<node>              the result of the last backup that <node> coordinated
   meta/groups/<node>/<group>       the last record of a replicated group whose home was <node>
   meta/restores/<node>             what <node> has done for the current restore
@@ -71,6 +72,7 @@ ENDINGS = "endings"
 FORMATS = "formats"
 GROUPS = "groups"
 GUESTS = "guests"
+HISTORY = "history"
 HOMES = "homes"
 MOVES = "moves"
 RANGES = "ranges"

@@ -6,6 +6,8 @@ from gary.core.deployments.assignment import live_members
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.document import Draft
 from gary.core.deployments.external_secret_values import origins, with_newer_values
+from gary.core.deployments.history import add_generation
+from gary.core.deployments.history_records import Cause
 from gary.core.deployments.missing_mount_directories import without_used_directories
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
@@ -51,7 +53,8 @@ class SecretPropagation:
         change = f"the new value of secret {', '.join(sorted(changed or state.secrets))}"
         generation = Generation(state.effective.instance, state.clock + 1, here.node)
         try:
-            draft.deploy(generation, without_used_directories(state, spec), state.format)
+            cause = Cause("secret", here.cluster.display_name(here.node), int(here.clock.wall_s()))
+            add_generation(draft, state, view, generation, without_used_directories(state, spec), cause)
         except SpecError as error:
             self._refused = spec
             message = f"cannot apply {change}: the resulting spec {error.reason}; set a smaller value"

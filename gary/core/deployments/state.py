@@ -26,6 +26,7 @@ from gary.core.deployments.addresses import (
 )
 from gary.core.deployments.backup_records import BackupRecord, RestoreRecord
 from gary.core.deployments.external_secret_values import origins
+from gary.core.deployments.history_records import HistoryRecord
 from gary.core.deployments.move_records import DataMove, DataMoves, MoveReply
 from gary.core.failover.records import GroupEntry
 from gary.identity import Claim, Generation, NodeId, Slot, index_of, service_of, slot_order
@@ -215,6 +216,7 @@ class State:
     sends: tuple[DataMove, ...] = ()
     receives: tuple[MoveReply, ...] = ()
     groups: tuple[GroupEntry, ...] = ()
+    history: Mapping[Generation, HistoryRecord] = field(default_factory=dict)
     backups: tuple[BackupRecord, ...] = ()
     restores: tuple[RestoreRecord, ...] = ()
     endings: tuple[TerminalStatus, ...] = ()

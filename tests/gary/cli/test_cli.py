@@ -832,7 +832,7 @@ def test_the_cli_starts_without_importing_heavy_modules() -> None:
 
 def test_every_command_has_help_with_an_example_and_supports_json() -> None:
     _, *sections = reference().split("\n## `gary ")
-    assert len(sections) == 44
+    assert len(sections) == 48
     for section in sections:
         name = section.partition("`")[0]
         assert f"Example:\n    gary {name}" in section

@@ -92,7 +92,7 @@ def _is_valid_command(line: str) -> bool:
     return set(FLAG.findall(line)) <= known[name] | known[""]
 
 
-@pytest.mark.parametrize("line", ["rollback APP", "deploy --force", "secret delete", "simulate replay --nodes 3"])
+@pytest.mark.parametrize("line", ["revert APP", "deploy --force", "secret delete", "simulate replay --nodes 3"])
 def test_a_command_that_does_not_exist_is_detected(line: str) -> None:
     assert not _is_valid_command(line)
 

@@ -64,6 +64,8 @@ VALID = {
     "APP/SERVICE[/INDEX": ("shop/web",),
     "APP[/SERVICE": ("shop/web", "web"),
     "APP[/SERVICE[/INDEX": ("shop", "shop/web"),
+    "APP[/SERVICE]…": ("shop/web", "web"),
+    "GENERATION": ("1",),
     "SERVICE=N…": ("web=2",),
     "NETWORK": ("Proxy", "my.net"),
     "SECRET": ("password",),

@@ -56,7 +56,7 @@ def test_a_failed_update_prints_the_cause_the_running_replicas_and_how_to_roll_b
     report = result.stderr.partition("did not converge")[2]
     assert LONG in report
     assert "web: 2 of 2 healthy, 2 still on the old version" in report
-    assert report.endswith(f"restore the previous file and run: gary deploy {compose_file} --name shop\n")
+    assert report.endswith("To roll back, run: gary rollback shop\n")
     assert gary(agent, "scale", "shop", "web=9", "--timeout", "0").stderr.endswith("gary scale shop web=2\n")
 
 

@@ -75,14 +75,16 @@ def deploy(copy: Copy, clock: int, **fields: Any) -> Generation:
     return generation
 
 
-def test_an_epoch_keeps_the_latest_spec_and_the_specs_that_slots_still_run() -> None:
+def test_an_epoch_keeps_the_latest_four_specs_and_the_specs_that_slots_still_run() -> None:
     copy, _ = deployment(A, B)
-    latest = [deploy(copy, clock) for clock in (2, 3, 4)][-1]
+    *_, first, second, third, latest = [deploy(copy, clock) for clock in range(2, 8)]
     before = copy.state
     begin(copy)
     assert copy.state.effective == latest
-    assert copy.state.specs == {generation: before.specs[generation] for generation in (G1, latest)}
-    assert copy.state.number(latest) == before.number(latest) == 4
+    assert copy.state.specs == {
+        generation: before.specs[generation] for generation in (G1, first, second, third, latest)
+    }
+    assert copy.state.number(latest) == before.number(latest) == 7
 
 
 def test_a_member_that_still_runs_a_dropped_spec_restores_it() -> None:
@@ -91,13 +93,13 @@ def test_a_member_that_still_runs_a_dropped_spec_restores_it() -> None:
     write(other, lambda draft: draft.promise(withdrawn))
     hear(one.document, other.document)
     write(other, lambda draft: draft.promise(promise(B, "web/2", lamport=3)))  # No other node receives this.
-    latest = deploy(one, 5)
+    *earlier, latest = [deploy(one, clock) for clock in range(5, 9)]
     write(one, lambda draft: draft.promise(promise(A, "web/1", lamport=1, generation=latest)))
     begin(one)
     assert one.state.superseded == {G1}
     meet(one, other)
     for copy in (one, other):
-        assert copy.state.specs.keys() == {G1, latest}
+        assert copy.state.specs.keys() == {G1, *earlier, latest}
         assert not copy.state.superseded
 
 
@@ -107,10 +109,10 @@ def test_an_epoch_begins_early_when_much_data_is_obsolete() -> None:
     while not has_too_much_obsolete_data(copy.document, [A]):
         clock += 1
         deploy(copy, clock, environment=bundle)
-    assert 1.0 <= clock * 100_000 / SIZE_BYTES_PER_EPOCH <= 1.5
+    assert 1.0 <= clock * 100_000 / SIZE_BYTES_PER_EPOCH <= 1.8
     begin(copy)
     assert not has_too_much_obsolete_data(copy.document, [A])
-    assert copy.document.replica.size_bytes < 250_000
+    assert copy.document.replica.size_bytes < 550_000
 
 
 @given(st.integers(0, 2**62), st.integers(0, 2**62))
@@ -607,3 +609,11 @@ def take(nodes: list[Node], step: str, index: int, other: int, slot: str, number
             begin(node.copy)
         case "meet" if other != index:
             node.meet(nodes[other])
+
+
+def test_specs_are_kept_for_rollbacks_only_up_to_a_size_limit() -> None:
+    copy, _ = deployment(A, B)
+    bundle = tuple((f"BUNDLE{number}", "x" * 100_000) for number in range(4))
+    _, second, third, latest = [deploy(copy, clock, environment=bundle) for clock in range(2, 6)]
+    begin(copy)
+    assert copy.state.specs.keys() == {G1, second, third, latest}

@@ -1,0 +1,30 @@
+"""``gary history``: list an application's generations."""
+
+from __future__ import annotations
+
+import typer
+
+from gary.cli.exit_codes import reports_errors
+from gary.cli.options import App, AsJson, client, example
+from gary.cli.terminal import print_json, progress_message, show
+
+
+def add_to(app: typer.Typer) -> None:
+    app.command(epilog=example("gary history shop"))(history)
+
+
+@reports_errors
+def history(context: typer.Context, app: App, as_json: AsJson = False) -> None:
+    """List the last 20 generations of an application, newest first.
+
+    Each deploy, rollback, scale, restart, stop and start makes a generation. BY is the host on which the command was
+    given, and the start of the operator's key. 'gary rollback' can go back to the generations that are marked 'kept'.
+    """
+    with progress_message(f"reading the history of {app}"):
+        answer = client(context).call("history", app=app.lower())
+    if as_json:
+        print_json(answer)
+        return
+    from gary.cli.output.history import history_page
+
+    show(history_page(answer))

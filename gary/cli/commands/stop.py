@@ -1,0 +1,112 @@
+"""``gary stop`` and ``gary start``: stop services and start them again with the same replica counts."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from gary.cli.application_names import hint_if_service_name
+from gary.cli.client import brief_status
+from gary.cli.deploy_steps import (
+    INTERRUPTED_CHANGE,
+    WAIT_TIMEOUT_S,
+    Detach,
+    Timeout,
+    explain_ctrl_c,
+    print_changes,
+    wait_and_report,
+)
+from gary.cli.exit_codes import BadInput, NotConverged, reports_errors
+from gary.cli.options import AsJson, client, example, split_source
+from gary.cli.terminal import print_stderr, print_stdout, progress_message
+from gary.shell_commands import shell_command
+
+if TYPE_CHECKING:
+    from gary.cli.client import Answer, Client
+
+POLL_INTERVAL_S = 0.2
+Targets = Annotated[
+    list[str], typer.Argument(metavar="APP[/SERVICE]…", help="An application, or some services of one application.")
+]
+
+
+def add_to(app: typer.Typer) -> None:
+    app.command(epilog=example("gary stop shop", "gary stop shop/web shop/worker"))(stop)
+    app.command(epilog=example("gary start shop", "gary start shop/web"))(start)
+
+
+@reports_errors
+def stop(
+    context: typer.Context,
+    targets: Targets,
+    detach: Annotated[bool, typer.Option("--detach", "-d", help="Do not wait for the containers to stop.")] = False,
+    timeout_s: Annotated[
+        float, typer.Option("--timeout", metavar="SECONDS", help="Maximum time to wait for the containers to stop.")
+    ] = WAIT_TIMEOUT_S,
+    as_json: AsJson = False,
+) -> None:
+    """Stop services and remove their containers. Volumes and replica counts are kept.
+
+    They stay stopped until 'gary start', 'gary scale' or 'gary deploy'.
+    """
+    agent = client(context)
+    app, services, answer = _change(agent, "stop", targets, as_json)
+    if detach:
+        return
+    with progress_message("waiting for the containers to stop"), explain_ctrl_c("interrupted; they still stop", app):
+        status = _wait_until_stopped(agent, app, services, answer, timeout_s)
+    if down := sorted({str(row.get("name")) for row in status.get("members", ()) if row.get("status") == "down"}):
+        print_stderr(f"warning: cannot reach {', '.join(down)}; containers there stop when the node returns")
+    if not as_json:
+        print_stdout(f"stopped {', '.join(f'{app}/{service}' for service in services) or app}")
+
+
+@reports_errors
+def start(
+    context: typer.Context,
+    targets: Targets,
+    detach: Detach = False,
+    timeout_s: Timeout = WAIT_TIMEOUT_S,
+    as_json: AsJson = False,
+) -> None:
+    """Start stopped services, and those that they depend on, with the replica counts that they had."""
+    agent = client(context)
+    _, _, answer = _change(agent, "start", targets, as_json)
+    if not detach:
+        wait_and_report(agent, answer, timeout_s, as_json, "")
+
+
+def _change(agent: Client, operation: str, targets: list[str], as_json: bool) -> tuple[str, list[str], Answer]:
+    parts = [split_source(target) for target in targets]
+    app = parts[0][0].lower()
+    if any(index is not None for _, _, index in parts):
+        raise BadInput(f"cannot {operation} a single replica", hint="name its service, or use 'gary scale'")
+    if any(other.lower() != app for other, _, _ in parts):
+        raise BadInput(f"cannot {operation} several applications at once", hint="write each service as APP/SERVICE")
+    services = sorted({service for _, service, _ in parts if service}) if all(part[1] for part in parts) else []
+    with (
+        progress_message(f"changing {app}"),
+        explain_ctrl_c(INTERRUPTED_CHANGE, app),
+        hint_if_service_name(agent, app, lambda found: shell_command("gary {} {}/{}", operation, found, app)),
+    ):
+        answer = agent.call(operation, app=app, services=services or None)
+    print_changes(answer, as_json, dry_run=False)
+    return app, services, answer
+
+
+def _wait_until_stopped(agent: Client, app: str, services: list[str], answer: Answer, timeout_s: float) -> Answer:
+    """Return the status once no reachable node has a container of ``services``; of any service, if that is empty."""
+    deadline, hint = time.monotonic() + timeout_s, f"See: {shell_command('gary status {}', app)}"
+    while True:
+        status = brief_status(agent, app)
+        rows = [row for row in status.get("services", ()) if not services or row.get("name") in services]
+        if status.get("generation", 0) >= answer.get("generation", 0) and not all(row.get("stopped") for row in rows):
+            raise NotConverged(f"{app}: a later change has started the services again.", hint)
+        left = [str(row.get("name")) for row in rows if row.get("containers") or not row.get("stopped")]
+        if not left:
+            return status
+        if time.monotonic() >= deadline:
+            raise NotConverged(f"{app}: {', '.join(left)} did not stop within {timeout_s:g} s.", hint)
+        time.sleep(POLL_INTERVAL_S)

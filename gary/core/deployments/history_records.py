@@ -1,0 +1,77 @@
+"""The record that a generation's author writes for ``gary history``, and its encoding. It outlives the spec."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import StrEnum
+
+from gary.identity import Generation
+
+
+class Outcome(StrEnum):
+    """How a generation went. ``REPLACED``: another one followed before it had succeeded or failed."""
+
+    SUCCEEDED = "succeeded"
+    FAILED = "failed"
+    IN_PROGRESS = "in progress"
+    REPLACED = "replaced"
+    UNKNOWN = "unknown"
+
+
+@dataclass(frozen=True, slots=True)
+class Cause:
+    """Why a generation was written.
+
+    - ``action``: the command, ``automatic rollback`` or ``secret``.
+    - ``host``: the name of the node on which the command was given. ``at_s``: Unix time on the author.
+    - ``operator``: the public key of whoever gave the command, in hex, if the author knows it.
+    """
+
+    action: str
+    host: str
+    at_s: int
+    operator: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class HistoryRecord:
+    """``changes``: the service, action and detail of each change. ``replaces``: the generation that was in effect.
+
+    ``replaced_outcome`` tells how that one went, so that no outcome needs a write of its own.
+    """
+
+    generation: Generation
+    cause: Cause
+    changes: tuple[tuple[str, str, str], ...] = ()
+    replaces: Generation | None = None
+    replaced_outcome: Outcome = Outcome.UNKNOWN
+
+
+def encode_history(record: HistoryRecord) -> list[object]:
+    cause, replaces = record.cause, "" if record.replaces is None else str(record.replaces)
+    return [cause.action, cause.host, cause.at_s, cause.operator, record.changes, replaces, record.replaced_outcome]
+
+
+def decode_history(key: str, fields: object) -> HistoryRecord:
+    """Decode the record under ``key``, which is ``NODE/GENERATION``. Raises ``ValueError``."""
+    node, _, text = key.partition("/")
+    generation = Generation.parse(text)
+    match fields:
+        case [str(action), str(host), int(at_s), str(operator), [*changes], str(replaces), str(outcome), *_] if (
+            generation.author == node and 0 <= at_s < 2**37
+        ):
+            return HistoryRecord(
+                generation,
+                Cause(action, host, at_s, operator),
+                tuple(map(_change, changes)),
+                Generation.parse(replaces) if replaces else None,
+                Outcome(outcome) if outcome in set(Outcome) else Outcome.UNKNOWN,
+            )
+    raise ValueError("invalid history record")
+
+
+def _change(fields: object) -> tuple[str, str, str]:
+    match fields:
+        case [str(service), str(action), str(detail), *_]:
+            return service, action, detail
+    raise ValueError("invalid change in a history record")
