@@ -130,7 +130,8 @@ def waiting_groups(cluster: Cluster) -> Iterator[tuple[Store, bool]]:
         copies = [part.store.newest for part in known if part.store.newest is not None]
         is_live = any(part.voter.node == record.home and part.store.has_live_data for part in known)
         if service.replicate is None:
-            homes = (home for home in newest.state.home_by_slot.values() if home.slot != store.name)
+            latest = {home.slot: home for home in sorted(newest.state.homes, key=lambda home: home.turn)}
+            homes = (home for home in latest.values() if home.slot != store.name)
             is_shared = any((home.node, service_of(home.slot)) == (record.home, service.name) for home in homes)
             if record.home not in there or is_shared:
                 yield store, bool(copies)

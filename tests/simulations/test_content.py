@@ -233,9 +233,12 @@ def test_a_member_that_is_not_needed_stays_until_its_image_is_elsewhere() -> Non
     assert cluster.run_until(lambda: not agent.deployments, 40.0)
 
 
-def test_only_the_current_and_previous_images_are_kept_until_the_application_is_removed() -> None:
+def test_only_the_images_of_four_versions_are_kept_until_the_application_is_removed() -> None:
     cluster = cluster_of(3, 1)
     for pin, replicas in ((ONE, 3), (TWO, 3), (THREE, 3), (THREE, 4)):
+        settled(cluster, built(cluster, pin, replicas))
+    assert [len(holders(cluster, pin)) for pin in (ONE, TWO, THREE)] == [3, 3, 3]
+    for pin, replicas in ((THREE, 5), (THREE, 6), (THREE, 7)):
         settled(cluster, built(cluster, pin, replicas))
     assert [len(holders(cluster, pin)) for pin in (ONE, TWO, THREE)] == [1, 3, 3]
     cluster.answer(cluster.hosts[0], "remove", {"app": "shop"})

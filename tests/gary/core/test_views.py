@@ -76,6 +76,7 @@ def test_a_summary_is_one_line() -> None:
         "id": "id1",
         "generation": 1,
         "services": 1,
+        "stopped": 0,
         "wanted": 2,
         "healthy": 1,
         "exited": 0,

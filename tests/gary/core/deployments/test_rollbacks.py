@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 
 from gary.core.commands.updates import updates, warnings
 from gary.core.deployments.document_compaction import facts_to_copy
+from gary.core.deployments.history import ROLLBACKS_KEPT
 from gary.core.deployments.state import Stage, State, UpdateStatus
 from gary.core.deployments.updates.rollbacks import rollback_plan
 from gary.identity import Generation, NodeId, next_clock
@@ -82,7 +83,8 @@ def test_an_epoch_keeps_the_rollback_spec_until_the_update_is_over(stage: Stage)
     before, after, status = Copy(A), Copy(A), replace(failure(A, "web"), stage=stage)
     draft = before.draft()
     draft.deploy(G1, OLD)
-    draft.deploy(G2, NEW)
+    for later in range(ROLLBACKS_KEPT + 1):
+        draft.deploy(replace(G2, clock=G2.clock + later), NEW)
     draft.record_update_status(status)
     before.write(draft)
     after.document.commit_all(facts_to_copy(before.document, after.document))
