@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
@@ -24,9 +24,6 @@ from gary.cli.exit_codes import reports_errors
 from gary.cli.options import AsJson, client, example
 from gary.cli.terminal import progress_message
 from gary.shell_commands import shell_command
-
-if TYPE_CHECKING:
-    pass
 
 
 def add_to(app: typer.Typer) -> None:
