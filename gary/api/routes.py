@@ -5,6 +5,7 @@ Both the agent and the CLI use this table, so the module imports nothing that wo
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from dataclasses import dataclass
 
@@ -87,6 +88,13 @@ def _overlap(value: object) -> float:
     if not isinstance(value, int | float) or isinstance(value, bool) or not 0 <= value <= 366 * 86_400:
         raise ValueError("a number of seconds between 0 and 31622400 (366 days)")
     return float(value)
+
+
+def _timestamp(value: object) -> float:
+    text = str(value) if isinstance(value, str | int | float) else ""
+    if not re.fullmatch(r"[0-9]{1,11}(\.[0-9]{1,20})?", text):
+        raise ValueError("a Unix time in seconds")
+    return float(text)
 
 
 def _object(value: object) -> dict[str, object]:
@@ -253,9 +261,14 @@ ROUTES = (
             Field("follow", _flag, False),
             Field("tail", _count, None),
             Field("previous", _flag, False),
+            Field("since", _timestamp, None),
+            Field("until", _timestamp, None),
+            Field("timestamps", _flag, False),
         ),
         streams=True,
     ),
+    Route("GET", "/v1/stats", "host_stats"),
+    Route("GET", "/v1/deployments/{app}/stats", "stats"),
     Route(
         "GET",
         "/v1/events",

@@ -14,11 +14,13 @@ from gary.cli.commands import (
     agent,
     backup,
     completion,
+    cp,
     deploy,
     doctor,
     drain,
     endpoints,
     events,
+    exec,
     expel,
     grant,
     history,
@@ -30,6 +32,7 @@ from gary.cli.commands import (
     move,
     network,
     nodes,
+    port_forward,
     promises,
     promote,
     ps,
@@ -43,6 +46,7 @@ from gary.cli.commands import (
     secret,
     simulate,
     snapshots,
+    stats,
     status,
     stop,
     upgrade,
@@ -127,6 +131,10 @@ backup.add_to(app)
 release.add_to(app)
 remove.add_to(app)
 logs.add_to(app)
+stats.add_to(app)
+exec.add_to(app)
+cp.add_to(app)
+port_forward.add_to(app)
 network.add_to(app)
 secret.add_to(app)
 key.add_to(app)

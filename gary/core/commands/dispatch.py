@@ -38,6 +38,7 @@ from gary.core.commands.replication.snapshots import SnapshotCommands
 from gary.core.commands.secrets import SecretCommands
 from gary.core.commands.signed_commands import ClusterOperation, DeploymentOperation, SignedCommands, SignedOperations
 from gary.core.commands.snapshot_tickets import offer_snapshot
+from gary.core.commands.stats import StatsCommands
 from gary.core.commands.status import StatusCommands
 from gary.core.commands.stops import StopCommands
 from gary.core.commands.streams import Streams
@@ -94,6 +95,7 @@ class Commands:
         backups = BackupCommands(here, lookup, secrets)
         engines = MemberEngines(here)
         resolve = ResolveCommands(here, lookup, engines)
+        stats = StatsCommands(here)
         operators = OperatorCommands(here)
         self._status = status = StatusCommands(here, lookup)
         self._for_socket: Mapping[str, ClusterOperation] = {
@@ -120,6 +122,7 @@ class Commands:
             "resolve": resolve.resolve,
             "deploy": secrets.deploy,
             **backups.for_socket,
+            **stats.for_socket,
         }
         self._for_any_node: Mapping[str, ClusterOperation] = {
             "version": cluster.version,
@@ -130,6 +133,7 @@ class Commands:
             SEARCH_PATHS: partial(answer_search, here),
             "local_events": events.local_events,
             **moves.for_any_node,
+            **stats.for_any_node,
         }
         self._for_members: Mapping[str, DeploymentOperation] = {
             ASK_ENGINE: engines.answer,
@@ -144,6 +148,7 @@ class Commands:
             **promote.for_members,
             **snapshots.for_members,
             **backups.for_members,
+            **stats.for_members,
         }
         self._on_deployments: Mapping[str, DeploymentOperation] = {
             "status": status.status,
@@ -165,6 +170,7 @@ class Commands:
             **promote.on_deployments,
             **snapshots.on_deployments,
             **backups.on_deployments,
+            **stats.on_deployments,
         }
         ordered = {
             **self._on_deployments,

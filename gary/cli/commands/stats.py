@@ -1,0 +1,7 @@
+"""``gary stats``."""
+
+import typer
+
+
+def add_to(app: typer.Typer) -> None:
+    pass
