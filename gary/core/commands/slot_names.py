@@ -1,0 +1,55 @@
+"""Finds the slot that a user means. People call the replica of a global service by its node's name, not its ID."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from gary.core.commands.node_names import ID_LENGTH_MIN, listed
+from gary.core.commands.status_json import Naming, with_last_known_names
+from gary.core.deployments.assignment import is_wanted, wanted_slots
+from gary.core.deployments.cluster_view import ClusterView
+from gary.core.deployments.state import State
+from gary.errors import CommandError, ErrorCode
+from gary.identity import Slot, index_of, is_node_id, service_of, slot_order
+from gary.shell_commands import shell_command
+
+
+def find_slot(state: State, view: ClusterView, names: Naming, service: str, replica: str) -> Slot:
+    """Return the slot of ``service`` that a user called ``replica``. It need not be running.
+
+    ``replica`` is an index or, for a global service, a node's name, its ID or the start of its ID. ``names`` returns
+    the name of a node. Raises ``CommandError``: ``NOT_FOUND`` for an unknown service or replica, and ``CONFLICT`` if
+    several nodes match.
+    """
+    names = with_last_known_names(state, names)
+    exact = f"{service}/{replica}"
+    if exact in state.by_slot or exact in state.home_by_slot or is_wanted(state, view, exact):
+        return exact
+    current = _of_service(service, (*wanted_slots(state, view), *state.active_promises, *state.home_by_slot))
+    # A host that was set up again has its old name and a new ID, so former replicas count only if no other matches.
+    found = _matching(current, names, replica) or _matching(_of_service(service, state.by_slot), names, replica)
+    if len(found) == 1:
+        return found[0]
+    if found:
+        choices = listed([f"{state.name}/{service}/{index_of(slot)}" for slot in found])
+        message = f"ambiguous replica {exact!r}: {len(found)} nodes match {replica!r}"
+        raise CommandError(ErrorCode.CONFLICT, message, f"use the node's ID: {choices}")
+    if service not in state.services and not current:
+        hint = f"the services of {state.name} are {listed(sorted(state.services))}"
+        raise CommandError(ErrorCode.NOT_FOUND, f"no such service {service!r}", hint)
+    known = sorted(current, key=slot_order)
+    choices = listed([f"{service}/{names(index)}" if is_node_id(index := index_of(slot)) else slot for slot in known])
+    status = shell_command("gary status {}", state.name)
+    hint = f"the replicas of {service} are {choices}" if known else f"{service} has no replicas; see '{status}'"
+    raise CommandError(ErrorCode.NOT_FOUND, f"no such replica {exact!r}", hint)
+
+
+def _of_service(service: str, slots: Iterable[Slot]) -> list[Slot]:
+    return sorted({slot for slot in slots if service_of(slot) == service})
+
+
+def _matching(slots: list[Slot], names: Naming, replica: str) -> list[Slot]:
+    """Return the global ``slots`` whose node is named ``replica``, or else those whose node ID starts with it."""
+    nodes = {slot: index_of(slot) for slot in slots if is_node_id(index_of(slot))}
+    named = [slot for slot, node in nodes.items() if names(node) == replica]
+    return named or [slot for slot, node in nodes.items() if len(replica) >= ID_LENGTH_MIN and node.startswith(replica)]
