@@ -66,6 +66,11 @@ def with_socket(message: str, socket: PurePath) -> str:
     return _GARY_COMMAND.sub(lambda match: f"{match[1]}{shell_command('gary --socket {}', socket)} ", message)
 
 
+def with_hosts(message: str, hosts: Sequence[str]) -> str:
+    """Like ``with_socket``, but add ``--host``."""
+    return _GARY_COMMAND.sub(lambda match: f"{match[1]}{shell_command('gary --host {}', ','.join(hosts))} ", message)
+
+
 def _words(template: str, values: Iterator[object]) -> Iterator[_Word]:
     for written in template.split():
         own = [next(values) for _ in range(written.count(_FIELD))]

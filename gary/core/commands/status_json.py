@@ -38,7 +38,7 @@ from gary.identity import Generation, NodeId, Slot, service_of
 from gary.reasons import ReasonCode, code_of, exit_code_of
 from gary.runtime.base import Container, ContainerState
 from gary.spec import DEFAULT_NETWORK, Pin
-from gary.spec.external import PREFIX
+from gary.spec.external import PREFIX, external_files
 from gary.spec.stops import as_started, is_stopped
 
 Naming = Callable[[NodeId], str]
@@ -389,6 +389,7 @@ def status(
             for node in sorted(state.holders, key=lambda node: (names(node), node))
         ],
         "operators": sorted(key.hex() for key in state.operators),
+        "external_secrets": sorted({file.external for file in external_files(state.spec)}) if state.spec else [],
         "missing": missing(
             {slot: assignment for slot, assignment in situation.items() if slot not in done},
             view,
