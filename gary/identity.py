@@ -21,6 +21,8 @@ Slot = str
 
 NODE_ID_SIZE_BYTES = 16
 WITNESS = "witness"
+ONE_OFF_INDEX = "0"
+"""The index in the slot of a container of ``gary run``. Replicas are numbered from 1."""
 PSEUDONYM_MARK = "~"
 _PSEUDONYM_CACHE_SIZE = 4096
 _RENDEZVOUS_CACHE_SIZE = 256
@@ -69,6 +71,10 @@ def service_of(slot: Slot) -> str:
 
 def index_of(slot: Slot) -> str:
     return slot.partition("/")[2]
+
+
+def is_one_off(slot: Slot) -> bool:
+    return index_of(slot) == ONE_OFF_INDEX
 
 
 def slot_order(slot: Slot) -> tuple[str, int, str]:

@@ -134,6 +134,12 @@ PATH_FIELDS = (
 )
 
 _REPOSITORY = (Field("repository", _text(4096), None), Field("secret", _lines, None))
+_LOCAL_ARTIFACTS = (
+    Field("logins", _object, None),
+    Field("at_hand", _object, None),
+    Field("built", _list, None),
+    Field("blobs", _list, None),
+)
 _SNAPSHOT = (Field("slot", _text(512)), Field("id", _text(64)), Field("dry_run", _flag, False))
 
 ROUTES = (
@@ -161,10 +167,7 @@ ROUTES = (
             Field("spec", _object),
             Field("dry_run", _flag, False),
             Field("replace", _flag, False),
-            Field("logins", _object, None),
-            Field("at_hand", _object, None),
-            Field("built", _list, None),
-            Field("blobs", _list, None),
+            *_LOCAL_ARTIFACTS,
         ),
         streams=True,
     ),
@@ -195,6 +198,35 @@ ROUTES = (
     ),
     Route("POST", "/v1/deployments/{app}/stop", "stop", body=(Field("services", _list, None),)),
     Route("POST", "/v1/deployments/{app}/start", "start", body=(Field("services", _list, None),)),
+    Route(
+        "POST",
+        "/v1/deployments/{app}/run",
+        "run",
+        body=(
+            Field("service", _text(255)),
+            Field("index", _text(255), None),
+            Field("command", _list, None),
+            Field("entrypoint", _list, None),
+            Field("environment", _object, None),
+            Field("user", _text(4096), None),
+            Field("working_dir", _text(4096), None),
+            Field("tty", _flag, False),
+            Field("stdin", _flag, False),
+            Field("spec", _object, None),
+            Field("node", _text(64), None),
+        ),
+        streams=True,
+    ),
+    Route(
+        "POST",
+        "/v1/deployments/{app}/run/resolve",
+        "resolve_run",
+        body=(Field("service", _text(255)), Field("spec", _object), *_LOCAL_ARTIFACTS),
+        streams=True,
+    ),
+    Route(
+        "POST", "/v1/deployments/{app}/run/start", "start_run", body=(Field("node", _text(64)), Field("id", _text(64)))
+    ),
     Route("GET", "/v1/deployments/{app}/history", "history"),
     Route(
         "POST",

@@ -73,6 +73,11 @@ class Client:
         _check_utf8(arguments)
         return self._operator.deploy(arguments, artifacts)
 
+    def prepare_run(self, service: str, spec: Mapping[str, Any], artifacts: LocalArtifacts) -> Answer:
+        """Upload what a service needs that is not deployed, and return further arguments for the ``run`` operation."""
+        _check_utf8(spec)
+        return self._operator.prepare_run(service, spec, artifacts)
+
     def use_backups(self, operation: str, app: str, arguments: Mapping[str, Any]) -> Iterator[Answer]:
         """Run an operation that reads a repository, and yield the items of its response. ``app`` need not exist."""
         _check_utf8([app, arguments])

@@ -101,11 +101,12 @@ def read(
     name: str | None = None,
     env_files: Sequence[Path] = (),
     profiles: Sequence[str] = (),
+    service: str = "",
     warn: Warn = lambda warning: None,
 ) -> Application:
     """Parse several Compose files like ``load``; later files override earlier ones.
 
-    ``profiles`` takes precedence over ``COMPOSE_PROFILES``.
+    ``profiles`` takes precedence over ``COMPOSE_PROFILES``. The profiles of ``service`` are active too.
     """
     directory = next((source.path for source in sources if source.path), Path("-")).absolute().parent
     problems = Problems()
@@ -122,7 +123,7 @@ def read(
 
         tree, renamed = with_normalized_names(assembly.tree(sources, lookup), problems, assembly.warn)
         active_profiles = profiles or [profile.strip() for profile in (lookup("COMPOSE_PROFILES") or "").split(",")]
-        left_out = _inactive_services(tree.entries, set(active_profiles), problems, warn)
+        left_out = _inactive_services(tree.entries, set(active_profiles), service, problems, warn)
         spec, builds, declarations = _application(chosen, tree, assembly, lookup, left_out, renamed)
     except InvalidValue as wrong:
         problems.add(wrong.place, wrong.reason, wrong.hint, kind=wrong.kind)
@@ -226,16 +227,19 @@ def _read_same_everywhere(
 
 
 def _inactive_services(
-    entries: Mapping[str, Entry], active_profiles: set[str], problems: Problems, warn: Warn
+    entries: Mapping[str, Entry], active_profiles: set[str], wanted: str, problems: Problems, warn: Warn
 ) -> frozenset[str]:
     """Return the services that are skipped because none of their profiles is active, and warn about each."""
     services = entries["services"].value if "services" in entries else None
     found = set()
-    for name, entry in services.entries.items() if isinstance(services, Table) else ():
+    written = services.entries.items() if isinstance(services, Table) else ()
+    for name, entry in sorted(written, key=lambda item: item[0] != wanted):
         profiles = entry.value.entries.get("profiles") if isinstance(entry.value, Table) else None
         if profiles is None or name.startswith("x-"):
             continue
         service_profiles = problems.read(lambda node: read_list(node, problems, text_of), profiles.value, ())
+        if name == wanted:
+            active_profiles = active_profiles.union(service_profiles)
         if service_profiles and "*" not in active_profiles and not active_profiles.intersection(service_profiles):
             found.add(name)
             options = " or ".join(shell_command("--profile {}", profile) for profile in service_profiles)

@@ -86,7 +86,7 @@ class SharedNetworks:
         deployment = self._deployments.get(id)
         if deployment is not None and deployment.state.is_network:
             self._networks.setdefault(id, None)
-        if deployment is not None and deployment.state.has_shared_networks:
+        if deployment is not None and (deployment.local_state.has_shared_networks or id in self._applications):
             self._applications[id] = None
 
     def guests(self, network: DeploymentId) -> tuple[SharedEndpoint, ...]:

@@ -23,6 +23,7 @@ from gary.data.base import DataKind, DataMount
 from gary.data.errors import DataError
 from gary.data.live_data import Entry, LiveData, covers, make_parents
 from gary.data.staging import short_hash
+from gary.identity import is_one_off
 from gary.mounts.write_secrets_and_files import create_empty_directory
 from gary.runtime.base import HELPER_VOLUME_PREFIX, StartRequest, is_helper_volume
 from gary.runtime.docker_api import is_anonymous
@@ -51,7 +52,8 @@ class LiveMounts:
 
     def missing(self) -> set[DataMount]:
         """Return the group's mounts that the slot uses and that the live data lacks."""
-        used = {*filter(None, map(self._outermost, self.service.mounts)), *self.locator.anonymous_mounts(self.owner)}
+        anonymous = () if is_one_off(self.slot) else self.locator.anonymous_mounts(self.owner)
+        used = {*filter(None, map(self._outermost, self.service.mounts)), *anonymous}
         return {mount for mount in used if self.live.covering(mount) is None}
 
     def has_ordinary_container(self, name: str) -> bool:
@@ -61,7 +63,7 @@ class LiveMounts:
             used.container == name
             and used.slot is not None
             and (used.slot.deployment, used.slot.slot) == (self.owner.deployment, self.slot)
-            and (used.target in targets or is_anonymous(used.volume))
+            and (used.target in targets or (is_anonymous(used.volume) and not is_one_off(self.slot)))
             and not Path(used.source).is_relative_to(self.live.directory)
             for used in self.locator.storage.mounts
         )
@@ -94,7 +96,7 @@ class LiveMounts:
         """Return the replicated data that ``mount`` uses all or a part of, if any."""
         used = data_mount_of(self.owner.application, self.slot, mount)
         if used is None or used.kind is DataKind.ANONYMOUS:
-            return used
+            return None if is_one_off(self.slot) else used  # Its anonymous volumes are removed with it.
         return next((outer for outer in sorted(self.group) if covers(outer, used)), None)
 
     def _path(self, mount: Mount, outer: DataMount) -> Path:

@@ -15,6 +15,7 @@ from datetime import datetime
 from posixpath import normpath
 from typing import Any, Final
 
+from gary.identity import is_one_off
 from gary.runtime import docker_health, docker_mounts
 from gary.runtime.base import (
     Container,
@@ -139,6 +140,7 @@ def configuration(request: StartRequest, api_version: tuple[int, int]) -> dict[s
         "Domainname": service.domainname or None,
         "Tty": service.tty or None,
         "OpenStdin": service.stdin_open or None,
+        "StdinOnce": (service.stdin_open and is_one_off(request.labels.slot)) or None,
         "Healthcheck": service.healthcheck and _healthcheck(service.healthcheck, service.healthcheck_defaults),
     }
     body.update({key: value for key, value in optional.items() if value is not None})

@@ -30,6 +30,7 @@ from gary.spec import Backup, BackupPart, PartKind
 from gary.spec.codec import part_to_json
 
 SAVE_SLOTS = "backup_slots"
+ONE_OFF_POLL_S = 1.0
 ABANDONED_S = 30.0
 """The work ends when the coordinator has not asked about it for this long."""
 RESUME_S_MAX = 30.0
@@ -95,6 +96,9 @@ class SlotBackup:
         backup = backup_of(self._deployment.state)
         if backup is None or self._obstacle():
             raise JobFailed(self._obstacle() or "the application has no backup settings")
+        while reason := self._deployment.slot_supervisor.one_offs.reason_to_wait(self.slots):
+            self.job.step = f"waiting: {reason}"
+            yield from self.job.sleep(ONE_OFF_POLL_S)
         self._check_engines()
         access = access_of(self.job, self._deployment, backup)
         try:

@@ -148,6 +148,21 @@ class Operator:
         }
         return {**answer, **{key: entries for key, entries in more.items() if entries}}
 
+    def prepare_run(self, service: str, spec: Mapping[str, Any], cargo: LocalArtifacts) -> Mapping[str, Any]:
+        """Give the images and files of ``spec`` to the node that will run ``service``, which is not deployed.
+
+        Return the ``spec`` and ``node`` arguments for ``run``. Raises ``CommandError``.
+        """
+        name, spec = _name_in(DEPLOY, {"spec": spec}), self._with_secrets(spec)
+        arguments = {"service": service, "spec": spec, **cargo.arguments()}
+        resolved: Mapping[str, Any] = {}
+        for resolved in self._run_deployment_command(name, "resolve_run", arguments):
+            if "progress" in resolved:
+                cargo.progress(str(resolved["progress"]))
+        cargo.deliver(resolved)
+        spec, _, _ = self._with_networks(_pinned(spec, resolved), is_planned=False)
+        return {"spec": spec, "node": resolved.get("node")}
+
     def use_backups(self, operation: str, name: str, arguments: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
         """Run an operation that reads the backups of ``name``, and yield the response items.
 

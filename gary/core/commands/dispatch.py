@@ -27,6 +27,7 @@ from gary.core.commands.mounts.path_search import SEARCH_PATHS, answer_search
 from gary.core.commands.moves import MoveCommands
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.nodes import NodeCommands
+from gary.core.commands.one_offs import OneOffCommands
 from gary.core.commands.operators import OperatorCommands
 from gary.core.commands.preconditions import held_deployment, is_peer
 from gary.core.commands.previous_logs import LOCAL_PREVIOUS_LOGS, PreviousLogs
@@ -96,6 +97,7 @@ class Commands:
         engines = MemberEngines(here)
         resolve = ResolveCommands(here, lookup, engines)
         stats = StatsCommands(here)
+        self._one_offs = OneOffCommands(here, secrets, resolve)
         operators = OperatorCommands(here)
         self._status = status = StatusCommands(here, lookup)
         self._for_socket: Mapping[str, ClusterOperation] = {
@@ -149,6 +151,7 @@ class Commands:
             **snapshots.for_members,
             **backups.for_members,
             **stats.for_members,
+            **self._one_offs.for_members,
         }
         self._on_deployments: Mapping[str, DeploymentOperation] = {
             "status": status.status,
@@ -171,6 +174,7 @@ class Commands:
             **snapshots.on_deployments,
             **backups.on_deployments,
             **stats.on_deployments,
+            **self._one_offs.on_deployments,
         }
         ordered = {
             **self._on_deployments,
@@ -289,6 +293,7 @@ class Commands:
         self._relays.cancel(responder)
         self._events.cancel(responder)
         self._leave.cancel(responder)
+        self._one_offs.cancel(responder)
 
     # Inputs for commands in progress
 

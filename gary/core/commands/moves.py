@@ -153,6 +153,8 @@ class MoveCommands:
             return f"its node cannot write to disk: {failure}"
         if self._node.backups.is_saving(deployment.id):
             return "a backup of the application is running; try again when it has ended"
+        if reason := deployment.slot_supervisor.one_offs.reason_to_wait(move.slots):
+            return f"{reason}; try again when it has ended"
         return reason_not_to_begin(deployment, move)
 
     def _cancel(self, command: Command, deployment: Deployment) -> None:

@@ -66,6 +66,10 @@ class SecretCommands:
 
         self._prepare(command, parse_spec(command, deployment), update)
 
+    def with_values(self, command: Command, deployment: Deployment, use: Callable[[Command], None]) -> None:
+        """Call ``use`` with the command, once its spec has the values of external secrets. Nothing is deployed."""
+        self._prepare(command, parse_spec(command, deployment), use)
+
     def _prepare(self, command: Command, spec: Spec, deploy: Callable[[Command], None]) -> None:
         if spec.value is not None:
             if self._node.upgrade.settled < (needed := specs.needed_format(spec)):

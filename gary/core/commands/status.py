@@ -20,7 +20,7 @@ from gary.core.commands.volumes import sizes_of
 from gary.core.deployments.assignment import current_assignments, live_members
 from gary.core.deployments.deployment import Deployment
 from gary.errors import CommandError, ErrorCode
-from gary.identity import NodeId
+from gary.identity import NodeId, is_one_off, service_of
 
 
 class StatusCommands:
@@ -93,6 +93,11 @@ class StatusCommands:
                     "large_files": content.large_files(state, view, names, reports),
                     "networks": networks.overview(state, self._node.networks.shared(state)),
                     "without_network": networks.hosts_without(state.services.values(), networked, self._node.cluster),
+                    "one_offs": [
+                        {"name": name, "node": names(node)}
+                        for node in sorted(reports, key=names)
+                        for name in reports[node].get("one_offs", ())
+                    ],
                     "violations": violation_rows(self._node, deployment),
                     "upgrade_has_ended": self._node.upgrade.settled >= formats.READS,
                 }
@@ -171,7 +176,8 @@ class StatusCommands:
         used = {here.engines.runtime_for(service) for service in state.services.values()}
         trouble += [status_json.engine_down_message(runtime) for runtime in here.engines.away() if runtime in used]
         address = here.swim.address.rpartition(":")[0]
-        containers = [*here.engines.containers(deployment.id), *here.engines.living(deployment.id)]
+        present = (*here.engines.containers(deployment.id), *here.engines.living(deployment.id))
+        containers = [container for container in present if not is_one_off(container.labels.slot)]
         report = status_json.report(
             state,
             view,
@@ -186,6 +192,8 @@ class StatusCommands:
         report["reasons"] |= here.supply.progress(deployment.id)
         if restoring := here.backups.progress(deployment.id):
             report["restoring"] = restoring
+        if one_offs := sorted(service_of(c.labels.slot) for c in present if is_one_off(c.labels.slot)):
+            report["one_offs"] = one_offs
         report["failures"] = previous_logs.unresolved(here, deployment)
         is_held = deployment.id in here.deployments
         return {**report, **content.report(here.supply.content_of(deployment.id))} if is_held else report

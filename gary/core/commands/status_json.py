@@ -152,6 +152,7 @@ _REPORT: Json = {
     "declined": {...: {...: int}},
     "address": str,
     "trouble": str,
+    "one_offs": [str],
     "sizes": {...: int},
     "content": {...: {"held": bool, "stored_bytes": int, "reason": str, "engine_id": str}},
 }

@@ -51,7 +51,7 @@ class DeploymentContent:
 
     def read(self) -> None:
         """Update the list of images and files from the deployment's current state."""
-        before, state = self._state, self._deployment.state
+        before, state = self._state, self._deployment.local_state
         if state is before:
             return
         self._state, self._artifacts = state, self._artifacts if state.is_removed else retained(state)
@@ -143,7 +143,10 @@ class DeploymentContent:
 
     def _consider_copies(self) -> bool:
         self._handle_new_members()
-        artifacts = [artifact for artifact in self._artifacts if artifact.origin is not Origin.PUBLIC]
+        state = self._deployment.state
+        # Other nodes do not know the content that only a one-off container needs.
+        deployed = self._artifacts if state is self._state else retained(state)
+        artifacts = [artifact for artifact in deployed if artifact.origin is not Origin.PUBLIC]
         items = {key: self.items[key] for artifact in artifacts for key in artifact.keys}
         for item in items.values():
             if self._node.clock.now >= item.seen_at_s + LOOK_S:

@@ -67,12 +67,12 @@ class MountPreparer:
         here, labels, service = self._node, request.labels, request.service
         operate = here.engines.create_container if only_creates else here.engines.start_container
         deployment = here.deployments[labels.deployment]
-        new = self._creatable(deployment.state, request)
+        new = self._creatable(deployment.local_state, request)
         # That runtime rejects mounts with its own error.
         if not (has_files(service) or new) or runtime == RuntimeName.PROCESS:
             operate(runtime, request)
             return
-        outer = enclosing_mounts(deployment.state, here.node, labels.slot, service)
+        outer = enclosing_mounts(deployment.local_state, here.node, labels.slot, service)
 
         def clear_progress() -> None:
             self._under_way.pop((labels.deployment, labels.slot), None)
@@ -89,7 +89,7 @@ class MountPreparer:
 
         def prepared(mounts: tuple[Mount, ...]) -> None:
             clear_progress()
-            is_kept = any(promise.slot == labels.slot for promise in deployment.state.promises_of(here.node))
+            is_kept = any(promise.slot == labels.slot for promise in deployment.local_state.promises_of(here.node))
             if is_kept and labels.fingerprint in self._promised(labels.deployment):
                 operate(runtime, replace(request, service=replace(service, mounts=mounts[len(outer) :], files=())))
             else:
@@ -97,11 +97,13 @@ class MountPreparer:
 
         self._is_in_use, self._kept = True, None
         self._launched.setdefault(labels.deployment, set()).add(labels.fingerprint)
-        sources = seedable(deployment.state, here.node, labels.slot, service).union(mount.source for mount in outer)
+        sources = seedable(deployment.local_state, here.node, labels.slot, service).union(
+            mount.source for mount in outer
+        )
         if only_creates:  # The previous container may still be writing.
             to_prepare = replace(service, mounts=tuple(replace(mount, replaces=()) for mount in service.mounts))
         else:
-            to_prepare = with_versions(deployment.state, service)
+            to_prepare = with_versions(deployment.local_state, service)
         to_prepare = replace(to_prepare, mounts=(*outer, *to_prepare.mounts))
         self._under_way[labels.deployment, labels.slot] = to_prepare
         self._guarded.setdefault(labels.deployment, set()).add(labels.fingerprint)
@@ -128,7 +130,9 @@ class MountPreparer:
     def consider(self, touched: Collection[DeploymentId], *, is_sweep: bool) -> None:
         """Delete mounted files that no container needs. Skipped while an engine is down, as its needs are unknown."""
         here = self._node
-        specs = (spec for id in touched if id in here.deployments for spec in here.deployments[id].state.specs.values())
+        specs = (
+            spec for id in touched if id in here.deployments for spec in here.deployments[id].local_state.specs.values()
+        )
         self._is_in_use = self._is_in_use or any(has_files(service) for spec in specs for service in spec.services)
         for id in touched if self._is_in_use else ():
             self._guard(id)
@@ -144,7 +148,7 @@ class MountPreparer:
         here, known = self._node, self._guarded.pop(id, set())
         if (deployment := here.deployments.get(id)) is None:
             return
-        state = deployment.state
+        state = deployment.local_state
         promised = {
             state.fingerprints[promise.generation, service.name]: service
             for promise in state.promises_of(here.node)
@@ -183,7 +187,7 @@ class MountPreparer:
     def _promised(self, id: DeploymentId) -> set[str]:
         """Return the configuration fingerprints of this node's replicas of a deployment, and of their replacements."""
         deployment = self._node.deployments.get(id)
-        if deployment is None or (state := deployment.state).is_removed:
+        if deployment is None or (state := deployment.local_state).is_removed:
             return set()
         return {
             fingerprint

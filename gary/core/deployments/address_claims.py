@@ -44,7 +44,7 @@ from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.document import Draft
 from gary.core.deployments.range_set import RangeSet
 from gary.core.deployments.state import State
-from gary.identity import NodeId, Slot, service_of, slot_order
+from gary.identity import NodeId, Slot, is_one_off, service_of, slot_order
 from gary.spec import Service
 
 NETWORKS_SINCE = 2
@@ -114,7 +114,9 @@ def claims(
         history, own = histories.get(network, RangeHistory()), _claimed_by(state, network, view.node)
         is_here = present is not None and bool(connected or own)
         has_conflict = is_here and is_movable(state, network) and is_occupied(ranges[network], taken)
-        range = next_range(state, network, taken, space, RangeHistory()) if present is None and is_first else None
+        # Only this node knows of a network that only its one-off containers use.
+        is_due = present is None and (is_first or (bool(connected) and all(map(is_one_off, connected))))
+        range = next_range(state, network, taken, space, RangeHistory()) if is_due else None
         if has_conflict:
             range = next_range(state, network, taken, space, history) if connected else _stable(history, taken)
         if range is not None:

@@ -94,14 +94,17 @@ class ContainerOperations:
 
     def request(self, state: State, slot: Slot, service: Service, generation: Generation) -> StartRequest:
         """Build the engine's start request for ``slot``, with the container's name, labels and networks."""
+        request = self.unattached_request(state, slot, service, generation)
+        return self.attachments(state, slot, service).applied_to(request)
+
+    def unattached_request(self, state: State, slot: Slot, service: Service, generation: Generation) -> StartRequest:
         fingerprint = specs.fingerprint(service)
         labels = Labels(self._id, slot, str(generation), fingerprint, self._node.node)
         name = container_name(state.name, slot, self._node.node, fingerprint)
         host = self._node.cluster.display_name(self._node.node)
         named = specs.on_host(service, state.name, index_of(slot), self._node.node, host)
         replicated = self._node.replicator.mounts(self._id, state, slot)
-        request = StartRequest(name, state.name, labels, named, index_of(slot), replicated=replicated)
-        return self.attachments(state, slot, service).applied_to(request)
+        return StartRequest(name, state.name, labels, named, index_of(slot), replicated=replicated)
 
 
 def stop_grace_period_s(state: State, container: Container) -> float:

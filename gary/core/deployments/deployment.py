@@ -137,11 +137,16 @@ class Deployment:
         return self.replication.unwritten
 
     @property
+    def local_state(self) -> State:
+        """The state with this node's one-off containers, which are not in the document."""
+        return self.slot_supervisor.one_offs.local_state(self.state)
+
+    @property
     def network_state(self) -> State:
         """The state used to configure this host's networks. It also includes containers that are still stopping."""
         here = self._node
         containers = (*here.engines.containers(self.id), *here.engines.living(self.id))
-        return self._network_state.of(self.state, here.node, here.boot_epoch, containers)
+        return self._network_state.of(self.local_state, here.node, here.boot_epoch, containers)
 
     def view(self) -> ClusterView:
         """Return this node's view of the cluster, limited to what decisions about this deployment need."""
@@ -386,6 +391,7 @@ class Deployment:
         if not state.is_removed:
             self._removed_at = None  # The deployment may have been deployed again under the same name.
         compare_at = self.replication.compare_if_due(now)
+        self.slot_supervisor.one_offs.advance(state, now, wake_up)
         if state.is_removed:
             self._finish_removal(now, wake_up)
         elif self.replication.is_leaving or self.departure.is_gone(state):
@@ -439,6 +445,8 @@ class Deployment:
         self._claim_addresses(state, view, placement.own, draft, now)
         self._write_and_invite(draft, placement, now)
         self._operate(containers, now, wake_up)
+        if self.state is not state:  # A one-off container may have got its addresses.
+            self.slot_supervisor.one_offs.advance(self.state, now, wake_up)
         self.departure.consider(view, containers, now, wake_up, has_pending_deploy=self.pending_deploy is not None)
 
     def _record_membership(self, state: State, draft: Draft) -> None:
@@ -478,7 +486,7 @@ class Deployment:
         self, state: State, view: ClusterView, promised: Sequence[Slot], draft: Draft, now: float
     ) -> None:
         """Claim IP addresses for all slots on this node. ``promised``: the slots that are newly added in ``draft``."""
-        networks = self._node.networks
+        networks, state = self._node.networks, self.slot_supervisor.one_offs.local_state(state)
         if not (networks.are_on and state.networks and self.replication.is_synced) or state.format < NETWORKS_SINCE:
             return
         if self._node.is_expelled:

@@ -22,6 +22,7 @@ from gary.core.engines import Engines
 from gary.core.enrolment import Enrolment
 from gary.core.events import EventLog
 from gary.core.failure_logs import Failures
+from gary.core.io_requests import IoRequests
 from gary.core.outbox import Outbox
 from gary.core.retained_data import RetainedData
 from gary.core.upgrade import Upgrade
@@ -142,8 +143,13 @@ class Replicator(Protocol):
     def reasons_to_stop(self, deployment: DeploymentId) -> Mapping[Slot, str]:
         """Return the slots whose containers must not run on this node now, each with the reason."""
 
-    def lack(self, deployment: DeploymentId, state: State, slot: Slot) -> MissingContent | None:
-        """Return why a container of ``slot`` cannot start yet, if that is so."""
+    def lack(
+        self, deployment: DeploymentId, state: State, slot: Slot, addresses: frozenset[str] | None = None
+    ) -> MissingContent | None:
+        """Return why a container of ``slot`` cannot start yet, if that is so.
+
+        ``addresses``: those of a one-off container that uses the slot's data, to ask about that container instead.
+        """
 
     def mounts(self, deployment: DeploymentId, state: State, slot: Slot) -> ReplicatedMounts | None:
         """Return the replicated data that a container of ``slot`` must use, if any."""
@@ -165,6 +171,7 @@ class MemberNode(Protocol):
     engines: Engines
     failures: Failures
     outbox: Outbox
+    questions: IoRequests
     events: EventLog
     advertising: Advertising
     enrolment: Enrolment

@@ -7,7 +7,7 @@ their results. ``container_operations`` calls the engines, ``updates.slot_update
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from gary import frozen_text
@@ -36,6 +36,7 @@ from gary.core.deployments.home_nodes import HOMES_SINCE, demoted_home, recorded
 from gary.core.deployments.home_records import record_home
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
+from gary.core.deployments.one_offs import OneOffs
 from gary.core.deployments.outages import (
     ENGINE_NOTICE_S,
     Outages,
@@ -72,7 +73,7 @@ from gary.core.deployments.traffic_targets import serves
 from gary.core.deployments.updates.choose_settings import restart_policy
 from gary.core.deployments.updates.replacements import wanted_fingerprint
 from gary.core.deployments.updates.slot_updater import SlotUpdater, is_replacement, with_update_delay
-from gary.identity import Claim, DeploymentId, Generation, NodeId, Slot, service_of
+from gary.identity import Claim, DeploymentId, Generation, NodeId, Slot, is_one_off, service_of
 from gary.runtime.base import Container, ContainerState, Health
 from gary.spec import Service
 
@@ -104,25 +105,26 @@ class SlotSupervisor:
         self._updater = SlotUpdater(id, here, self._operations, self.restart_states)
         self._outages = Outages(here, is_synced_with_all)
         self.handover = Handover(here)
+        self.one_offs = OneOffs(id, here)
 
     def containers(self) -> Containers:
-        """Return this deployment's containers on this node, by slot."""
-        return by_slot(self._node.engines.containers(self._id))
+        """Return this deployment's containers on this node, by slot. One-off containers are left out."""
+        return by_slot(c for c in self._node.engines.containers(self._id) if not is_one_off(c.labels.slot))
 
     @property
     def is_busy(self) -> bool:
         """Whether a container is being created, started or stopped."""
-        return bool(self._operations.busy) or self._updater.is_busy
+        return bool(self._operations.busy) or self._updater.is_busy or self.one_offs.is_busy
 
-    def is_operating(self, slots: Iterable[Slot]) -> bool:
-        """Whether a container of one of ``slots`` is being started or stopped."""
-        return not self._operations.busy.isdisjoint(slots)
+    def is_operating(self, slots: Collection[Slot]) -> bool:
+        """Whether a container of one of ``slots`` is being started or stopped, or a one-off container uses its data."""
+        return not self._operations.busy.isdisjoint(slots) or bool(self.one_offs.user_of(slots))
 
     def slots_here(self, state: State) -> set[Slot]:
         """Return the slots that have a container on this node, or may have one because their engine is down."""
         own = [promise for promise in state.promises if promise.node == self._node.node]
         unseen = (p.slot for p in own if engine_down_since(self._node, state, p) is not None)
-        return {*self.containers(), *self._operations.busy, *unseen}
+        return {*self.containers(), *self._operations.busy, *unseen, *self.one_offs.runs}
 
     def have_stopped(self, slots: Sequence[Slot]) -> bool:
         """Whether no container of ``slots`` runs, or is being started or stopped."""
@@ -572,14 +574,16 @@ class SlotSupervisor:
         containers: Sequence[Container] = self._node.engines.containers(self._id)
         for container in containers:
             slot = container.labels.slot
-            if slot not in self._operations.busy and not (
-                container.state is ContainerState.RUNNING and has_to_wait(slot)
-            ):
+            is_skipped = slot in self._operations.busy or is_one_off(slot)
+            if not is_skipped and not (container.state is ContainerState.RUNNING and has_to_wait(slot)):
                 self._operations.perform(state, Stop(container, "the deployment was removed"))
         return not containers and not self.is_busy
 
     def operated(self, state: State, slot: Slot, error: str, now: float) -> None:
         """Record the result of starting or stopping the container of ``slot``. ``error`` is empty on success."""
+        if is_one_off(slot):
+            self.one_offs.operated(slot, error, now)
+            return
         self._operations.busy.discard(slot)
         if self._updater.operated(slot, error, now) or not error:
             return
@@ -593,7 +597,7 @@ class SlotSupervisor:
 
     def created(self, state: State, slot: Slot, error: str, now: float) -> None:
         """Record the result of creating a container for ``slot`` without starting it. ``error`` is empty on success."""
-        if self._operations.first_created(slot, error):
+        if is_one_off(slot) or self._operations.first_created(slot, error):
             self.operated(state, slot, error, now)
         else:
             self._updater.created(state, slot, error, now)

@@ -272,7 +272,7 @@ class Group:
             return ""
         return local.problem() or self.candidacy.waiting or "stopped until a node has taken over its replicated data"
 
-    def reason_to_wait(self, slot: Slot) -> MissingContent | None:
+    def reason_to_wait(self, slot: Slot, one_off_addresses: frozenset[str] | None = None) -> MissingContent | None:
         """Return why the container of ``slot`` cannot start yet, although it need not stop."""
         local = self.local
         if not local.voter.is_home:
@@ -286,6 +286,10 @@ class Group:
         if not local.saved.is_fenced:
             return None
         service, addresses = local.state.service(slot), self.lease.addresses_of(slot)
+        if one_off_addresses is not None and not (addresses := one_off_addresses):
+            return MissingContent(
+                "data with partition: failover can be used only in a private network", is_failing=True
+            )
         if service is not None and not service.network_of and not addresses:
             return MissingContent("waiting for an address in a private network, which partition: failover needs")
         is_covered = self.lease.is_held and addresses <= self.lease.addresses
@@ -376,8 +380,9 @@ class Group:
         local, home = self.local, self.home
         if not local.voter.is_home or local.spec is None or local.saved.stage is not Stage.READY:
             raise CommandError(ErrorCode.CONFLICT, "the replicated data is not ready on this node", "see 'gary status'")
-        running = (home.handover, home.restoration, home.restored_import)
-        if any(operation is not None and not operation.is_over for operation in running):
+        if home.is_operating:
             raise CommandError(ErrorCode.CONFLICT, "a move or a restore of the service is running")
+        if reason := local.deployment.slot_supervisor.one_offs.reason_to_wait(local.slots):
+            raise CommandError(ErrorCode.CONFLICT, reason, "try again when it has ended")
         local.store.forget_failure(TakeSnapshot)
         local.wake(local.now)

@@ -97,6 +97,12 @@ class Home:
         return contents.write_error
 
     @property
+    def is_operating(self) -> bool:
+        """Whether a move or a restore is running."""
+        operations = (self.handover, self.restoration, self.restored_import)
+        return any(operation is not None and not operation.is_over for operation in operations)
+
+    @property
     def export_conflict(self) -> Slot:
         """The replica whose ordinary data an export of this group would replace, or an empty string."""
         return replica_with_same_paths(self._group.state, self._group.slots)

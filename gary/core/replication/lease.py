@@ -67,7 +67,8 @@ class Lease:
         return frozenset(attachment.address for each in found for attachment in each)
 
     def _wanted_addresses(self) -> frozenset[str]:
-        current = frozenset[str]().union(*map(self.addresses_of, self._group.slots))
+        one_offs = self._group.deployment.slot_supervisor.one_offs.addresses(self._group.slots)
+        current = one_offs.union(*map(self.addresses_of, self._group.slots))
         return current if self._group.has_stopped() else current | self.addresses
 
     def renew(self, before: Callable[[], None]) -> None:

@@ -131,7 +131,9 @@ class ReplicationManager:
     def _decisions(self, deployment: Deployment) -> object:
         state = deployment.state
         waits = [self.lack(deployment.id, state, promise.slot) for promise in state.promises_of(self._node.node)]
-        return self.reasons_to_stop(deployment.id), waits
+        one_offs = deployment.slot_supervisor.one_offs.runs
+        leased = [group.lease.addresses for group in self.groups(deployment.id).values()] if one_offs else ()
+        return self.reasons_to_stop(deployment.id), waits, leased
 
     def _has_former_data(self, deployment: DeploymentId) -> bool:
         """Whether a group that the spec no longer has must still move its data back to ordinary volumes."""
@@ -166,7 +168,9 @@ class ReplicationManager:
         groups = self.groups(deployment).values()
         return {slot: reason for group in groups if (reason := group.reason_to_stop()) for slot in group.local.slots}
 
-    def lack(self, deployment: DeploymentId, state: State, slot: Slot) -> MissingContent | None:
+    def lack(
+        self, deployment: DeploymentId, state: State, slot: Slot, addresses: frozenset[str] | None = None
+    ) -> MissingContent | None:
         if not (groups := self.groups(deployment)):
             return None
         spec, service = group_with(state, slot), state.service(slot)
@@ -177,7 +181,7 @@ class ReplicationManager:
             return MissingContent("waiting until data is moved out of replicated storage")
         if any(slot in former.local.slots and former.is_home_outdated for former in groups.values()):
             return MissingContent("another node has taken over its replicated data")
-        return None if group is None else group.reason_to_wait(slot)
+        return None if group is None else group.reason_to_wait(slot, addresses)
 
     def mounts(self, deployment: DeploymentId, state: State, slot: Slot) -> ReplicatedMounts | None:
         spec = group_with(state, slot)

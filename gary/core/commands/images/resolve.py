@@ -77,7 +77,7 @@ class ResolveCommands:
             raise not_upgraded(built)
         image_requests = self._image_requests(spec, deployment) if can_pin else {}
         id, members = self._lookup.id_of(spec.name), self._engines.of(deployment)
-        client_node = "" if command.operator else here.node
+        client_node = "" if command.asker else here.node
         occasion = LookupContext(id, members, client_node, is_dry_run, self._engines.ask, command.responder)
         owner = TicketOwner(command.asker, command.operator)
         resolution = _Resolution(here, occasion, owner, len(image_requests), client_images, blobs)

@@ -1,0 +1,96 @@
+"""Read the arguments of ``gary run``: the service, the settings that override it, and the node that must run it."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from functools import partial
+
+from gary.core.commands.command import Command
+from gary.core.commands.deployments import VERSION_SIZE_BYTES, parse_spec
+from gary.core.commands.mounts.carry_over import former_sources, with_sources
+from gary.core.commands.node_interface import CommandedNode
+from gary.core.commands.node_names import listed
+from gary.core.commands.preconditions import check_is_application, check_not_expelled
+from gary.core.commands.slot_names import find_slot
+from gary.core.deployments.assignment import live_members
+from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.one_off_plans import NoPlace, Place, place_of
+from gary.core.deployments.placement import is_suitable, supports
+from gary.errors import CommandError, ErrorCode
+from gary.identity import NodeId, rendezvous
+from gary.spec import Network, RuntimeName, Service, SpecError
+from gary.spec.plain_form import plain_service
+from gary.spec.revisions import with_versions_of
+from gary.spec.schema.application import read_service
+
+
+@dataclass(frozen=True, slots=True)
+class OneOffRequest:
+    """``networks``: those of the spec that came with the command, for a service that is not deployed."""
+
+    service: Service
+    networks: tuple[Network, ...]
+    place: Place
+    node: NodeId
+
+
+def read_request(here: CommandedNode, command: Command, deployment: Deployment) -> OneOffRequest:
+    """Raises ``CommandError``, with the code ``NOT_FOUND`` if the service is unknown."""
+    check_is_application(deployment)
+    check_not_expelled(here)
+    state, view, name = deployment.state, deployment.view(), command.text("service")
+    spec, networks = state.spec, tuple[Network, ...]()
+    if spec is not None and command.arguments.get("spec") is not None:
+        given = with_versions_of([spec], parse_spec(command, deployment), partial(here.random_hex, VERSION_SIZE_BYTES))
+        spec, networks = with_sources(given, former_sources(state, given), spec), given.networks
+    if spec is None or (service := spec.service(name)) is None:
+        message, hint = f"no such service {name!r} in {state.name}", f"its services are {listed(list(state.services))}"
+        raise CommandError(ErrorCode.NOT_FOUND, message, hint)
+    if service.unread or spec.unread:
+        message = f"cannot run {name}: a newer version of Gary has deployed it"
+        raise CommandError(ErrorCode.CONFLICT, message, f"upgrade Gary on {here.settings.name}")
+    if service.runtime is RuntimeName.PROCESS or not service.image:
+        raise CommandError(ErrorCode.CONFLICT, f"cannot run {name}: it is a plain process, not a container")
+    slot = ""
+    if command.arguments.get("index") is not None:
+        slot = find_slot(state, view, here.cluster.display_name, name, command.text("index"))
+    try:
+        place = place_of(state, view, service, slot)
+        return OneOffRequest(service, networks, place, _choose_node(here, command, deployment, service, place))
+    except NoPlace as error:
+        raise CommandError(ErrorCode.CONFLICT, f"cannot run {name}: {error}", "see 'gary status'") from error
+
+
+def _choose_node(
+    here: CommandedNode, command: Command, deployment: Deployment, service: Service, place: Place
+) -> NodeId:
+    members = live_members(deployment.state, deployment.view())
+    if place.node:
+        if place.node not in members:
+            raise NoPlace(f"it must run on {here.cluster.display_name(place.node)}, which is down or not a member")
+        return place.node
+    # Once a node is chosen, it has the uploaded image and files. The order of the others is the same on every member.
+    chosen = command.arguments.get("node")
+    local = (node for node in place.preferred if node == here.node and not place.homeless)
+    others = rendezvous(service.name, members)
+    for node in (chosen, *local, *(() if place.homeless else place.preferred), *others):
+        room = here.cluster.room(node) if isinstance(node, str) and node in members else None
+        if room and supports(RuntimeName.DOCKER, room) and is_suitable(service, room, is_running_there=False):
+            return room.node
+    raise NoPlace("none of the application's nodes has a container engine and satisfies the service's constraints")
+
+
+def with_overrides(service: Service, command: Command) -> Service:
+    """Return ``service`` with the command's settings, which work as in ``docker compose run``."""
+    given = command.arguments
+    plain = plain_service(replace(service, tty=command.has_flag("tty"), stdin_open=command.has_flag("stdin")))
+    if given.get("entrypoint") is not None:
+        plain.pop("command", None)
+    plain |= {key: given[key] for key in ("entrypoint", "command", "user", "working_dir") if given.get(key) is not None}
+    if isinstance(environment := given.get("environment"), dict):
+        plain["environment"] = {**dict(service.environment), **environment}
+    try:
+        changed = read_service(service.name, plain, "run")
+    except SpecError as error:
+        raise CommandError(ErrorCode.BAD_REQUEST, f"invalid argument: {error}") from error
+    return replace(changed, runtime=RuntimeName.DOCKER)
