@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import socket
+import threading
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import cache
@@ -21,6 +22,8 @@ from tests.engines.requirement import docker_compose
 
 EMBEDDED_DNS = ("127.0.0.11", 53)
 TIMEOUT_S = 5
+CONNECTING = threading.Semaphore(2)
+"""BusyBox's ``nc`` listens with a backlog of 2. Further connections would be dropped, and retried only after seconds."""
 
 
 @dataclass(frozen=True)
@@ -40,7 +43,12 @@ class Container:
 
     def call(self, name: str) -> str:
         """Return the first line from the server at ``name``, resolved by the C library, or an empty string."""
-        return self.shell(f"timeout {TIMEOUT_S} nc {name} {PORT} </dev/null | head -n 1")
+        return self.receive(name).partition("\n")[0]
+
+    def receive(self, name: str, port: int = PORT) -> str:
+        """Return all that the server at ``name`` sends."""
+        with CONNECTING:
+            return self.shell(f"timeout {TIMEOUT_S} nc {name} {port} </dev/null")
 
     def queries(self, names: Sequence[str], kind: str = "A") -> list[DNSRecord]:
         """Send all queries to the container's DNS server at once, and return the responses that arrive in time."""

@@ -28,7 +28,7 @@ from tests.engines.outside import (
     in_namespace,
     udp_server,
 )
-from tests.engines.parity import TIMEOUT_S, Compose, Container, Gary, Orchestrator
+from tests.engines.parity import CONNECTING, TIMEOUT_S, Compose, Container, Gary, Orchestrator
 
 DIFFERENCES = Path(__file__).parents[2] / "docs" / "differences.md"
 OUTSIDE, FAULTY_DNS, SOUND_DNS = address(4), f"{NETWORK}.201", f"{NETWORK}.202"
@@ -104,7 +104,7 @@ class Setup:
         """Return the lines that the published TCP port sends, or the error."""
         try:
             connect = partial(socket.create_connection, (target, TCP_PORT), timeout_s)
-            with in_namespace(client.machine.network, connect) as connection, connection.makefile() as lines:
+            with CONNECTING, in_namespace(client.machine.network, connect) as opened, opened.makefile() as lines:
                 return lines.read().split()
         except OSError as error:
             return [type(error).__name__]
@@ -134,7 +134,7 @@ def reverse_lookup_leads_back(client: Container, target: Container) -> bool:
 
 
 def sees_client_address(client: Container, name: str) -> bool:
-    seen = client.shell(f"timeout {TIMEOUT_S} nc {name} {PORT} </dev/null")
+    seen = client.receive(name)
     return any(f"{ip}:" in seen for ip in client.addresses)
 
 
@@ -229,7 +229,7 @@ PORTS = [
     Probe("published port on IPv6 loopback", lambda s: s.published(s.entry, "::1")[0], "blog-web"),
     Probe(
         "published port from a container",
-        lambda s: s.web.shell(f"timeout {TIMEOUT_S} nc {address(s.entry.number)} {TCP_PORT} </dev/null | head -n 1"),
+        lambda s: s.web.receive(address(s.entry.number), TCP_PORT).partition("\n")[0],
         "blog-web",
     ),
     Probe(

@@ -26,6 +26,11 @@ from tests.simulations.support import app, runs, settled
 pytestmark = pytest.mark.long
 
 REPOSITORY = Path(__file__).parents[2]
+IN_CHECK = {"0.1.0", "0.2.0", "0.6.0", "0.7.0", releases()[-1]}
+"""The last release of each data format. ``make soak`` runs the slow tests with the others too."""
+each_release = pytest.mark.parametrize(
+    "version", [each if each in IN_CHECK else pytest.param(each, marks=pytest.mark.soak) for each in releases()]
+)
 
 # Archived sources
 
@@ -40,7 +45,7 @@ def test_the_sources_of_a_release_match_its_commit(version: str) -> None:
     assert f'"{version}"' in sources["gary/__init__.py"]
 
 
-@pytest.mark.parametrize("version", releases())
+@each_release
 def test_a_release_imports_no_module_of_the_current_version(version: str) -> None:
     program = f"""
 import importlib, sys
@@ -116,9 +121,7 @@ def test_values_unknown_to_the_other_version_are_dropped_or_raise_an_error() -> 
 # Clusters of several versions
 
 
-@pytest.mark.parametrize(
-    "version", [pytest.param(v, marks=pytest.mark.soak) if v in ("0.4.0", "0.5.0") else v for v in releases()]
-)
+@each_release
 def test_released_and_current_hosts_form_a_cluster_and_containers_survive_version_changes(version: str) -> None:
     cluster = Cluster(6, 1)
     for host in cluster.hosts[::2]:
@@ -138,7 +141,7 @@ def test_released_and_current_hosts_form_a_cluster_and_containers_survive_versio
     assert cluster.run_until(lambda: not liveness(cluster), 60.0, 1.0)
 
 
-@pytest.mark.parametrize("version", releases())
+@each_release
 def test_a_released_host_that_was_off_when_it_was_expelled_accepts_the_expulsion(version: str) -> None:
     cluster = Cluster(4, 1)
     present, *_, released, victim = cluster.hosts
