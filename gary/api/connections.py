@@ -109,9 +109,10 @@ class Connection(RequestHandler):
             self._socket_transport.resume_reading()  # Keep reading, to notice when the client disconnects.
 
     def take_over(self) -> socket.socket:
-        """Stop handling HTTP and return a duplicate of the socket. The caller must close it and then call ``abort``."""
-        self._socket_transport.pause_reading()
-        return cast(socket.socket, self._socket_transport.get_extra_info("socket").dup())
+        """Stop handling HTTP and return the socket, which no longer counts as a connection. The caller closes it."""
+        sock = cast(socket.socket, self._socket_transport.get_extra_info("socket").dup())
+        self.abort()
+        return sock
 
     # Called by the event loop
 

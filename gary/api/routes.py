@@ -299,6 +299,12 @@ ROUTES = (
         ),
         streams=True,
     ),
+    Route(
+        "POST",
+        "/v1/deployments/{app}/streams",
+        "container_ticket",
+        body=(Field("slot", _text(512)), Field("kind", _text(64)), Field("privileged", _flag, False)),
+    ),
     Route("GET", "/v1/stats", "host_stats"),
     Route("GET", "/v1/deployments/{app}/stats", "stats"),
     Route(

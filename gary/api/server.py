@@ -39,7 +39,8 @@ from gary.errors import CommandError, ErrorCode, SocketUnusable
 
 BODY_SIZE_BYTES_MAX = 4 * 1024 * 1024
 STREAMS_MAX = 64
-TUNNELS_MAX = 8
+TUNNELS_MAX = 200
+"""Each forwarded connection is a tunnel, and takes two of the agent's file descriptors, of which there may be 1,024."""
 FIRST_ITEM_WAIT_S = 0.25
 """How long a stream delays its HTTP status line, so that an immediate error still gets the right status code."""
 METRICS_CONNECTIONS_MAX = 16
@@ -94,7 +95,7 @@ class _Refusal(CommandError):
 class Api:
     """Serves the HTTP API on the Unix socket ``control``, and ``/metrics`` on TCP if ``metrics_bind`` is set.
 
-    ``metrics_bind`` is ``host:port``. ``host_of`` returns the host of a live node, given its ID. Upload tunnels can
+    ``metrics_bind`` is ``host:port``. ``host_of`` returns the host of a live node, given its ID. Tunnels can
     connect only to transfer workers on those hosts.
     """
 
@@ -107,7 +108,8 @@ class Api:
         host_of: Callable[[str], str | None] = lambda _node: None,
     ) -> None:
         self._host_of = host_of
-        self._tunnels_open = 0
+        self._tunnels_opening = 0
+        self._tunnels: set[asyncio.Task[None]] = set()
         self._commands = commands
         self._control = control
         self._metrics_bind = metrics_bind
@@ -144,6 +146,9 @@ class Api:
             await runner.cleanup()
         for _, connections in self._servers:
             connections.close()
+        for relaying in list(self._tunnels):
+            relaying.cancel()
+            await asyncio.wait({relaying})
         if self._listener is not None:
             self._listener.close()
             unix_socket.remove(self._control)
@@ -228,29 +233,29 @@ class Api:
         return Response(body=self._commands.metrics(), headers={"Content-Type": "text/plain; version=0.0.4"})
 
     async def _tunnel(self, request: Request) -> StreamResponse:
-        from gary.api import tunnel  # Imported late, because most agents never relay an upload.
+        from gary.api import tunnel  # Imported late, because most agents never relay an upload or a stream.
 
         self._counters["requests_tunnel"] += 1
         node, port = request.match_info["node"], int(request.match_info["port"])
         if not 0 < port <= 65535:
             raise CommandError(ErrorCode.BAD_REQUEST, f"invalid port {port}: must be between 1 and 65535")
         if (host := self._host_of(node)) is None:
-            raise CommandError(
-                ErrorCode.NOT_FOUND, f"cannot upload to node {node!r}: no live node has that ID", "deploy again"
-            )
-        if self._tunnels_open >= TUNNELS_MAX:
-            message = f"the agent is already relaying the maximum of {TUNNELS_MAX} uploads"
-            raise CommandError(ErrorCode.UNAVAILABLE, message, "deploy again when another upload has finished")
-        self._tunnels_open += 1
+            message = f"cannot open a tunnel to node {node!r}: no live node has that ID"
+            raise CommandError(ErrorCode.NOT_FOUND, message, "try again; 'gary nodes' shows which nodes are reachable")
+        if self._tunnels_opening + len(self._tunnels) >= TUNNELS_MAX:
+            self._counters["tunnels_refused"] += 1
+            message = f"the agent is already relaying the maximum of {TUNNELS_MAX} uploads and streams to containers"
+            raise CommandError(ErrorCode.UNAVAILABLE, message, "try again when one has ended, or use another node")
+        self._tunnels_opening += 1
         try:
-            with await tunnel.connect(host, port) as worker, _connection(request).take_over() as client:
-                try:
-                    await tunnel.relay(client, worker)
-                finally:
-                    _connection(request).abort()
+            worker = await tunnel.connect(host, port)
         finally:
-            self._tunnels_open -= 1
-        return Response()  # Never sent: the connection is already closed.
+            self._tunnels_opening -= 1
+        with worker:
+            relaying = tunnel.start(_connection(request).take_over(), worker.dup())
+        self._tunnels.add(relaying)
+        relaying.add_done_callback(self._tunnels.remove)
+        return Response()  # Never sent: the connection is no longer HTTP.
 
     def _handler(self, route: Route) -> Handler:
         async def handle(request: Request) -> StreamResponse:

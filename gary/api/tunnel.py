@@ -1,8 +1,9 @@
-"""Relay an upload from an API client to a node's transfer worker. The data is end-to-end TLS and is not stored."""
+"""Relay bytes between an API client and a node's transfer worker. They are end-to-end TLS, and are not stored."""
 
 from __future__ import annotations
 
 import asyncio
+import mmap
 import socket
 from contextlib import suppress
 
@@ -39,12 +40,27 @@ async def connect(host: str, port: int) -> socket.socket:
         return sock.dup()
 
 
-async def relay(client: socket.socket, worker: socket.socket) -> None:
+def start(client: socket.socket, worker: socket.socket) -> asyncio.Task[None]:
+    """Relay between the sockets in a new task, which closes them when it ends."""
+
+    def close(_task: object) -> None:
+        client.close()
+        worker.close()
+
+    relaying = asyncio.create_task(_relay(client, worker))
+    relaying.add_done_callback(close)
+    return relaying
+
+
+async def _relay(client: socket.socket, worker: socket.socket) -> None:
     """Send ``101 Switching Protocols``, then relay bytes both ways until the transfer worker disconnects.
 
     The worker disconnects soon after the client does.
     """
-    await asyncio.get_running_loop().sock_sendall(client, _SWITCHED + GREETING)
+    try:
+        await asyncio.get_running_loop().sock_sendall(client, _SWITCHED + GREETING)
+    except OSError:
+        return  # The client has disconnected already.
     sending = asyncio.create_task(_pump(client, worker))
     try:
         await _pump(worker, client)
@@ -55,7 +71,7 @@ async def relay(client: socket.socket, worker: socket.socket) -> None:
 
 async def _pump(source: socket.socket, target: socket.socket) -> None:
     loop = asyncio.get_running_loop()
-    buffer = memoryview(bytearray(BUFFER_BYTES))
+    buffer = memoryview(mmap.mmap(-1, BUFFER_BYTES, mmap.MAP_PRIVATE))  # A quiet tunnel touches only its first page.
     with suppress(OSError):  # Both ends detect a lost connection and report it themselves.
         try:
             while count := await loop.sock_recv_into(source, buffer):

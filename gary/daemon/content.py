@@ -19,6 +19,7 @@ from gary.core.content.io_requests import (
     InspectImage,
     IssueTicket,
     Keep,
+    OfferContainer,
     Presence,
     Pull,
     QueryRegistry,
@@ -28,20 +29,23 @@ from gary.core.io_requests import IoFailure
 from gary.runtime.base import ContainerRuntime
 from gary.runtime.errors import RuntimeFailure
 from gary.runtime.images import ImageHolder, ImageRuntime
-from gary.transfer.base import Content, Image
+from gary.transfer.base import Content, Image, Ticket
 from gary.transfer.errors import TransferFailed
 from gossip.transport import Credentials
 
 if TYPE_CHECKING:
     from gary.daemon.image_cleanup import ContentCache
 
-ContentRequest = InspectImage | QueryRegistry | Pull | Find | IssueTicket | RevokeTickets | Fetch | Keep
+ContentRequest = (
+    InspectImage | QueryRegistry | Pull | Find | IssueTicket | OfferContainer | RevokeTickets | Fetch | Keep
+)
 
 _COUNTERS = (
     *("sent_bytes", "received_bytes", "fetches", "fetches_failed", "sources_failed", "blobs_damaged"),
     *("exports", "loads", "connections_refused", "couriers_started"),
     *("data_sent_bytes", "data_received_bytes", "data_passes", "data_passes_failed"),
     *("snapshot_sent_bytes", "snapshot_received_bytes", "snapshot_pulls", "snapshot_pulls_failed"),
+    *("streams", "streams_failed"),
 )
 
 _log = logging.getLogger("gary")
@@ -77,6 +81,8 @@ class HostContent:
                     return await self._find(deployment, content)
                 case IssueTicket():
                     return await self.open_cache().admit(request, self.credentials)
+                case OfferContainer():
+                    return await self._offer(request)
                 case RevokeTickets() if self._cache is not None:
                     await self._cache.revoke(request)
                 case Fetch():
@@ -114,6 +120,16 @@ class HostContent:
 
             self._cache = ContentCache(self._config, self._runtime, self.counters, self._keep)
         return self._cache
+
+    async def _offer(self, request: OfferContainer) -> Ticket | None:
+        from gary.transfer.ipc import Admit, ContainerOffer
+
+        self._engine()
+        offer = ContainerOffer(request.container, request.kind, request.is_privileged)
+        certificate, key = self.credentials.certificate, self.credentials.key
+        return await self.open_cache().copy_data(
+            Admit(request.deployment, (), False, certificate, key, request.owner, offer)
+        )
 
     async def _is_loaded(self, content: Content) -> bool:
         return isinstance(content, Image) and self._runtime is not None and await self._runtime.has_image(content)

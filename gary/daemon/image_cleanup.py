@@ -98,8 +98,11 @@ class ContentCache:
             return await self._run(worker_request)
 
     async def revoke(self, request: RevokeTickets) -> None:
-        if self.worker.runs:  # Tickets exist only in the worker's memory.
-            await (await self.worker.send(Revoke(request.deployment, request.owner)))
+        async with self._store_lock:  # A ticket that was requested earlier may still be waiting for this lock.
+            if not self.worker.runs:  # Tickets exist only in the worker's memory.
+                return
+            report = await self.worker.send(Revoke(request.deployment, request.owner))
+        await report
 
     async def fetch(self, request: Fetch) -> None:
         """Download an image or file through the transfer worker. Call this only inside a ``protect`` block."""

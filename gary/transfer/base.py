@@ -6,10 +6,16 @@ which node may download which content, and from where. The data itself never pas
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from enum import StrEnum
 
+from gary.errors import CommandError, ErrorCode
 from gary.spec import Pin
+
+CONTAINER_KEY = "container"
+"""What a client names as the content when it presents a ticket for a container."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,3 +64,19 @@ class RegistryCredentials:
     """Registry credentials, as the fields of the ``X-Registry-Auth`` header. Kept only in memory, for one deploy."""
 
     fields: Mapping[str, str] = field(repr=False)
+
+
+class StreamKind(StrEnum):
+    """What a ticket for a container allows. ``ATTACH`` is for a container that has not started yet."""
+
+    EXEC = "exec"
+    ATTACH = "attach"
+    COPY = "cp"
+    FORWARD = "port-forward"
+
+
+def check_has_streams(version: str, agent: str) -> None:
+    """Raise ``CommandError`` if ``agent``, which runs this ``version`` of Gary, predates streams to containers."""
+    if re.match(r"0\.([0-9]|10)\.", version):
+        message = f"{agent} has Gary {version}, which cannot open streams to containers"
+        raise CommandError(ErrorCode.REFUSED, message, "install Gary 0.11 or later on that host; see 'gary upgrade'")

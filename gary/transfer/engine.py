@@ -6,6 +6,7 @@ import contextlib
 import functools
 import hashlib
 import http.client
+import io
 import itertools
 import json
 import socket
@@ -13,7 +14,7 @@ import ssl
 import threading
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any, Final
+from typing import Any, Final, cast
 from urllib.parse import quote
 
 from gary.spec.pins import Pin
@@ -46,7 +47,7 @@ class FoundImage:
 
 
 @contextlib.contextmanager
-def _engine_errors() -> Iterator[None]:
+def engine_errors() -> Iterator[None]:
     """Convert connection errors and errors from parsing a response to ``EngineError``."""
     try:
         yield
@@ -71,7 +72,7 @@ class _HttpConnection(http.client.HTTPConnection):
         super().__init__("localhost")
         self.sock = sock
 
-    @_engine_errors()
+    @engine_errors()
     def send(self, data: Any) -> None:
         try:
             super().send(data)
@@ -86,8 +87,15 @@ class _Response:
         self._response = response
 
     def read(self, size: int = archives.CHUNK_BYTES, /) -> bytes:
-        with _engine_errors():
+        with engine_errors():
             return self._response.read(size)
+
+    def read_line(self) -> bytes:
+        with engine_errors():
+            return self._response.readline(_RESPONSE_BYTES_MAX)
+
+    def header(self, name: str) -> str:
+        return self._response.getheader(name, "")
 
     def read_all(self) -> bytes:
         data = b""
@@ -96,18 +104,22 @@ class _Response:
         return data
 
 
-class Engine:
-    """A thread-safe client for the images of the Docker or Podman engine at ``url``. Methods raise ``EngineError``."""
+class _Unbuffered:
+    """Lets ``HTTPResponse`` read the headers from a socket without reading ahead, into the stream that follows them."""
+
+    def __init__(self, sock: socket.socket) -> None:
+        self._socket = sock
+
+    def makefile(self, _mode: str) -> io.BufferedReader:
+        return io.BufferedReader(self._socket.makefile("rb", buffering=0), buffer_size=1)
+
+
+class EngineApi:
+    """Sends HTTP requests to the Docker or Podman engine at ``url``. It is thread-safe, and raises ``EngineError``."""
 
     def __init__(self, url: str) -> None:
         self._url = url
         self._connections: set[socket.socket] = set()
-        self._surveys = functools.lru_cache(COMPARED_MAX)(self._survey)
-        self._survey_lock = threading.Lock()
-        self._manifests: dict[str, str] = {}
-        """Maps the digest of an image config to the ID under which the containerd image store was seen to hold it."""
-        self._layers = functools.lru_cache(COMPARED_MAX)(self._layers_of)
-        self._copy_lock = threading.Lock()
         self._cached_get = functools.cache(self._get)
 
     def forget_version(self) -> None:
@@ -120,7 +132,100 @@ class Engine:
             with contextlib.suppress(OSError):  # Another thread has just closed the socket.
                 connection.shutdown(socket.SHUT_RDWR)
 
-    @_engine_errors()
+    @engine_errors()
+    def _api_version(self) -> str:
+        return api_versions.negotiate(self._cached_get("/version"))
+
+    def _get(self, target: str) -> Any:
+        return self._request_json(target)
+
+    def _request_json(self, target: str, method: str = "GET") -> Any:
+        with self._request(method, target, REQUEST_S_MAX) as answer, engine_errors():
+            return json.loads(answer.read_all())
+
+    @contextlib.contextmanager
+    def _request(
+        self, method: str, target: str, timeout_s: float | None, body: Iterable[bytes] | Mapping[str, Any] | None = None
+    ) -> Iterator[_Response]:
+        """Send an HTTP request to the engine and yield the response body. Raises ``EngineError`` from status 300 up.
+
+        A mapping is sent as JSON, and any other ``body`` is streamed as a tar archive. Exceptions from ``body`` or from
+        the caller's block propagate unchanged.
+        """
+        with self._send(method, target, timeout_s, body, {}) as connection, contextlib.ExitStack() as stack:
+            with engine_errors():
+                response = stack.enter_context(connection.getresponse())
+            yield self._checked(response)
+
+    @contextlib.contextmanager
+    def _upgrade(self, target: str, body: Mapping[str, Any] | None) -> Iterator[socket.socket]:
+        """POST a request after whose response the connection carries a process's streams, and yield the socket."""
+        headers = {"Connection": "Upgrade", "Upgrade": "tcp"}
+        with self._send("POST", target, REQUEST_S_MAX, body, headers) as connection:
+            with (
+                engine_errors(),
+                http.client.HTTPResponse(cast(socket.socket, _Unbuffered(connection.sock))) as response,
+            ):
+                response.begin()
+                self._checked(response)
+            yield connection.sock
+
+    @contextlib.contextmanager
+    def _send(
+        self,
+        method: str,
+        target: str,
+        timeout_s: float | None,
+        body: Iterable[bytes] | Mapping[str, Any] | None,
+        headers: Mapping[str, str],
+    ) -> Iterator[_HttpConnection]:
+        target = target if target == "/version" else f"/v{self._api_version()}{target}"
+        with contextlib.ExitStack() as stack:
+            with engine_errors():
+                sock = stack.enter_context(dial(self._url))
+                self._connections.add(sock)
+                stack.callback(self._connections.discard, sock)
+                sock.settimeout(timeout_s)
+                connection = _HttpConnection(sock)
+                connection.putrequest(method, target, skip_accept_encoding=True)
+            is_chunked = body is not None and not isinstance(body, Mapping)
+            if isinstance(body, Mapping):
+                text = json.dumps(body).encode()
+                headers, body = (
+                    {**headers, "Content-Type": "application/json", "Content-Length": str(len(text))},
+                    [text],
+                )
+            elif is_chunked:
+                headers = {**headers, "Content-Type": "application/x-tar", "Transfer-Encoding": "chunked"}
+            for name, value in headers.items():
+                connection.putheader(name, value)
+            with contextlib.suppress(_EngineStoppedReading):
+                connection.endheaders(body, encode_chunked=is_chunked)
+            yield connection
+
+    def _checked(self, response: http.client.HTTPResponse) -> _Response:
+        answer = _Response(response)
+        if response.status == 400:  # The engine also returns 400 for an unsupported API version.
+            self.forget_version()
+        if response.status >= 300:
+            reason = _error_message(answer.read()) or f"HTTP status {response.status}"
+            raise EngineError(f"the container engine returned an error: {reason}", response.status)
+        return answer
+
+
+class Engine(EngineApi):
+    """A thread-safe client for the images of the Docker or Podman engine at ``url``. Methods raise ``EngineError``."""
+
+    def __init__(self, url: str) -> None:
+        super().__init__(url)
+        self._surveys = functools.lru_cache(COMPARED_MAX)(self._survey)
+        self._survey_lock = threading.Lock()
+        self._manifests: dict[str, str] = {}
+        """Maps the digest of an image config to the ID under which the containerd image store was seen to hold it."""
+        self._layers = functools.lru_cache(COMPARED_MAX)(self._layers_of)
+        self._copy_lock = threading.Lock()
+
+    @engine_errors()
     def look(self, name: str) -> Pin | None:
         """Resolve an image name to the IDs and digest that it has in this engine, or return None if it is missing.
 
@@ -137,7 +242,7 @@ class Engine:
             summary = replace(summary, ids=dict(pair for copy in copies for pair in self._surveyed(copy).ids.items()))
         return summary.pin(name, inspected)
 
-    @_engine_errors()
+    @engine_errors()
     def find(self, image: Image) -> FoundImage | None:
         """Return the engine's copy of exactly this image (by ID or digest, not just by tag), or None."""
         for name in self._candidates(image):
@@ -166,7 +271,7 @@ class Engine:
     def has(self, image: Image) -> bool:
         return self.find(image) is not None
 
-    @_engine_errors()
+    @engine_errors()
     def id_of(self, image: Image) -> str:
         """Return the digest of the image's config, or an empty string if the engine does not have the image."""
         found = self.find(image)
@@ -176,7 +281,7 @@ class Engine:
             return id
         return self._surveyed(found.inspected).id_for(image.platform)
 
-    @_engine_errors()
+    @engine_errors()
     def layers(self, image: Image) -> tuple[str, ...]:
         """Return the diff IDs (digests of the uncompressed layers) of the image, base layer first."""
         inspected = self._require(image).inspected
@@ -195,7 +300,7 @@ class Engine:
         """Open a ``docker save`` stream of the image, to be read with ``archives.read_files``."""
         return self._save(self._require(image).inspected["Id"])
 
-    @_engine_errors()
+    @engine_errors()
     def present_layers(self, layers: Sequence[str]) -> int:
         """Return how many of these layers, counted from the base, the engine has and ``load`` can therefore skip.
 
@@ -211,7 +316,7 @@ class Engine:
         pairs = {id: zip(self._layers(id), layers, strict=False) for id in ids}
         return {id: len(list(itertools.takewhile(lambda pair: pair[0] == pair[1], pairs[id]))) for id in pairs}
 
-    @_engine_errors()
+    @engine_errors()
     def exportable(self, inspected: Mapping[str, Any], platform: str) -> tuple[str, str]:
         """Return the image ID to export and its config digest, for the inspected image on ``platform``.
 
@@ -306,13 +411,6 @@ class Engine:
     def _is_podman(self) -> bool:
         return any(part.get("Name") == "Podman Engine" for part in self._cached_get("/version").get("Components") or ())
 
-    @_engine_errors()
-    def _api_version(self) -> str:
-        return api_versions.negotiate(self._cached_get("/version"))
-
-    def _get(self, target: str) -> Any:
-        return self._request_json(target)
-
     def _newest(self) -> list[Mapping[str, Any]]:
         """Return the engine's image list (``GET /images/json``), newest first."""
         return sorted(self._request_json("/images/json"), key=lambda entry: -entry.get("Created", 0))
@@ -363,43 +461,6 @@ class Engine:
             if error.status != 404:
                 raise
         return False
-
-    def _request_json(self, target: str, method: str = "GET") -> Any:
-        with self._request(method, target, REQUEST_S_MAX) as answer, _engine_errors():
-            return json.loads(answer.read_all())
-
-    @contextlib.contextmanager
-    def _request(
-        self, method: str, target: str, timeout_s: float, body: Iterable[bytes] | None = None
-    ) -> Iterator[_Response]:
-        """Send an HTTP request to the engine and yield the response body. Raises ``EngineError`` from status 300 up.
-
-        ``body`` is streamed as a tar archive. Exceptions from ``body`` or from the caller's block propagate unchanged.
-        """
-        target = target if target == "/version" else f"/v{self._api_version()}{target}"
-        with contextlib.ExitStack() as stack:
-            with _engine_errors():
-                sock = stack.enter_context(dial(self._url))
-                self._connections.add(sock)
-                stack.callback(self._connections.discard, sock)
-                sock.settimeout(timeout_s)
-                connection = _HttpConnection(sock)
-                connection.putrequest(method, target, skip_accept_encoding=True)
-            if body is not None:
-                connection.putheader("Content-Type", "application/x-tar")
-                connection.putheader("Transfer-Encoding", "chunked")
-            with contextlib.suppress(_EngineStoppedReading):
-                connection.endheaders(body, encode_chunked=True)
-            with _engine_errors():
-                response = stack.enter_context(connection.getresponse())
-            answer = _Response(response)
-            if response.status == 400:  # The engine also returns 400 for an unsupported API version.
-                self.forget_version()
-            if response.status >= 300:
-                raise EngineError(
-                    f"the container engine returned an error: {_error_message(answer.read())}", response.status
-                )
-            yield answer
 
 
 def _error_message(body: bytes) -> str:

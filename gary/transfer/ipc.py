@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
 
-from gary.transfer.base import Content, Source, Ticket
+from gary.transfer.base import CONTAINER_KEY, Content, Source, StreamKind, Ticket
 
 LENGTH_BYTES = 4
 
@@ -55,6 +55,15 @@ class SnapshotOffer(NamedTuple):
     parent: Path | None
 
 
+class ContainerOffer(NamedTuple):
+    """The container that a ticket is for, by its ID, and what the client may do with it."""
+
+    container: str
+    kind: StreamKind
+    is_privileged: bool
+    key: str = CONTAINER_KEY
+
+
 @dataclass(frozen=True, slots=True)
 class Admit:
     """A request for a ticket (access token) for ``contents`` or ``data``. The TLS certificate and key are PEM."""
@@ -65,7 +74,7 @@ class Admit:
     certificate: str
     key: str = field(repr=False)
     owner: str = ""
-    data: DataOffer | SnapshotOffer | None = None
+    data: DataOffer | SnapshotOffer | ContainerOffer | None = None
 
 
 class Revoke(NamedTuple):

@@ -45,6 +45,11 @@ def string_list(message: Message, name: str) -> list[str]:
     return value
 
 
+def encoded(message: Message) -> bytes:
+    text = json.dumps(message).encode()
+    return len(text).to_bytes(4) + text
+
+
 def describe_connect_error(host: str, port: int, error: OSError) -> str:
     """Return the error message, with a suggested fix, for a failed connection to a host's transfer port."""
     return (
@@ -60,9 +65,8 @@ class Connection:
         self.socket = sock
 
     def send_message(self, **message: object) -> None:
-        text = json.dumps(message).encode()
         with peer_errors():
-            self.socket.sendall(len(text).to_bytes(4) + text)
+            self.socket.sendall(encoded(message))
 
     def send(self, data: bytes) -> None:
         """Send raw bytes as a series of chunks, each announced by a ``data`` message."""
@@ -96,10 +100,13 @@ class Connection:
         rest = memoryview(data)
         with peer_errors():
             while rest:
-                if not (count := self.socket.recv_into(rest)):
+                if not (count := self.receive_into(rest)):
                     raise PeerFailed("the peer closed the transfer connection")
                 rest = rest[count:]
         return data
+
+    def receive_into(self, buffer: memoryview) -> int:
+        return self.socket.recv_into(buffer)
 
     def close(self) -> None:
         self.socket.close()

@@ -16,10 +16,11 @@ from gary.syscalls import memfd_create
 from gary.transfer import snapshot_streams
 from gary.transfer.base import Content, Ticket
 from gary.transfer.blob_store import key_of
+from gary.transfer.containers.session import ContainerSession
 from gary.transfer.data_copies import DataCopies
 from gary.transfer.downloads import FAILURES, Downloads, describe_error
 from gary.transfer.errors import PeerFailed, TransferFailed
-from gary.transfer.ipc import Admit, DataOffer, SnapshotOffer
+from gary.transfer.ipc import Admit, ContainerOffer, DataOffer, SnapshotOffer
 from gary.transfer.protocol import CHUNK_BYTES, GREETING, READ_TIMEOUT_S, WAIT_TIMEOUT_S, Connection
 from gary.transfer.sessions import Session
 
@@ -28,6 +29,8 @@ UPLOAD_TICKET_S = 300.0
 """A ticket (access token) expires after this many seconds without use: ``TICKET_S`` for downloads, this for uploads."""
 TICKETS_MAX = 1024
 SESSIONS_MAX = 64
+STREAMS_MAX = 512
+"""The limit on streams to containers, which is separate so that they cannot hold up transfers."""
 UNAUTHENTICATED_MAX = 64
 """The limit on connections that have not presented a ticket yet. At the limit, a new one replaces the oldest."""
 CLOSE_TIMEOUT_S = 2.0
@@ -35,20 +38,26 @@ CLOSE_TIMEOUT_S = 2.0
 
 @dataclass(eq=False, slots=True)
 class _Grant:
-    """The access that one ticket grants: download or upload of one deployment's listed contents, or its data."""
+    """The access that one ticket grants: download or upload of one deployment's listed contents, its data, or a
+    stream to one of its containers.
+    """
 
     deployment: str
     owner: str
     contents: Mapping[str, Content]
     to_upload: bool
     used_at: float
-    data: DataOffer | SnapshotOffer | None
+    data: DataOffer | SnapshotOffer | ContainerOffer | None
+    container: ContainerSession | None = None
 
 
 class Server:
     """Serves downloads and uploads to clients with a ticket, on the first free port of ``ports`` (0 means any)."""
 
-    def __init__(self, downloads: Downloads, copies: DataCopies, host: str, ports: tuple[int, ...]) -> None:
+    def __init__(
+        self, downloads: Downloads, copies: DataCopies, host: str, ports: tuple[int, ...], engine_url: str = ""
+    ) -> None:
+        self._engine_url = engine_url
         self._downloads = downloads
         self._copies = copies
         self._host = host
@@ -71,6 +80,9 @@ class Server:
         """
         secret = os.urandom(32).hex()
         contents = {key_of(content): content for content in worker_request.contents}
+        container = None
+        if isinstance(worker_request.data, ContainerOffer):
+            container = ContainerSession(worker_request.data, self._engine_url, self._downloads.partials.count)
         with self._lock:
             if self._listener is None:
                 context, self._certificate = _tls_context(worker_request.certificate, worker_request.key)
@@ -85,6 +97,7 @@ class Server:
                 worker_request.to_upload,
                 time.monotonic(),
                 worker_request.data,
+                container,
             )
             return Ticket(self._listener.getsockname()[1], self._certificate, secret)
 
@@ -103,11 +116,23 @@ class Server:
         """Revoke the tickets and close the sessions that ``owner`` has for ``deployment``."""
         self._revoke(lambda grant: (grant.deployment, grant.owner) == (deployment, owner))
 
+    def end_streams(self, timeout_s: float) -> None:
+        """End the streams to containers because the worker exits, and wait until their commands were told."""
+        with self._lock:
+            containers = [grant.container for grant in self._sessions.values() if grant.container is not None]
+        for container in containers:
+            container.end("the node's agent has stopped")
+        deadline = time.monotonic() + timeout_s
+        for container in containers:
+            container.wait_until_ended(deadline - time.monotonic())
+
     def _revoke(self, is_revoked: Callable[[_Grant], bool]) -> None:
         with self._lock:
             self._grants = {hashed: grant for hashed, grant in self._grants.items() if not is_revoked(grant)}
             for sock, grant in self._sessions.items():
-                if is_revoked(grant):
+                if is_revoked(grant) and grant.container is not None:
+                    grant.container.end("access to the deployment was revoked, or the deployment has left the node")
+                elif is_revoked(grant):
                     _shut_down(sock)
         self.expire(time.monotonic())
 
@@ -119,7 +144,8 @@ class Server:
             for grant in self._sessions.values():
                 grant.used_at = now
             for hashed, grant in list(self._grants.items()):
-                if now > grant.used_at + (UPLOAD_TICKET_S if grant.to_upload else TICKET_S):
+                is_spent = grant.container is not None and grant.container.has_ended
+                if is_spent or now > grant.used_at + (UPLOAD_TICKET_S if grant.to_upload else TICKET_S):
                     del self._grants[hashed]
             for sock, since in self._unauthenticated.items():
                 if now > since + READ_TIMEOUT_S or not self._grants:
@@ -181,10 +207,13 @@ class Server:
             key = str(message.get("content"))
             grant = self._authenticate(sock, str(message.get("ticket")), key)
             connection.send_message()
+            if grant.container is not None:
+                grant.container.serve(connection)
+                return
             if isinstance(grant.data, SnapshotOffer):
                 snapshot_streams.send(connection, grant.data, self._downloads.partials.count)
                 return
-            if grant.data is not None:
+            if isinstance(grant.data, DataOffer):
                 self._copies.serve(connection, grant.data)
             session = Session(self._downloads, connection, grant.deployment, grant.contents[key])
             if grant.to_upload:
@@ -203,11 +232,14 @@ class Server:
     def _authenticate(self, sock: socket.socket, secret: str, key: str) -> _Grant:
         with self._lock:
             grant = self._grants.get(_hashed(secret))
+            streams = sum(other.container is not None for other in self._sessions.values())
             if grant is None:
                 reason = "the transfer ticket is unknown or has expired; try again"
             elif key not in (grant.contents if grant.data is None else (grant.data.key,)):
                 reason = "the transfer ticket does not grant access to the requested data"
-            elif len(self._sessions) >= SESSIONS_MAX:
+            elif grant.container is not None and streams >= STREAMS_MAX:
+                reason = f"the node is already serving the maximum of {STREAMS_MAX} streams to containers"
+            elif grant.container is None and len(self._sessions) - streams >= SESSIONS_MAX:
                 reason = f"the node is already serving the maximum of {SESSIONS_MAX} transfers; try again"
             else:
                 self._unauthenticated.pop(sock, None)

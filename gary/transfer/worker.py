@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import pickle
+import resource
 import signal
 import sys
 import threading
@@ -26,6 +27,7 @@ from gary.transfer.engine import Engine
 from gary.transfer.ipc import (
     LENGTH_BYTES,
     Admit,
+    ContainerOffer,
     EndCopy,
     Get,
     PullData,
@@ -43,6 +45,7 @@ from gary.transfer.server import Server
 
 TICK_S = 1.0
 IDLE_S = 5.0
+CLOSE_S = 1.0
 SNAPSHOT_IDLE_S = 660.0
 """How long the worker waits for the next snapshot. Starting it costs more than a round with few changes."""
 
@@ -54,7 +57,7 @@ class TransferWorker:
         self._partials = PartialBlobs(Store(setup.root, setup.free_bytes))
         self._downloads = Downloads(self._partials, Engine(setup.engine_url) if setup.engine_url else None)
         self._copies = DataCopies(self._downloads.engine, self._partials.count)
-        self._server = Server(self._downloads, self._copies, setup.host, setup.ports)
+        self._server = Server(self._downloads, self._copies, setup.host, setup.ports, setup.engine_url)
         self._reporting = threading.Lock()
         self._busy_at = time.monotonic()
         self._awaits_snapshot_until = 0.0
@@ -71,6 +74,8 @@ class TransferWorker:
                 self._awaits_snapshot_until = time.monotonic() + SNAPSHOT_IDLE_S
             match worker_request:
                 case Admit():
+                    if isinstance(worker_request.data, ContainerOffer):
+                        self._busy_at = time.monotonic()
                     self._report(number, self._server.admit(worker_request))
                 case Revoke(deployment, owner):
                     self._server.revoke(deployment, owner)
@@ -92,6 +97,9 @@ class TransferWorker:
                     self._report(number)
         except FAILURES as error:
             self._report(number, failure=describe_error(error))
+
+    def close(self) -> None:
+        self._server.end_streams(CLOSE_S)
 
     def tick(self) -> NoReturn:
         while True:
@@ -141,11 +149,16 @@ def main() -> NoReturn:
     """Handle the agent's requests until it closes standard input, then exit without waiting for other threads."""
     os.umask(0o077)
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C also reaches the agent, which then stops this process.
+    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))  # Each stream to a container needs three.
     try:
         worker = TransferWorker(_read())
         threading.Thread(target=worker.tick, daemon=True).start()
-        while True:
-            worker.handle(*_read())
+        try:
+            while True:
+                worker.handle(*_read())
+        finally:
+            worker.close()
     except (EOFError, BrokenPipeError):
         os._exit(0)
     finally:

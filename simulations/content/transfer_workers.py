@@ -19,6 +19,7 @@ from gary.core.content.io_requests import (
     IssueTicket,
     Keep,
     KeepFiles,
+    OfferContainer,
     PrepareMounts,
     Presence,
     Pull,
@@ -81,6 +82,7 @@ class TransferWorkers:
             Pull: self._pull,
             Find: self._find,
             IssueTicket: self._issue,
+            OfferContainer: self._offer_container,
             RevokeTickets: self._revoke,
             Fetch: self._fetch,
             Keep: self._keep,
@@ -227,6 +229,10 @@ class TransferWorkers:
         )
         yield STEP_S
         return ticket
+
+    def _offer_container(self, host: Host, question: OfferContainer) -> Steps[Ticket]:
+        """Issue a ticket that permits no content. The streams themselves are not simulated."""
+        return self._issue(host, IssueTicket(question.deployment, (), owner=question.owner))
 
     def _revoke(self, host: Host, question: RevokeTickets) -> Steps[None]:
         permits = host.content_store.permits

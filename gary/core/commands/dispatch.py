@@ -9,6 +9,7 @@ from typing import Any
 from gary.core.commands.access import NodeAccess, RunningCommands, SocketAccess
 from gary.core.commands.backups import BackupCommands
 from gary.core.commands.command import Command, LocalResponder
+from gary.core.commands.container_streams import CONTAINER_TICKET, offer_to_member, request_ticket
 from gary.core.commands.content import ContentCommands
 from gary.core.commands.deploy_disk_estimate import MEASURE_DATA, answer_measurement
 from gary.core.commands.deploy_host_check import CHECK_REPLICATION, answer_check
@@ -145,6 +146,7 @@ class Commands:
             "local_logs": logs.local_logs,
             LOCAL_PREVIOUS_LOGS: previous.of_this_node,
             **ContentCommands(here).operations,
+            CONTAINER_TICKET: partial(offer_to_member, here),
             SNAPSHOT_TICKET: partial(offer_snapshot, here),
             **moves.for_members,
             **promote.for_members,
@@ -166,6 +168,7 @@ class Commands:
             "network": deployments.network,
             "grant": operators.grant,
             "logs": logs.logs,
+            CONTAINER_TICKET: partial(request_ticket, here),
             "events": events.of_deployment,
             **HistoryCommands(here, deployments).on_deployments,
             **StopCommands(deployments).on_deployments,

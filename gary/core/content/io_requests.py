@@ -9,7 +9,7 @@ from gary.core.io_requests import IoRequest
 from gary.identity import DeploymentId
 from gary.runtime.base import StartRequest
 from gary.spec import Mount, Pin, Service
-from gary.transfer.base import Content, Image, RegistryCredentials, Source, Ticket
+from gary.transfer.base import Content, Image, RegistryCredentials, Source, StreamKind, Ticket
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,6 +74,17 @@ class IssueTicket(IoRequest[Ticket]):
     contents: tuple[Content, ...]
     to_upload: bool = False
     owner: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class OfferContainer(IoRequest[Ticket]):
+    """Request for a ticket for one stream to the container with the ID ``container``. ``owner`` is as above."""
+
+    deployment: DeploymentId
+    container: str
+    kind: StreamKind
+    is_privileged: bool
+    owner: str
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,14 +13,18 @@ from gary.transfer.base import Ticket
 
 
 class TicketOwner(NamedTuple):
-    """A member ``node``, or an ``operator`` who asked through ``node``. Both are empty for this node's own socket."""
+    """A member ``node``, or an ``operator`` who asked through ``node``. Both are empty for this node's own socket.
+
+    ``forwarder`` is the member that passed the operator's request on to this node, if any.
+    """
 
     node: NodeId
     operator: bytes
+    forwarder: NodeId = ""
 
     @property
     def id(self) -> str:
-        return f"{self.node}/{self.operator.hex()}"
+        return f"{self.node}/{self.operator.hex()}" + (self.forwarder and f"/{self.forwarder}")
 
 
 class Tickets:
@@ -45,13 +49,17 @@ class Tickets:
         """Revoke the tickets for ``deployments`` whose owners have lost access, which also ends their transfers."""
         for id in deployments:
             for owner in sorted(self._owners.get(id, ())):
-                if not self._has_access(id, owner):
+                if not self.has_access(id, owner):
                     self._revoke(id, owner)
 
-    def _has_access(self, id: DeploymentId, owner: TicketOwner) -> bool:
+    def has_access(self, id: DeploymentId, owner: TicketOwner) -> bool:
         here = self._node
         deployment = here.deployments.get(id)
-        if deployment is None or here.is_expelled or owner.node in here.cluster.expelled:
+        if (
+            deployment is None
+            or here.is_expelled
+            or any(node in here.cluster.expelled for node in (owner.node, owner.forwarder))
+        ):
             return False
         state = deployment.state
         return owner.operator in state.operators if owner.operator else owner.node in state.holders

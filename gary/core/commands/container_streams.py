@@ -1,0 +1,138 @@
+"""Issues the tickets for ``gary exec``, ``gary cp`` and ``gary port-forward``. The transfer worker moves the bytes.
+
+Any member finds the replica, and the node that runs it issues the ticket. A ticket starts nothing, so a client may ask
+another member after an error without running a command twice.
+"""
+
+from __future__ import annotations
+
+from dataclasses import asdict, replace
+
+from gary.core.commands.command import Command
+from gary.core.commands.forwarding import forward
+from gary.core.commands.node_interface import CommandedNode
+from gary.core.commands.node_names import listed
+from gary.core.commands.preconditions import check_is_application
+from gary.core.commands.slot_names import find_slot
+from gary.core.content.io_requests import OfferContainer
+from gary.core.content.tickets import TicketOwner
+from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.state import Promise, PromiseState
+from gary.core.host_policy import Access
+from gary.errors import CommandError, ErrorCode
+from gary.identity import service_of, slot_order
+from gary.runtime.base import Container, ContainerState
+from gary.shell_commands import shell_command
+from gary.spec import RuntimeName
+from gary.transfer.base import StreamKind, Ticket, check_has_streams
+
+CONTAINER_TICKET = "container_ticket"
+_ACTIONS = {
+    StreamKind.EXEC: "ran a command in",
+    StreamKind.ATTACH: "attached to",
+    StreamKind.COPY: "copied files to or from",
+    StreamKind.FORWARD: "forwarded ports to",
+}
+
+
+def request_ticket(here: CommandedNode, command: Command, deployment: Deployment) -> None:
+    """Reply with a ticket for the replica ``slot``, or for the first one if ``slot`` is only a service."""
+    check_is_application(deployment)
+    kind, promise = _kind(command), _find_replica(here, deployment, command.text("slot"))
+    if (profile := here.cluster.profile(promise.node)) is not None:
+        check_has_streams(profile.version, f"{here.cluster.display_name(promise.node)}, which runs {promise.slot},")
+    arguments = {"slot": promise.slot, "kind": kind.value, "privileged": command.has_flag("privileged")}
+    request = replace(command, arguments={**arguments, "operator": command.operator, "relay": command.asker})
+    owner = TicketOwner(command.asker, command.operator)
+    forward(
+        here, deployment, promise.node, request, lambda *_: _offer(here, request, deployment, owner), _see(deployment)
+    )
+
+
+def offer_to_member(here: CommandedNode, command: Command, deployment: Deployment) -> None:
+    """Reply with a ticket for a local replica to a member, which asks for its own socket or for an ``operator``."""
+    _offer(here, command, deployment, forwarded_owner(command))
+
+
+def forwarded_owner(command: Command) -> TicketOwner:
+    """Return whose access a ticket depends on, given a member's request with an ``operator`` and its ``relay``."""
+    match command.arguments:
+        case {"operator": bytes(operator), "relay": str(relay)} if operator and relay:
+            return TicketOwner(relay, operator, command.asker)
+    return TicketOwner(command.asker, b"")
+
+
+def _offer(here: CommandedNode, command: Command, deployment: Deployment, owner: TicketOwner) -> None:
+    slot, kind = command.text("slot"), _kind(command)
+    state = ContainerState.CREATED if kind is StreamKind.ATTACH else ContainerState.RUNNING
+    found = [one for one in here.engines.containers(deployment.id) if one.labels.slot == slot and one.state is state]
+    if not found:
+        message = f"{slot} has no {state} container on {here.settings.name}"
+        raise CommandError(ErrorCode.CONFLICT, message, _see(deployment))
+    newest = max(found, key=lambda container: (not here.engines.is_being_stopped(container), container.started_at_s))
+    offer_container(here, command, deployment, newest, kind, owner)
+
+
+def offer_container(
+    here: CommandedNode,
+    command: Command,
+    deployment: Deployment,
+    container: Container,
+    kind: StreamKind,
+    owner: TicketOwner,
+) -> None:
+    """Reply to ``command`` with a ticket for one stream to a local container, and log who got it."""
+    slot, name, is_privileged = container.labels.slot, here.settings.name, command.has_flag("privileged")
+    if here.engines.runtime_of(container.id) == RuntimeName.PROCESS:
+        message = f"{slot} is a plain process on {name}, not a container"
+        raise CommandError(ErrorCode.REFUSED, message, f"log in to {name} to reach its files and ports")
+    if is_privileged and (forbidden := list(filter(here.settings.policy.forbids, (Access.PRIVILEGED, Access.DEVICES)))):
+        message = f"cannot run a privileged command in {slot}: {name} declines {forbidden[0]}"
+        raise CommandError(ErrorCode.REFUSED, message, "run the command without --privileged")
+    if owner.node and not here.supply.tickets.has_access(deployment.id, owner):
+        message = f"{name}, which runs {slot}, does not know that you have access to {deployment.name!r}"
+        raise CommandError(ErrorCode.REFUSED, message, "if it was granted just now, try again")
+
+    def issued(ticket: Ticket) -> None:
+        action = "ran a privileged command in" if is_privileged and kind is StreamKind.EXEC else _ACTIONS[kind]
+        here.events.tell(kind.value, f"{_describe(here, owner)} {action} {slot}", deployment=deployment.name, slot=slot)
+        command.responder.end({**asdict(ticket), "node": here.node, "node_name": name, "slot": slot})
+
+    def failed(reason: str) -> None:
+        command.responder.fail(CommandError(ErrorCode.CONFLICT, f"cannot reach {slot}: {reason}", _see(deployment)))
+
+    owner_id = here.supply.tickets.register(deployment.id, owner)
+    here.questions.ask(OfferContainer(deployment.id, container.id, kind, is_privileged, owner_id), issued, failed)
+
+
+def _find_replica(here: CommandedNode, deployment: Deployment, wanted: str) -> Promise:
+    """Return the promise of the replica that a user means. Of a service's replicas, the first healthy one is taken."""
+    state, (service, _, replica) = deployment.state, wanted.partition("/")
+    if replica:
+        slots = [find_slot(state, deployment.view(), here.cluster.display_name, service, replica)]
+    else:
+        slots = sorted((slot for slot in state.active_promises if service_of(slot) == service), key=slot_order)
+    if not slots and service not in state.services:
+        hint = f"the services of {state.name} are {listed(sorted(state.services))}"
+        raise CommandError(ErrorCode.NOT_FOUND, f"no such service {service!r}", hint)
+    promises = (promise for slot in slots for promise in state.active_promises.get(slot, ()))
+    reachable = [promise for promise in promises if promise.node in here.cluster.alive]
+    if not reachable:
+        raise CommandError(ErrorCode.UNAVAILABLE, f"{wanted} is not running on any reachable node", _see(deployment))
+    return min(reachable, key=lambda promise: promise.state is not PromiseState.HEALTHY)
+
+
+def _kind(command: Command) -> StreamKind:
+    kind = command.text("kind")
+    if kind not in _ACTIONS:
+        raise CommandError(ErrorCode.BAD_REQUEST, f"invalid kind {kind!r}: expected one of {', '.join(StreamKind)}")
+    return StreamKind(kind)
+
+
+def _describe(here: CommandedNode, owner: TicketOwner) -> str:
+    host = here.cluster.display_name(owner.node or here.node)
+    return f"the key {owner.operator.hex()} on {host}" if owner.operator else f"a user of the socket on {host}"
+
+
+def _see(deployment: Deployment) -> str:
+    return f"see '{shell_command('gary status {}', deployment.name)}'"

@@ -1,0 +1,42 @@
+"""Open a stream to a container from the CLI: through the agent's tunnel, with TLS up to the container's node."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import closing, contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from gary.errors import CommandError, ErrorCode
+from gary.transfer.base import CONTAINER_KEY, Ticket
+from gary.transfer.containers.channel import Channel
+from gary.transfer.protocol import begin
+from gary.transfer.tunnel import TUNNEL_S, open_tunnel
+
+
+@dataclass(frozen=True, slots=True)
+class Target:
+    """A container that a ticket leads to. ``socket_path`` is the agent that relays, and ``name`` is for messages."""
+
+    socket_path: Path
+    node: str
+    ticket: Ticket
+    name: str
+
+    @staticmethod
+    def from_answer(socket_path: Path, answer: Mapping[str, Any]) -> Target:
+        """Read an agent's reply with a ticket. Raises ``CommandError``."""
+        match answer:
+            case {"node": str(node), "port": int(port), "certificate": str(certificate), "secret": str(secret)}:
+                name = f"{answer.get('slot')} on {answer.get('node_name')}"
+                return Target(socket_path, node, Ticket(port, certificate, secret), name)
+        raise CommandError(ErrorCode.INTERNAL, "the agent's response has no ticket for the container")
+
+    @contextmanager
+    def connect(self) -> Iterator[Channel]:
+        """Present the ticket, and yield the stream. Raises ``CommandError`` or ``TransferFailed``."""
+        sock = open_tunnel(self.socket_path, self.node, self.ticket)
+        connection = begin(sock, self.ticket, CONTAINER_KEY, TUNNEL_S)
+        with closing(connection), closing(Channel(connection)) as channel:
+            yield channel

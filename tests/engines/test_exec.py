@@ -1,0 +1,152 @@
+"""``gary exec``, ``gary cp`` and ``gary port-forward`` on real engines. All tests share one cluster.
+
+``web`` runs on h2, and h1 is the other member. Unless a test says otherwise, the user works on h3, which is no member.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import random
+import signal
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+
+import pytest
+
+from tests.engines.applications import application
+from tests.engines.hosts import Cluster, Host
+from tests.engines.streams import TIMEOUT_S, Terminal, User, read_until
+
+pytestmark = pytest.mark.engine
+
+BINARY = random.Random(1).randbytes(5 * 2**20)
+
+
+@dataclass(frozen=True)
+class Shop:
+    cluster: Cluster
+    member: Host
+    runner: Host
+    user: User
+
+    def inside(self, script: str) -> str:
+        """Run a script in the container with Docker."""
+        (container,) = self.runner.running()
+        return self.runner.docker("exec", container.id, "sh", "-c", script)
+
+    def wait_until_gone(self, command: str) -> None:
+        self.cluster.eventually(lambda: command not in self.inside("ps"), TIMEOUT_S, f"{command} has ended")
+
+
+@pytest.fixture(scope="module")
+def shop(engines: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
+    if engines.is_used:
+        engines.reset()
+    engines.is_used = True
+    member, runner, outsider = engines.start_agents(3, arguments=["--decline", "privileged"])
+    key_file = tmp_path_factory.mktemp("operator") / "key"
+    file = application(1, constraints=("node.hostname == h2",))
+    file["services"]["web"] |= {"network_mode": "none", "init": False}
+    User(member, key_file).output("deploy", engines.write({**file, "x-gary": {"resilience": 2}}))
+    assert not outsider.agent.ask("/v1/deployments")["deployments"]
+    yield Shop(engines, member, runner, User(outsider, key_file))
+    engines.reset()
+    engines.is_used = False
+
+
+def test_pipes_are_binary_safe_and_separate_and_the_exit_code_is_the_commands(shop: Shop) -> None:
+    done = shop.user.run("exec", "shop/web", "-i", "--", "sh", "-c", "cat; echo ended >&2; exit 42", stdin=BINARY)
+    assert (done.returncode, done.stderr) == (42, b"ended\n")
+    assert done.stdout == BINARY
+
+
+def test_dockers_flags_work_through_a_member_and_on_the_replicas_own_host(shop: Shop) -> None:
+    for host in (shop.member, shop.runner):
+        flags = ("-e", "WORD=a b", "-w", "/data", "-Tu", "nobody")
+        script = 'echo "$WORD" $PWD $(id -un); head -c 2'
+        output = replace(shop.user, host=host).output("exec", *flags, "shop/web/1", "sh", "-c", script, stdin=BINARY)
+        assert output == b"a b /data nobody\n" + BINARY[:2]
+    shop.user.output("exec", "-d", "web", "sh", "-c", "sleep 0.2; touch /tmp/detached")
+    shop.cluster.eventually(lambda: "detached" in shop.inside("ls /tmp"), TIMEOUT_S, "the detached command has run")
+
+
+@pytest.mark.parametrize(("program", "exit_code"), [("missing", 127), ("/etc/passwd", 126)])
+def test_a_command_that_cannot_start_is_reported_on_stderr(shop: Shop, program: str, exit_code: int) -> None:
+    done = shop.user.run("exec", "shop/web", program)
+    assert (done.returncode, done.stdout) == (exit_code, b"")
+    assert program.encode() in done.stderr
+
+
+def test_a_terminal_passes_on_its_size_and_keys_and_is_restored(shop: Shop) -> None:
+    with contextlib.closing(Terminal(31, 101)) as terminal:
+        before = terminal.mode()
+        with shop.user.start("exec", "shop/web", "-it", "--", "sh", **terminal.options) as gary:
+            terminal.expect(b"# ")
+            terminal.type(b"while sleep 0.1; do stty size; done\r")
+            terminal.expect(b"31 101")
+            terminal.resize(40, 120)
+            terminal.expect(b"40 120")
+            terminal.type(b"\x03")
+            terminal.expect(b"# ")
+            terminal.type(b"exit 3\r")
+            assert gary.wait(TIMEOUT_S) == 3
+        assert terminal.mode() == before
+        with shop.user.start("exec", "-it", "shop/web", "sh", "-c", "echo on; sleep 701", **terminal.options) as gary:
+            terminal.expect(b"on")
+            assert terminal.mode() != before
+            gary.terminate()
+            assert gary.wait(TIMEOUT_S) == 128 + signal.SIGTERM
+        assert terminal.mode() == before
+    shop.wait_until_gone("sleep 701")
+
+
+def test_ctrl_c_reaches_the_command(shop: Shop) -> None:
+    with shop.user.start("exec", "shop/web", "sh", "-c", "trap 'exit 9' INT; echo on; sleep 702") as gary:
+        read_until(gary.stdout.fileno(), b"on")
+        gary.send_signal(signal.SIGINT)
+        assert gary.wait(TIMEOUT_S) == 9
+
+
+def test_a_command_whose_client_dies_is_hung_up_before_its_input_ends(shop: Shop) -> None:
+    with shop.user.start("exec", "-i", "shop/web", "sh", "-c", "echo on; read line; touch /tmp/complete") as gary:
+        read_until(gary.stdout.fileno(), b"on")
+        gary.kill()
+        shop.wait_until_gone("read line")
+    assert "complete" not in shop.inside("ls /tmp")
+
+
+def test_revoking_a_key_ends_its_stream_and_no_other(shop: Shop, tmp_path) -> None:
+    guest = replace(shop.user, key_file=tmp_path / "key")
+    assert guest.run("exec", "shop/web", "true").returncode == 5
+    credential = guest.output("key", "shop").decode().strip()
+    shop.user.output("grant", "shop", credential)
+    with (
+        shop.user.start("exec", "-i", "shop/web", "cat") as staying,
+        guest.start("exec", "shop/web", "sh", "-c", "echo on; sleep 703") as revoked,
+    ):
+        read_until(revoked.stdout.fileno(), b"on")
+        shop.user.output("grant", "shop", "--revoke", credential)
+        assert revoked.wait(TIMEOUT_S) == 1
+        assert b"was revoked" in revoked.stderr.read()
+        assert staying.communicate(b"still here", TIMEOUT_S) == (b"still here", b"")
+    shop.wait_until_gone("sleep 703")
+
+
+def test_the_event_has_the_key_but_no_arguments(shop: Shop) -> None:
+    shop.user.output("exec", "-e", "NAME=private", "shop/web", "echo", "private")
+    events = [json.loads(line) for line in shop.user.output("events", "shop", "--json").splitlines()]
+    key = shop.user.output("key").decode().strip()
+    assert [event["message"] for event in events if event["kind"] == "exec"][-1] == (
+        f"the key {key} on h3 ran a command in web/1"
+    )
+    assert not [host for host in shop.cluster.hosts[:3] if b"private" in host.agent.log.read_bytes()]
+
+
+def test_a_stream_that_breaks_never_exits_0(shop: Shop) -> None:
+    with shop.user.start("exec", "shop/web", "sh", "-c", "echo on; sleep 704") as gary:
+        read_until(gary.stdout.fileno(), b"on")
+        shop.runner.agent.kill()
+        assert gary.wait(TIMEOUT_S) == 1
+        assert b"may be incomplete" in gary.stderr.read()
+    shop.wait_until_gone("sleep 704")
