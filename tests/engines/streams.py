@@ -6,9 +6,12 @@ import contextlib
 import fcntl
 import os
 import select
+import socket
+import socketserver
 import struct
 import subprocess
 import termios
+import threading
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -28,10 +31,15 @@ class User:
 
     host: Host
     key_file: Path
+    socket_path: Path | None = None
 
     @property
     def environment(self) -> dict[str, str]:
-        return {**os.environ, "GARY_SOCKET": str(self.host.agent.socket), key_file.VARIABLE: str(self.key_file)}
+        return {
+            **os.environ,
+            "GARY_SOCKET": str(self.socket_path or self.host.agent.socket),
+            key_file.VARIABLE: str(self.key_file),
+        }
 
     def run(self, *command: str | Path, stdin: bytes = b"") -> subprocess.CompletedProcess[bytes]:
         words = PRESENT.command(*map(str, command))
@@ -58,9 +66,34 @@ def read_until(descriptor: int, wanted: bytes) -> bytes:
     data, deadline = b"", time.monotonic() + TIMEOUT_S
     while wanted not in data:
         assert select.select([descriptor], [], [], max(0, deadline - time.monotonic()))[0], f"no {wanted!r} in {data!r}"
-        assert (more := os.read(descriptor, 65536)), f"no {wanted!r} in {data!r}"
+        more = os.read(descriptor, 65536)
+        assert more, f"no {wanted!r} in {data!r}"
         data += more
     return data
+
+
+@contextlib.contextmanager
+def recording(agent: Path, path: Path) -> Iterator[bytearray]:
+    """Forward the Unix socket ``path`` to ``agent``, and yield every byte that the agent gets or sends through it."""
+    seen = bytearray()
+
+    class Handler(socketserver.BaseRequestHandler):
+        def handle(self) -> None:
+            with socket.socket(socket.AF_UNIX) as other, contextlib.suppress(ConnectionError):
+                other.connect(str(agent))
+                while True:
+                    for sock in select.select([self.request, other], [], [])[0]:
+                        if not (data := sock.recv(65536)):
+                            return
+                        seen.extend(data)
+                        (self.request if sock is other else other).sendall(data)
+
+    with socketserver.ThreadingUnixStreamServer(str(path), Handler) as server:
+        threading.Thread(target=server.serve_forever, args=(0.05,)).start()
+        try:
+            yield seen
+        finally:
+            server.shutdown()
 
 
 class Terminal:

@@ -7,16 +7,20 @@ from __future__ import annotations
 
 import contextlib
 import json
+import os
 import random
+import re
 import signal
+import socket
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
+from pathlib import Path
 
 import pytest
 
 from tests.engines.applications import application
 from tests.engines.hosts import Cluster, Host
-from tests.engines.streams import TIMEOUT_S, Terminal, User, read_until
+from tests.engines.streams import TIMEOUT_S, Terminal, User, read_until, recording
 
 pytestmark = pytest.mark.engine
 
@@ -114,6 +118,54 @@ def test_a_command_whose_client_dies_is_hung_up_before_its_input_ends(shop: Shop
         gary.kill()
         shop.wait_until_gone("read line")
     assert "complete" not in shop.inside("ls /tmp")
+
+
+def test_files_are_copied_both_ways_by_dockers_rules(shop: Shop, tmp_path: Path) -> None:
+    tree = tmp_path / "tree"
+    (tree / "inner").mkdir(parents=True)
+    (tree / "inner" / "binary").write_bytes(BINARY)
+    (tree / "inner" / "binary").chmod(0o640)
+    os.chown(tree / "inner" / "binary", 12, 34)
+    os.link(tree / "inner" / "binary", tree / "same")
+    (tree / "link").symlink_to("inner")
+    shop.user.output("cp", tree, "shop/web:/data/new")
+    shop.user.output("cp", "-a", f"{tree}/link/.", "shop/web:/tmp")
+    assert shop.inside("stat -c '%u:%g %a %h' /data/new/same /tmp/binary") == "0:0 640 2\n12:34 640 1\n"
+
+    shop.user.output("cp", "shop/web:/data/new", tmp_path)
+    assert (tmp_path / "new" / "link").readlink() == Path("inner")
+    assert (tmp_path / "new" / "same").samefile(tmp_path / "new" / "inner" / "binary")
+    shop.user.output("cp", "-L", "shop/web:/data/new/link", tmp_path / "followed")
+    assert (tmp_path / "followed" / "binary").read_bytes() == BINARY
+
+    shop.user.output("cp", "-", "shop/web:/tmp", stdin=shop.user.output("cp", "shop/web:/data/new/.", "-"))
+    assert shop.inside("cmp /tmp/inner/binary /tmp/binary && echo equal") == "equal\n"
+    assert shop.user.run("cp", "shop/web:/missing", tmp_path).returncode == 4
+
+
+def test_many_connections_reach_a_port_on_the_containers_loopback(shop: Shop) -> None:
+    (container,) = shop.runner.running()
+    shop.runner.docker("exec", "-d", container.id, "httpd", "-f", "-p", "127.0.0.1:80", "-h", "/etc")
+    shop.cluster.eventually(lambda: "127.0.0.1:80" in shop.inside("netstat -ltn"), TIMEOUT_S, "httpd listens")
+    with shop.user.start("port-forward", "shop/web", ":80", ":81") as gary, contextlib.ExitStack() as stack:
+        served, closed = map(int, re.findall(rb"127.0.0.1:(\d+)", read_until(gary.stdout.fileno(), b"port 81")))
+        sockets = [stack.enter_context(socket.create_connection(("127.0.0.1", served), TIMEOUT_S)) for _ in range(20)]
+        for sock in reversed(sockets):
+            sock.sendall(b"GET /passwd HTTP/1.0\r\n\r\n")
+            sock.shutdown(socket.SHUT_WR)
+            assert b"root:x:0:0" in stack.enter_context(sock.makefile("rb")).read()
+        with pytest.raises(ConnectionResetError), socket.create_connection(("127.0.0.1", closed), TIMEOUT_S) as sock:
+            sock.recv(1)
+        read_until(gary.stderr.fileno(), b"port 81 of the container: Connection refused")
+
+
+def test_the_relaying_node_sees_only_ciphertext(shop: Shop, tmp_path: Path) -> None:
+    word = "a-word-for-members-only"
+    with recording(shop.user.host.agent.socket, tmp_path / "socket") as seen:
+        user = replace(shop.user, socket_path=tmp_path / "socket")
+        assert user.output("exec", "-i", "shop/web", "sed", f"s/^/{word}/", stdin=word.encode()).count(b"only") == 2
+    assert b"/courier/" in seen
+    assert word.encode() not in seen
 
 
 def test_revoking_a_key_ends_its_stream_and_no_other(shop: Shop, tmp_path) -> None:

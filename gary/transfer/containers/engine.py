@@ -155,8 +155,9 @@ class ContainerApi(EngineApi):
             while data := answer.read(DATA_BYTES_MAX):
                 yield data
 
-    def extract_archive(self, directory: str, archive: Iterable[bytes], *, copies_owners: bool) -> None:
-        flags = "&noOverwriteDirNonDir=true" + ("&copyUIDGID=true" if copies_owners else "")
+    def extract_archive(self, directory: str, archive: Iterable[bytes]) -> None:
+        """Extract a tar archive. The files get the owners that it names, not the container's user."""
+        flags = "&noOverwriteDirNonDir=true&copyUIDGID=false"
         with self._request("PUT", self._archive(directory) + flags, None, archive) as answer:
             answer.read_all()
 

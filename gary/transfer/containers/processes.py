@@ -10,9 +10,10 @@ import errno
 import os
 import signal
 import socket
-from collections.abc import Iterator, Mapping
+import threading
+from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -43,6 +44,7 @@ class ContainerNetwork:
 
     def __init__(self, namespace: int | None, addresses: list[str]) -> None:
         self._namespace = namespace
+        self._lock = threading.Lock()
         self._addresses = addresses if namespace is None else ["127.0.0.1", "::1", *addresses]
 
     def connect(self, port: int) -> socket.socket:
@@ -50,10 +52,17 @@ class ContainerNetwork:
         with ThreadPoolExecutor(1) as thread:  # A thread that has entered the namespace must do nothing else.
             return thread.submit(self._connect, port).result()
 
+    def close(self) -> None:
+        with self._lock:
+            if self._namespace is not None:
+                os.close(self._namespace)
+                self._namespace = -1  # A late ``connect`` must not enter what gets this descriptor next.
+
     def _connect(self, port: int) -> socket.socket:
         errors: list[OSError] = []
-        if self._namespace is not None:
-            setns(self._namespace, _CLONE_NEWNET)
+        with self._lock:
+            if self._namespace is not None:
+                setns(self._namespace, _CLONE_NEWNET)
         for address in self._addresses:
             try:
                 sock = socket.create_connection((address, port), CONNECT_S)
@@ -68,9 +77,8 @@ class ContainerNetwork:
         )
 
 
-@contextmanager
-def network_of(engine: ContainerApi) -> Iterator[ContainerNetwork]:
-    """Yield the network of a running container. Raises ``TransferFailed`` or ``EngineError``."""
+def network_of(engine: ContainerApi) -> ContainerNetwork:
+    """Return the network of a running container. Raises ``TransferFailed`` or ``EngineError``."""
     inspected = engine.inspect()
     pid, addresses = (inspected.get("State") or {}).get("Pid"), _addresses(inspected)
     namespace = None
@@ -89,11 +97,7 @@ def network_of(engine: ContainerApi) -> Iterator[ContainerNetwork]:
                 f"cannot enter the container's network ({error.strerror}); run the agent as root on the engine's "
                 "host, or publish the port"
             ) from error
-    try:
-        yield ContainerNetwork(namespace, addresses)
-    finally:
-        if namespace is not None:
-            os.close(namespace)
+    return ContainerNetwork(namespace, addresses)
 
 
 def _addresses(inspected: Mapping[str, Any]) -> list[str]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import closing
 
 from gary.transfer.base import StreamKind
 from gary.transfer.containers import commands, processes, sockets
@@ -78,7 +78,10 @@ class ContainerSession:
                 with channel.on_failure(self._engine.interrupt):
                     self._copy(channel)
             case StreamKind.FORWARD:
-                with channel.on_failure(self._engine.interrupt), self._forwarding():
+                with (
+                    channel.on_failure(self._engine.interrupt),
+                    closing(processes.network_of(self._engine)) as self._network,
+                ):
                     channel.send(ready=True)
                     self._engine.wait_until_stopped()
                     raise TransferFailed("the container has stopped")
@@ -91,24 +94,18 @@ class ContainerSession:
             for data in self._engine.read_archive(str(request["get"])):
                 channel.send_data(data)
         else:
-            copies_owners = request.get("archive") is True
-            self._engine.extract_archive(str(request.get("put")), _input(channel), copies_owners=copies_owners)
+            archive = _input(channel)
+            self._engine.extract_archive(str(request.get("put")), archive)
+            for _ in archive:
+                pass  # An engine need not read what follows the end of the archive.
         channel.send(exit=0)
-
-    @contextmanager
-    def _forwarding(self) -> Iterator[None]:
-        with processes.network_of(self._engine) as self._network:
-            try:
-                yield
-            finally:
-                self._network = None
 
     def _serve_connection(self, channel: Channel) -> None:
         request, _ = channel.receive()
-        if (network := self._network) is None:
+        if self._network is None:
             self._count("connections_refused")
             raise PeerFailed("the ticket has already been used")
-        with network.connect(number(request, "connect", 65535)) as sock:
+        with self._network.connect(number(request, "connect", 65535)) as sock:
             sockets.relay(channel, sock)
         channel.send(exit=0)
 
