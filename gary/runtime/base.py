@@ -10,7 +10,9 @@ contract tests in ``gary.runtime.testing``. Methods raise only the errors in ``g
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Sequence
+import math
+import time
+from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 from importlib.metadata import entry_points
@@ -254,10 +256,53 @@ class Capacity:
 
 @dataclass(frozen=True, slots=True)
 class LogChunk:
-    """A piece of a container's log output. ``stream`` is ``stdout`` or ``stderr``."""
+    """A piece of a container's log output. ``stream`` is ``stdout`` or ``stderr``.
+
+    ``at_ns`` is the Unix time at which it was written, or 0 if unknown. A chunk with a time has at most one line.
+    """
 
     stream: str
     data: bytes
+    at_ns: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class LogWindow:
+    """A range of Unix times, including both ends. By default it is unlimited."""
+
+    since_s: float = 0.0
+    until_s: float = math.inf
+
+    @property
+    def is_limited(self) -> bool:
+        return self.since_s > 0 or self.until_s < math.inf
+
+    def includes(self, at_ns: int) -> bool:
+        return self.since_s <= at_ns / 10**9 <= self.until_s
+
+
+def format_timestamp(at_ns: int) -> str:
+    """Format a Unix time as ``docker logs --timestamps`` does: RFC 3339 in UTC, with nine decimals."""
+    seconds, fraction = divmod(at_ns, 10**9)
+    return f"{time.strftime('%Y-%m-%dT%H:%M:%S', time.gmtime(seconds))}.{fraction:09}Z"
+
+
+@dataclass(frozen=True, slots=True)
+class Usage:
+    """One sample of the resources that a running container uses.
+
+    - ``at_s``: when the sample was taken, on any clock that all samples of the container share.
+    - ``cpu_s``: the CPU time of all its processes since it started.
+    - ``memory_bytes``: without the file cache that the kernel can drop.
+    - ``memory_limit_bytes``: its limit, or the host's memory if it has none.
+    - ``pids``: the number of its processes and threads.
+    """
+
+    at_s: float
+    cpu_s: float
+    memory_bytes: int
+    memory_limit_bytes: int
+    pids: int
 
 
 class ContainerRuntime(Protocol):
@@ -386,6 +431,38 @@ class PathRuntime(Protocol):
 
         Raises ``EngineUnavailable``.
         """
+
+
+@runtime_checkable
+class TimedLogRuntime(Protocol):
+    """Optional interface for a runtime that knows when each log line was written. Test for it with ``isinstance``."""
+
+    def timed_logs(
+        self, container_id: str, window: LogWindow, *, follow: bool, tail: int | None, since_s: float = 0.0
+    ) -> AsyncGenerator[LogChunk, None]:
+        """Like ``ContainerRuntime.logs``, but yield only the lines in ``window``, and set ``LogChunk.at_ns``.
+
+        ``tail`` counts only those lines. With ``follow``, also finish when the window ends.
+        """
+
+
+@runtime_checkable
+class LogFileRuntime(Protocol):
+    """Optional interface for a runtime whose logs can grow without limit. Test for it with ``isinstance``."""
+
+    async def unrotated_logs(self, container_ids: Collection[str]) -> Mapping[str, int | None]:
+        """Return the size in bytes of each of these containers' logs that has no limit, or None if it is unknown.
+
+        Raises ``EngineUnavailable``.
+        """
+
+
+@runtime_checkable
+class UsageRuntime(Protocol):
+    """Optional interface for a runtime that measures CPU and memory usage. Test for it with ``isinstance``."""
+
+    async def usage(self, container_ids: Collection[str]) -> Mapping[str, Usage]:
+        """Take one sample of each container. Omit those that are not running. Raises ``EngineUnavailable``."""
 
 
 RuntimeFactory = Callable[[str], ContainerRuntime]

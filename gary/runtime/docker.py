@@ -19,7 +19,8 @@ import json
 import logging
 import math
 import secrets
-from collections.abc import AsyncGenerator, Collection, Mapping, Sequence
+import time
+from collections.abc import AsyncGenerator, Callable, Collection, Mapping, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import replace
 from pathlib import Path
@@ -31,14 +32,16 @@ from aiodocker.exceptions import DockerError
 
 from gary.network.base import bridge
 from gary.runtime import docker_api as api
-from gary.runtime import docker_hooks, docker_mounts, docker_networks, docker_volumes
+from gary.runtime import docker_hooks, docker_logs, docker_mounts, docker_networks, docker_stats, docker_volumes
 from gary.runtime.base import (
     Attachment,
     Capacity,
     Container,
     ContainerState,
     LogChunk,
+    LogWindow,
     StartRequest,
+    Usage,
     Volume,
     VolumeLabels,
 )
@@ -63,6 +66,8 @@ from gary.transfer.base import Image, RegistryCredentials
 from gary.transfer.engine import EngineError, FoundImage
 
 if TYPE_CHECKING:
+    from aiohttp import StreamReader
+
     from gary.runtime.volume_store import VolumeStore
 
 START_S_MAX: Final = 120.0
@@ -82,6 +87,10 @@ HEALTH_POLL_S: Final = 1.0
 """Interval for polling an unpaused container until the engine reports its health correctly again."""
 LOGS_MAX: Final = 256
 """Maximum number of logs that are read concurrently; further readers wait. Each open log uses one connection."""
+LOG_SILENCE_S: Final = 1.0
+"""A followed log ends after this long without data once its window is over. The engine would wait for another line."""
+INSPECTIONS_MAX: Final = 128
+"""Maximum number of concurrent requests for the usage or the log settings of containers."""
 START_ATTEMPTS: Final = 5
 """Maximum attempts to create a container. A retry follows an image pull or a resolved name conflict."""
 
@@ -115,6 +124,7 @@ class DockerRuntime:
         self._details: dict[str, api.Detail] = {}
         self._pulls = Pulls(self._connection, pull_silence_s_max)
         self._log_readers = asyncio.Semaphore(LOGS_MAX)
+        self._inspections = asyncio.Semaphore(INSPECTIONS_MAX)
         self._is_podman = False
         self._images = DockerImages(url, self._image_request, self._pulls.pull_now, registry_s_max)
         # The anonymous volumes of each slot's previous container, by mount path. Gary 0.1 did not label its volumes.
@@ -678,25 +688,100 @@ class DockerRuntime:
                 if error.status != 404:
                     raise VolumeKept(name, error.message) from error
 
-    async def logs(
+    def logs(
         self, container_id: str, *, follow: bool, tail: int | None, since_s: float = 0.0
     ) -> AsyncGenerator[LogChunk, None]:
+        return self._read_log(container_id, None, follow=follow, tail=tail, since_s=since_s)
+
+    def timed_logs(
+        self, container_id: str, window: LogWindow, *, follow: bool, tail: int | None, since_s: float = 0.0
+    ) -> AsyncGenerator[LogChunk, None]:
+        is_over = window.until_s <= time.time()
+        if tail and is_over:
+            # The engine takes the last lines of the whole log first, and then drops those that are too new.
+            return docker_logs.last_lines(
+                lambda: self._read_log(container_id, window, follow=False, tail=None, since_s=since_s), tail
+            )
+        return self._read_log(container_id, window, follow=follow and not is_over, tail=tail, since_s=since_s)
+
+    async def _read_log(
+        self, container_id: str, window: LogWindow | None, *, follow: bool, tail: int | None, since_s: float
+    ) -> AsyncGenerator[LogChunk, None]:
+        """Yield a container's log. With a ``window``, yield only the lines in it, with their times."""
         parameters = {"stdout": 1, "stderr": 1, "follow": int(follow), "tail": "all" if tail is None else tail}
-        if since_s:
-            parameters["since"] = f"{self._first_line_s(container_id, since_s):.6f}"
-        frames = api.LogFrames()
+        frames, until_s = api.LogFrames(), math.inf
+        first_s = self._first_line_s(container_id, since_s) if since_s else 0.0
+        if window is not None:
+            frames, first_s, until_s = docker_logs.TimedLogFrames(), max(first_s, window.since_s), window.until_s
+            parameters["timestamps"] = 1
+        if first_s:
+            parameters["since"] = f"{first_s:.6f}"
+        if until_s < math.inf:
+            parameters["until"] = f"{max(until_s, 1.0):.6f}"  # To the engine, 0 means no limit.
         try:
             async with (
                 self._log_readers,
                 self._connection.stream(f"containers/{container_id}/logs", parameters) as content,
             ):
-                while data := await self._connection.read(content):
+                while data := await self._read_until(content, until_s if follow else math.inf):
                     for chunk in frames.feed(data):
                         yield chunk
         except DockerError as error:
             if error.status == 404:
                 raise ContainerMissing(container_id) from error
             raise LogUnreadable(api.log_error_message(error.message)) from error
+
+    async def _read_until(self, content: StreamReader, until_s: float) -> bytes:
+        """Return the next data of a stream, or none if it has ended or is silent after the Unix time ``until_s``."""
+        if until_s == math.inf:
+            return await self._connection.read(content)
+        try:
+            async with asyncio.timeout(max(0.0, until_s - time.time()) + LOG_SILENCE_S):
+                return await self._connection.read(content)
+        except TimeoutError:
+            return b""
+
+    async def unrotated_logs(self, container_ids: Collection[str]) -> Mapping[str, int | None]:
+        paths = await self._of_each(container_ids, "json", {}, docker_logs.unrotated_path)
+        return {id: await asyncio.to_thread(self._log_size_bytes, id, path) for id, path in paths.items()}
+
+    def _log_size_bytes(self, container_id: str, path: str) -> int | None:
+        """Return the size of a log file. The API does not report it, and usually only root may look at the file."""
+        try:
+            return Path(path).stat().st_size if container_id in path else None
+        except OSError:
+            return None
+
+    async def usage(self, container_ids: Collection[str]) -> Mapping[str, Usage]:
+        return await self._of_each(container_ids, "stats", {"stream": 0, "one-shot": 1}, docker_stats.usage_of)
+
+    async def _of_each(
+        self, container_ids: Collection[str], path: str, query: Mapping[str, int], parse: Callable[[Any], V | None]
+    ) -> dict[str, V]:
+        """Request ``path`` for each container. Omit one that is gone or stopped, or for which ``parse`` gives None."""
+
+        async def ask(id: str) -> V | None:
+            try:
+                async with (
+                    self._inspections,
+                    self._connection.engine(REQUEST_S_MAX) as docker,
+                    docker._query(f"containers/{id}/{path}", params=dict(query)) as answer,
+                ):
+                    body = await answer.read()
+                    return parse(json.loads(body)) if body.strip() else None
+            except DockerError as error:
+                if error.status in (404, 409):
+                    return None
+                raise EngineUnavailable(self.name, error.message) from error
+
+        results = await asyncio.gather(*map(ask, container_ids), return_exceptions=True)
+        found = {}
+        for id, result in zip(container_ids, results, strict=True):
+            if isinstance(result, BaseException):
+                raise result
+            if result is not None:
+                found[id] = result
+        return found
 
     def _first_line_s(self, container_id: str, started_at_s: float) -> float:
         after_s, until_s = self._runs.get(container_id, (0.0, 0.0))

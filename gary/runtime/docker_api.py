@@ -634,7 +634,7 @@ class LogFrames:
                 return []
             self._has_frames = _is_frame(data)
         if not self._has_frames:
-            return [LogChunk("stdout", data)] if data else []
+            return self._chunks("stdout", data, ends_frame=False) if data else []
         chunks: list[LogChunk] = []
         while data:
             if not self._remaining:
@@ -647,5 +647,8 @@ class LogFrames:
                 continue
             part, data = data[: self._remaining], data[self._remaining :]
             self._remaining -= len(part)
-            chunks.append(LogChunk(self._stream, part))
+            chunks += self._chunks(self._stream, part, ends_frame=not self._remaining)
         return chunks
+
+    def _chunks(self, stream: str, data: bytes, *, ends_frame: bool) -> list[LogChunk]:
+        return [LogChunk(stream, data)]

@@ -1,7 +1,8 @@
-"""Reads facts about a Linux host for all runtimes: listening ports, memory, cgroups and DNS search domains."""
+"""Reads facts about a Linux host for all runtimes: ports, CPU time, memory, cgroups and DNS search domains."""
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from pathlib import Path
 
 _LISTENING = "0A"
@@ -45,12 +46,29 @@ def is_in_container(pid: int, container_id: str, proc: Path = Path("/proc")) -> 
         return False
 
 
-def memory_bytes(meminfo: Path = Path("/proc/meminfo")) -> int:
-    """Return the host's total memory. Raises ``OSError`` or ``ValueError`` if ``/proc/meminfo`` does not report it."""
+@dataclass(frozen=True, slots=True)
+class CpuTimes:
+    """The time that all ``cpus`` of the host together have worked, and have existed, since it booted."""
+
+    cpus: int
+    busy_ticks: int
+    total_ticks: int
+
+
+def cpu_times(stat: Path = Path("/proc/stat")) -> CpuTimes:
+    """Read the host's CPU times. Waiting for a disk counts as idle. Raises ``OSError`` or ``ValueError``."""
+    total, *each = (line.split() for line in stat.read_text().splitlines() if line.startswith("cpu"))
+    user, nice, system, idle, iowait, irq, softirq, steal = map(int, total[1:9])
+    busy = user + nice + system + irq + softirq + steal
+    return CpuTimes(len(each), busy, busy + idle + iowait)
+
+
+def memory_bytes(meminfo: Path = Path("/proc/meminfo"), field: str = "MemTotal") -> int:
+    """Return the host's total memory, or another ``field``. Raises ``OSError`` or ``ValueError`` if there is none."""
     for line in meminfo.read_text().splitlines():
-        if line.startswith("MemTotal:"):
+        if line.startswith(f"{field}:"):
             return int(line.split()[1]) * 1024
-    raise ValueError(f"{meminfo} has no MemTotal")
+    raise ValueError(f"{meminfo} has no {field}")
 
 
 def search_domains(settings: Path = Path("/etc/resolv.conf")) -> list[str]:

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from gary.runtime.host import ports_in
+from gary.runtime.host import memory_bytes, ports_in
 from gary.syscalls import pidfd_open, spawn_session
 
 MARKER: Final = "GARY_CONTAINER"
@@ -164,6 +164,42 @@ def in_session(leader: Identity) -> list[Identity]:
     if boot() != leader.boot or (began is not None and began.started_ticks != leader.started_ticks):
         return []  # The kernel reuses a pid only after its session has no processes left.
     return _live(pid for pid in _pids() if (found := status(pid)) is not None and found.session == leader.pid)
+
+
+@dataclass(frozen=True, slots=True)
+class ProcessUsage:
+    """What one process uses. ``cpu_s`` includes the children that it has reaped."""
+
+    cpu_s: float
+    memory_bytes: int
+    threads: int
+
+
+def usage_by_container(leaders: Mapping[str, Identity]) -> dict[str, list[ProcessUsage]]:
+    """Return the usage of all processes of each container, given its session leader. It scans ``/proc`` once."""
+    sessions = {leader.pid: id for id, leader in leaders.items()}
+    marks = {f"{MARKER}={id}".encode(): id for id in leaders}
+    found: dict[str, list[ProcessUsage]] = {}
+    for pid in _pids():
+        if (state := status(pid)) is None:
+            continue
+        id = sessions.get(state.session) or next(filter(None, map(marks.get, _environment(pid).split(b"\0"))), None)
+        if id is not None and (usage := _usage(pid)) is not None:
+            found.setdefault(id, []).append(usage)
+    return found
+
+
+def _usage(pid: int) -> ProcessUsage | None:
+    try:
+        fields = _PROC.joinpath(str(pid), "stat").read_text(errors="replace").rpartition(")")[2].split()
+    except OSError:
+        return None  # The process exited, possibly during the read.
+    try:
+        # The proportional set size counts a page that several processes share only once in their sum.
+        size_bytes = memory_bytes(_PROC.joinpath(str(pid), "smaps_rollup"), "Pss")
+    except (OSError, ValueError):
+        size_bytes = int(fields[21]) * os.sysconf("SC_PAGE_SIZE")  # The process belongs to another user.
+    return ProcessUsage(sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK"), size_bytes, int(fields[17]))
 
 
 def ports_of(leaders: Iterable[Identity]) -> set[int]:

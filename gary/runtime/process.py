@@ -16,7 +16,7 @@ import os
 import platform
 import signal
 import time
-from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
+from collections.abc import AsyncGenerator, Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -31,6 +31,7 @@ from gary.runtime.base import (
     LogChunk,
     PublishedPort,
     StartRequest,
+    Usage,
     health_check_failed,
 )
 from gary.runtime.errors import ContainerMissing, EngineUnavailable, NameTaken, PortTaken, StartRefused, StopFailed
@@ -187,6 +188,25 @@ class ProcessRuntime:
             if is_over:
                 return
             await asyncio.sleep(FOLLOW_INTERVAL_S)
+
+    async def usage(self, container_ids: Collection[str]) -> Mapping[str, Usage]:
+        seen = self._refresh(lambda record: record.id in container_ids)
+        leaders = {record.id: run.process for record, run in seen if run and linux_processes.is_alive(run.process)}
+        try:
+            limit_bytes = memory_bytes()
+            found = await asyncio.to_thread(linux_processes.usage_by_container, leaders)
+        except (OSError, ValueError) as error:
+            raise EngineUnavailable(self.name, f"cannot read the usage of processes: {error}") from error
+        return {
+            id: Usage(
+                at_s=time.monotonic(),
+                cpu_s=sum(process.cpu_s for process in processes),
+                memory_bytes=sum(process.memory_bytes for process in processes),
+                memory_limit_bytes=limit_bytes,
+                pids=sum(process.threads for process in processes),
+            )
+            for id, processes in found.items()
+        }
 
     async def changes(self) -> AsyncGenerator[None, None]:
         changed = asyncio.Event()

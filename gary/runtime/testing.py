@@ -1,7 +1,7 @@
 """Contract tests that check an implementation of ``gary.runtime.base``, for the authors of runtimes.
 
-Subclass ``RuntimeContract``, and ``ExecutionContract``, ``ProgramContract``, ``ImageContract``, ``VolumeContract``
-and ``PauseContract`` where they apply, and define a ``bench`` fixture for each::
+Subclass ``RuntimeContract``, and the other contracts in this module where they apply, and define
+a ``bench`` fixture for each::
 
     class TestMine(RuntimeContract, ExecutionContract):
         @pytest.fixture
@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import asyncio
 import secrets
+import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, field, replace
@@ -32,9 +33,12 @@ from gary.runtime.base import (
     Health,
     Labels,
     LogChunk,
+    LogWindow,
     ProgramRuntime,
     PublishedPort,
     StartRequest,
+    TimedLogRuntime,
+    UsageRuntime,
     Volume,
     VolumeLabels,
     VolumeRuntime,
@@ -505,6 +509,51 @@ class ProgramContract:
         async with asyncio.timeout(PATIENCE_S):
             while started.id in await runtime.living():  # noqa: ASYNC110 - the runtime has no event for this
                 await asyncio.sleep(0.01)
+
+
+class UsageContract:
+    """Contract tests for a ``UsageRuntime`` that runs real programs."""
+
+    async def test_usage_counts_all_processes_of_running_containers_only(self, bench: Bench) -> None:
+        runtime = bench.open()
+        assert isinstance(runtime, UsageRuntime)
+        created = await runtime.create(bench.request(index=0))
+        # Only a child process works, and holds 8 MB.
+        child = "(held=$(printf '%08000000d' 0); while :; do :; done) & wait"
+        busy = await runtime.start(bench.request(bench.shell(child), index=1))
+        first = (await runtime.usage([busy.id]))[busy.id]
+        async with asyncio.timeout(PATIENCE_S):
+            while True:
+                found = await runtime.usage([created.id, busy.id, "missing"])
+                assert list(found) == [busy.id]
+                if (last := found[busy.id]).cpu_s > first.cpu_s + 0.05 and last.memory_bytes > 8_000_000:
+                    break
+                await asyncio.sleep(0.05)
+        assert last.at_s > first.at_s
+        assert last.pids >= 2
+        assert last.memory_bytes < last.memory_limit_bytes
+
+
+class TimedLogContract:
+    """Contract tests for a ``TimedLogRuntime`` that runs real programs."""
+
+    async def test_a_window_selects_lines_before_the_tail_does_and_ends_following(self, bench: Bench) -> None:
+        runtime = bench.open()
+        assert isinstance(runtime, TimedLogRuntime)
+        script = "for n in 1 2 3 4; do echo $n; sleep 0.05; done; exec sleep 600"
+        id = (await runtime.start(bench.request(bench.shell(script)))).id
+
+        async def read(window: LogWindow, tail: int | None = None, *, follow: bool = False) -> dict[bytes, int]:
+            lines = runtime.timed_logs(id, window, follow=follow, tail=tail)
+            return {chunk.data.strip(): chunk.at_ns async for chunk in lines if chunk.data.strip()}
+
+        async with asyncio.timeout(PATIENCE_S):
+            while len(times_ns := await read(LogWindow())) < 4:  # noqa: ASYNC110 - the runtime has no event for this
+                await asyncio.sleep(0.05)
+            middle = LogWindow(times_ns[b"2"] / 1e9 - 0.001, times_ns[b"3"] / 1e9 + 0.001)
+            assert list(await read(middle)) == [b"2", b"3"]
+            assert list(await read(middle, 1, follow=True)) == [b"3"]
+            assert list(await read(LogWindow(middle.until_s, time.time() + 0.2), follow=True)) == [b"4"]
 
 
 class ImageContract:

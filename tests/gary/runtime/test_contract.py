@@ -26,6 +26,8 @@ from gary.runtime.testing import (
     PauseContract,
     ProgramContract,
     RuntimeContract,
+    TimedLogContract,
+    UsageContract,
     VolumeContract,
 )
 from gary.spec import Port, RuntimeName, Service
@@ -69,7 +71,7 @@ server.accept()
 """
 
 
-class TestProcess(RuntimeContract, ExecutionContract):
+class TestProcess(RuntimeContract, ExecutionContract, UsageContract):
     @pytest.fixture
     async def bench(self, tmp_path: Path) -> AsyncIterator[Bench]:
         async def crash(container: Container) -> None:
@@ -99,7 +101,16 @@ class TestProcess(RuntimeContract, ExecutionContract):
 
 @pytest.mark.engine
 @pytest.mark.old_docker
-class TestDocker(RuntimeContract, ExecutionContract, ProgramContract, ImageContract, VolumeContract, PauseContract):
+class TestDocker(
+    RuntimeContract,
+    ExecutionContract,
+    ProgramContract,
+    ImageContract,
+    VolumeContract,
+    PauseContract,
+    TimedLogContract,
+    UsageContract,
+):
     @pytest.fixture
     async def bench(self, engine: Engine) -> AsyncIterator[Bench]:
         async def crash(container: Container) -> None:
