@@ -16,6 +16,7 @@ from gary.cli.client import Client, brief_status
 from gary.cli.exit_codes import reports_errors
 from gary.cli.key_file import default_key_file
 from gary.cli.options import example
+from gary.cli.slot_labels import SlotLabels
 from gary.cli.terminal import print_document, print_stdout
 from gary.config import default_socket
 
@@ -183,4 +184,5 @@ def _parts(agent: Client, kind: str, prefix: str) -> list[str]:
     status = brief_status(agent, app)
     if depth == 1:
         return [f"{app}/{row['name']}{'' if '[' in kind else more}" for row in status["services"]]
-    return [f"{app}/{row['slot']}" for row in status["slots"]]
+    labels = SlotLabels(lambda: agent.call("nodes"))
+    return [labels.rename(f"{app}/{row['slot']}") for row in status["slots"]]

@@ -11,6 +11,8 @@ from rich.console import RenderableType
 from rich.padding import Padding
 from rich.text import Text
 
+from gary.cli.terminal import displayed
+from gary.identity import index_of, is_node_id, slot_order
 from gary.printable import printable
 from gary.reasons import describe
 
@@ -56,6 +58,14 @@ def rows_of(answer: Answer, key: str) -> list[Answer]:
     """Return the JSON objects in the list ``answer[key]``, or an empty list if the response has no such list."""
     rows = answer.get(key)
     return [row for row in rows if isinstance(row, Mapping)] if isinstance(rows, list) else []
+
+
+def in_slot_order(rows: list[Answer]) -> list[Answer]:
+    """Return ``rows`` with the replicas of global services sorted by node name. Agents sort them by node ID."""
+    places = [place for place, row in enumerate(rows) if is_node_id(index_of(cell(row.get("slot"))))]
+    named = sorted((rows[place] for place in places), key=lambda row: slot_order(displayed(cell(row.get("slot")))))
+    moved = dict(zip(places, named, strict=True))
+    return [moved.get(place, row) for place, row in enumerate(rows)]
 
 
 def as_mapping(value: object) -> Mapping[str, Any]:

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from rich.console import Group, RenderableType
 
-from gary.cli.output.cells import as_strings, cell, rows_of
+from gary.cli.output.cells import as_strings, cell, in_slot_order, rows_of
 from gary.cli.output.tables import TextTable
 
 if TYPE_CHECKING:
@@ -17,7 +17,7 @@ def endpoints_table(answer: Answer) -> RenderableType:
     table = TextTable(
         "SERVICE", "SLOT", "NODE", "ENDPOINT", "CONTAINER PORT", spare=("CONTAINER PORT", "SERVICE", "NODE")
     )
-    for row in rows_of(answer, "endpoints"):
+    for row in in_slot_order(rows_of(answer, "endpoints")):
         table.add(
             cell(row.get("service")),
             cell(row.get("slot")),

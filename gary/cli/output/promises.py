@@ -6,7 +6,16 @@ from typing import TYPE_CHECKING
 
 from rich.console import RenderableType
 
-from gary.cli.output.cells import as_mapping, cell, reason_cell, rows_of, short_id, state_counts, styled_state
+from gary.cli.output.cells import (
+    as_mapping,
+    cell,
+    in_slot_order,
+    reason_cell,
+    rows_of,
+    short_id,
+    state_counts,
+    styled_state,
+)
 from gary.cli.output.tables import TextTable
 
 if TYPE_CHECKING:
@@ -18,7 +27,7 @@ def promises_table(answer: Answer) -> RenderableType:
 
     In a narrow terminal, one column with counts replaces the members' columns.
     """
-    rows = rows_of(answer, "promises")
+    rows = in_slot_order(rows_of(answer, "promises"))
     assessors = sorted({name for row in rows for name in as_mapping(row.get("assessments"))})
     first, last = ("SLOT", "PROMISED BY", "STATE", "CLAIM"), "REASON"
     narrow = TextTable(*first, "MEMBERS SAY", last, prose=("MEMBERS SAY", last), spare=("CLAIM",))

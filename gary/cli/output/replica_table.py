@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from rich.console import Group, RenderableType
 from rich.text import Text
 
-from gary.cli.output.cells import DIM, as_mapping, cell, reason_cell, rows_of, short_id, styled_state
+from gary.cli.output.cells import DIM, as_mapping, cell, in_slot_order, reason_cell, rows_of, short_id, styled_state
 from gary.cli.output.tables import TextTable
 from gary.core.commands.node_names import listed
 from gary.reasons import ReasonCode, code_of
@@ -97,7 +97,7 @@ def problem_lines(answer: Answer) -> list[str]:
 
 
 def displayed_slots(answer: Answer) -> list[Answer]:
-    return [_displayed(slot) for slot in rows_of(answer, "slots")]
+    return [_displayed(slot) for slot in in_slot_order(rows_of(answer, "slots"))]
 
 
 def has_long_reason(slot: Answer) -> bool:

@@ -11,6 +11,7 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import find_node, listed
 from gary.core.commands.preconditions import check_not_expelled
 from gary.core.commands.replication.survey import Survey, survey_for
+from gary.core.commands.slot_names import find_slot
 from gary.core.deployments.assignment import SlotAssignment, is_believed_healthy
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.document import Draft
@@ -30,13 +31,14 @@ class DataCommands:
 
     def release(self, command: Command, deployment: Deployment) -> None:
         """Let a replica start on any node without its data, or move it to the node ``to`` and use the data there."""
-        slot = command.text("slot")
+        service, _, replica = command.text("slot").partition("/")
+        slot = find_slot(deployment.state, deployment.view(), self._node.cluster.display_name, service, replica)
 
         def surveyed(surveys: Sequence[Survey]) -> None:
             for survey in surveys:
                 if survey.is_active and slot in survey.slots:
                     self._check_no_copy(deployment, survey)
-            self._release(command, deployment)
+            self._release(command, deployment, slot)
 
         survey_for(self._node, command, deployment, surveyed)
 
@@ -51,8 +53,8 @@ class DataCommands:
             hint = f"to start it elsewhere with its data, run: {command}"
             raise CommandError(ErrorCode.REFUSED, message, hint)
 
-    def _release(self, command: Command, deployment: Deployment) -> None:
-        here, state, slot = self._node, deployment.state, command.text("slot")
+    def _release(self, command: Command, deployment: Deployment, slot: Slot) -> None:
+        here, state = self._node, deployment.state
         situation = deployment.situation()
         if slot not in situation and slot not in state.home_by_slot:
             raise CommandError(ErrorCode.NOT_FOUND, f"no such slot {slot!r}", "'gary status' lists the slots")

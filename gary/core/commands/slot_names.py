@@ -10,7 +10,7 @@ from gary.core.deployments.assignment import is_wanted, wanted_slots
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.state import State
 from gary.errors import CommandError, ErrorCode
-from gary.identity import Slot, index_of, is_node_id, service_of, slot_order
+from gary.identity import Slot, index_of, is_node_id, normalized_name, service_of, slot_order
 from gary.shell_commands import shell_command
 
 
@@ -26,14 +26,16 @@ def find_slot(state: State, view: ClusterView, names: Naming, service: str, repl
     if exact in state.by_slot or exact in state.home_by_slot or is_wanted(state, view, exact):
         return exact
     current = _of_service(service, (*wanted_slots(state, view), *state.active_promises, *state.home_by_slot))
-    # A host that was set up again has its old name and a new ID, so former replicas count only if no other matches.
-    found = _matching(current, names, replica) or _matching(_of_service(service, state.by_slot), names, replica)
+    # A host that was set up again has its old name and a new ID. The name then means the live node.
+    live = [slot for slot in current if index_of(slot) in view.alive]
+    candidates = (live, current, _of_service(service, state.by_slot))
+    found = next(filter(None, (_named(slots, names, replica) for slots in candidates)), [])
+    found = found or _with_id_prefix(sorted({*current, *candidates[-1]}), replica)
     if len(found) == 1:
         return found[0]
     if found:
-        choices = listed([f"{state.name}/{service}/{index_of(slot)}" for slot in found])
         message = f"ambiguous replica {exact!r}: {len(found)} nodes match {replica!r}"
-        raise CommandError(ErrorCode.CONFLICT, message, f"use the node's ID: {choices}")
+        raise CommandError(ErrorCode.CONFLICT, message, f"use one of these node IDs: {listed([*map(index_of, found)])}")
     if service not in state.services and not current:
         hint = f"the services of {state.name} are {listed(sorted(state.services))}"
         raise CommandError(ErrorCode.NOT_FOUND, f"no such service {service!r}", hint)
@@ -48,8 +50,12 @@ def _of_service(service: str, slots: Iterable[Slot]) -> list[Slot]:
     return sorted({slot for slot in slots if service_of(slot) == service})
 
 
-def _matching(slots: list[Slot], names: Naming, replica: str) -> list[Slot]:
-    """Return the global ``slots`` whose node is named ``replica``, or else those whose node ID starts with it."""
+def _named(slots: list[Slot], names: Naming, name: str) -> list[Slot]:
+    """Return the global ``slots`` whose node has this ``name``. The CLI normalizes it as it does a service's name."""
     nodes = {slot: index_of(slot) for slot in slots if is_node_id(index_of(slot))}
-    named = [slot for slot, node in nodes.items() if names(node) == replica]
-    return named or [slot for slot, node in nodes.items() if len(replica) >= ID_LENGTH_MIN and node.startswith(replica)]
+    return [slot for slot, node in nodes.items() if normalized_name(names(node)) == normalized_name(name)]
+
+
+def _with_id_prefix(slots: list[Slot], prefix: str) -> list[Slot]:
+    of_nodes = (slot for slot in slots if is_node_id(index_of(slot)))
+    return [slot for slot in of_nodes if len(prefix) >= ID_LENGTH_MIN and index_of(slot).startswith(prefix)]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from gary.core.commands.slot_names import find_slot
-from gary.core.deployments.state import Home, Promise, PromiseState
+from gary.core.deployments.state import Home, Promise
 from gary.errors import CommandError, ErrorCode
 from gary.spec import Mode
 from tests.gary.facts import G1, promise, service, spec, state, view
@@ -15,10 +15,10 @@ NAMES = {ONE: "node-1", TWO: "node-2", TWIN: "node-2"}
 SHOP = spec(service("web", replicas=2), service("idle", replicas=0), service("probe", mode=Mode.GLOBAL))
 
 
-def found(name: str, *promises: Promise) -> str:
+def found(name: str, *promises: Promise, alive: tuple[str, ...] = (TWO,)) -> str:
     homes = (Home(LOST, f"probe/{LOST}", 0, 0, ("data",), "lost-host"),)
     shop = state(*promises, specs={G1: SHOP}, homes=homes)
-    cluster = view(ONE, (TWO,), eligible={"probe": (ONE, TWO)})
+    cluster = view(ONE, alive, eligible={"probe": (ONE, TWO)})
     return find_slot(shop, cluster, lambda node: NAMES.get(node, node[:8]), *name.split("/"))
 
 
@@ -28,6 +28,7 @@ def found(name: str, *promises: Promise) -> str:
         ("web/2", "web/2"),
         ("probe/node-1", f"probe/{ONE}"),
         (f"probe/{TWO}", f"probe/{TWO}"),
+        ("probe/Node.1", f"probe/{ONE}"),
         ("probe/b2b2", f"probe/{TWO}"),
         ("probe/lost-host", f"probe/{LOST}"),
     ],
@@ -58,10 +59,10 @@ def test_an_unknown_replica_is_an_error_that_lists_the_choices(name: str, messag
 
 def test_a_name_that_two_nodes_have_is_an_error_that_lists_their_ids() -> None:
     with pytest.raises(CommandError) as raised:
-        found("probe/node-2", promise(TWIN, f"probe/{TWIN}"))
+        found("probe/node-2", promise(TWIN, f"probe/{TWIN}"), alive=(TWO, TWIN))
     assert raised.value.code is ErrorCode.CONFLICT
-    assert raised.value.hint == f"use the node's ID: shop/probe/{TWO}, shop/probe/{TWIN}"
+    assert raised.value.hint == f"use one of these node IDs: {TWO}, {TWIN}"
 
 
-def test_a_former_replica_does_not_make_the_name_of_its_node_ambiguous() -> None:
-    assert found("probe/node-2", promise(TWIN, f"probe/{TWIN}", state=PromiseState.WITHDRAWN)) == f"probe/{TWO}"
+def test_a_name_that_a_dead_node_also_had_means_the_live_node() -> None:
+    assert found("probe/node-2", promise(TWIN, f"probe/{TWIN}")) == f"probe/{TWO}"
