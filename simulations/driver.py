@@ -10,6 +10,7 @@ import random
 import struct
 from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
@@ -34,16 +35,21 @@ from gary.core.effects import (
 from gary.core.io_requests import (
     AnswerNames,
     ApplyNetwork,
+    ContainerLoad,
     Dial,
     DiskFacts,
+    HostLoad,
     InspectDisk,
     InstallCredentials,
     IoFailure,
     ListRoutes,
     ListVolumes,
+    MeasureLogs,
+    MeasureUsage,
     ProbeTunnel,
     RemoveVolume,
     SendJoinRequest,
+    UsageSeen,
     VolumesSeen,
 )
 from gary.daemon.host_diagnostics import DIAL_TIMEOUT_S
@@ -51,7 +57,7 @@ from gary.errors import StorageFailed
 from gary.identity import NodeId
 from gary.network.base import NetworkFailed, Wanted
 from gary.network.memory import MemoryNetwork
-from gary.runtime.base import Container, StartRequest
+from gary.runtime.base import Container, LogChunk, StartRequest
 from gary.runtime.errors import RuntimeFailure, StartRefused
 from gary.storage.base import Write
 from gossip import CancelTimer, Lane, Peer, Send, SetTimer, Timer
@@ -64,6 +70,9 @@ from simulations.network import SILENT, Endpoint, Network
 
 _pack_time: Final = struct.Struct("<d").pack
 INSPECT_S = 0.002
+MEASURE_S = 1.0
+HOST_LOAD = HostLoad(25.0, 4, 2 << 30, 8 << 30)
+CONTAINER_LOAD = ContainerLoad(50.0, 64 << 20, 8 << 30, 1)
 SHAPE_S = 0.06
 """The time that ``gary.network.linux`` needs to apply a small change to the host's network."""
 LOOK_S = 0.005
@@ -440,7 +449,14 @@ class Driver:
             chunks = host.engine.logs(effect.container_id, last_run=effect.since_s > 0)
         except RuntimeFailure:
             chunks = ()
-        for chunk in [*((chunk.stream, chunk.data) for chunk in chunks), None]:
+        window = effect.window
+        if window is None:
+            chunks = [replace(chunk, at_ns=0) for chunk in chunks]
+        elif window.is_limited and all(chunk.at_ns for chunk in chunks):
+            chunks = [chunk for chunk in chunks if window.includes(chunk.at_ns)]
+        elif window.is_limited:
+            chunks = [LogChunk("stderr", b"gary: the engine does not record when lines were written\n")]
+        for chunk in [*chunks, None]:
             self._later(host, life, LOOK_S, partial(_feed, effect.stream, chunk))
 
     def _ask(self, host: Host, life: int, effect: RequestIo) -> None:
@@ -464,6 +480,11 @@ class Driver:
             case ListVolumes():
                 # Simulated engines have no volumes to list.
                 self._answer(host, life, INSPECT_S, number, VolumesSeen())
+            case MeasureUsage(containers):
+                loads = {id: CONTAINER_LOAD for ids in containers.values() for id in ids}
+                self._answer(host, life, MEASURE_S, number, UsageSeen(HOST_LOAD, loads))
+            case MeasureLogs():
+                self._answer(host, life, INSPECT_S, number, {})
             case RemoveVolume():
                 self._answer(host, life, INSPECT_S, number, IoFailure("no such volume"))
             case ApplyNetwork(wanted):
@@ -610,5 +631,7 @@ def _apply_network(network: MemoryNetwork, wanted: Wanted) -> IoFailure | None:
     return None
 
 
-def _feed(stream: int, chunk: tuple[str, bytes] | None, agent: AnyAgent, now: float) -> list[Effect]:
-    return agent.logged(stream, chunk, now)
+def _feed(stream: int, chunk: LogChunk | None, agent: AnyAgent, now: float) -> list[Effect]:
+    if chunk is None:
+        return agent.logged(stream, None, now)
+    return agent.logged(stream, (chunk.stream, chunk.data), now)

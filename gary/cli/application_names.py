@@ -61,7 +61,12 @@ def hint_if_service_name(agent: Client, name: str, command: Callable[[str], str]
 
 def applications(agent: Client) -> list[str]:
     rows = agent.call("ps").get("deployments", ())
-    return [row["name"] for row in rows if not row.get("network") and not row.get("secret")]
+    return [row["name"] for row in rows if is_application(row)]
+
+
+def is_application(row: Answer) -> bool:
+    """Whether a row of ``gary ps`` is an application, and not a shared network or an external secret."""
+    return not row.get("network") and not row.get("secret")
 
 
 def query_application(agent: Client, operation: str, app: str | None) -> Answer:

@@ -44,19 +44,22 @@ def lines(failure: Answer) -> Iterator[Answer]:
     """
     common = {key: failure.get(key) for key in ("slot", "node_name", "generation", "at", "reason")}
     yield from ({**common, **line} for line in failure.get("lines", ()))
+    dated = {"timestamp": failure["timestamp"]} if "timestamp" in failure else {}
     for line in str(failure.get("check_output", "")).splitlines():
-        yield {**common, "stream": CHECK_STREAM, "line": line}
+        yield {**common, "stream": CHECK_STREAM, "line": line, **dated}
 
 
 def text(line: Answer) -> str:
     return ("health check: " if line.get("stream") == CHECK_STREAM else "") + plain(line.get("line", ""))
 
 
-def previous(items: Iterable[Answer], source: str, warn: Callable[[str], None]) -> list[Answer]:
+def previous(
+    items: Iterable[Answer], source: str, warn: Callable[[str], None], *, is_filtered: bool = False
+) -> list[Answer]:
     """Return the failed containers in a ``gary logs --previous`` response, oldest first.
 
     ``warn`` is called for each node whose logs are unavailable. Raises ``CommandError`` if there is no failed
-    container.
+    container, unless a filter by time may have left one out.
     """
     try:
         answer = list(items)
@@ -78,8 +81,8 @@ def previous(items: Iterable[Answer], source: str, warn: Callable[[str], None]) 
                 f"warning: the logs of {item['lost']} failed containers were dropped in transit; run the command again"
             )
     found = [item for item in answer if "lines" in item]
-    if not found:
-        message = f"no logs of a failed container are stored for {source}"
+    if not found and not (is_filtered and any("unavailable" in item for item in answer)):
+        message = f"no logs of a failed container are stored for {source}" + (" at that time" if is_filtered else "")
         command = shell_command("gary logs {}", source)
         raise CommandError(ErrorCode.NOT_FOUND, message, f"to see the current logs, run: {command}")
     return sorted(found, key=lambda failure: failure.get("at", 0.0))

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 
 from gary.core.io_requests import RequestIo
 from gary.identity import NodeId
-from gary.runtime.base import StartRequest
+from gary.runtime.base import LogWindow, StartRequest
 from gary.storage.base import Write
 from gossip import CancelTimer, Send, SetTimer
 
@@ -108,7 +108,8 @@ class ReadLogs:
     """Effect that reads a container's logs and passes them to ``Agent.logged``.
 
     If ``tail`` is None, the logs are read from the beginning. ``since_s`` is the start time of the container's last
-    run, and excludes earlier runs.
+    run, and excludes earlier runs. With a ``window``, each chunk has its time if the runtime knows it. If the window is
+    limited, only its lines are read, and a chunk without a time is an error message.
     """
 
     stream: int
@@ -117,6 +118,7 @@ class ReadLogs:
     follow: bool
     tail: int | None
     since_s: float = 0.0
+    window: LogWindow | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -197,6 +197,12 @@ class Engines:
             (name for name, engine in self._engines.items() if any(c.id == container for c in engine.containers)), None
         )
 
+    def ids_by_runtime(self, containers: Iterable[Container]) -> dict[str, list[str]]:
+        """Return the ids of ``containers``, grouped by the name of their runtime."""
+        wanted = {container.id for container in containers}
+        found = {name: [c.id for c in engine.containers if c.id in wanted] for name, engine in self._engines.items()}
+        return {name: ids for name, ids in found.items() if ids}
+
     def runtime_for(self, service: Service) -> str | None:
         """Return the name of the runtime that would run ``service`` on this host, or None if there is none."""
         if service.runtime is not RuntimeName.ANY:

@@ -19,7 +19,7 @@ from gary.core.effects import ReadLogs, StopLogs
 from gary.core.engines import Engines
 from gary.core.write_queue import WriteQueue
 from gary.identity import DeploymentId, Slot
-from gary.runtime.base import Container, ContainerState, health_check_output
+from gary.runtime.base import Container, ContainerState, LogWindow, health_check_output
 
 LINES_MAX = 100
 SIZE_BYTES_MAX = 16 * 1024
@@ -41,7 +41,7 @@ class Failure:
 
     ``run`` identifies one run of one container. ``generation`` and ``fingerprint`` come from the container's labels.
     ``at_s`` is the Unix time when this node noticed the failure. ``check_output`` is the output of the failed health
-    check.
+    check. ``times_ns`` has the Unix time of each line, or 0 if it is unknown. Older records have none.
     """
 
     run: str
@@ -51,30 +51,45 @@ class Failure:
     reason: str
     check_output: str = ""
     lines: tuple[Line, ...] = ()
+    times_ns: tuple[int, ...] = ()
+
+    def timed_lines(self) -> list[tuple[Line, int]]:
+        times_ns = self.times_ns if len(self.times_ns) == len(self.lines) else (0,) * len(self.lines)
+        return list(zip(self.lines, times_ns, strict=True))
 
 
 @dataclass(slots=True)
 class Tail:
     """A buffer for the last lines of a log that arrives in chunks. It holds at most ``SIZE_BYTES_MAX`` bytes."""
 
-    _chunks: list[tuple[str, bytes]] = field(default_factory=list)
+    _chunks: list[tuple[str, bytes, int]] = field(default_factory=list)
     _size_bytes: int = 0
 
-    def add(self, stream: str, data: bytes) -> None:
-        self._chunks.append((stream, data))
+    def add(self, stream: str, data: bytes, at_ns: int = 0) -> None:
+        self._chunks.append((stream, data, at_ns))
         self._size_bytes += len(data)
         while (excess := self._size_bytes - SIZE_BYTES_MAX) > 0:
-            oldest_stream, oldest = self._chunks.pop(0)
+            oldest_stream, oldest, oldest_ns = self._chunks.pop(0)
             self._size_bytes -= min(excess, len(oldest))
             if excess < len(oldest):
-                self._chunks.insert(0, (oldest_stream, oldest[excess:]))
+                self._chunks.insert(0, (oldest_stream, oldest[excess:], oldest_ns))
 
     def lines(self) -> tuple[Line, ...]:
-        found: list[Line] = []
-        for stream, chunks in groupby(self._chunks, key=lambda chunk: chunk[0]):
-            text = b"".join(data for _, data in chunks).decode(errors="replace")
-            found += [(stream, line.rstrip("\r")) for line in text.removesuffix("\n").split("\n")]
-        return tuple(found[-LINES_MAX:])
+        return tuple(line for line, _ in self._timed_lines())
+
+    def times_ns(self) -> tuple[int, ...]:
+        """Return the time of each of the ``lines``, which is that of its last chunk."""
+        return tuple(at_ns for _, at_ns in self._timed_lines())
+
+    def _timed_lines(self) -> list[tuple[Line, int]]:
+        found: list[tuple[Line, int]] = []
+        for stream, group in groupby(self._chunks, key=lambda chunk: chunk[0]):
+            chunks = list(group)
+            text = b"".join(data for _, data, _ in chunks).decode(errors="replace")
+            times_ns = [*(at_ns for _, data, at_ns in chunks for _ in range(data.count(b"\n"))), chunks[-1][2]]
+            lines = ((stream, line.rstrip("\r")) for line in text.removesuffix("\n").split("\n"))
+            found += zip(lines, times_ns, strict=False)
+        return found[-LINES_MAX:]
 
 
 @dataclass(slots=True)
@@ -148,13 +163,13 @@ class Failures:
         failure = Failure(_run(container), labels.generation, labels.fingerprint, self._clock.wall_s(), reason, output)
         deadline = self._clock.after(READ_TIMEOUT_S, partial(self._time_out, number))
         self._readings[number] = _Reading((id, labels.slot), failure, deadline)
-        self._emit([ReadLogs(number, runtime, container.id, False, LINES_MAX, container.started_at_s)])
+        self._emit([ReadLogs(number, runtime, container.id, False, LINES_MAX, container.started_at_s, LogWindow())])
 
-    def logged(self, number: int, chunk: tuple[str, bytes] | None) -> None:
+    def logged(self, number: int, chunk: tuple[str, bytes] | None, at_ns: int = 0) -> None:
         """Store a chunk of the logs requested by the ``ReadLogs`` with this ``number``. None marks the end."""
         reading = self._readings.get(number)
         if reading is not None and chunk is not None:
-            reading.tail.add(*chunk)
+            reading.tail.add(*chunk, at_ns)
         elif reading is not None:
             self._clock.forget(reading.deadline)
             self._keep(self._readings.pop(number))
@@ -167,7 +182,8 @@ class Failures:
 
     def _keep(self, reading: _Reading) -> None:
         id, slot = reading.key
-        self._kept.setdefault(id, {})[slot] = replace(reading.failure, lines=reading.tail.lines())
+        tail = reading.tail
+        self._kept.setdefault(id, {})[slot] = replace(reading.failure, lines=tail.lines(), times_ns=tail.times_ns())
         self._unwritten[reading.key] = None
         for oldest, _ in self.of(id)[SLOTS_MAX:]:
             self._counters["failures_dropped"] += 1

@@ -106,6 +106,48 @@ class ListVolumes(IoRequest[VolumesSeen]):
 
 
 @dataclass(frozen=True, slots=True)
+class HostLoad:
+    """What a host uses now. ``cpu_percent`` is 100 if all its ``cpus`` are busy."""
+
+    cpu_percent: float
+    cpus: int
+    memory_bytes: int
+    memory_total_bytes: int
+
+
+@dataclass(frozen=True, slots=True)
+class ContainerLoad:
+    """What a container uses now. ``cpu_percent`` is 100 for each busy CPU. The rest is as in ``Usage``."""
+
+    cpu_percent: float
+    memory_bytes: int
+    memory_limit_bytes: int
+    pids: int
+
+
+@dataclass(frozen=True, slots=True)
+class UsageSeen:
+    """The load of this host, and of each running container by id. A string says why there are no figures."""
+
+    host: HostLoad | str
+    containers: Mapping[str, ContainerLoad | str]
+
+
+@dataclass(frozen=True, slots=True)
+class MeasureUsage(IoRequest[UsageSeen]):
+    """Request to measure this host for about a second, and the ``containers``, whose ids are grouped by runtime."""
+
+    containers: Mapping[str, Sequence[str]]
+
+
+@dataclass(frozen=True, slots=True)
+class MeasureLogs(IoRequest[Mapping[str, int | None]]):
+    """Request for the log sizes of those ``containers`` whose logs are not rotated, by id. None means unknown."""
+
+    containers: Mapping[str, Sequence[str]]
+
+
+@dataclass(frozen=True, slots=True)
 class RemoveVolume(IoRequest[None]):
     """Request to delete the volume ``name`` and all its data."""
 

@@ -19,6 +19,8 @@ from gary.core.io_requests import (
     IoRequest,
     ListRoutes,
     ListVolumes,
+    MeasureLogs,
+    MeasureUsage,
     ProbePort,
     ProbeTunnel,
     RemoveVolume,
@@ -29,8 +31,9 @@ from gary.daemon.certificate_issuer import CertificateIssuer, IssuerFailed
 from gary.daemon.host_diagnostics import dial, inspect_disk, try_port
 from gary.daemon.join_transport import JoinConnectionFailed, send_join_request
 from gary.daemon.peer_addresses import Endpoints
+from gary.daemon.usage import measure_usage
 from gary.network.base import HostNetwork, NetworkFailed, Wanted
-from gary.runtime.base import ContainerRuntime, NetworkRuntime, Volume, VolumeRuntime
+from gary.runtime.base import ContainerRuntime, LogFileRuntime, NetworkRuntime, Volume, VolumeRuntime
 from gary.runtime.errors import RuntimeFailure
 from gossip import GossipError, Transport, TransportFactory
 
@@ -81,6 +84,10 @@ class IoHandler:
                     return await asyncio.to_thread(inspect_disk, self._state_dir)
                 case ListVolumes(with_sizes):
                     return await self._volumes(with_sizes=with_sizes)
+                case MeasureUsage(containers):
+                    return await measure_usage(self._runtimes, containers)
+                case MeasureLogs(containers):
+                    return await self._unrotated_logs(containers)
                 case RemoveVolume(runtime, name):
                     await self._remove_volume(runtime, name)
                     return None
@@ -124,6 +131,13 @@ class IoHandler:
                 except RuntimeFailure as error:
                     failures[name] = str(error)
         return VolumesSeen(found, failures)
+
+    async def _unrotated_logs(self, containers: Mapping[str, Sequence[str]]) -> dict[str, int | None]:
+        sizes: dict[str, int | None] = {}
+        for name, ids in containers.items():
+            if isinstance(runtime := self._runtimes[name], LogFileRuntime):
+                sizes |= await runtime.unrotated_logs(ids)
+        return sizes
 
     async def _remove_volume(self, runtime: str, name: str) -> None:
         volume_runtime = self._runtimes[runtime]

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import itertools
+import math
+import time
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Annotated
 
@@ -13,17 +15,24 @@ from gary.cli.client import Client
 from gary.cli.exit_codes import BadInput, reports_errors
 from gary.cli.options import AsJson, Follow, client, example, split_source
 from gary.cli.terminal import print_container_output, print_json, print_stderr
+from gary.cli.times import parse_time_s
+from gary.core.commands.node_names import listed
 from gary.errors import CommandError, ErrorCode
 from gary.shell_commands import shell_command
 
 if TYPE_CHECKING:
     from gary.cli.client import Answer
-    from gary.cli.output.log_prefixes import Prefixes
 
 
 def add_to(app: typer.Typer) -> None:
     app.command(
-        epilog=example("gary logs shop/web -f", "gary logs shop/web/1 --tail 100", "gary logs shop/web --previous")
+        epilog=example(
+            "gary logs shop/web -f",
+            "gary logs shop/web/1 --tail 100",
+            "gary logs shop --since 10m -t",
+            "gary logs shop/db --since 2026-03-01T14:00 --until 2026-03-01T14:30",
+            "gary logs shop/web --previous",
+        )
     )(logs)
 
 
@@ -34,14 +43,25 @@ def logs(
         str | None,
         typer.Argument(
             metavar="[APP[/SERVICE[/INDEX]]]",
-            help="Application, service or replica whose logs to show. APP is optional if it is unambiguous.",
+            help=(
+                "Application, service or replica whose logs to show. APP is optional if it is unambiguous. For a "
+                "global service, INDEX is the node's name."
+            ),
             show_default=False,
         ),
     ] = None,
     follow: Follow = False,
     tail: Annotated[
-        int | None, typer.Option(min=0, metavar="N", help="Show only the last N lines of each container. Default: all.")
+        int | None,
+        typer.Option(
+            "--tail", "-n", min=0, metavar="N", help="Show only the last N lines of each container. Default: all."
+        ),
     ] = None,
+    since: Annotated[str | None, typer.Option(metavar="TIME", help="Show only lines from this time on.")] = None,
+    until: Annotated[
+        str | None, typer.Option(metavar="TIME", help="Show only lines up to this time. --follow ends there.")
+    ] = None,
+    timestamps: Annotated[bool, typer.Option("--timestamps", "-t", help="Show each line's time, in UTC.")] = False,
     previous: Annotated[
         bool,
         typer.Option(
@@ -52,40 +72,108 @@ def logs(
     ] = False,
     as_json: AsJson = False,
 ) -> None:
-    """Show the logs of containers on all nodes."""
-    from gary.cli.output.log_prefixes import Prefixes
+    """Show the logs of containers on all nodes.
 
+    TIME is a duration before now (10m, 1h30m, 2d), a date with an optional time and zone (2026-03-01, 2026-03-01T14:30,
+    2026-03-01T14:30:00Z), or a Unix time. Without a zone, it is local time. A replica whose lines cannot be filtered by
+    time is left out with a warning, and the exit code is 1.
+    """
     agent = client(context)
-    prefixes = Prefixes()
     if previous and follow:
         raise BadInput(
             "cannot use --follow with --previous: a failed container writes no more logs",
             hint="remove --follow or --previous",
         )
-    if previous:
-        _print_previous(agent, application(agent, source), tail, prefixes, as_json=as_json)
-        return
-    for item in _log_items(agent, application(agent, source), follow=follow, tail=tail):
-        if as_json:
-            print_json(item)
-        elif "lost" in item:
-            print_stderr(f"({item['lost']} log lines were dropped in transit)")
+    window = _window(since, until)
+    # Agents before 0.11 reject the arguments for times, so they are sent only if they are used.
+    options = {"tail": tail, **window, **({"timestamps": True} if timestamps else {})}
+    printer, name = _Printer(has_timestamps=timestamps, as_json=as_json), application(agent, source)
+    try:
+        if previous:
+            left_out = _print_previous(
+                _log_items(agent, name, previous=True, **options), name, printer, is_filtered=bool(window)
+            )
         else:
-            print_container_output(*prefixes.of(str(item.get("slot", ""))), str(item.get("line", "")))
+            left_out = _print_current(_log_items(agent, name, follow=follow, **options), printer)
+    except CommandError as error:
+        if error.code is not ErrorCode.BAD_REQUEST or not (window or timestamps):
+            raise
+        hint = (
+            "--since, --until and --timestamps need Gary 0.11.0 or later on this node and the application's nodes; "
+            "'gary upgrade' lists the versions"
+        )
+        raise CommandError(error.code, error.message, hint) from error
+    if window and left_out:
+        message = f"the logs of {listed(left_out)} are missing"
+        raise CommandError(ErrorCode.UNAVAILABLE, message, "to see all lines, omit --since and --until")
 
 
-def _print_previous(agent: Client, source: str, tail: int | None, prefixes: Prefixes, *, as_json: bool) -> None:
-    """Print the logs of failed containers on stdout, and the time and reason of each failure on stderr."""
+def _window(since: str | None, until: str | None) -> dict[str, float]:
+    """Return the arguments for a range of time, widened to whole microseconds so that it includes both ends."""
+    now_s, window = time.time(), {}
+    if since is not None:
+        window["since"] = math.floor(parse_time_s(since, now_s) * 10**6) / 10**6
+    if until is not None:
+        window["until"] = math.ceil(parse_time_s(until, now_s) * 10**6) / 10**6
+    if window.get("since", 0.0) > window.get("until", math.inf):
+        hint = "a duration counts back from now, as in --since 1h --until 10m"
+        raise BadInput("invalid times: --since is later than --until", hint=hint)
+    return window
+
+
+class _Printer:
+    """Prints log lines with their prefixes. It warns once about each replica whose lines lack the requested time."""
+
+    def __init__(self, *, has_timestamps: bool, as_json: bool) -> None:
+        from gary.cli.output.log_prefixes import Prefixes
+
+        self.as_json = as_json
+        self._has_timestamps = has_timestamps
+        self._prefixes = Prefixes()
+        self._undated: set[str] = set()
+
+    def line(self, item: Answer, text: str) -> None:
+        slot = str(item.get("slot", ""))
+        if self._has_timestamps and "timestamp" not in item and slot not in self._undated:
+            self._undated.add(slot)
+            why = f"its runtime does not record them, or {item.get('node_name')} runs a Gary older than 0.11.0"
+            print_stderr(f"warning: lines of {slot} have no timestamps: {why}")
+        if self.as_json:
+            print_json(item)
+            return
+        prefix, colour = self._prefixes.of(slot)
+        print_container_output(prefix, colour, f"{item['timestamp']} {text}" if "timestamp" in item else text)
+
+
+def _print_current(items: Iterator[Answer], printer: _Printer) -> list[str]:
+    """Print the lines of running containers. Return the replicas that were left out."""
+    left_out: dict[str, None] = {}
+    for item in items:
+        if "unavailable" in item:
+            left_out[str(item.get("slot"))] = None
+            print_stderr(f"warning: skipping {item.get('slot')} on {item.get('node_name')}: {item['unavailable']}")
+        elif "lost" not in item:
+            printer.line(item, str(item.get("line", "")))
+        elif printer.as_json:
+            print_json(item)
+        else:
+            print_stderr(f"({item['lost']} log lines were dropped in transit)")
+    return list(left_out)
+
+
+def _print_previous(items: Iterator[Answer], source: str, printer: _Printer, *, is_filtered: bool) -> list[str]:
+    """Print the logs of failed containers on stdout, and the time and reason of each failure on stderr.
+
+    Return the replicas and nodes that were left out. Raises ``CommandError`` if there is no failed container.
+    """
     from gary.cli import failed_container_logs
 
-    found = failed_container_logs.previous(_log_items(agent, source, tail=tail, previous=True), source, print_stderr)
-    for failure in found:
+    items, again = itertools.tee(items)
+    for failure in failed_container_logs.previous(items, source, print_stderr, is_filtered=is_filtered):
         print_stderr(failed_container_logs.heading(failure))
         for line in failed_container_logs.lines(failure):
-            if as_json:
-                print_json(line)
-            else:
-                print_container_output(*prefixes.of(str(line["slot"])), failed_container_logs.text(line))
+            printer.line(line, failed_container_logs.text(line))
+    return [str(item.get("slot") or item.get("node_name")) for item in again if "unavailable" in item]
 
 
 def _log_items(agent: Client, source: str, **options: object) -> Iterator[Answer]:

@@ -1,7 +1,113 @@
-"""``gary stats``."""
+"""``gary stats``: show the CPU and memory usage of replicas and hosts, live or once."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from gary.cli.application_names import hint_if_service_name, is_application
+from gary.cli.client import Client, brief_status
+from gary.cli.exit_codes import BadInput, reports_errors
+from gary.cli.options import AsJson, client, example, split_source
+from gary.cli.terminal import print_json, show
+from gary.core.commands.node_names import listed
+from gary.errors import CommandError, ErrorCode
+from gary.shell_commands import shell_command
+
+if TYPE_CHECKING:
+    from gary.cli.client import Answer
+
+APPLICATIONS_AT_ONCE = 32
+INTERVAL_S = 1.0
+"""The minimum time between two requests. A measurement itself takes that long."""
+
 
 def add_to(app: typer.Typer) -> None:
-    pass
+    app.command(epilog=example("gary stats", "gary stats shop/web", "gary stats shop --no-stream --json"))(stats)
+
+
+@reports_errors
+def stats(
+    context: typer.Context,
+    source: Annotated[
+        str | None,
+        typer.Argument(
+            metavar="[APP[/SERVICE]]",
+            help="Application or service to show, with its hosts. Default: all applications and all hosts.",
+            show_default=False,
+        ),
+    ] = None,
+    no_stream: Annotated[bool, typer.Option("--no-stream", help="Print one measurement and exit.")] = False,
+    as_json: AsJson = False,
+) -> None:
+    """Show the CPU and memory usage of replicas and hosts, until Ctrl-C.
+
+    For a replica, 100% CPU is one full CPU, as in 'docker stats'. For a host, it is all of its CPUs. A host's figures
+    include everything that runs there.
+    """
+    from gary.cli.output import live
+    from gary.cli.output.stats import stats_page
+
+    agent = client(context)
+    measure = partial(_of_cluster, agent) if source is None else _of_source(agent, source.lower())
+    if not no_stream:
+        live.watch(live.polled(measure, INTERVAL_S), stats_page, as_json=as_json)
+    elif as_json:
+        print_json(measure())
+    else:
+        show(stats_page(measure()))
+
+
+def _of_source(agent: Client, source: str) -> Callable[[], Answer]:
+    app, service, index = split_source(source)
+    if index is not None:
+        raise BadInput(f"invalid name {source!r}: expected APP or APP/SERVICE")
+    with hint_if_service_name(agent, app, lambda found: shell_command("gary stats {}/{}", found, app)):
+        services = [row["name"] for row in brief_status(agent, app).get("services", ())]
+    if service is not None and service not in services:
+        hint = f"the services of {app} are {listed(services)}"
+        raise CommandError(ErrorCode.NOT_FOUND, f"no such service {service!r}", hint)
+
+    def measure() -> Answer:
+        answer = _call(agent, "stats", app=app)
+        replicas = [row for row in answer.get("replicas", ()) if service in (None, row.get("service"))]
+        hosts = [row for row in answer.get("hosts", ()) if any(row.get("node") == one.get("node") for one in replicas)]
+        application = {"name": app, "replicas": replicas, "unavailable": None}
+        return {"at": time.time(), "applications": [application], "hosts": hosts, "unanswered": [], "withheld": []}
+
+    return measure
+
+
+def _of_cluster(agent: Client) -> Answer:
+    listing = agent.call("ps")
+    names = [row["name"] for row in listing.get("deployments", ()) if is_application(row)]
+    with ThreadPoolExecutor(1 + APPLICATIONS_AT_ONCE) as pool:
+        hosts = pool.submit(_call, agent, "host_stats")
+        applications = list(pool.map(partial(_of_application, agent), names))
+    hidden = {key: listing.get(key, []) for key in ("unanswered", "withheld")}
+    return {"at": time.time(), "applications": applications, "hosts": hosts.result().get("hosts", []), **hidden}
+
+
+def _of_application(agent: Client, name: str) -> Answer:
+    try:
+        return {"name": name, "replicas": _call(agent, "stats", app=name).get("replicas", []), "unavailable": None}
+    except CommandError as error:
+        return {"name": name, "replicas": [], "unavailable": error.message}
+
+
+def _call(agent: Client, operation: str, **arguments: str) -> Answer:
+    try:
+        return agent.call(operation, **arguments)
+    except CommandError as error:
+        # An older member rejects the operation, and an older local agent lacks the route.
+        if error.code is not (ErrorCode.BAD_REQUEST if "app" in arguments else ErrorCode.NOT_FOUND):
+            raise
+        hint = (
+            "it needs Gary 0.11.0 or later on this node and the application's nodes; 'gary upgrade' lists the versions"
+        )
+        raise CommandError(error.code, f"cannot get the usage: {error.message}", hint) from error

@@ -36,7 +36,8 @@ def status(
     The application's state is 'whole' if all replicas are healthy and up to date, 'degraded' if a replica is failing or
     has no node, and 'converging' otherwise. The generation is the version number of the deployment.
 
-    A SLOT is one replica, such as web/1. CURRENT shows whether it runs the latest version. Its STATE is one of:
+    A SLOT is one replica, such as web/1, or probe/node-1 for a global service. CURRENT shows whether it runs the latest
+    version. Its STATE is one of:
 
       \b
       starting   the container is not healthy yet
@@ -63,9 +64,9 @@ def status(
             return agent.call("status", app=name) if as_json else brief_status(agent, name)
 
     if watch:
-        from gary.cli.output import status_watch
+        from gary.cli.output import live, status_watch
 
-        status_watch.watch(status_watch.statuses(fetch_status), as_json=as_json)
+        live.watch(live.polled(fetch_status, status_watch.INTERVAL_S), status_watch.page, as_json=as_json)
         return
     answer = fetch_status()
     if as_json:

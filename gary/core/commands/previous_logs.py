@@ -8,13 +8,20 @@ from typing import Any
 
 from gary.core.commands import status_json
 from gary.core.commands.command import Command, Json
+from gary.core.commands.log_selection import (
+    LOCAL_FILTERED_PREVIOUS_LOGS,
+    LogSelection,
+    cannot_filter,
+    resolved_selection,
+    selection_of,
+)
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.streams import AnswerStream, Streams
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.state import PromiseState, Role, State
 from gary.core.failure_logs import LINES_MAX, Failure
 from gary.errors import CommandError, ErrorCode
-from gary.identity import NodeId, Slot, index_of, service_of, slot_order
+from gary.identity import NodeId, Slot, service_of, slot_order
 from gary.reasons import ReasonCode
 
 LOCAL_PREVIOUS_LOGS = "local_previous_logs"
@@ -22,7 +29,9 @@ FAILURES_SINCE = 3
 """The first data format version whose nodes save the output of failed containers."""
 REPORTED_MAX = 5
 """The maximum number of failures in one node's status report. The most recent ones are included."""
-_ITEM: Json = {**status_json.FAILURE, "node_name": str, "lines": [{"stream": str, "line": str}]}
+_LINE: Json = {"stream": str, "line": str, "timestamp": str}
+_ITEM: Json = {**status_json.FAILURE, "node_name": str, "lines": [_LINE], "timestamp": str, "unavailable": str}
+_NOT_RESPONDING = "the node is not responding"
 
 
 def unresolved(here: CommandedNode, deployment: Deployment) -> list[Json]:
@@ -84,14 +93,14 @@ class PreviousLogs:
                 "cannot follow previous logs: they no longer change",
                 "omit -f when using --previous",
             )
-        stream = self._begin(command, deployment)
-        arguments = {key: command.arguments.get(key) for key in ("service", "index", "tail")}
+        selection = resolved_selection(here, command, deployment, may_be_gone=True)
+        stream = self._begin(command, deployment, selection)
+        operation = LOCAL_FILTERED_PREVIOUS_LOGS if selection.window.is_limited else LOCAL_PREVIOUS_LOGS
         for node in sorted(node for node in state.holders if state.members[node].role is Role.MEMBER):
-            miss = partial(self._report_unavailable, stream, node, "the node is not responding")
             if node == here.node:
                 continue
             if node not in here.cluster.alive:
-                miss()
+                self._report_unavailable(stream, node, _NOT_RESPONDING)
             elif 0 < here.cluster.reads(node) < FAILURES_SINCE:
                 self._report_unavailable(
                     stream,
@@ -99,27 +108,47 @@ class PreviousLogs:
                     "the node runs a Gary older than 0.3.0, which does not save the output of failed containers",
                 )
             else:
-                body = {**arguments, "deployment": deployment.id}
-                self._streams.feed(stream, node, LOCAL_PREVIOUS_LOGS, body, _item_from, miss)
+                body = {**selection.arguments(), "deployment": deployment.id}
+                missed = partial(self._report_failure, stream, node, selection)
+                self._streams.feed(stream, node, operation, body, _item_from, missed)
         self._streams.close(stream)
 
     def of_this_node(self, command: Command, deployment: Deployment) -> None:
-        self._streams.close(self._begin(command, deployment))
+        self._streams.close(self._begin(command, deployment, selection_of(command)))
 
-    def _begin(self, command: Command, deployment: Deployment) -> AnswerStream:
+    def _begin(self, command: Command, deployment: Deployment, selection: LogSelection) -> AnswerStream:
         stream = self._streams.begin(command.responder, sources=1)
-        service, index, tail = (command.arguments.get(key) for key in ("service", "index", "tail"))
-        count = tail if isinstance(tail, int) else LINES_MAX
         for slot, failure in sorted(_saved_failures(self._node, deployment), key=lambda entry: slot_order(entry[0])):
-            if (not service or service_of(slot) == service) and (not index or index_of(slot) == str(index)):
-                last = failure.lines[-count:] if count > 0 else ()
-                lines = [{"stream": name, "line": line} for name, line in last]
-                summary = _summary(deployment.state, slot, failure)
-                self._streams.put(stream, {**summary, "node_name": self._node.settings.name, "lines": lines})
+            if selection.includes(slot) and (item := _selected(deployment.state, slot, failure, selection)):
+                self._streams.put(stream, {**item, "node_name": self._node.settings.name})
         return stream
+
+    def _report_failure(self, stream: AnswerStream, node: NodeId, selection: LogSelection, error: CommandError) -> None:
+        self._report_unavailable(stream, node, cannot_filter(self._node, node, selection, error) or _NOT_RESPONDING)
 
     def _report_unavailable(self, stream: AnswerStream, node: NodeId, reason: str) -> None:
         self._streams.put(stream, {"node_name": self._node.cluster.display_name(node), "unavailable": reason})
+
+
+def _selected(state: State, slot: Slot, failure: Failure, selection: LogSelection) -> Json | None:
+    """Return the item for a failure, with the selected lines. Return None if all of it is outside the window.
+
+    The output of a health check counts as written at the time of the failure.
+    """
+    window, timed, failed_ns = selection.window, failure.timed_lines(), int(failure.at_s * 10**9)
+    if window.is_limited and not all(at_ns for _, at_ns in timed):
+        reason = f"the lines of {slot} were saved without their times"
+        return {"slot": slot, "unavailable": reason} if window.since_s <= failure.at_s else None
+    timed = [(line, at_ns) for line, at_ns in timed if window.includes(at_ns)]
+    item = {**_summary(state, slot, failure), **selection.timestamp(failed_ns)}
+    if not window.includes(failed_ns):
+        if not timed:
+            return None
+        item["check_output"] = ""
+    count = LINES_MAX if selection.tail is None else selection.tail
+    last = timed[-count:] if count > 0 else []
+    lines = [{"stream": name, "line": text, **selection.timestamp(at_ns)} for (name, text), at_ns in last]
+    return {**item, "lines": lines}
 
 
 def _item_from(item: Mapping[str, Any]) -> Json | None:

@@ -77,7 +77,7 @@ class Streams:
         operation: str,
         arguments: Mapping[str, Any],
         read: ReadItem,
-        missed: Callable[[], None] = lambda: None,
+        missed: Callable[[CommandError], None] = lambda error: None,
     ) -> None:
         """Request ``operation`` from ``node``, and forward each item of the reply to ``stream`` after ``read``
         validates it.
@@ -96,7 +96,7 @@ class Streams:
                 ended()
 
         def failed(error: CommandError) -> None:
-            missed()
+            missed(error)
             ended()
 
         def room() -> int:

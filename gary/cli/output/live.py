@@ -1,0 +1,63 @@
+"""Poll the agent and redraw a page with each response, until Ctrl-C."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterable, Iterator
+
+from rich.console import Group, RenderableType
+from rich.live import Live
+from rich.text import Text
+
+from gary.cli.client import Answer
+from gary.cli.exit_codes import AgentUnreachable
+from gary.cli.terminal import print_json, show, stdout_console
+from gary.errors import CommandError, ErrorCode, error_in
+
+Page = Callable[[Answer, int | None], RenderableType]
+"""Builds the page for a response and the terminal's height, which is None for a file or a pipe."""
+
+
+def polled(fetch: Callable[[], Answer], interval_s: float) -> Iterator[Answer]:
+    """Call ``fetch`` at most once per interval, and yield its response whenever it changes.
+
+    After the first response, a temporary error is yielded as JSON instead of being raised.
+    """
+    due_s = time.monotonic() + interval_s
+    last = fetch()
+    yield last
+    while True:
+        time.sleep(max(0.0, due_s - time.monotonic()))
+        due_s = time.monotonic() + interval_s
+        try:
+            answer = fetch()
+        except AgentUnreachable as error:
+            answer = CommandError(ErrorCode.UNAVAILABLE, error.message).to_json()
+        except CommandError as error:
+            if error.code not in (ErrorCode.UNAVAILABLE, ErrorCode.TIMEOUT):
+                raise
+            answer = error.to_json()
+        if answer != last:
+            yield answer
+        last = answer
+
+
+def watch(answers: Iterable[Answer], page: Page, *, as_json: bool) -> None:
+    """Display each response. In a terminal it replaces the previous one; in a file or a pipe it is appended."""
+    console = stdout_console()
+    if as_json:
+        for answer in answers:
+            print_json(answer)
+    elif console.is_interactive:
+        with Live(console=console, screen=True, refresh_per_second=1) as live:
+            for answer in answers:
+                live.update(_dated(page, answer, console.height), refresh=True)
+    else:
+        for answer in answers:
+            show(_dated(page, answer, None), "")
+
+
+def _dated(page: Page, answer: Answer, height: int | None) -> RenderableType:
+    since = Text(f"last changed at {time.strftime('%H:%M:%S')}; press Ctrl-C to exit", "dim")
+    error = error_in(answer)
+    return Group(since, page(answer, height) if error is None else Text(f"{error.message}; retrying"))

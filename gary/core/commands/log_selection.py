@@ -1,0 +1,93 @@
+"""The arguments of ``gary logs`` that select containers and lines, for current logs and for those of failures."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from math import inf, isfinite
+
+from gary.core.commands.command import Command, Json
+from gary.core.commands.node_interface import CommandedNode
+from gary.core.commands.older_nodes import older_version
+from gary.core.commands.slot_names import find_slot
+from gary.core.deployments.deployment import Deployment
+from gary.errors import CommandError, ErrorCode
+from gary.identity import NodeId, Slot, index_of, service_of
+from gary.runtime.base import LogWindow, format_timestamp
+
+FILTERS_SINCE = (0, 11)
+LOCAL_FILTERED_LOGS, LOCAL_FILTERED_PREVIOUS_LOGS = "local_filtered_logs", "local_filtered_previous_logs"
+"""The requests for logs with ``since`` or ``until``. An older node refuses them. In the requests that it does know, it
+would ignore these arguments and send all lines.
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class LogSelection:
+    """``service`` and ``index`` are empty for all, and ``tail`` is None for all lines."""
+
+    service: str
+    index: str
+    tail: int | None
+    window: LogWindow
+    has_timestamps: bool
+
+    def includes(self, slot: Slot) -> bool:
+        return self.service in ("", service_of(slot)) and self.index in ("", index_of(slot))
+
+    def timestamp(self, at_ns: int) -> Json:
+        """Return the field that dates a line, if it was asked for and the time is known."""
+        return {"timestamp": format_timestamp(at_ns)} if self.has_timestamps and at_ns else {}
+
+    def arguments(self) -> Json:
+        """Return the arguments that make another node select the same."""
+        return {
+            "service": self.service or None,
+            "index": self.index or None,
+            "tail": self.tail,
+            "since": self.window.since_s or None,
+            "until": None if self.window.until_s == inf else self.window.until_s,
+            "timestamps": self.has_timestamps,
+        }
+
+
+def selection_of(command: Command) -> LogSelection:
+    """Parse the arguments of ``command``. Raises ``CommandError``."""
+    service, index, tail = (command.arguments.get(key) for key in ("service", "index", "tail"))
+    window = LogWindow(_time_s(command, "since", 0.0), _time_s(command, "until", inf))
+    lines = tail if type(tail) is int else None
+    return LogSelection(str(service or ""), str(index or ""), lines, window, command.has_flag("timestamps"))
+
+
+def resolved_selection(
+    here: CommandedNode, command: Command, deployment: Deployment, *, may_be_gone: bool = False
+) -> LogSelection:
+    """Parse a user's ``command``, in which a node's name may stand for its replica.
+
+    Raises ``CommandError``, also for an unknown replica unless it ``may_be_gone``.
+    """
+    selection = selection_of(command)
+    if not selection.service or not selection.index:
+        return selection
+    names = here.cluster.display_name
+    try:
+        slot = find_slot(deployment.state, deployment.view(), names, selection.service, selection.index)
+    except CommandError as error:
+        if error.code is ErrorCode.NOT_FOUND and may_be_gone:
+            return selection
+        raise
+    return replace(selection, index=index_of(slot))
+
+
+def cannot_filter(here: CommandedNode, node: NodeId, selection: LogSelection, error: CommandError) -> str:
+    """Return the reason to show if a request for logs failed because ``node`` is too old, or else an empty string."""
+    version = older_version(here, node, error, FILTERS_SINCE) if selection.window.is_limited else ""
+    return version and f"the node runs Gary {version}, which cannot filter logs by time"
+
+
+def _time_s(command: Command, key: str, default_s: float) -> float:
+    value = command.arguments.get(key)
+    if value is None:
+        return default_s
+    if isinstance(value, bool) or not isinstance(value, int | float) or not isfinite(value) or value < 0:
+        raise CommandError(ErrorCode.BAD_REQUEST, f"invalid argument {key!r}: expected a Unix time in seconds")
+    return float(value)

@@ -1,0 +1,65 @@
+"""Measures the CPU and memory usage of this host and its containers. Nothing runs between two requests."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import TypeVar
+
+from gary.core.io_requests import ContainerLoad, HostLoad, UsageSeen
+from gary.runtime import host
+from gary.runtime.base import ContainerRuntime, Usage, UsageRuntime
+from gary.runtime.errors import RuntimeFailure
+
+INTERVAL_S = 1.0
+"""The time over which CPU usage is averaged, as in ``docker stats``."""
+TIMEOUT_S = 6.0
+
+T = TypeVar("T")
+
+
+async def measure_usage(runtimes: Mapping[str, ContainerRuntime], containers: Mapping[str, Sequence[str]]) -> UsageSeen:
+    """Measure the host, and the ``containers`` of each runtime. A runtime that fails does not affect the others."""
+    of_host, of_runtimes = await asyncio.gather(
+        _of_host(), asyncio.gather(*(_of_containers(runtimes[name], ids) for name, ids in containers.items()))
+    )
+    return UsageSeen(of_host, {id: load for loads in of_runtimes for id, load in loads.items()})
+
+
+async def _twice(sample: Callable[[], Awaitable[T]]) -> tuple[T, T]:
+    """Take two samples. The time that the first one takes counts towards the interval: Docker 20 needs up to 1 s."""
+    loop = asyncio.get_running_loop()
+    due_s = loop.time() + INTERVAL_S
+    first = await sample()
+    await asyncio.sleep(max(INTERVAL_S / 2, due_s - loop.time()))
+    return first, await sample()
+
+
+async def _of_host() -> HostLoad | str:
+    try:
+        before, after = await _twice(lambda: asyncio.to_thread(host.cpu_times))
+        total_bytes, available_bytes = host.memory_bytes(), host.memory_bytes(field="MemAvailable")
+    except (OSError, ValueError) as error:
+        return f"cannot read the host's usage: {error}"
+    share = (after.busy_ticks - before.busy_ticks) / max(1, after.total_ticks - before.total_ticks)
+    return HostLoad(round(100 * min(1.0, max(0.0, share)), 2), after.cpus, total_bytes - available_bytes, total_bytes)
+
+
+async def _of_containers(runtime: ContainerRuntime, ids: Sequence[str]) -> Mapping[str, ContainerLoad | str]:
+    if not isinstance(runtime, UsageRuntime):
+        return dict.fromkeys(ids, f"the {runtime.name} runtime does not report usage")
+    try:
+        async with asyncio.timeout(TIMEOUT_S):
+            before, after = await _twice(lambda: runtime.usage(ids))
+    except TimeoutError:
+        return dict.fromkeys(ids, f"the {runtime.name} runtime did not report usage within {TIMEOUT_S:g} s")
+    except RuntimeFailure as error:
+        return dict.fromkeys(ids, str(error))
+    return {id: _load(before[id], after[id]) for id in ids if id in before and id in after}
+
+
+def _load(before: Usage, after: Usage) -> ContainerLoad:
+    elapsed_s = after.at_s - before.at_s
+    # A container that restarted between the samples counts its CPU time from zero again.
+    cpus = max(0.0, after.cpu_s - before.cpu_s) / elapsed_s if elapsed_s > 0 else 0.0
+    return ContainerLoad(round(100 * cpus, 2), after.memory_bytes, after.memory_limit_bytes, after.pids)
