@@ -20,6 +20,7 @@ CHECKS: tuple[Check, ...] = (
     host.settings,
     host.engines,
     host.disk,
+    host.logs,
     host.privacy,
     peers.clock,
     versions.versions,

@@ -20,6 +20,7 @@ from gary.core.commands.doctor.facts import (
     DialFacts,
     HealthFacts,
     HostFacts,
+    LogFacts,
     NameFacts,
     NetworkFacts,
     PathFacts,
@@ -37,10 +38,10 @@ from gary.core.commands.replication.survey import Survey, survey_all
 from gary.core.commands.status_json import with_last_known_names
 from gary.core.commands.upgrade import formats_by_node
 from gary.core.deployments.deployment import Deployment
-from gary.core.io_requests import Dial, DiskFacts, InspectDisk, ListRoutes, ProbePort, ProbeTunnel
+from gary.core.io_requests import Dial, DiskFacts, InspectDisk, ListRoutes, MeasureLogs, ProbePort, ProbeTunnel
 from gary.core.node_profile import PROTOCOL
 from gary.errors import CommandError, ErrorCode
-from gary.identity import NodeId
+from gary.identity import NodeId, service_of
 from gary.network.base import Taken, Wanted
 from gossip import Status
 
@@ -104,6 +105,7 @@ class _Examination:
         self._done = done
         self._others = sorted(node for node in here.cluster.alive if node != here.node)
         self._disk = DiskFacts("the state directory", failure=f"reading timed out after {EXAMINATION_WAIT_S:g} s")
+        self._logs: tuple[LogFacts, ...] = ()
         self._clocks: list[ClockFacts] = []
         self._dials: list[DialFacts] = []
         self._transfer_ports: dict[NodeId, tuple[str, str]] = {}
@@ -118,9 +120,10 @@ class _Examination:
         here = self._node
         self._deadline = here.clock.after(EXAMINATION_WAIT_S, lambda now: self._finish())
         asked = here.rng.sample(self._others, min(CLOCKS_MAX, len(self._others)))
-        self._pending_steps = 2 + len(asked) + len(asked[:DIALS_ASKED_MAX])
+        self._pending_steps = 3 + len(asked) + len(asked[:DIALS_ASKED_MAX])
         survey_all(here, self._on_surveys)
         here.questions.ask(InspectDisk(), self._on_disk_facts)
+        self._measure_logs()
         for node in asked:
             self._ask(node, "clock", CLOCK_WAIT_S, self._on_clock_reply)
         for node in asked[:DIALS_ASKED_MAX]:
@@ -129,6 +132,22 @@ class _Examination:
             self._pending_steps += 2
             self._probe_tunnel()
             self._list_routes()
+
+    def _measure_logs(self) -> None:
+        here = self._node
+        owners = {
+            container: deployment.name
+            for id, deployment in here.deployments.items()
+            for container in here.engines.containers(id)
+        }
+
+        def settle(sizes: Mapping[str, int | None]) -> None:
+            measured = (container for container in owners if container.id in sizes)
+            self._logs = tuple(LogFacts(owners[c], service_of(c.labels.slot), sizes[c.id]) for c in measured)
+            self._complete_step()
+
+        # An engine that fails here is reported by the check of the engines.
+        here.questions.ask(MeasureLogs(here.engines.ids_by_runtime(owners)), settle, lambda failure: settle({}))
 
     def _probe_tunnel(self) -> None:
         here, peers = self._node, self._node.networks.peers()
@@ -245,6 +264,7 @@ class _Examination:
             disk=self._disk,
             write_failure=next(filter(None, failures), ""),
             engines=here.engines.facts(),
+            unrotated_logs=self._logs,
             version=here.settings.version,
             protocol=PROTOCOL,
             unsupported_frames=here.swim.counters().get("drop_version", 0),

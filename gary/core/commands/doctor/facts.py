@@ -215,6 +215,15 @@ class RangeFacts:
 
 
 @dataclass(frozen=True, slots=True)
+class LogFacts:
+    """A container log on this host that its engine never rotates. ``size_bytes`` is None if it is unknown."""
+
+    application: str
+    service: str
+    size_bytes: int | None
+
+
+@dataclass(frozen=True, slots=True)
 class HostFacts:
     """Everything that ``gary doctor`` knows about a host. A field is None if that fact is unknown."""
 
@@ -225,6 +234,7 @@ class HostFacts:
     write_failure: str | None = None
     """The error of the last disk write, or empty if the write succeeded."""
     engines: tuple[EngineFacts, ...] | None = None
+    unrotated_logs: tuple[LogFacts, ...] = ()
     version: str = ""
     protocol: int = 0
     unsupported_frames: int | None = None

@@ -1,12 +1,13 @@
-"""``gary doctor`` checks of the host: the agent, its settings, disk space, file permissions and container engines."""
+"""``gary doctor`` checks of the host: the agent, its settings, disk space, logs, file permissions and engines."""
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable
 
 from gary.core.commands.doctor.facts import HostFacts
 from gary.core.commands.doctor.findings import Finding, Severity, format_bytes, severity_of, worst
-from gary.core.commands.node_names import listed
+from gary.core.commands.node_names import counted, listed
 from gary.core.engines import START_ENGINE
 from gary.shell_commands import shell_command
 
@@ -14,6 +15,8 @@ FREE_BYTES_LOW = 1024**3
 FREE_BYTES_MIN = 64 * 1024**2
 FREE_FILES_LOW = 10_000
 FREE_FILES_MIN = 1_000
+LOG_BYTES_LARGE = 500 * 1024**2
+"""The size of one service's unrotated logs on a host from which they are reported."""
 _MAKE_ROOM = "free up disk space, but do not prune volumes: Docker counts the volumes of stopped services as unused"
 
 
@@ -65,6 +68,30 @@ def disk(facts: HostFacts) -> Iterable[Finding]:
         yield Finding("disk", verdict, what)
     else:
         yield Finding("disk", verdict, what, "a node with a full disk accepts no new replicas", _MAKE_ROOM)
+
+
+def logs(facts: HostFacts) -> Iterable[Finding]:
+    """Check that no service has large container logs that the engine never rotates."""
+    sizes: Counter[tuple[str, str]] = Counter()
+    for log in facts.unrotated_logs:
+        sizes[log.application, log.service] += log.size_bytes or 0
+    large = [(names, size_bytes) for names, size_bytes in sizes.most_common() if size_bytes >= LOG_BYTES_LARGE]
+    for (application, service), size_bytes in large:
+        what = f"the logs of {application}/{service} use {format_bytes(size_bytes)} and are not rotated"
+        show = shell_command("gary logs {}/{}", application, service)
+        remedy = (
+            "add 'logging: {driver: json-file, options: {max-size: 10m, max-file: 3}}' to the service and deploy it; "
+            f"this replaces its containers and deletes their logs, so first save what you need from '{show}'; "
+            "do not truncate or delete the engine's files"
+        )
+        yield Finding("logs", Severity.WARNING, what, "they grow until the disk is full", remedy)
+    if unknown := sum(log.size_bytes is None for log in facts.unrotated_logs):
+        what = (
+            f"the agent has no access to the files of {counted(unknown, 'unrotated container log')} to check the size"
+        )
+        yield Finding("logs", Severity.OK, what)
+    elif facts.unrotated_logs and not large:
+        yield Finding("logs", Severity.OK, f"unrotated container logs use {format_bytes(sizes.total())}")
 
 
 def privacy(facts: HostFacts) -> Iterable[Finding]:
