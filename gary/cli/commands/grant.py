@@ -13,7 +13,12 @@ from gary.cli.terminal import print_json, print_stdout, progress_message
 
 def add_to(app: typer.Typer) -> None:
     app.command(
-        epilog=example("gary grant shop 5f1c…:9a04…", "gary grant shop 5f1c… --revoke", "gary grant --cluster 5f1c…")
+        epilog=example(
+            "gary grant shop 5f1c…:9a04…",
+            "gary grant shop 5f1c…:9a04…:77e2… --with-shared",
+            "gary grant shop 5f1c… --revoke",
+            "gary grant --cluster 5f1c…",
+        )
     )(grant)
 
 
@@ -32,6 +37,16 @@ def grant(
     revoke: Annotated[
         bool, typer.Option("--revoke", help="Revoke access instead. The key without its watchword is enough.")
     ] = False,
+    with_shared: Annotated[
+        bool,
+        typer.Option(
+            "--with-shared",
+            help=(
+                "Include the external secrets and shared networks that the application uses now. With --revoke, the "
+                "key keeps those that another of its applications uses."
+            ),
+        ),
+    ] = False,
     cluster: Annotated[
         str | None,
         typer.Option(
@@ -44,16 +59,31 @@ def grant(
     ] = None,
     as_json: AsJson = False,
 ) -> None:
-    """Give another user access to an application or the cluster."""
+    """Give another user access to an application or the cluster.
+
+    Run it on a node that stores the application, or anywhere with a key that has access. A user who lacks access gets
+    the complete command in the error message.
+
+    To deploy an application, a user also needs access to its external secrets and shared networks. That includes the
+    right to read and change them, also where other applications use them.
+    """
+    from gary.cli.shared_grants import change_access
+    from gary.core.client.shared_access import without_seed
+
     if cluster is not None:
         if app or operator or revoke:
             raise BadInput("--cluster cannot be combined with APP, KEY or --revoke; cluster access cannot be revoked")
+        if with_shared:
+            raise BadInput("--cluster cannot be combined with --with-shared, which applies to an application")
         with progress_message("granting access to the cluster"):
             answer = client(context).call("admit", key=cluster)
         subject = "the cluster"
+    elif app and operator and with_shared:
+        change_access(client(context), app, operator, revoke=revoke, as_json=as_json)
+        return
     elif app and operator:
         with progress_message(f"updating access to {app}"):
-            answer = client(context).call("grant", app=app, operator=operator, revoke=revoke)
+            answer = client(context).call("grant", app=app, operator=without_seed(operator), revoke=revoke)
         subject = app
     else:
         raise BadInput("an application and a key are required: gary grant APP KEY")

@@ -7,14 +7,14 @@ from typing import Annotated
 
 import typer
 
-from gary.cli.exit_codes import reports_errors
+from gary.cli.exit_codes import BadInput, reports_errors
 from gary.cli.key_file import default_key_file, load_key
 from gary.cli.options import AsJson, client, example
 from gary.cli.terminal import print_json, print_stdout
 
 
 def add_to(app: typer.Typer) -> None:
-    app.command(epilog=example("gary key", "gary key shop"))(key)
+    app.command(epilog=example("gary key", "gary key shop", "gary key shop --with-shared"))(key)
 
 
 @reports_errors
@@ -28,18 +28,24 @@ def key(
             show_default=False,
         ),
     ] = None,
+    with_shared: Annotated[
+        bool, typer.Option("--with-shared", help="Print the credential that 'gary grant --with-shared' needs.")
+    ] = False,
     as_json: AsJson = False,
 ) -> None:
     """Print your public operator key, creating the key if necessary.
 
-    The key identifies you when you manage an application through a node that does not store it.
+    The key identifies you when you manage an application through a node that does not store it. It is a file on this
+    machine, also with --host.
 
     With APP, the output is a credential of the form KEY:WATCHWORD. A user who has access to the application passes it
     to 'gary grant'. The watchword is a secret with which your commands verify the application's nodes, so send the
     credential privately.
     """
+    if with_shared and not app:
+        raise BadInput("--with-shared needs an application: gary key APP --with-shared")
     public = load_key(default_key_file(os.environ)).public.hex()
-    credential = client(context).credential(app) if app else ""
+    credential = client(context).credential(app, with_shared=with_shared) if app else ""
     if as_json:
         print_json({"key": public, **({"credential": credential} if app else {})})
     else:

@@ -13,12 +13,14 @@ from __future__ import annotations
 
 import base64
 import binascii
+import contextlib
 import copy
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
+from gary.core.client.missing_access import MissingAccess, MissingGrant
 from gary.core.stream_batches import BATCHES, unpacked
 from gary.errors import CommandError, ErrorCode, error_in
 from gary.formats import FIRST, PINS
@@ -27,6 +29,7 @@ from gary.shell_commands import shell_command
 
 if TYPE_CHECKING:
     from gary.core.client.local_artifacts import LocalArtifacts
+    from gary.core.client.shared_access import SharedCredential
     from gary.core.trust.envelope import Entropy
     from gary.core.trust.keys import KeyPair
 
@@ -38,6 +41,8 @@ RESOLVE = "resolve"
 CLUSTER_COMMANDS = ("expel", "rotate", "admit", "drain", "undrain")
 TRY_NEXT_NODE_ON = (ErrorCode.UNAVAILABLE, ErrorCode.NOT_FOUND, ErrorCode.ELSEWHERE)
 """Errors after which the next node is tried. For example, a node may not have received a new CA key yet."""
+NETWORK_OPERATIONS = ("network", "summary", "status", "promises", "endpoints", "events", "grant", "remove")
+"""The operations that apply to a shared network. None of them sends an application's data."""
 
 AskAgent = Callable[[str, Mapping[str, Any]], Iterator[Mapping[str, Any]]]
 """Sends an operation and its arguments to the local agent. Yields the response items, or raises ``CommandError``."""
@@ -57,6 +62,10 @@ class Holder:
     boot_epoch: int
     name: str
     reads: int = FIRST
+
+
+class _Unauthorized(CommandError):
+    """A node has refused the handshake, because the deployment does not list the operator's key."""
 
 
 class Operator:
@@ -105,6 +114,12 @@ class Operator:
 
         return str(credential(self.key, name, self.cluster))
 
+    def shared_credential(self, name: str) -> SharedCredential:
+        """Like ``credential``, but also for the external secrets and shared networks of the application ``name``."""
+        from gary.core.client.shared_access import shared_credential
+
+        return shared_credential(self.key, name, self.cluster)
+
     def command(self, operation: str, arguments: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
         """Run a command on a node that can handle it, and yield the response items. Raises ``CommandError``."""
         name = _name_in(operation, arguments)
@@ -114,7 +129,8 @@ class Operator:
         elif operation == "drain":
             yield from map(self._with_withheld_slots, self._run_cluster_command(operation, arguments))
         elif name:
-            yield from self._run_deployment_command(name, operation, arguments)
+            with self._listing_missing_grants(name, arguments):
+                yield from self._run_deployment_command(name, operation, arguments)
         else:
             yield from self._run_cluster_command(operation, arguments)
 
@@ -124,7 +140,12 @@ class Operator:
         The response lists the pinned ``images``. Raises ``CommandError``. To deploy a spec without resolving, use
         ``command``.
         """
-        name, spec = _name_in(DEPLOY, arguments), self._with_secrets(arguments["spec"])
+        name = _name_in(DEPLOY, arguments)
+        with self._listing_missing_grants(name, arguments):
+            return self._deploy(name, arguments, cargo)
+
+    def _deploy(self, name: str, arguments: Mapping[str, Any], cargo: LocalArtifacts) -> Mapping[str, Any]:
+        spec = self._with_secrets(arguments["spec"])
         app = pseudonym(name, self.cluster)
         (found,) = self._ask("holders", {"app": app})
         resolved: Mapping[str, Any] = {}
@@ -170,7 +191,8 @@ class Operator:
         """
         app = pseudonym(name, self.cluster)
         if "spec" in arguments:
-            spec, _, _ = self._with_networks(self._with_secrets(arguments["spec"]), is_planned=False)
+            with self._listing_missing_grants(name, arguments):
+                spec, _, _ = self._with_networks(self._with_secrets(arguments["spec"]), is_planned=False)
             arguments = {**arguments, "spec": spec}
         (found,) = self._ask("holders", {"app": app})
         if found.get("here") is True or not found.get("holders"):
@@ -182,6 +204,34 @@ class Operator:
                     raise
                 found = error.details
         yield from self._send_to_any(found, operation, app, name, arguments)
+
+    @contextlib.contextmanager
+    def _listing_missing_grants(self, name: str, arguments: Mapping[str, Any]) -> Iterator[None]:
+        """If a secret or network of the spec in ``arguments`` is refused, report all grants that the spec needs.
+
+        If the application itself needs a grant, that one covers the secrets and networks that it already uses.
+        """
+        try:
+            yield
+        except MissingAccess as first:
+            if first.grants[0].name == name:
+                raise
+            if own := self._refusal(name, "summary"):
+                raise own from first
+            shared = (self._refusal(*used) for used in _shared_deployments(arguments["spec"]))
+            grants = [grant for refusal in shared if refusal for grant in refusal.grants]
+            raise MissingAccess(first.message, grants or first.grants) from first
+
+    def _refusal(self, name: str, operation: str) -> MissingAccess | None:
+        """Return the error of an ``operation`` that changes nothing, if it fails only for lack of a grant."""
+        app = pseudonym(name, self.cluster)
+        try:
+            (found,) = self._ask("holders", {"app": app})
+            if found.get("holders"):
+                list(self._send_to_any(found, operation, app, name, {}))
+        except CommandError as error:
+            return error if isinstance(error, MissingAccess) else None
+        return None
 
     def _supports_pins(self, found: Mapping[str, Any]) -> bool:
         """Whether the cluster supports pinned images: the upgrade from Gary 0.1 is finished on all candidate nodes."""
@@ -254,6 +304,8 @@ class Operator:
             if error.code is ErrorCode.NOT_FOUND:
                 return ""
             message = f"cannot use the secret {name!r}: {error.message}"
+            if isinstance(error, MissingAccess):
+                raise MissingAccess(message, error.grants) from error
             raise CommandError(error.code, message, error.hint.replace("APP", document)) from error
         return str(answer.get("origin", ""))
 
@@ -377,16 +429,29 @@ class Operator:
         name.
         """
         failures: list[CommandError] = []
-        for holder in _holders(found):
+        holders = _holders(found)
+        for holder in holders:
             failure = yield from self._try_holder(holder, operation, deployment, name, arguments)
             if failure is None:
                 return
             failures.append(failure)
         failure = _most_informative(failures)
+        if name and isinstance(failure, _Unauthorized):
+            nodes = sorted(
+                holder.name for holder, error in zip(holders, failures, strict=True) if isinstance(error, _Unauthorized)
+            )
+            grant = MissingGrant(name, self._grant_command(name, operation), tuple(nodes))
+            raise MissingAccess(failure.message, [grant]) from failure
         if found.get("removed") is True and failure.code in (ErrorCode.UNAVAILABLE, ErrorCode.TIMEOUT):
             message = "the deployment was removed; only nodes that have not learned of the removal yet still have it"
             raise CommandError(ErrorCode.NOT_FOUND, message, "run 'gary ps' to list the deployments")
         raise failure
+
+    def _grant_command(self, name: str, operation: str) -> str:
+        """Return the command that gives this operator access to ``name``, after ``operation`` was refused."""
+        if operation == "network" or _is_secret(name):
+            return shell_command("gary grant {} {}", name, self.credential(name))
+        return shell_command("gary grant {} {} --with-shared", name, self.shared_credential(name))
 
     def _try_holder(
         self, holder: Holder, operation: str, deployment: str, name: str, arguments: Mapping[str, Any]
@@ -396,7 +461,7 @@ class Operator:
         """
         if deployment:
             try:
-                self._verify_holder(holder, deployment, name)
+                self._verify_holder(holder, deployment, name, may_be_shared=_fits_shared(operation, name, arguments))
             except CommandError as error:
                 return error  # After any error here, the node has not proved that it is a member.
         has_begun = False
@@ -412,17 +477,19 @@ class Operator:
             return error
         return None
 
-    def _verify_holder(self, holder: Holder, deployment: str, name: str) -> None:
+    def _verify_holder(self, holder: Holder, deployment: str, name: str, *, may_be_shared: bool) -> None:
         """Verify that ``holder`` really has the deployment: it must return this operator's verification secret.
 
-        Raises ``CommandError`` otherwise.
+        Raises ``CommandError`` otherwise. With ``may_be_shared``, the secret may also be one that ``gary grant
+        --with-shared`` has derived.
         """
-        from gary.core.trust.credentials import credential
-
         *_, answer = self._send(holder, "hello", deployment, {}, HELLO_WAIT_S)
         reported_name = str(answer.get("name", ""))
-        watchword = credential(self.key, name or reported_name, self.cluster).watchword
-        if answer.get("watchword") != watchword or (name and reported_name != name):
+        own = self.shared_credential(name or reported_name)
+        watchwords = [own.application.watchword]
+        if may_be_shared:
+            watchwords.append(own.derived(name or reported_name).watchword)
+        if answer.get("watchword") not in watchwords or (name and reported_name != name):
             message = (
                 f"{holder.name} claims to have the deployment, but does not know the verification secret for your key"
             )
@@ -461,6 +528,8 @@ class Operator:
                 if item.lost:
                     yield {"lost": item.lost}
                 failure = error_in(item.content)
+                if failure is not None and operation == "hello" and failure.code is ErrorCode.REFUSED:
+                    raise _Unauthorized(failure.code, failure.message, failure.hint)
                 if failure is not None:
                     raise failure
                 yield item.content
@@ -481,6 +550,25 @@ def _name_in(operation: str, arguments: Mapping[str, Any]) -> str:
         return str(arguments.get("app") or "")
     spec = arguments.get("spec")
     return str(spec.get("name") or "") if isinstance(spec, Mapping) else ""
+
+
+def _is_secret(name: str) -> bool:
+    return "." in name  # Only the deployment name of an external secret has a dot.
+
+
+def _fits_shared(operation: str, name: str, arguments: Mapping[str, Any]) -> bool:
+    """Whether a command could be meant for a secret or a shared network, and reveals nothing of an application."""
+    creates_network = operation == DEPLOY and not arguments["spec"].get("services")
+    return _is_secret(name) or operation in NETWORK_OPERATIONS or creates_network
+
+
+def _shared_deployments(spec: Mapping[str, Any]) -> list[tuple[str, str]]:
+    """Return the deployment name of each external secret and shared network, with the operation that reads it."""
+    from gary.spec.external import PREFIX
+
+    secrets = sorted({PREFIX + file["external"] for file in _external_files(spec)})
+    networks = (network.get("external_name") for network in spec.get("networks", ()))
+    return [*((name, "secret") for name in secrets), *((name, "network") for name in networks if name)]
 
 
 def _with_remarks(answer: Mapping[str, Any], **remarks: list[str]) -> Mapping[str, Any]:
