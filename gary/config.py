@@ -34,6 +34,8 @@ SOCKET_PATH_BYTES_MAX = 107
 ROOT_STATE_DIR = Path("/var/lib/gary")
 SHARED_SOCKET = Path("/run/gary") / SOCKET_NAME
 """The standard path of the agent's socket if users other than the agent's own need access to it."""
+HOST_VARIABLE = "GARY_HOST"
+"""The environment variable that lists the hosts to which the CLI connects. The agent ignores it."""
 
 PROFILES = ("lan", "wan")
 """The names in ``gossip.PROFILES``, repeated here because importing ``gossip`` would slow down every CLI command."""
@@ -59,7 +61,14 @@ LOG_LEVELS = ("debug", "info", "warning", "error")
 
 # Environment variables that begin with GARY_ but are not agent settings.
 _OTHER_VARIABLES = frozenset(
-    {"GARY_CONFIG", "GARY_OPERATOR_KEY", "GARY_REQUIRE_ENGINES", "GARY_FILES_MAX", "GARY_BUILD_CONTEXT_MAX"}
+    {
+        "GARY_CONFIG",
+        HOST_VARIABLE,
+        "GARY_OPERATOR_KEY",
+        "GARY_REQUIRE_ENGINES",
+        "GARY_FILES_MAX",
+        "GARY_BUILD_CONTEXT_MAX",
+    }
 )
 _TEST_PREFIX = "GARY_TEST_"
 

@@ -10,6 +10,7 @@ import typer
 
 from gary import __version__
 from gary.cli import demo
+from gary.cli.agent_choice import AgentChoice
 from gary.cli.commands import (
     agent,
     backup,
@@ -53,9 +54,14 @@ from gary.cli.commands import (
     version,
     volumes,
 )
+from gary.cli.exit_codes import BAD_INPUT, fail
+from gary.cli.options import CHOICE
 from gary.cli.suggestions import Commands
-from gary.cli.terminal import print_stdout, suggesting_socket
-from gary.config import default_socket
+from gary.cli.terminal import print_stdout, suggesting_hosts, suggesting_socket
+from gary.config import HOST_VARIABLE, default_socket
+
+_LINUX_COMMANDS = ("agent", "demo")
+_LOCAL_COMMANDS = (*_LINUX_COMMANDS, "simulate")
 
 app = typer.Typer(
     name="gary",
@@ -93,12 +99,33 @@ def gary(
             ),
         ),
     ] = None,
+    hosts: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--host",
+            "-H",
+            metavar="ADDRESS",
+            help=(
+                "Use the agent of another host, given as ssh://[USER@]HOST[:PORT][/SOCKET]. Repeat the option, or "
+                "separate hosts with commas, to use the first whose agent answers. Default: GARY_HOST."
+            ),
+        ),
+    ] = None,
     show_version: Annotated[
         bool, typer.Option("--version", callback=_print_version, is_eager=True, help="Print the version and exit.")
     ] = False,
 ) -> None:
     context.obj = socket
-    if socket is not None and socket != default_socket(os.environ):
+    context.meta[CHOICE] = AgentChoice(socket, hosts or ())
+    if hosts and context.invoked_subcommand in _LOCAL_COMMANDS:
+        message = f"--host cannot be used with the {context.invoked_subcommand} command, which runs on this machine"
+        fail(BAD_INPUT, [message], "omit --host, or log in to the host and run the command there")
+    if context.invoked_subcommand in _LINUX_COMMANDS and os.uname().sysname != "Linux":
+        hint = "to use a cluster from this machine, pass --host ssh://USER@HOST to the other commands"
+        fail(BAD_INPUT, [f"the {context.invoked_subcommand} command needs Linux"], hint)
+    if hosts:
+        context.with_resource(suggesting_hosts(hosts))
+    elif socket is not None and (socket != default_socket(os.environ) or os.environ.get(HOST_VARIABLE)):
         context.with_resource(suggesting_socket(socket))
 
 

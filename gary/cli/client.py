@@ -50,8 +50,23 @@ class Client:
 
     def __init__(self, socket_path: Path, key_file: Path, response_timeout_s: float | None = None) -> None:
         self._response_timeout_s = response_timeout_s
-        self.socket_path = socket_path
+        self._socket_path = socket_path
         self._operator = Operator(lambda: load_key(key_file), os.urandom, time.time, self._request_local, _parallel_map)
+
+    @property
+    def socket_path(self) -> Path:
+        """A Unix socket on this machine that leads to the agent, for any number of connections."""
+        return self._socket_path
+
+    @property
+    def address(self) -> str:
+        """The agent's address for messages, as the user would write it."""
+        return str(self._socket_path)
+
+    @property
+    def is_local(self) -> bool:
+        """Whether the agent's host is the machine on which this command runs."""
+        return True
 
     def call(self, operation: str, **arguments: Any) -> Answer:
         """Run an API operation and return its response. Of a streamed response, return the last item."""
@@ -83,10 +98,10 @@ class Client:
         _check_utf8([app, arguments])
         return self._operator.use_backups(operation, app, arguments)
 
-    def credential(self, app: str) -> str:
+    def credential(self, app: str, *, with_shared: bool = False) -> str:
         """Return the credential that another operator passes to ``gary grant`` to give this user access to ``app``."""
         _check_utf8(app)
-        return self._operator.credential(app)
+        return str(self._operator.shared_credential(app)) if with_shared else self._operator.credential(app)
 
     def _request_local(self, operation: str, arguments: Mapping[str, Any]) -> Iterator[Answer]:
         """Send an operation to this host's agent over HTTP, and yield the items of the response."""
@@ -112,7 +127,7 @@ class Client:
         try:
             connection.connect()
         except OSError as error:
-            raise _unreachable(self.socket_path, error) from error
+            raise self._connect_error(error) from error
         try:
             connection.request(method, url, content, {"Content-Type": "application/json"} if content else {})
             with connection.getresponse() as response:  # Closing the response closes the connection.
@@ -123,11 +138,17 @@ class Client:
         except TimeoutError as error:
             message = f"the agent did not respond within {timeout_s:g} s"
             raise CommandError(ErrorCode.TIMEOUT, message, "check the agent's log") from error
-        except (ConnectionResetError, http.client.HTTPException) as error:
-            message = f"the agent at {self.socket_path} closed the connection before its response was complete"
-            raise AgentUnreachable(message, "check the agent's log, and retry when the agent is running") from error
+        except (ConnectionResetError, BrokenPipeError, http.client.HTTPException) as error:
+            raise self._closed_error() from error
         finally:
             connection.close()
+
+    def _connect_error(self, error: OSError) -> AgentUnreachable:
+        return _unreachable(self._socket_path, error)
+
+    def _closed_error(self) -> AgentUnreachable:
+        message = f"the agent at {self.address} closed the connection before its response was complete"
+        return AgentUnreachable(message, "check the agent's log, and retry when the agent is running")
 
 
 def brief_status(agent: Client, app: str) -> Answer:
@@ -183,7 +204,7 @@ def _unreachable(path: Path, error: OSError) -> AgentUnreachable:
     start = "start the agent whose 'socket' setting is this path, or choose another socket with --socket"
     if path.name == SOCKET_NAME:  # Only a socket with the default name can be in a state directory.
         command = shell_command("gary agent --state-dir {}", path.absolute().parent)
-        start = f"start one with: {command}  (or choose another socket with --socket)"
+        start = f"start one with: {command}  (or choose another socket with --socket, or a host with --host)"
     if path == SHARED_SOCKET:
         start = "if the agent is installed as a systemd service, run: sudo systemctl start gary"
     elif os.access(SHARED_SOCKET, os.F_OK):

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-import os
 from typing import Annotated
 
 import typer
 
 from gary.cli.client import Client
 from gary.cli.exit_codes import BadInput
-from gary.cli.key_file import default_key_file
-from gary.config import default_socket
 from gary.identity import normalized_name
+
+CHOICE = "gary.choice"
+"""The key of the command's ``AgentChoice`` in ``Context.meta``."""
+_CLIENT = "gary.client"
 
 MoveData = Annotated[
     bool, typer.Option("--move-data", help="Also move the stateful replicas, with their data, as 'gary move' does.")
@@ -37,7 +38,11 @@ def example(*lines: str) -> str:
 
 
 def client(context: typer.Context) -> Client:
-    return Client(context.obj or default_socket(os.environ), default_key_file(os.environ))
+    """Return the command's client. All calls return the same one, so a command logs in to another host only once."""
+    if _CLIENT not in context.meta:
+        context.meta[_CLIENT] = context.meta[CHOICE].open(context.find_root().call_on_close)
+    agent: Client = context.meta[_CLIENT]
+    return agent
 
 
 def split_slot(text: str) -> tuple[str, str]:

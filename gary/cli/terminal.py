@@ -17,14 +17,14 @@ import re
 import sys
 import textwrap
 import threading
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextvars import ContextVar
 from pathlib import Path
 from typing import TYPE_CHECKING, TextIO
 
 from gary.errors import CommandError, ErrorCode
 from gary.printable import printable
-from gary.shell_commands import with_socket
+from gary.shell_commands import with_hosts, with_socket
 
 if TYPE_CHECKING:
     from rich.console import Console, RenderableType
@@ -35,23 +35,32 @@ PROGRESS_DELAY_S = 1.0
 """A progress message is printed only when an operation takes longer than this."""
 _UNBROKEN = re.compile(r"'gary [^']*'(?: on\b| there\b)?|(?<=: )gary .*")
 """Matches a suggested command, which stays on one line so that it can be pasted, and the word that names its host."""
-_socket: ContextVar[Path | None] = ContextVar("socket", default=None)
+_add_options: ContextVar[Callable[[str], str]] = ContextVar("add_options", default=str)
+_prompting = threading.Lock()
+
+
+def suggesting_socket(path: Path) -> contextlib.AbstractContextManager[None]:
+    """Add ``--socket`` to every ``gary`` command that a message in the ``with`` block suggests."""
+    return _suggesting(lambda message: with_socket(message, path))
+
+
+def suggesting_hosts(hosts: Sequence[str]) -> contextlib.AbstractContextManager[None]:
+    """Add ``--host`` to every ``gary`` command that a message in the ``with`` block suggests."""
+    return _suggesting(lambda message: with_hosts(message, hosts))
 
 
 @contextlib.contextmanager
-def suggesting_socket(path: Path) -> Iterator[None]:
-    """Add ``--socket`` to every ``gary`` command that a message in the ``with`` block suggests."""
-    token = _socket.set(path)
+def _suggesting(add_options: Callable[[str], str]) -> Iterator[None]:
+    token = _add_options.set(add_options)
     try:
         yield
     finally:
-        _socket.reset(token)
+        _add_options.reset(token)
 
 
 def with_global_options(message: str) -> str:
     """Return ``message`` with the options that make its suggested commands reach the same agent."""
-    socket = _socket.get()
-    return with_socket(message, socket) if socket else message
+    return _add_options.get()(message)
 
 
 def displayed(text: str) -> str:
@@ -169,10 +178,21 @@ def confirm(question: str) -> None:
 @contextlib.contextmanager
 def progress_message(message: str) -> Iterator[None]:
     """Print ``message`` on stderr if the ``with`` block takes longer than ``PROGRESS_DELAY_S``."""
-    timer = threading.Timer(PROGRESS_DELAY_S, print_stderr, [f"{message} …"])
+
+    def report() -> None:
+        with _prompting:
+            if not timer.finished.is_set():
+                print_stderr(f"{message} …")
+
+    timer = threading.Timer(PROGRESS_DELAY_S, report)
     timer.daemon = True
     timer.start()
     try:
         yield
     finally:
         timer.cancel()
+
+
+def messages_paused() -> contextlib.AbstractContextManager[object]:
+    """Delay progress messages until the ``with`` block ends, because another program may prompt on the terminal."""
+    return _prompting

@@ -32,7 +32,8 @@ def doctor(context: typer.Context, as_json: AsJson = False) -> None:
     """Check this host for problems and suggest fixes.
 
     Other nodes are asked to report their clocks and to connect to this node's address. If the agent is not running,
-    only the checks that do not need it are run. The exit code is 1 if any check finds a problem.
+    only the checks that do not need it are run. With --host, that host is checked instead of this machine. The exit
+    code is 1 if any check finds a problem.
     """
     from gary.core.commands.doctor.checks import examine
     from gary.core.commands.doctor.findings import Severity, finding_from, worst
@@ -42,9 +43,9 @@ def doctor(context: typer.Context, as_json: AsJson = False) -> None:
         try:
             answer = agent.call("doctor")
         except AgentUnreachable as error:
-            findings = examine(_facts_without_agent(error, os.environ))
+            findings = examine(_facts_without_agent(error, os.environ) if agent.is_local else _remote_facts(error))
         else:
-            findings = [*examine(_facts_with_agent(agent.socket_path)), *map(finding_from, _rows(answer))]
+            findings = [*examine(_facts_with_agent(agent.address)), *map(finding_from, _rows(answer))]
     verdict = worst(finding.verdict for finding in findings)
     if as_json:
         print_json({"verdict": verdict.value, "findings": [finding.to_json() for finding in findings]})
@@ -61,10 +62,17 @@ def _rows(answer: Answer) -> list[Mapping[str, object]]:
     return [row for row in rows if isinstance(row, dict)] if isinstance(rows, list) else []
 
 
-def _facts_with_agent(path: Path) -> HostFacts:
+def _facts_with_agent(address: str) -> HostFacts:
     from gary.core.commands.doctor.facts import HostFacts, SocketFacts
 
-    return HostFacts(socket=SocketFacts(True, f"the agent responds at {path}"))
+    return HostFacts(socket=SocketFacts(True, f"the agent responds at {address}"))
+
+
+def _remote_facts(error: AgentUnreachable) -> HostFacts:
+    """Return what is known of another host without its agent. This machine's disk and engine say nothing about it."""
+    from gary.core.commands.doctor.facts import HostFacts, SocketFacts
+
+    return HostFacts(socket=SocketFacts(False, error.message, error.hint))
 
 
 def _facts_without_agent(error: AgentUnreachable, environment: Mapping[str, str]) -> HostFacts:

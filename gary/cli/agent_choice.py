@@ -1,0 +1,44 @@
+"""Choose the agent that a command talks to, from ``--socket``, ``--host`` and the environment."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from gary.cli.client import Client
+from gary.cli.exit_codes import BadInput
+from gary.cli.key_file import default_key_file
+from gary.config import HOST_VARIABLE, default_socket
+
+
+@dataclass(frozen=True, slots=True)
+class AgentChoice:
+    """The values of the global options ``--socket`` and ``--host``. Either overrides the environment."""
+
+    socket: Path | None = None
+    hosts: Sequence[str] = ()
+
+    def open(self, on_close: Callable[[Callable[[], None]], object], response_timeout_s: float | None = None) -> Client:
+        """Return a client that has not connected yet, and pass its cleanup to ``on_close``. Raises ``BadInput``."""
+        key_file, hosts = default_key_file(os.environ), self._hosts()
+        if not hosts:
+            return Client(self.socket or default_socket(os.environ), key_file, response_timeout_s)
+        from gary.cli.remote.addresses import parse_addresses
+        from gary.cli.remote.client import RemoteClient
+
+        remote = RemoteClient(parse_addresses(hosts), key_file, response_timeout_s)
+        on_close(remote.close)
+        return remote
+
+    def _hosts(self) -> Sequence[str]:
+        if self.socket is not None and self.hosts:
+            hint = "add the socket's path to the host, as in --host ssh://node-1/srv/gary/agent.sock"
+            raise BadInput("--socket cannot be used with --host", hint=hint)
+        if self.socket is not None or self.hosts or not os.environ.get(HOST_VARIABLE):
+            return self.hosts
+        if os.environ.get("GARY_SOCKET"):
+            hint = "unset one of them, or choose with --host or --socket"
+            raise BadInput(f"both {HOST_VARIABLE} and GARY_SOCKET are set", hint=hint)
+        return [os.environ[HOST_VARIABLE]]

@@ -1,0 +1,1 @@
+"""``gary --host``: reach the agent of another machine through the user's ``ssh``."""

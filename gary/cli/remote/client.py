@@ -1,0 +1,107 @@
+"""A client for the first of several hosts whose agent answers through ``ssh``."""
+
+from __future__ import annotations
+
+import contextlib
+import http.client
+import threading
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Any, Final
+
+from gary.cli.client import Answer, Client, UnixConnection
+from gary.cli.exit_codes import AgentUnreachable, BadInput
+from gary.cli.remote.addresses import SshAddress
+from gary.cli.remote.diagnosis import no_agent_error
+from gary.cli.remote.tunnel import Tunnel
+from gary.cli.terminal import print_stderr
+
+TIMEOUT_S: Final = 3
+"""How long a host's sshd, and then its agent, may take to answer before the next host is tried."""
+LAST_TIMEOUT_S: Final = 20
+_CHANGES_TO_OWN_NODE: Final = frozenset({"join", "leave", "remove_volume", "drain", "undrain"})
+"""The operations that change the node that receives them, unless their argument ``node`` names another."""
+
+
+class RemoteClient(Client):
+    """A client that connects on first use. ``socket_path`` is then a local socket that leads to the chosen agent.
+
+    If the connection is lost, the next request connects to the same host again. A client with a ``response_timeout_s``
+    must not block, so its ``ssh`` does not prompt. Call ``close`` after use.
+    """
+
+    def __init__(self, hosts: Sequence[SshAddress], key_file: Path, response_timeout_s: float | None = None) -> None:
+        super().__init__(Path(hosts[0].sockets[0]), key_file, response_timeout_s)
+        self._hosts = hosts
+        self._tunnel: Tunnel | None = None
+        self._connecting = threading.Lock()
+
+    @property
+    def socket_path(self) -> Path:
+        with self._connecting:
+            if self._tunnel is None:
+                self._connect_to_first()
+            elif not self._tunnel.is_open:
+                self._tunnel.close()
+                self._connect(self._tunnel.address, TIMEOUT_S, may_prompt=False)
+            return self._socket_path
+
+    @property
+    def address(self) -> str:
+        return self._tunnel.address.written if self._tunnel else ",".join(host.written for host in self._hosts)
+
+    @property
+    def is_local(self) -> bool:
+        return False
+
+    def close(self) -> None:
+        if self._tunnel is not None:
+            self._tunnel.close()
+
+    def stream(self, operation: str, **arguments: Any) -> Iterator[Answer]:
+        if operation in _CHANGES_TO_OWN_NODE and not arguments.get("node") and len(self._hosts) > 1:
+            message = f"this command changes the host that it connects to, but {len(self._hosts)} hosts are given"
+            raise BadInput(message, hint="choose one with --host")
+        return super().stream(operation, **arguments)
+
+    def _connect_error(self, error: OSError) -> AgentUnreachable:
+        return self._closed_error()
+
+    def _closed_error(self) -> AgentUnreachable:
+        message = f"lost the connection to the agent at {self.address}"
+        return AgentUnreachable(message, "check the network and the agent's log on that host, then try again")
+
+    def _connect_to_first(self) -> None:
+        *others, last = self._hosts
+        may_prompt = self._response_timeout_s is None
+        for host in others:
+            try:
+                self._connect(host, TIMEOUT_S, may_prompt=may_prompt)
+                return
+            except AgentUnreachable as error:
+                print_stderr(f"warning: {error.message}; trying the next host")
+        self._connect(last, LAST_TIMEOUT_S if may_prompt else TIMEOUT_S, may_prompt=may_prompt)
+
+    def _connect(self, host: SshAddress, timeout_s: int, *, may_prompt: bool) -> None:
+        with contextlib.ExitStack() as cleanup:
+            tunnel = cleanup.enter_context(contextlib.closing(Tunnel(host, timeout_s, may_prompt=may_prompt)))
+            try:
+                found = next((path for path in tunnel.sockets.values() if _answers(path, timeout_s)), None)
+            except TimeoutError as error:
+                message = f"the agent at {host.written} did not respond within {timeout_s} s"
+                raise AgentUnreachable(message, "check the agent's log on that host") from error
+            if found is None:
+                raise no_agent_error(tunnel)
+            self._tunnel, self._socket_path = tunnel, found
+            cleanup.pop_all()
+
+
+def _answers(path: Path, timeout_s: float) -> bool:
+    """Whether an agent responds at ``path``. Raises ``TimeoutError`` if the connection stays silent."""
+    with contextlib.closing(UnixConnection(path, timeout_s)) as connection:
+        try:
+            connection.request("GET", "/v1/version")
+            connection.getresponse().close()
+        except (ConnectionError, FileNotFoundError, http.client.HTTPException):
+            return False
+    return True

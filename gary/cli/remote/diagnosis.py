@@ -1,0 +1,55 @@
+"""Find out why no agent answers on a host to which ``ssh`` has logged in.
+
+``sshd`` reports "open failed" for every cause, so a script on the host looks at the socket.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from gary.cli.exit_codes import AgentUnreachable
+from gary.cli.remote.addresses import STANDARD_SOCKETS
+from gary.cli.remote.tunnel import Tunnel
+from gary.shell_commands import shell_command
+
+# /proc/net/unix shows a socket to every user, also if its directory does not.
+_SCRIPT: Final = """
+[ -r /proc/net/unix ] || exit
+for path; do
+    if sed 's/.* //' /proc/net/unix | grep -qFx -e "$path" -e "$(readlink -m "$path")"; then
+        [ -w "$path" ] && state=usable || state=denied
+        echo "gary-socket $state $path $(id -un)"
+        exit
+    fi
+done
+echo gary-socket missing
+"""
+_ALLOW_FORWARDING: Final = (
+    "in the host's sshd_config, AllowStreamLocalForwarding and AllowTcpForwarding must be 'yes' or 'local', and "
+    "DisableForwarding must be off; a key with 'restrict' in authorized_keys also needs 'port-forwarding'"
+)
+
+
+def no_agent_error(tunnel: Tunnel) -> AgentUnreachable:
+    """Return the error for a tunnel in which the host has closed the connections to all sockets."""
+    address = tunnel.address
+    failed, paths = f"cannot connect to the agent at {address.written}", " or ".join(address.sockets)
+    output = tunnel.run_script(shell_command("set -- {}", address.sockets) + _SCRIPT)
+    # The user's shell may print other lines when it starts.
+    match next((line.split()[1:] for line in output.splitlines() if line.startswith("gary-socket ")), []):
+        case ["usable", path, *_]:
+            return AgentUnreachable(f"{failed}: sshd does not allow forwarding to {path}", _ALLOW_FORWARDING)
+        case ["denied", path, user]:
+            fix = "give the user access with the agent settings 'socket' and 'socket_group'"
+            if path == STANDARD_SOCKETS[0]:
+                fix = f"run this on the host: {shell_command('sudo usermod -aG gary {}', user)}"
+            hint = f"log in as root, or {fix} (access to the socket gives all privileges of the agent)"
+            return AgentUnreachable(f"{failed}: the user {user} has no permission for {path}", hint)
+        case ["missing"]:
+            hint = (
+                "start the agent on the host (sudo systemctl start gary), or add the path of its socket to the "
+                "address, as in ssh://node-1/srv/gary/agent.sock"
+            )
+            return AgentUnreachable(f"{failed}: no agent is listening on {paths}", hint)
+    hint = f"check that the agent is running and that the user may open its socket; {_ALLOW_FORWARDING}"
+    return AgentUnreachable(f"{failed}: sshd cannot open {paths}", hint)

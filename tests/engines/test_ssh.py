@@ -1,0 +1,311 @@
+"""Tests ``gary --host`` with a real ``ssh`` and ``sshd``, from a host that has an engine but no agent."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import pty
+import re
+import select
+import shlex
+import signal
+import subprocess
+import tempfile
+import time
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from tests.engines.agents import CLI_TIMEOUT_S, CommandResult
+from tests.engines.engines import IMAGE, request
+from tests.engines.hosts import Cluster, Host
+from tests.engines.namespaces import address, run
+from tests.engines.releases import PRESENT
+from tests.engines.sshd import GUEST, PASSWORD, Ssh, ssh_user
+
+pytestmark = pytest.mark.engine
+
+PATIENCE_S = 30.0
+NO_FORWARDING_PORT = 2222
+SOCKET = "/run/gary/agent.sock"
+
+
+@dataclass
+class Scene:
+    """Agents on ``first`` and ``second``, and sshd on those and on ``bare``. The user works on ``laptop``."""
+
+    cluster: Cluster
+    ssh: Ssh
+    home: Path
+    first: Host
+    second: Host
+    bare: Host
+    laptop: Host
+
+    def command(self, *words: str, prefix: tuple[str, ...] = (), **variables: str) -> list[str]:
+        environment = {
+            "GARY_OPERATOR_KEY": str(self.home / "laptop.key"),
+            "TMPDIR": str(self.home / "tmp"),
+            **self.laptop.agent.docker_environment,
+            **self.ssh.environment,
+            **variables,
+        }
+        return self.laptop.machine.entering([*prefix, *PRESENT.command(*words)], environment)
+
+    def gary(self, *words: str, stdin: str = "", **variables: str) -> CommandResult:
+        """Run a command on the laptop, without a terminal, and check that it leaves nothing behind."""
+        done = subprocess.run(
+            self.command(*words, **variables),
+            input=stdin,
+            capture_output=True,
+            text=True,
+            timeout=CLI_TIMEOUT_S,
+            start_new_session=True,
+        )
+        assert not list((self.home / "tmp").glob("gary-*"))
+        return CommandResult(done.returncode, done.stdout, done.stderr)
+
+    def succeeds(self, *words: str, stdin: str = "", **variables: str) -> str:
+        done = self.gary(*words, stdin=stdin, **variables)
+        assert done.exit_code == 0, done
+        return done.output
+
+    def processes(self, program: str) -> list[int]:
+        """Return the laptop's processes whose program name starts with ``program``."""
+        found = []
+        for pid in self.laptop.machine.processes():
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # It has just exited.
+                if Path(f"/proc/{pid}/comm").read_text().startswith(program):
+                    found.append(pid)
+        return found
+
+    def eventually_clean(self, *, masters: int = 0) -> None:
+        def is_clean() -> bool:
+            return len(self.processes("ssh")) == masters and not list((self.home / "tmp").glob("gary-*"))
+
+        self.cluster.eventually(is_clean, PATIENCE_S, "ssh and its directory are gone")
+
+    @contextlib.contextmanager
+    def at_terminal(self, *words: str) -> Iterator[Terminal]:
+        """Start a command on the laptop in the foreground of a new terminal. Its stdin is a pipe.
+
+        A shell stays in the terminal after the command, so that the end of the session kills no leftover process.
+        """
+        keyboard, line = pty.openpty()
+        script = 'trap : INT; "$@"; echo "exit code $?"; exec sleep 600'
+        prefix = ("setsid", "sh", "-c", f": <> {os.ttyname(line)}; {script}", "sh")
+        with subprocess.Popen(
+            self.command(*words, prefix=prefix), stdin=subprocess.PIPE, stdout=line, stderr=line
+        ) as process:
+            try:
+                yield Terminal(process, keyboard)
+            finally:
+                os.close(line)
+                os.close(keyboard)  # The hangup ends the session.
+
+
+@dataclass
+class Terminal:
+    process: subprocess.Popen[bytes]
+    keyboard: int
+    unread: str = ""
+
+    def expect(self, text: str) -> str:
+        """Wait for ``text``, and return the output before it."""
+        while text not in self.unread:
+            assert select.select([self.keyboard], [], [], PATIENCE_S)[0], f"no {text!r} in: {self.unread}"
+            self.unread += os.read(self.keyboard, 65_536).decode(errors="replace")
+        before, _, self.unread = self.unread.partition(text)
+        return before
+
+    def type(self, text: str) -> None:
+        os.write(self.keyboard, text.encode())
+
+
+@pytest.fixture(scope="module")
+def shared(engines: Cluster) -> Iterator[Scene]:
+    if engines.is_used:
+        engines.reset()
+    engines.is_used = True
+    first, second, bare, laptop, *_ = engines.hosts
+    with ssh_user() as ssh, tempfile.TemporaryDirectory() as home, contextlib.ExitStack() as servers:
+        Path(home, "tmp").mkdir()
+        engines.start_agents(2)
+        # The first host has its socket at the standard path, and only root may open it.
+        first.machine.run(["sh", "-ec", f"mkdir -p /run/gary; ln -sf {first.agent.directory}/agent.sock {SOCKET}"])
+        servers.callback(first.machine.run, ["rm", "-r", "/run/gary"])
+        for host in (first, second, bare):
+            servers.enter_context(ssh.serving(host, settings="KexAlgorithms curve25519-sha256"))
+        servers.enter_context(ssh.serving(first, NO_FORWARDING_PORT, "AllowStreamLocalForwarding no"))
+        yield Scene(engines, ssh, Path(home), first, second, bare, laptop)
+    engines.reset()
+    engines.is_used = False
+
+
+@pytest.fixture
+def scene(shared: Scene) -> Scene:
+    shared.ssh.configure("")
+    return shared
+
+
+def url(host: Host, user: str = "root") -> str:
+    return f"ssh://{user}@{host.name}{host.agent.directory}/agent.sock"
+
+
+def test_a_laptop_deploys_its_own_files_and_another_key_gets_access_with_the_printed_command(scene: Scene) -> None:
+    first, second, dead = scene.first, scene.second, scene.cluster.hosts[4]
+    web = {
+        "build": {"network": "none", "dockerfile_inline": f"FROM {IMAGE}\nRUN echo built > /page"},
+        "command": ["sleep", "100000"],
+        "stop_signal": "KILL",
+        "secrets": ["local", "token"],
+        "volumes": ["./site:/site:ro"],
+        "networks": ["proxy"],
+        "deploy": {"placement": {"constraints": ["node.hostname == h1"]}},
+    }
+    secrets = {"local": {"file": "local"}, "token": {"external": True}}
+    file = {"name": "shop", "x-gary": {"resilience": 1}, "services": {"web": web}, "secrets": secrets}
+    scene.succeeds("-H", "ssh://h1", "secret", "set", "token", stdin="piped\n")
+    with scene.cluster.own_directories() as project:
+        own = scene.laptop.machine.outside(project)
+        (own / "site").mkdir()
+        (own / "site" / "index").write_text("mounted\n")
+        (own / "local").write_text("local\n")
+        (own / "compose.yaml").write_text(json.dumps({**file, "networks": {"proxy": {"external": True}}}))
+        deploy = ("deploy", str(project / "compose.yaml"))
+
+        dead.cut()
+        done = scene.gary(*deploy, GARY_HOST=f"ssh://{address(dead.number)},ssh://h3, ssh://h1")
+        assert done.exit_code == 0, done
+        assert done.talk.count("trying the next host") == 2
+        assert "uploaded shop-web" in done.talk
+        (container,) = first.running()
+        paths = ("/page", "/site/index", "/run/secrets/local", "/run/secrets/token")
+        assert first.docker("exec", container.id, "cat", *paths).split() == ["built", "mounted", "local", "piped"]
+        assert "whole" in scene.succeeds("-H", url(second), "ps"), "the laptop's key works through a non-member"
+
+        other = {"GARY_OPERATOR_KEY": str(scene.home / "other.key")}
+        refused = scene.gary("-H", url(second), *deploy, "--no-build", **other)
+        assert refused.exit_code == 5, refused
+        (printed,) = re.findall(r"'gary (.*?)' on h1;", refused.talk)
+        granted = first.agent.run(*shlex.split(printed))
+        assert granted.output.splitlines()[1:] == ["  granted: the secret token", "  granted: the network proxy"]
+        assert "nothing to change" in scene.succeeds("-H", url(second), *deploy, "--no-build", **other)
+
+
+@pytest.mark.parametrize(
+    ("host", "settings", "expected"),
+    [
+        ("ssh://stranger@h1", "", ["Permission denied", "authorized_keys", "ssh stranger@h1 true"]),
+        ("ssh://h1", "UserKnownHostsFile /dev/null", ["Host key verification failed", "known_hosts"]),
+        ("ssh://h1:23", "", ["Connection refused", "ssh -p 23 h1 true"]),
+        (f"ssh://h1:{NO_FORWARDING_PORT}", "", ["does not allow forwarding", "AllowStreamLocalForwarding"]),
+        ("ssh://h3", "", [f"no agent is listening on {SOCKET}", "systemctl start gary"]),
+        ("as guest", "", [f"the user {GUEST} has no permission", "log in as root"]),
+        ("ssh://h1", "Nonsense yes", ["Bad configuration option: nonsense"]),
+    ],
+)
+def test_a_failure_to_connect_names_its_cause_and_a_fix(
+    scene: Scene, host: str, settings: str, expected: list[str]
+) -> None:
+    scene.ssh.configure(settings)
+    done = scene.gary("--host", url(scene.first, GUEST) if host == "as guest" else host, "nodes")
+    assert done.exit_code == 3, done
+    assert [text for text in expected if text not in done.talk] == [], done.talk
+
+
+def test_a_host_whose_agent_hangs_is_skipped(scene: Scene) -> None:
+    os.kill(scene.second.agent.pid, signal.SIGSTOP)
+    try:
+        done = scene.gary("-H", url(scene.second), "-H", "ssh://h1", "version", "--json")
+    finally:
+        os.kill(scene.second.agent.pid, signal.SIGCONT)
+    assert (done.json()["name"], "did not respond within 3 s" in done.talk) == ("h1", True)
+
+
+def test_doctor_checks_the_host_and_never_the_laptop(scene: Scene) -> None:
+    findings = scene.gary("-H", "ssh://h3", "doctor", "--json").json()["findings"]
+    assert [(finding["check"], finding["verdict"]) for finding in findings] == [("agent", "problem")]
+    assert "the agent responds at ssh://h1" in scene.gary("-H", "ssh://h1", "doctor").output
+
+
+def test_ssh_prompts_on_the_terminal_and_leaves_stdin_to_the_command(scene: Scene, tmp_path: Path) -> None:
+    scene.ssh.configure(
+        f"Host h1\nProxyJump {GUEST}@h3\nHost h3\nPubkeyAuthentication no\nUserKnownHostsFile {tmp_path}/known"
+    )
+    with scene.at_terminal("-H", "ssh://h1", "secret", "set", "typed") as terminal:
+        assert terminal.process.stdin is not None
+        terminal.process.stdin.write(b"value")
+        terminal.process.stdin.close()
+        terminal.expect("continue connecting")
+        terminal.type("yes\n")
+        terminal.expect("password:")
+        time.sleep(1.2)  # Longer than the delay of progress messages.
+        assert not select.select([terminal.keyboard], [], [], 0)[0], "nothing is printed into the prompt"
+        terminal.type(f"{PASSWORD}\n")
+        assert "created secret typed" in terminal.expect("exit code 0")
+    assert "already has this value" in scene.first.agent.run("secret", "set", "typed", stdin="value").output
+    with scene.at_terminal("-H", "ssh://h1", "nodes") as terminal:
+        terminal.expect("password:")
+        terminal.type("\x03")
+        terminal.expect("exit code 130")
+        scene.eventually_clean()
+
+
+def test_ssh_survives_ctrl_c_but_not_the_command(scene: Scene) -> None:
+    with scene.at_terminal("-H", "ssh://h1", "events", "-f") as terminal:
+        terminal.expect("h2")
+        (gary,), (ssh,) = scene.processes("python"), scene.processes("ssh")
+        (directory,) = (scene.home / "tmp").glob("gary-*")
+        assert directory.stat().st_mode & 0o777 == 0o700
+        os.kill(gary, signal.SIGSTOP)  # Like a command that is still busy after Ctrl-C.
+        terminal.type("\x03")
+        terminal.expect("^C")
+        assert request(directory / "0.sock", "GET", "/v1/version")[0] == 200
+        assert scene.processes("ssh") == [ssh]
+        os.kill(gary, signal.SIGKILL)
+        scene.eventually_clean()
+
+
+def test_the_users_control_master_is_used_and_left_as_it_was(scene: Scene) -> None:
+    sharing = (
+        f"ControlMaster auto\nControlPersist 60\nControlPath {scene.home}/master-%n\nLocalForward 8022 localhost:22"
+    )
+    scene.ssh.configure(sharing)
+    scene.succeeds("-H", "ssh://h1", "nodes")
+    scene.eventually_clean()
+
+    def ssh(arguments: str) -> None:
+        run(scene.laptop.machine.entering(["sh", "-c", f"ssh {arguments} >/dev/null 2>&1"], scene.ssh.environment))
+
+    ssh("h1 true")
+    try:
+        scene.ssh.configure(f"{sharing}\nPubkeyAuthentication no")  # A new login would fail.
+        with scene.at_terminal("-H", "ssh://h1", "events", "-f") as terminal:
+            terminal.expect("h2")
+            (gary,) = scene.processes("python")
+            os.kill(gary, signal.SIGKILL)
+            terminal.expect("exit code")
+        assert "no agent is listening" in scene.gary("-H", "ssh://h1/missing", "nodes").talk
+        scene.eventually_clean(masters=1)
+        assert str(scene.home / "tmp") not in scene.laptop.machine.run(["cat", "/proc/net/unix"])
+        assert ":8022" in scene.laptop.machine.run(["ss", "--listening", "--tcp", "--numeric"]), "the user's forward"
+    finally:
+        ssh("-O exit h1")
+    scene.eventually_clean()
+
+
+def test_a_lost_connection_is_made_again(scene: Scene) -> None:
+    scene.succeeds("-H", "ssh://h1", "network", "create", "watched")
+    with scene.at_terminal("-H", "ssh://h1", "status", "watched", "--watch", "--json") as terminal:
+        terminal.expect("watched")
+        (lost,) = scene.processes("ssh")
+        os.kill(lost, signal.SIGKILL)
+        scene.first.agent.gary("grant", "watched", f"{'1' * 64}:{'2' * 32}")
+        terminal.expect("1" * 64)
+        terminal.type("\x03")
+        terminal.expect("exit code")
+    scene.eventually_clean()
