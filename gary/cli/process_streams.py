@@ -84,9 +84,7 @@ def _stream(
             channel = stack.enter_context(target.connect())
             size = _terminal_size() if stdio.is_terminal else None
             channel.send_request({**request, "size": size})
-            message, _ = channel.receive()
-            if "exit" in message:
-                return number(message, "exit", 255)
+            channel.receive()  # The worker is ready.
         start()
         try:
             stack.enter_context(_handling_signals(channel, stdio, size, forwards=forwards_signals))

@@ -10,9 +10,12 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
+from typing import TYPE_CHECKING
 
 from gary.errors import CommandError, ErrorCode
-from gary.spec import Pin
+
+if TYPE_CHECKING:
+    from gary.spec import Pin  # Importing it would slow down the start of ``gary exec`` by a quarter.
 
 CONTAINER_KEY = "container"
 """What a client names as the content when it presents a ticket for a container."""

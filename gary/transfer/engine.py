@@ -179,7 +179,7 @@ class EngineApi:
         body: Iterable[bytes] | Mapping[str, Any] | None,
         headers: Mapping[str, str],
     ) -> Iterator[_HttpConnection]:
-        target = target if target == "/version" else f"/v{self._api_version()}{target}"
+        target = target if target in ("/version", "/_ping") else f"/v{self._api_version()}{target}"
         with contextlib.ExitStack() as stack:
             with engine_errors():
                 sock = stack.enter_context(dial(self._url))

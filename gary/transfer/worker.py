@@ -46,6 +46,8 @@ from gary.transfer.server import Server
 TICK_S = 1.0
 IDLE_S = 5.0
 CLOSE_S = 1.0
+STREAM_IDLE_S = 60.0
+"""How long the worker waits for the next stream to a container, which then starts faster."""
 SNAPSHOT_IDLE_S = 660.0
 """How long the worker waits for the next snapshot. Starting it costs more than a round with few changes."""
 
@@ -60,7 +62,7 @@ class TransferWorker:
         self._server = Server(self._downloads, self._copies, setup.host, setup.ports, setup.engine_url)
         self._reporting = threading.Lock()
         self._busy_at = time.monotonic()
-        self._awaits_snapshot_until = 0.0
+        self._stays_until = 0.0
 
     def handle(self, number: int, worker_request: WorkerRequest) -> None:
         """Handle one request from the agent. Requests start in order; each download continues in its own thread."""
@@ -71,11 +73,11 @@ class TransferWorker:
             if isinstance(worker_request, ReceiveSnapshot) or (
                 isinstance(worker_request, Admit) and isinstance(worker_request.data, SnapshotOffer)
             ):
-                self._awaits_snapshot_until = time.monotonic() + SNAPSHOT_IDLE_S
+                self._stay(SNAPSHOT_IDLE_S)
             match worker_request:
                 case Admit():
                     if isinstance(worker_request.data, ContainerOffer):
-                        self._busy_at = time.monotonic()
+                        self._stay(STREAM_IDLE_S)
                     self._report(number, self._server.admit(worker_request))
                 case Revoke(deployment, owner):
                     self._server.revoke(deployment, owner)
@@ -107,6 +109,9 @@ class TransferWorker:
             self._server.expire(time.monotonic())
             self._report(0)
 
+    def _stay(self, duration_s: float) -> None:
+        self._stays_until = max(self._stays_until, time.monotonic() + duration_s)
+
     def _fetch(self, request: Get) -> None:
         self._downloads.fetch(request.deployment, request.content, request.sources, loads=request.loads)
 
@@ -136,7 +141,7 @@ class TransferWorker:
                 counted = dict(self._partials.counters)
                 self._partials.counters.clear()
             has_no_work = self._server.is_idle and self._downloads.is_idle and self._copies.is_idle
-            is_idle = has_no_work and time.monotonic() > max(self._busy_at + IDLE_S, self._awaits_snapshot_until)
+            is_idle = has_no_work and time.monotonic() > max(self._busy_at + IDLE_S, self._stays_until)
             copied = self._copies.progress()
             if number or counted or is_idle or copied:
                 sys.stdout.buffer.write(

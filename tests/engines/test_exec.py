@@ -82,6 +82,12 @@ def test_a_command_that_cannot_start_is_reported_on_stderr(shop: Shop, program: 
     assert program.encode() in done.stderr
 
 
+def test_a_node_that_declines_privileged_containers_refuses_privileged_commands(shop: Shop) -> None:
+    done = shop.user.run("exec", "--privileged", "shop/web", "true")
+    assert done.returncode == 5
+    assert b"h2 declines privileged" in done.stderr
+
+
 def test_a_terminal_passes_on_its_size_and_keys_and_is_restored(shop: Shop) -> None:
     with contextlib.closing(Terminal(31, 101)) as terminal:
         before = terminal.mode()

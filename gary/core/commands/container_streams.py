@@ -20,7 +20,7 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.state import Promise, PromiseState
 from gary.core.host_policy import Access
 from gary.errors import CommandError, ErrorCode
-from gary.identity import service_of, slot_order
+from gary.identity import Slot, service_of, slot_order
 from gary.runtime.base import Container, ContainerState
 from gary.shell_commands import shell_command
 from gary.spec import RuntimeName
@@ -29,7 +29,6 @@ from gary.transfer.base import StreamKind, Ticket, check_has_streams
 CONTAINER_TICKET = "container_ticket"
 _ACTIONS = {
     StreamKind.EXEC: "ran a command in",
-    StreamKind.ATTACH: "attached to",
     StreamKind.COPY: "copied files to or from",
     StreamKind.FORWARD: "forwarded ports to",
 }
@@ -63,26 +62,9 @@ def forwarded_owner(command: Command) -> TicketOwner:
 
 
 def _offer(here: CommandedNode, command: Command, deployment: Deployment, owner: TicketOwner) -> None:
-    slot, kind = command.text("slot"), _kind(command)
-    state = ContainerState.CREATED if kind is StreamKind.ATTACH else ContainerState.RUNNING
-    found = [one for one in here.engines.containers(deployment.id) if one.labels.slot == slot and one.state is state]
-    if not found:
-        message = f"{slot} has no {state} container on {here.settings.name}"
-        raise CommandError(ErrorCode.CONFLICT, message, _see(deployment))
-    newest = max(found, key=lambda container: (not here.engines.is_being_stopped(container), container.started_at_s))
-    offer_container(here, command, deployment, newest, kind, owner)
-
-
-def offer_container(
-    here: CommandedNode,
-    command: Command,
-    deployment: Deployment,
-    container: Container,
-    kind: StreamKind,
-    owner: TicketOwner,
-) -> None:
-    """Reply to ``command`` with a ticket for one stream to a local container, and log who got it."""
-    slot, name, is_privileged = container.labels.slot, here.settings.name, command.has_flag("privileged")
+    """Reply with a ticket for one stream to a local container, and log who got it."""
+    slot, kind, is_privileged = command.text("slot"), _kind(command), command.has_flag("privileged")
+    name, container = here.settings.name, _running_container(here, deployment, slot)
     if here.engines.runtime_of(container.id) == RuntimeName.PROCESS:
         message = f"{slot} is a plain process on {name}, not a container"
         raise CommandError(ErrorCode.REFUSED, message, f"log in to {name} to reach its files and ports")
@@ -95,7 +77,9 @@ def offer_container(
 
     def issued(ticket: Ticket) -> None:
         action = "ran a privileged command in" if is_privileged and kind is StreamKind.EXEC else _ACTIONS[kind]
-        here.events.tell(kind.value, f"{_describe(here, owner)} {action} {slot}", deployment=deployment.name, slot=slot)
+        here.events.tell(
+            kind.value, f"{describe_owner(here, owner)} {action} {slot}", deployment=deployment.name, slot=slot
+        )
         command.responder.end({**asdict(ticket), "node": here.node, "node_name": name, "slot": slot})
 
     def failed(reason: str) -> None:
@@ -103,6 +87,15 @@ def offer_container(
 
     owner_id = here.supply.tickets.register(deployment.id, owner)
     here.questions.ask(OfferContainer(deployment.id, container.id, kind, is_privileged, owner_id), issued, failed)
+
+
+def _running_container(here: CommandedNode, deployment: Deployment, slot: Slot) -> Container:
+    of_slot = (container for container in here.engines.containers(deployment.id) if container.labels.slot == slot)
+    running = [container for container in of_slot if container.state is ContainerState.RUNNING]
+    if not running:
+        message = f"{slot} has no running container on {here.settings.name}"
+        raise CommandError(ErrorCode.CONFLICT, message, _see(deployment))
+    return max(running, key=lambda container: (not here.engines.is_being_stopped(container), container.started_at_s))
 
 
 def _find_replica(here: CommandedNode, deployment: Deployment, wanted: str) -> Promise:
@@ -125,11 +118,11 @@ def _find_replica(here: CommandedNode, deployment: Deployment, wanted: str) -> P
 def _kind(command: Command) -> StreamKind:
     kind = command.text("kind")
     if kind not in _ACTIONS:
-        raise CommandError(ErrorCode.BAD_REQUEST, f"invalid kind {kind!r}: expected one of {', '.join(StreamKind)}")
+        raise CommandError(ErrorCode.BAD_REQUEST, f"invalid kind {kind!r}: expected one of {', '.join(_ACTIONS)}")
     return StreamKind(kind)
 
 
-def _describe(here: CommandedNode, owner: TicketOwner) -> str:
+def describe_owner(here: CommandedNode, owner: TicketOwner) -> str:
     host = here.cluster.display_name(owner.node or here.node)
     return f"the key {owner.operator.hex()} on {host}" if owner.operator else f"a user of the socket on {host}"
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
@@ -10,7 +11,7 @@ from typing import Any
 
 from gary.errors import CommandError, ErrorCode
 from gary.transfer.base import CONTAINER_KEY, Ticket
-from gary.transfer.containers.channel import Channel
+from gary.transfer.containers.channel import STDERR, Channel
 from gary.transfer.protocol import begin
 from gary.transfer.tunnel import TUNNEL_S, open_tunnel
 
@@ -36,6 +37,10 @@ class Target:
     @contextmanager
     def connect(self) -> Iterator[Channel]:
         """Present the ticket, and yield the stream. Raises ``CommandError`` or ``TransferFailed``."""
+        # The socket must not get the number of a closed standard stream: output would be sent to the agent unencrypted.
+        while (descriptor := os.open(os.devnull, os.O_RDWR)) <= STDERR:
+            pass
+        os.close(descriptor)
         sock = open_tunnel(self.socket_path, self.node, self.ticket)
         connection = begin(sock, self.ticket, CONTAINER_KEY, TUNNEL_S)
         with closing(connection), closing(Channel(connection)) as channel:

@@ -14,7 +14,7 @@ from typing import Final
 
 from gary.transfer.containers.channel import STDERR, Channel
 from gary.transfer.containers.engine import Attachment, ContainerApi, Json
-from gary.transfer.containers.processes import signal_command
+from gary.transfer.containers.processes import is_visible, signal_command
 from gary.transfer.engine import EngineError
 from gary.transfer.errors import PeerFailed, TransferFailed
 from gary.transfer.protocol import Message, number, string_list
@@ -25,7 +25,7 @@ CANNOT_RUN: Final = 126
 NOT_FOUND: Final = 127
 _START_FAILED: Final = b"OCI runtime exec failed"
 """Docker reports a command that it cannot start only through the command's standard output, which begins so."""
-_NOT_FOUND_PHRASES: Final = ("executable file not found", "no such file or directory", "not found in $path")
+_NOT_FOUND_PHRASES: Final = ("executable file not found", "no such file or directory")
 _SIGNALS: Final = {"SIGINT": signal.SIGINT, "SIGTERM": signal.SIGTERM}
 _CUT_OFF: Final = "the container engine ended the output before the process had exited"
 
@@ -49,8 +49,8 @@ def run_command(channel: Channel, engine: ContainerApi, *, is_privileged: bool) 
     id = engine.create_exec({**options, "ConsoleSize": size} if size else options)
     channel.check()
     if is_detached:
-        engine.start_detached(id, is_terminal=is_terminal)
-        channel.send(exit=0)
+        channel.send(ready=True)
+        channel.send(exit=_start_detached(id, channel, engine, is_terminal=is_terminal))
         return
     send_signal = partial(_signal_command, engine, id)
     with engine.start_exec(id, is_terminal=is_terminal) as attachment:
@@ -71,6 +71,22 @@ def run_command(channel: Channel, engine: ContainerApi, *, is_privileged: bool) 
     channel.send(exit=exit_code)
 
 
+def _start_detached(id: str, channel: Channel, engine: ContainerApi, *, is_terminal: bool) -> int:
+    try:
+        engine.start_detached(id, is_terminal=is_terminal)
+    except EngineError as error:
+        if "OCI " not in str(error):
+            raise
+        return _report_failed_start(channel, f"{error}\n")
+    return 0
+
+
+def _report_failed_start(channel: Channel, reason: str) -> int:
+    """Send the runtime's error as the command's standard error, and return the exit code that a shell would."""
+    channel.send_data(reason.encode(), stream=STDERR)
+    return NOT_FOUND if "chdir" not in reason and any(map(reason.__contains__, _NOT_FOUND_PHRASES)) else CANNOT_RUN
+
+
 def _send_output_of(id: str, channel: Channel, engine: ContainerApi, attachment: Attachment) -> int:
     with channel.on_failure(attachment.socket.stop_receiving):
         channel.send(ready=True)
@@ -78,9 +94,7 @@ def _send_output_of(id: str, channel: Channel, engine: ContainerApi, attachment:
         first = next(output, None)
         if first is not None and first[1].startswith(_START_FAILED) and not engine.inspect_exec(id).get("Pid"):
             reason = b"".join(data for _, data in chain([first], output))
-            channel.send_data(reason, stream=STDERR)
-            text = reason.decode(errors="replace").lower()
-            return NOT_FOUND if "chdir" not in text and any(map(text.__contains__, _NOT_FOUND_PHRASES)) else CANNOT_RUN
+            return _report_failed_start(channel, reason.decode(errors="replace"))
         for stream, data in chain([first] if first else [], output):
             channel.send_data(data, stream=stream)
     deadline, pause_s = time.monotonic() + EXIT_WAIT_S, 0.002
@@ -103,7 +117,9 @@ def _signal_command(engine: ContainerApi, id: str, number: signal.Signals) -> No
         if state.get("Running"):
             signal_command(engine.container, state.get("Pid"), number)
     except OSError as error:
-        if engine.inspect_exec(id).get("Running"):
+        # If the container's main process is visible, a command that is not has just exited.
+        has_exited = isinstance(error, ProcessLookupError) and is_visible(engine)
+        if not has_exited:
             raise TransferFailed(
                 f"cannot send {number.name} to the command ({error.strerror}), so it may still be running"
             ) from error

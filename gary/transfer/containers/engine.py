@@ -8,9 +8,11 @@ import json
 import socket
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime
+from functools import cached_property
 from typing import Any, Final
 from urllib.parse import urlencode
 
+from gary.transfer.api_versions import negotiate
 from gary.transfer.containers.channel import DATA_BYTES_MAX, STDERR, STDOUT
 from gary.transfer.containers.duplex_socket import DuplexSocket
 from gary.transfer.engine import REQUEST_S_MAX, EngineApi, EngineError, engine_errors
@@ -79,6 +81,17 @@ class ContainerApi(EngineApi):
         super().__init__(url)
         self.container = container
         self._path = f"/containers/{container}"
+
+    @engine_errors()
+    def _api_version(self) -> str:
+        return self._current_version or super()._api_version()
+
+    @cached_property
+    def _current_version(self) -> str:
+        """The engine's newest API version if that is tested. ``/version`` is slow: it starts several programs."""
+        with self._request("GET", "/_ping", REQUEST_S_MAX) as answer:
+            newest = answer.header("Api-Version")
+        return newest if newest and negotiate({"ApiVersion": newest}) == newest else ""
 
     def inspect(self) -> Json:
         return self._object(f"{self._path}/json")

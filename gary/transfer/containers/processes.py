@@ -13,9 +13,8 @@ import socket
 import threading
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, TypeGuard
 
 from gary.syscalls import setns
 from gary.transfer.containers.engine import ContainerApi
@@ -25,12 +24,23 @@ CONNECT_S: Final = 10.0
 _CLONE_NEWNET: Final = 0x40000000
 
 
+def _is_in(container: str, pid: object) -> TypeGuard[int]:
+    try:
+        return type(pid) is int and pid > 1 and container in Path(f"/proc/{pid}/cgroup").read_text()
+    except (FileNotFoundError, ProcessLookupError):
+        return False
+
+
 def _check_is_in(container: str, pid: object) -> int:
-    """Return ``pid`` if it is a process of the container. Raises ``ProcessLookupError`` otherwise."""
-    with suppress(FileNotFoundError):
-        if type(pid) is int and pid > 1 and container in Path(f"/proc/{pid}/cgroup").read_text():
-            return pid
+    if _is_in(container, pid):
+        return pid
     raise ProcessLookupError(errno.ESRCH, "the agent cannot see the container's processes")
+
+
+def is_visible(engine: ContainerApi) -> bool:
+    """Whether the agent can see the container's processes, or the container has none."""
+    pid = (engine.inspect().get("State") or {}).get("Pid")
+    return not pid or _is_in(engine.container, pid)
 
 
 def signal_command(container: str, pid: object, number: signal.Signals) -> None:

@@ -9,7 +9,7 @@ import signal
 import socket
 import tempfile
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager, closing
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -17,7 +17,8 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from gary.api.server import Api
+from gary.api.connections import Limits
+from gary.api.server import TUNNELS_MAX, Api
 from gary.config import AgentConfig, ControlSocket, content_ports
 from gary.core.content.io_requests import Fetch, Find, IssueTicket, Keep, Presence, Pull, RevokeTickets
 from gary.core.io_requests import IoFailure
@@ -26,7 +27,9 @@ from gary.errors import CommandError
 from gary.runtime.images import ImageRuntime
 from gary.spec import Origin
 from gary.transfer.base import Source, Ticket
-from gary.transfer.upload import open_tunnel, upload
+from gary.transfer.protocol import GREETING
+from gary.transfer.tunnel import open_tunnel
+from gary.transfer.upload import upload
 from tests.gary.transfer.workers import APP, BLOB, DATA, OTHER, Built, Host, credentials, until
 
 STORED = Presence(is_stored=True, stored_bytes=len(DATA))
@@ -115,6 +118,22 @@ async def test_a_tunnel_only_reaches_live_transfer_workers() -> None:
             ):
                 with pytest.raises(CommandError, match=reason):
                     await asyncio.to_thread(open_tunnel, path, name, Ticket(port, "", ""))
+
+
+async def test_tunnels_have_their_own_limit_and_do_not_use_up_the_apis_connections() -> None:
+    async def greet(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with closing(writer):
+            writer.write(GREETING)
+            await reader.read()
+
+    assert Limits().connections_max < TUNNELS_MAX
+    async with await asyncio.start_server(greet, "127.0.0.1", 0) as worker, api() as path:
+        ticket = Ticket(worker.sockets[0].getsockname()[1], "", "")
+        with ExitStack() as tunnels:
+            for _ in range(TUNNELS_MAX):
+                tunnels.enter_context(await asyncio.to_thread(open_tunnel, path, "member", ticket))
+            with pytest.raises(CommandError, match=f"maximum of {TUNNELS_MAX} uploads and streams"):
+                await asyncio.to_thread(open_tunnel, path, "member", ticket)
 
 
 async def test_a_killed_worker_fails_its_fetch_and_the_next_worker_resumes_and_exits_when_idle(tmp_path: Path) -> None:

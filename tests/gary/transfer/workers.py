@@ -9,7 +9,7 @@ import random
 import tarfile
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import cast
 
@@ -17,13 +17,16 @@ from gary.core.certificate_requests import CaCreated, CreateCa
 from gary.daemon.certificates import answer
 from gary.spec import Origin, Pin, Variant
 from gary.transfer.archives import OpenLayer, layers_of
-from gary.transfer.base import Blob, Content, Image, Source
+from gary.transfer.base import CONTAINER_KEY, Blob, Content, Image, Source, StreamKind
 from gary.transfer.blob_store import Store, digest_of
+from gary.transfer.containers.channel import Channel
+from gary.transfer.containers.client import Target
 from gary.transfer.data_copies import DataCopies
 from gary.transfer.downloads import Downloads
 from gary.transfer.engine import Engine, EngineError
-from gary.transfer.ipc import Admit
+from gary.transfer.ipc import Admit, ContainerOffer
 from gary.transfer.partial_blobs import PartialBlobs
+from gary.transfer.protocol import dial
 from gary.transfer.server import Server
 from gossip.transport import Credentials
 
@@ -108,8 +111,20 @@ class FakeEngine:
         self.loaded.append(image)
 
 
+class DirectTarget(Target):
+    """Reaches a worker on loopback without an agent's tunnel."""
+
+    @contextmanager
+    def connect(self) -> Iterator[Channel]:
+        with (
+            closing(dial("127.0.0.1", self.ticket, CONTAINER_KEY, 60)) as connection,
+            closing(Channel(connection)) as channel,
+        ):
+            yield channel
+
+
 class Host:
-    def __init__(self, root: Path, free_bytes: int = 0, timeout_s: float = 60) -> None:
+    def __init__(self, root: Path, free_bytes: int = 0, timeout_s: float = 60, engine_url: str = "") -> None:
         self.store = Store(root, free_bytes)
         self.store.prepare(APP)
         self.store.prepare(OTHER)
@@ -117,11 +132,16 @@ class Host:
         self.counters = self.partials.counters
         self.engine = FakeEngine()
         self.downloads = Downloads(self.partials, cast(Engine, self.engine), timeout_s)
-        self.server = Server(self.downloads, DataCopies(None, self.partials.count), "127.0.0.1", (0,))
+        self.server = Server(self.downloads, DataCopies(None, self.partials.count), "127.0.0.1", (0,), engine_url)
 
     def source(self, *contents: Content, deployment: str = APP, to_upload: bool = False, owner: str = "") -> Source:
         worker_request = Admit(deployment, contents, to_upload, credentials().certificate, credentials().key, owner)
         return Source(self.store.root.name, "127.0.0.1", self.server.admit(worker_request))
+
+    def offer(self, container: str, kind: StreamKind, owner: str = "") -> DirectTarget:
+        offer = ContainerOffer(container, kind, is_privileged=False)
+        ticket = self.server.admit(Admit(APP, (), False, credentials().certificate, credentials().key, owner, offer))
+        return DirectTarget(Path(), "", ticket, "web/1 on h1")
 
     def holding(self, *blobs: bytes) -> Host:
         for blob in blobs:
