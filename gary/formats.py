@@ -16,6 +16,7 @@ INTRODUCED_IN: Final[Mapping[int, str]] = {
     3: "0.3",
     4: "0.7",
     5: "0.8",
+    6: "0.11",
 }
 """Maps each format number to the first Gary version that can read it."""
 
@@ -29,6 +30,8 @@ BACKUPS: Final = 4
 """The first format that supports backups and restores."""
 REPLICATION: Final = 5
 """The first format that supports ``x-gary.replicate``."""
+SCHEDULES: Final = 6
+"""The first format that supports scheduled jobs, and a time zone for the schedule of backups."""
 AUTOMATIC: Final = 3
 """The highest format that every document gets once the cluster has settled on it. A later one needs a spec that uses
 it."""

@@ -13,6 +13,9 @@ from typing import Final
 
 from gary import frozen_text
 
+SCHEDULED: Final = "scheduled"
+"""The stored reason of a scheduled job's promise. Agents compare it, so it must never change."""
+
 
 class ReasonCode(StrEnum):
     """The kinds of reasons that affect decisions. All others are ``OTHER``."""
@@ -24,6 +27,8 @@ class ReasonCode(StrEnum):
     PAUSED = "paused"
     COMPLETED = "completed"
     """The container exited with 0 and will not be restarted."""
+    SCHEDULED = "scheduled"
+    """The node is ready to run the job on its schedule, or is running it."""
     EXITED = "exited"
     """The container exited, and that counts as a failure."""
     NOT_UPDATED = "not_updated"
@@ -41,6 +46,7 @@ _EXACT: Final = {
     frozen_text.UNHEALTHY: ReasonCode.UNHEALTHY,
     frozen_text.PAUSED: ReasonCode.PAUSED,
     frozen_text.COMPLETED: ReasonCode.COMPLETED,
+    SCHEDULED: ReasonCode.SCHEDULED,
 }
 _DISPLAYED: Final = {
     frozen_text.STARTED: "running, not healthy yet",

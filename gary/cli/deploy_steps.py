@@ -13,6 +13,7 @@ from gary.cli.client import Client
 from gary.cli.exit_codes import AgentUnreachable, NotConverged
 from gary.cli.terminal import print_json, print_stderr, print_stdout, wrapped
 from gary.errors import CommandError
+from gary.reasons import ReasonCode
 from gary.shell_commands import shell_command
 
 if TYPE_CHECKING:
@@ -100,7 +101,9 @@ def wait_and_report(
     warn_about_networks(status)
     healthy = sum(int(service.get("healthy", 0)) for service in status.get("services", ()))
     completed = sum(slot.get("job") == "completed" for slot in status.get("slots", ()))
-    counts = f"{healthy - completed} healthy" + (f", {completed} completed" if completed else "")
+    scheduled = sum(slot.get("reason_code") == ReasonCode.SCHEDULED for slot in status.get("slots", ()))
+    counts = f"{healthy - completed - scheduled} healthy" + (f", {completed} completed" if completed else "")
+    counts += f", {scheduled} scheduled" if scheduled else ""
     if not as_json:
         print_stdout(f"{name}: whole, {counts} after {waited_s + time.monotonic() - started:.1f} s")
         _print_addresses(client, name, status)

@@ -37,7 +37,7 @@ AGENT_DOWN_TIMEOUT_S = 5.0
 """How long the CLI keeps polling an unreachable agent. A restarted agent responds within this time."""
 
 _PROBLEM_STATES = frozenset({"failing", "unkept", "held"})
-_SETTLED_STATES = _PROBLEM_STATES | {"healthy", "completed", "withdrawn"}
+_SETTLED_STATES = _PROBLEM_STATES | {"healthy", "completed", "scheduled", "withdrawn"}
 
 
 class Progress(StrEnum):
@@ -113,7 +113,9 @@ def _is_settled(status: Answer) -> bool:
     if any(reason_code(slot) == ReasonCode.WAITING_FOR_CONTENT for slot in slots):
         return False
     states = [
-        slot.get("job") or slot.get("state") for slot in slots if reason_code(slot) != ReasonCode.WAITING_FOR_SLOT
+        "scheduled" if reason_code(slot) == ReasonCode.SCHEDULED else slot.get("job") or slot.get("state")
+        for slot in slots
+        if reason_code(slot) != ReasonCode.WAITING_FOR_SLOT
     ]
     # A replica that waits for another one counts as in progress unless some replica has a problem, because a job may
     # run for a long time.

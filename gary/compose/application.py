@@ -46,6 +46,7 @@ from gary.spec.limits import (
 from gary.spec.model import Mount
 from gary.spec.networks import network_faults
 from gary.spec.replication_faults import replication_faults
+from gary.spec.schedule_faults import schedule_faults
 
 Warn = Callable[[ComposeError], None]
 
@@ -199,7 +200,7 @@ def _application(
 
 def _check_conflicts(spec: Spec, tree: Table, problems: Problems) -> None:
     """Record the conflicts between the spec's settings, each at the position of its Compose key."""
-    for fault in (*network_faults(spec), *replication_faults(spec)):
+    for fault in (*network_faults(spec), *replication_faults(spec), *schedule_faults(spec)):
         node: Node = tree
         place = tree.place
         for key in fault.keys:

@@ -9,12 +9,12 @@ from gary.compose import keys, values
 from gary.compose.errors import InvalidValue, Problems
 from gary.compose.mounts import table_of
 from gary.compose.readers import arguments, parsed, table, text
+from gary.compose.schedules import schedule_fields
 from gary.compose.secrets_and_configs import Declarations
 from gary.compose.tree import Entry, Node
 from gary.spec import Backup, BackupMethod, FileKind, Retention, RuntimeName, Service
 from gary.spec.limits import BACKUPS_KEPT_MAX
 from gary.spec.repositories import checked_address, secret_file
-from gary.spec.schedules import checked_schedule
 
 
 def read_backup(gary: Mapping[str, Entry], declarations: Declarations, problems: Problems) -> Backup | None:
@@ -36,8 +36,7 @@ def _backup(node: Node, declarations: Declarations, problems: Problems) -> Backu
         hint = "Declare a secret with the line RESTIC_PASSWORD=... in the top-level secrets section, and name it here"
         raise InvalidValue(entries["secret"].value.place, "refers to an undeclared secret", hint)
     backup = Backup(address, secret_file(name, external=declarations[FileKind.SECRET, name].external))
-    if "schedule" in entries:
-        backup = replace(backup, schedule=problems.read(parsed(checked_schedule), entries["schedule"].value, ""))
+    backup = replace(backup, **schedule_fields(entries, problems))
     if "max_downtime" in entries:
         backup = replace(backup, max_downtime_s=problems.read(parsed(_downtime_s), entries["max_downtime"].value, 1.0))
     if "keep" in entries:

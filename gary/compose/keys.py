@@ -182,9 +182,10 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
             "Required. The name of a top-level secret with `RESTIC_PASSWORD=...` and the backend's credentials."
         ),
         "schedule": Supported(
-            "Five cron fields in UTC, or `@hourly`, `@daily`, `@weekly` or `@monthly`. Default: only `gary backup` "
-            "makes a backup."
+            "Five cron fields, or `@hourly`, `@daily`, `@weekly` or `@monthly`. Default: only `gary backup` makes a "
+            "backup."
         ),
+        "timezone": Supported("The time zone of `schedule`, such as `Europe/Berlin`. Default: `UTC`."),
         "keep": Supported("Which backups to keep. Default: all."),
         "max_downtime": Supported("A backup that keeps services stopped for longer fails. Default: `5m`."),
     },
@@ -524,6 +525,11 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
             "How to [back up](../operating/backups.md) the service's data. Default: stop the service while its files "
             "are read for the last time."
         ),
+        "schedule": Supported(
+            "Run the service as a [scheduled job](../operating/schedules.md): five cron fields, or `@hourly`, "
+            "`@daily`, `@weekly` or `@monthly`."
+        ),
+        "timezone": Supported("The time zone of `schedule`, such as `Europe/Berlin`. Default: `UTC`."),
         "resilience": Rejected(
             "this key belongs to the application, not to a service",
             "Move it to the top-level x-gary section",

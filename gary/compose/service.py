@@ -31,6 +31,7 @@ from gary.compose.readers import (
     text,
 )
 from gary.compose.runtimes import check_runtime
+from gary.compose.schedules import schedule_fields
 from gary.compose.secrets_and_configs import Declarations, read_files
 from gary.compose.service_references import volumes_from_mounts, with_network_of_service
 from gary.compose.settings import read_settings
@@ -101,6 +102,7 @@ def read_service(name: str, entry: Entry, service_context: ServiceContext) -> Se
         name=name,
         **_simple(entries, _SIMPLE, problems),
         **_simple(gary, _X_GARY_FIELDS, problems),
+        **schedule_fields(gary, problems),
         environment=_environment(entries, service_context),
         labels=_labels(entries, service_context),
         settings=read_settings(entries, problems),
@@ -128,7 +130,9 @@ def read_service(name: str, entry: Entry, service_context: ServiceContext) -> Se
     )
     service = _with_ports_for_network_mode(service, entries, service_context)
     service = replace(service, backup=read_method(gary, service, problems))
-    if service.is_job and service.restart.condition is RestartCondition.ANY:  # as in Swarm
+    if service.schedule and "restart" not in entries and "restart_policy" not in deploy:
+        service = replace(service, restart=RestartPolicy(RestartCondition.NONE))
+    if (service.is_job or service.schedule) and service.restart.condition is RestartCondition.ANY:  # as in Swarm
         service = replace(service, restart=replace(service.restart, condition=RestartCondition.ON_FAILURE))
     _check_mac_address(service, entries, problems)
     check_network(service, entries, deploy, problems)

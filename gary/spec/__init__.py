@@ -60,6 +60,7 @@ from gary.spec.networks import needs_network, shared_network
 from gary.spec.pins import Origin, Pin, Variant
 from gary.spec.replication import Replicate
 from gary.spec.restarts import restarted, with_restarts_of
+from gary.spec.schedules import TimeZone
 from gary.spec.templates import has_template, on_host
 
 __all__ = [
@@ -108,6 +109,7 @@ __all__ = [
     "Service",
     "Spec",
     "SpecError",
+    "TimeZone",
     "Ulimit",
     "Update",
     "Variant",

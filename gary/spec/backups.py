@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from gary.spec.files import File
+from gary.spec.schedules import UTC_ZONE, TimeZone
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,7 +30,7 @@ class Backup:
 
     - ``repository``: a restic repository; see ``gary.spec.repositories``.
     - ``secret``: the password and credentials. No container mounts it, so its ``target`` is only a placeholder.
-    - ``schedule``: a cron expression in UTC, or empty for manual backups only.
+    - ``schedule``: a cron expression in ``timezone``, or empty for manual backups only.
     - ``max_downtime_s``: how long a backup may keep services stopped.
     - ``is_paused``: a restore has paused the schedule until the next deploy.
     """
@@ -40,6 +41,7 @@ class Backup:
     keep: Retention = Retention()
     max_downtime_s: float = 300.0
     is_paused: bool = False
+    timezone: TimeZone = UTC_ZONE
 
 
 @dataclass(frozen=True, slots=True)

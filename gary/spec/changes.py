@@ -29,6 +29,7 @@ from gary.spec.model import (
 from gary.spec.pins import Pin
 from gary.spec.replication_faults import replica_count_faults
 from gary.spec.restarts import is_restart
+from gary.spec.schedules import TimeZone
 from gary.spec.stops import as_started, is_stopped
 
 
@@ -138,6 +139,8 @@ def _action(old: Service, new: Service, differing: list[str]) -> Action:
 
 def _summary(service: Service) -> str:
     program = service.image or " ".join(service.entrypoint or service.command or ())[:60]
+    if service.schedule:
+        program += f", on the schedule {service.schedule} ({service.timezone.name})"
     if service.mode is Mode.GLOBAL:
         return f"{program}, one on every node"
     return f"{program}, {service.replicas} replica{'s' if service.replicas != 1 else ''}"
@@ -219,6 +222,10 @@ def _difference(field: str, old: Any, new: Any) -> str:
     title = _TITLES.get(field, field)
     if isinstance(old, Backup) and isinstance(new, Backup) and old.is_paused is not new.is_paused:
         return f"backup schedule {'paused' if new.is_paused else 'resumed'}"
+    if isinstance(old, TimeZone) and isinstance(new, TimeZone):
+        return (
+            f"rules of time zone {new.name} changed" if old.name == new.name else f"time zone {old.name} -> {new.name}"
+        )
     if field in _UNQUOTED or isinstance(old, bytes) or isinstance(new, bytes):
         return f"{title} {'added' if old is None else 'removed' if new is None else 'changed'}"
     if field == "files":

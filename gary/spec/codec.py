@@ -26,6 +26,7 @@ from gary.spec.networks import network_faults
 from gary.spec.pins import Pin
 from gary.spec.plain_form import canonical_bytes, pack, plain_spec, plain_value, unpacked
 from gary.spec.replication_faults import replication_faults
+from gary.spec.schedule_faults import schedule_faults
 from gary.spec.schema.application import Take, keep_unknown, read_spec
 from gary.spec.schema.backups import part_from_json
 from gary.spec.schema.service import pin_from_json
@@ -116,7 +117,7 @@ def from_json(value: object) -> Spec:
         )
     if spec.restore is not None and spec.backup is None:
         raise SpecError("restore", "a restore needs backup settings")
-    for fault in (*network_faults(spec), *replication_faults(spec)):
+    for fault in (*network_faults(spec), *replication_faults(spec), *schedule_faults(spec)):
         raise SpecError(".".join(fault.keys), fault.reason)
     if len(pack(plain_spec(spec))) > limits.SIZE_BYTES_MAX:
         raise SpecError("", f"the spec is too large: the limit is {limits.SIZE_BYTES_MAX} bytes")

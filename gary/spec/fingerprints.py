@@ -19,7 +19,7 @@ NOT_IN_CONTAINER: Final = frozenset(
     {
         *("mode", "replicas", "constraints", "replicas_per_node_max", "update_parallelism", "partition", "restart"),
         *("share_data", "same_everywhere", "aliases", "links", "endpoint_mode", "ingress"),
-        *("entries", "addresses", "service_labels", "depends_on", "backup", "replicate"),
+        *("entries", "addresses", "service_labels", "depends_on", "backup", "replicate", "timezone"),
         *("update", "rollback", "rollback_parallelism", "is_job", "spread", "pull_policy", "healthcheck_defaults"),
     }
 )
@@ -45,6 +45,8 @@ def fingerprint(service: Service) -> str:
     plain = {key: value for key, value in plain.items() if key not in ("pin", "edition")}
     if edition(service) != UNPINNED:
         plain["edition"] = edition(service)
+    if service.schedule:  # New times keep the container, but a server does not become the run of a job.
+        plain["schedule"] = True
     plain.update(unpacked(service.unread))
     packed = canonical_bytes({"name": service.name, **{key: plain[key] for key in plain.keys() - NOT_IN_CONTAINER}})
     return hashlib.sha256(packed).hexdigest()[:_FINGERPRINT_CHARACTERS]

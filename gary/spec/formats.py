@@ -6,9 +6,10 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import Final
 
-from gary.formats import BACKUPS, FIRST, REPLICATION
+from gary.formats import BACKUPS, FIRST, REPLICATION, SCHEDULES
 from gary.spec.model import Partition, PullPolicy, Service, Spec
 from gary.spec.readers import join
+from gary.spec.schedules import UTC_ZONE
 
 _SINCE: Final[Mapping[str, tuple[int, str]]] = {
     "shm_size_bytes": (2, "shm_size"),
@@ -64,6 +65,8 @@ _SINCE: Final[Mapping[str, tuple[int, str]]] = {
     "edition": (2, "edition"),
     "backup": (BACKUPS, "x-gary.backup"),
     "replicate": (REPLICATION, "x-gary.replicate"),
+    "schedule": (SCHEDULES, "x-gary.schedule"),
+    "timezone": (SCHEDULES, "x-gary.timezone"),
 }
 """For each service field added after the first format: the format that introduced it, and its Compose key."""
 NEW_DIRECTORIES_SINCE: Final = 3
@@ -137,6 +140,8 @@ def _later(spec: Spec) -> Iterator[tuple[int, str]]:
         yield NEW_DIRECTORIES_SINCE, "volumes"
     if spec.backup is not None or spec.restore is not None:
         yield BACKUPS, "x-gary.backup"
+    if spec.backup is not None and spec.backup.timezone != UTC_ZONE:
+        yield SCHEDULES, "x-gary.backup.timezone"
     if spec.value is not None:
         yield _PARTS_SINCE, "secrets"
     yield from ((_UNREAD_IS_KEPT_SINCE, join("", key)) for key, _ in spec.unread)

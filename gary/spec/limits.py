@@ -13,6 +13,7 @@ RESILIENCE_MAX: Final = 128
 """At most 128 nodes can store a deployment's document."""
 
 ITEMS_MAX: Final = 4096
+UNIX_TIME_MAX_S: Final = 2**36
 """The maximum number of entries in one list or map (arguments, variables, labels, ports, mounts)."""
 TEXT_MAX: Final = 131_072
 """The maximum length of a string. Linux does not accept a longer argument or environment variable."""
@@ -72,3 +73,4 @@ CONSTRAINT_ATTRIBUTE: Final = re.compile(
 CONSTRAINT_ATTRIBUTE_RULE: Final = (
     "node.labels.NAME, node.id, node.hostname, node.platform.os, node.platform.arch or engine.labels.NAME"
 )
+TIME_ZONE: Final = re.compile(r"[A-Za-z][A-Za-z0-9_+/-]{0,63}")

@@ -10,6 +10,7 @@ from gary.spec.files import File, Payload
 from gary.spec.limits import RESILIENCE_DEFAULT
 from gary.spec.pins import Pin
 from gary.spec.replication import Replicate
+from gary.spec.schedules import UTC_ZONE, TimeZone
 
 Unread = tuple[tuple[str, bytes], ...]
 """Entries from a newer Gary version that this version cannot read, as sorted pairs of key and packed value.
@@ -350,6 +351,7 @@ class Service:
       of an earlier pin of the same image, or ``UNPINNED``.
     - ``files``: the secrets and configs, sorted by target.
     - ``replicate``: how the data that the service writes is copied to other hosts, or None if it is not.
+    - ``schedule``: a cron expression in ``timezone``. If it is set, the containers run only at those times.
     """
 
     name: str
@@ -439,6 +441,8 @@ class Service:
     unread: Unread = ()
     backup: BackupMethod = field(default_factory=BackupMethod)
     replicate: Replicate | None = None
+    schedule: str = ""
+    timezone: TimeZone = UTC_ZONE
 
     @property
     def fixed_ports(self) -> tuple[Port, ...]:

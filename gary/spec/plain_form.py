@@ -38,6 +38,7 @@ from gary.spec.model import (
 )
 from gary.spec.pins import Origin, Pin, Variant
 from gary.spec.replication import Replicate
+from gary.spec.schedules import UTC_ZONE, TimeZone
 
 
 def pack(plain: Mapping[str, Any]) -> bytes:
@@ -110,6 +111,7 @@ _REQUIRED: Final[Mapping[type, frozenset[str]]] = {
     Backup: frozenset({"repository", "secret"}),
     BackupPart: frozenset({"kind", "name", "slots"}),
     Restore: frozenset({"id", "backup"}),
+    TimeZone: frozenset({"name", "offsets"}),
 }
 _PROTOTYPES: Final[Mapping[type, Any]] = {
     Port: Port(0),
@@ -137,6 +139,7 @@ _PROTOTYPES: Final[Mapping[type, Any]] = {
     Replicate: Replicate(),
     Restore: Restore("", ""),
     Retention: Retention(),
+    TimeZone: UTC_ZONE,
 }
 
 

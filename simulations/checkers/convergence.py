@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Set as AbstractSet
 
 from gary.core.deployments.state import Promise, PromiseState, Role, State
 from gary.identity import DeploymentId, NodeId, Slot, service_of
@@ -51,7 +52,7 @@ class Agreement(Checker):
 
 class RunningSlots(Checker):
     name = "wholeness"
-    about = "every wanted slot runs exactly once, and no other container of a known deployment runs"
+    about = "every wanted slot runs exactly once unless it waits for its schedule, and no other known container runs"
 
     def __init__(self, disk_log: DiskRecords | None = None) -> None:
         super().__init__()
@@ -69,7 +70,9 @@ class RunningSlots(Checker):
                 where.append(host.name)
         documents = states_by_deployment(cluster)
         for id, states in documents.items():
-            yield from _wrong_slots(_expected(cluster, next(iter(states.values()))), running.get(id, {}))
+            state = next(iter(states.values()))
+            wanted = _expected(cluster, state)
+            yield from _wrong_slots(wanted, running.get(id, {}), {s for s in wanted if _is_between_runs(state, s)})
         for id in sorted(known - set(documents)):
             yield f"containers of deployment {id[:6]} exist, but no node has its document"
 
@@ -161,10 +164,20 @@ def _has_latest_version(state: State, promise: Promise) -> bool:
     return promised is not None and latest is not None and version_of(promised) == version_of(latest)
 
 
-def _wrong_slots(wanted: Sequence[Slot], running: Mapping[Slot, Sequence[str]]) -> Iterator[str]:
+def _is_between_runs(state: State, slot: Slot) -> bool:
+    """Whether ``slot`` belongs to a scheduled job, and no node that promises it has recorded an unfinished run."""
+    service = None if state.spec is None else state.spec.service(service_of(slot))
+    holders = {promise.node for promise in active_promises(state, slot)}
+    last = (run for record in state.runs if record.slot == slot and record.node in holders for run in record.runs[-1:])
+    return service is not None and service.schedule != "" and all(run.ended_s for run in last)
+
+
+def _wrong_slots(
+    wanted: Sequence[Slot], running: Mapping[Slot, Sequence[str]], idle: AbstractSet[Slot]
+) -> Iterator[str]:
     for slot in sorted({*wanted, *running}):
-        where = running.get(slot, ())
+        where, expected = running.get(slot, ()), int(slot not in idle)
         if slot not in wanted:
             yield f"{slot} runs on {', '.join(where)} but is not wanted"
-        elif len(where) != 1:
-            yield f"{slot} has {len(where)} running containers ({', '.join(where)}), expected 1"
+        elif len(where) != expected:
+            yield f"{slot} has {len(where)} running containers ({', '.join(where)}), expected {expected}"

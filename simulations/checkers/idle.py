@@ -5,10 +5,13 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Iterator
+from dataclasses import replace
 
 from gary.identity import service_of
 from gary.spec import Partition, Service
 from simulations.checkers.base import Checker
+from simulations.checkers.convergence import states_by_deployment
+from simulations.checkers.expected import expected_slots
 from simulations.checkers.membership import active_hosts
 from simulations.cluster import Cluster
 
@@ -57,25 +60,37 @@ class IdleActivity(Checker):
         """Report documents that grew, and excessive writes or traffic, during the idle period."""
         assert self._before is not None, "begin() must be called before end()"
         since, sizes, writes, sent = self._before
+        idle_s, groups = cluster.clock.now - since, _replicated_groups(cluster)
+        for_runs = _changes_for_runs(cluster, idle_s)
         for (name, id), size in _sizes(cluster).items():
             before = sizes.get((name, id), 0)
-            if size != before:
+            if size != before and (not for_runs[id] or size > before + for_runs[id]):
                 self.found(
                     cluster,
                     f"document {id[:6]} on {name} grew from {before} to {size} changes while the cluster was idle",
                 )
         held = Counter(name for name, _ in sizes)
-        idle_s, groups = cluster.clock.now - since, _replicated_groups(cluster)
         # The voters of a group store a new minimum after each snapshot.
         voting = (service.replicate for service in groups if service.partition is Partition.FAILOVER)
         minimums = sum(math.ceil(idle_s / settings.every_s) for settings in voting if settings is not None)
         for name, count in _writes(cluster).items():
-            if count - writes.get(name, count) > WRITES_MAX + held[name] + minimums:
+            runs = sum(for_runs[id] for holder, id in sizes if holder == name)
+            if count - writes.get(name, count) > WRITES_MAX + held[name] + minimums + runs:
                 self.found(cluster, f"{name} wrote to disk {count - writes[name]} times while the cluster was idle")
         agents = max(1, len(cluster.live()))
         rate = (cluster.network.sent["bytes"] - sent) / idle_s / agents
         if rate > QUIET_BYTES_PER_S + len(groups) * GROUP_BYTES_PER_S / agents:
             self.found(cluster, f"agents sent {rate:.0f} bytes per second each while the cluster was idle")
+
+
+def _changes_for_runs(cluster: Cluster, idle_s: float) -> dict[str, int]:
+    """Return how many changes each document may get from scheduled jobs. Each may begin and end a run every minute."""
+    found = {}
+    for id, states in states_by_deployment(cluster).items():
+        spec = next(iter(states.values())).spec
+        jobs = None if spec is None else replace(spec, services=tuple(each for each in spec.services if each.schedule))
+        found[id] = 0 if jobs is None else 2 * math.ceil(idle_s / 60) * len(expected_slots(jobs, active_hosts(cluster)))
+    return found
 
 
 def _replicated_groups(cluster: Cluster) -> list[Service]:

@@ -9,10 +9,8 @@ from dataclasses import replace
 from gary.core.deployments.backup_records import BackupRecord
 from gary.core.deployments.state import State
 from gary.spec import Backup
-from gary.spec.schedules import next_time_s
+from gary.spec.schedules import CATCH_UP_S, due_time_s, next_time_s
 
-CATCH_UP_S = 3600
-"""How late a scheduled backup may begin. After that it is skipped, or services would stop at any time of day."""
 OVERDUE_S = 6 * 3600
 """How long after its scheduled time a backup must be complete."""
 
@@ -47,7 +45,7 @@ def due_at_s(backup: Backup, tried_at_s: float, now_s: float) -> float:
         return math.inf
     # An attempt that is dated far in the future, by a host with a wrong clock, must not suspend the schedule.
     tried_at_s = tried_at_s if tried_at_s <= now_s + CATCH_UP_S else 0
-    return next_time_s(backup.schedule, int(max(0, tried_at_s, now_s - CATCH_UP_S)) // 60 * 60)
+    return due_time_s(backup.schedule, backup.timezone, tried_at_s, now_s)
 
 
 def age_s(record: BackupRecord, now_s: float) -> float:
@@ -58,4 +56,4 @@ def age_s(record: BackupRecord, now_s: float) -> float:
 def is_overdue(backup: Backup, record: BackupRecord, now_s: float) -> bool:
     if not backup.schedule or backup.is_paused:
         return False
-    return now_s > next_time_s(backup.schedule, record.good_at_s or record.since_s) + OVERDUE_S
+    return now_s > next_time_s(backup.schedule, record.good_at_s or record.since_s, backup.timezone) + OVERDUE_S

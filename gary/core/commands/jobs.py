@@ -10,6 +10,7 @@ from collections.abc import Iterable
 
 from gary.core.commands.command import Json
 from gary.core.deployments.assignment import SlotAssignment
+from gary.core.deployments.scheduled_runs import is_scheduled, open_run
 from gary.core.deployments.state import Promise, PromiseState, State
 from gary.core.deployments.updates.choose_settings import is_job
 from gary.identity import Slot, service_of
@@ -18,12 +19,12 @@ from gary.spec import Mode, RestartCondition
 
 
 def names(state: State) -> set[str]:
-    """Return the names of the services that are jobs.
+    """Return the names of the services that are jobs and run once.
 
     The restart policy does not identify a job, because many servers use ``on-failure`` too.
     """
     spec = state.spec
-    return set() if spec is None else {service.name for service in spec.services if is_job(spec, service)}
+    return set() if spec is None else {each.name for each in spec.services if is_job(spec, each) and not each.schedule}
 
 
 def has_completed(state: State, promise: Promise) -> bool:
@@ -66,6 +67,8 @@ def progress(state: State, assignment: SlotAssignment, jobs: set[str]) -> Json:
     promise = assignment.holder
     if is_completed_and_unassigned(state, assignment) or (promise is not None and has_completed(state, promise)):
         return {"job": "completed", "exit_code": 0}
+    if promise is not None and promise.state is PromiseState.HEALTHY and is_scheduled(state, promise):
+        return {"job": "scheduled" if open_run(state, promise.node, promise.slot) is None else "running"}
     if promise is None or service_of(promise.slot) not in jobs:
         return {}
     if promise.state is PromiseState.HEALTHY:

@@ -16,6 +16,7 @@ from gary.core.commands.rebalance import violation_rows
 from gary.core.commands.replication.group_json import GroupJson
 from gary.core.commands.replication.survey import Survey, survey, survey_all, survey_for
 from gary.core.commands.scatter_gather import OnAnswers, gather
+from gary.core.commands.schedule_json import schedules
 from gary.core.commands.volumes import sizes_of
 from gary.core.deployments.assignment import current_assignments, live_members
 from gary.core.deployments.deployment import Deployment
@@ -88,6 +89,7 @@ class StatusCommands:
                     **status,
                     "images": content.images(state, view, names, reports),
                     "moves": [move_row(state, view, names, move) for move in state.data_moves.unanswered],
+                    "schedules": schedules(state, view, names, self._node.clock.wall_s()),
                     **backup_status(state, self._node.clock.wall_s(), names),
                     **({"replication": GroupJson(self._node, deployment).groups(surveys)} if surveys else {}),
                     "large_files": content.large_files(state, view, names, reports),

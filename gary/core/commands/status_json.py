@@ -33,6 +33,7 @@ from gary.core.deployments.home_nodes import home_of
 from gary.core.deployments.network_services import attached_applications
 from gary.core.deployments.replicated_groups import replicated_slots
 from gary.core.deployments.restart_backoff import RestartState
+from gary.core.deployments.scheduled_runs import is_update_after_run
 from gary.core.deployments.state import Promise, PromiseState, Role, State
 from gary.identity import Generation, NodeId, Slot, service_of
 from gary.reasons import ReasonCode, code_of, exit_code_of
@@ -185,7 +186,8 @@ def is_converged(state: State, view: ClusterView) -> bool:
     """Whether the deployment has converged, which the API calls ``whole``.
 
     Every desired replica runs exactly once, is healthy and is up to date. There are no extra replicas, all jobs and
-    updates have completed, and enough members store the document.
+    updates have completed, and enough members store the document. The run of a scheduled job is not waited for, even
+    if its update is.
     """
     wanted, to_complete = dict.fromkeys(wanted_slots(state, view)), jobs.names(state)
     for slot in wanted:
@@ -195,7 +197,7 @@ def is_converged(state: State, view: ClusterView) -> bool:
         if (
             len(live) != 1
             or not is_believed_healthy(live[0], view)
-            or not state.is_current(live[0])
+            or not (state.is_current(live[0]) or is_update_after_run(state, live[0]))
             or live[0].yielding
             or (service_of(slot) in to_complete and not jobs.has_completed(state, live[0]))
         ):

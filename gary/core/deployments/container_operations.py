@@ -28,8 +28,8 @@ class ContainerOperations:
         """Slots with an operation in progress."""
         self.without_data: set[Slot] = set()
         """Stateful slots whose first container was created on this node, but has not been started yet."""
-        self._preparing: set[Slot] = set()
-        """Stateful slots whose first container is being created. It starts once the document records the home node."""
+        self._preparing: dict[Slot, bool] = {}
+        """The slots whose container is being created, and whether it is the first one of a stateful slot."""
         self._stopped: dict[Slot, tuple[str, float]] = {}
         """The id and start time of the container that this node, or a shutdown, last stopped on each slot.
 
@@ -53,21 +53,20 @@ class ContainerOperations:
                 grace_s = stop_grace_period_s(state, container)
                 self._node.engines.stop_container(self._id, container.labels.slot, container, grace_s)
 
-    def create_first(self, state: State, start: Start) -> None:
-        """Create a stateful slot's first container without starting it, so that the home node can be recorded first."""
+    def create(self, state: State, start: Start, *, is_first: bool) -> None:
+        """Create a slot's container without starting it. ``is_first``: its home node must be recorded before that."""
         promise, runtime = state.promise(self._node.node, start.slot), self._node.engines.runtime_for(start.service)
         if promise is not None and runtime is not None:
             self.busy.add(start.slot)
-            self._preparing.add(start.slot)
+            self._preparing[start.slot] = is_first
             request = self.request(state, start.slot, start.service, promise.generation)
             self._node.supply.launch(runtime, request, only_creates=True)
 
-    def first_created(self, slot: Slot, error: str) -> bool:
-        """Record that a container creation has finished. Return whether ``create_first`` had requested it."""
+    def created(self, slot: Slot, error: str) -> bool:
+        """Record that a container creation has finished. Return whether ``create`` had requested it."""
         if slot not in self._preparing:
             return False
-        self._preparing.discard(slot)
-        if not error:
+        if self._preparing.pop(slot) and not error:
             self.without_data.add(slot)
         return True
 

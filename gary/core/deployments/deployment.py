@@ -542,7 +542,15 @@ class Deployment:
         if not replication.unwritten:  # If the disk fails, the slots keep running instead of waiting for it.
             unwanted = unwanted.union(self.slot_supervisor.paused(state))
         self.slot_supervisor.operate(
-            state, view, containers, replication.durable_promises, replication.durable_homes, unwanted, now, wake_up
+            state,
+            view,
+            containers,
+            replication.durable_promises,
+            replication.durable_homes,
+            unwanted,
+            now,
+            wake_up,
+            is_on_disk=not replication.unwritten,
         )
 
     def _forget_lost_members(self, state: State, view: ClusterView, draft: Draft, now: float) -> None:

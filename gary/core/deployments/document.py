@@ -26,6 +26,7 @@ network. The facts are decoded into a ``state.State``.
   backups/<node>, restores/<node>        see ``backup_records``; only by <node>
   history/<node>/<generation>            see ``history_records``; only by <node>
   endings/<node>/<slot>                  the slot's container has exited permanently; only by <node>
+  runs/<node>/<slot>                     see ``run_records``; only by <node>
   trials/<node>/<slot>                   the status of the slot's update; only by <node>
   rollbacks/<node>/<service>             the service was rolled back, and why; only by <node>, which decided it
   guests/<node>/<slot>                   a user of a shared network or an external secret; only by <node>
@@ -84,6 +85,7 @@ from gary.core.deployments.document_entries import (
     REMOVED,
     RESTORES,
     ROLLBACKS,
+    RUNS,
     SENDS,
     SPECS,
     SUBNETS,
@@ -102,6 +104,7 @@ from gary.core.deployments.document_entries import (
 )
 from gary.core.deployments.history_records import HistoryRecord, decode_history, encode_history
 from gary.core.deployments.move_records import DataMove, MoveReply, decode_move, decode_reply, encode_move, encode_reply
+from gary.core.deployments.run_records import RunRecord, decode_runs, encode_runs
 from gary.core.deployments.state import (
     DocumentMember,
     Grant,
@@ -293,6 +296,10 @@ class Draft:
         reason = status.reason[:REASON_LENGTH_MAX]
         self._writes[ENDINGS, f"{status.node}/{status.slot}"] = _pack([status.turn, status.fingerprint, reason])
 
+    def record_runs(self, record: RunRecord) -> None:
+        assert record.node == self._node
+        self._writes[RUNS, f"{record.node}/{record.slot}"] = _pack(encode_runs(record))
+
     def record_update_status(self, status: UpdateStatus) -> None:
         """Record the status of a slot's update on this node."""
         assert status.node == self._node
@@ -483,6 +490,7 @@ class Document:
             backups=tuple(registers(BACKUPS, lambda key, raw: backup_records.decode_backup(key, _unpack(raw)))),
             restores=tuple(registers(RESTORES, lambda key, raw: backup_records.decode_restore(key, _unpack(raw)))),
             endings=tuple(registers(ENDINGS, _terminal_status)),
+            runs=tuple(registers(RUNS, lambda key, raw: decode_runs(key, _unpack(raw)))),
             trials=tuple(registers(TRIALS, _update_status)),
             rollbacks=tuple(registers(ROLLBACKS, _rollback)),
             ranges=tuple(registers(RANGES, _range)),

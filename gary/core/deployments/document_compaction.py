@@ -13,6 +13,7 @@ These facts of other nodes are copied, and it is safe to drop the rest:
 - Specs: the latest of each instance, and those that a slot still runs or may be rolled back to. The others become
   placeholders, so that generations keep their numbers.
 - History records: those of the latest ``HISTORY_MAX`` generations.
+- Records of scheduled runs: those with the last runs of a job that still has a schedule.
 - Memberships, and all promises of nodes that have not left, including nodes that are down. So slots that are reserved
   for a down node stay reserved, and no slot looks unassigned just because its node has not switched yet.
 - A node's withdrawn promises are dropped once the node has written its promises in an epoch. It raises its ``breaks``
@@ -42,6 +43,7 @@ from gary.core.deployments.document_entries import (
     BREAKS,
     IMMUTABLE,
     MEMBERS,
+    RUNS,
     SPECS,
     SUPERSEDED,
     Fact,
@@ -51,6 +53,7 @@ from gary.core.deployments.document_entries import (
     merged,
 )
 from gary.core.deployments.history import HISTORY_MAX, rollback_targets
+from gary.core.deployments.scheduled_runs import lasting_records
 from gary.core.deployments.state import GONE, Role
 from gary.identity import Generation, NodeId, Slot, rendezvous
 
@@ -160,6 +163,8 @@ def _lasting(facts: Facts, document: Document) -> Facts:
     every = filter(None, (generation_in(place, fact) for place, fact in facts.items() if place[0] == SPECS))
     recent = set(map(str, sorted(every, key=lambda generation: generation.order)[-HISTORY_MAX:]))
     needed.update(str(earlier) for place, fact in facts.items() for earlier in rollback_targets_in(place, fact))
+    unused_runs = set(document.state.runs).difference(lasting_records(document.state))
+    outdated = {key: document.facts[RUNS, key] for key in (f"{record.node}/{record.slot}" for record in unused_runs)}
 
     def lasts(place: Place, fact: Fact) -> bool:
         match place[0]:
@@ -173,6 +178,8 @@ def _lasting(facts: Facts, document: Document) -> Facts:
                 return place[1] in promised or place[1] == NOBODY
             case "history":
                 return place[1].partition("/")[2] in recent
+            case "runs":
+                return outdated.get(place[1]) != fact
             case "releases":
                 return place[1] in promised
         return True

@@ -24,6 +24,7 @@ and every reader passes them on, even if it does not know the kind:
   meta/receives/<node>/<source>/<slot>
                                    the reply of <node>, which is the target of that move
   meta/endings/<node>/<slot>       the slot's container on <node> has exited permanently
+  meta/runs/<node>/<slot>          the last runs of a scheduled job on <node>
   meta/trials/<node>/<slot>        the status of the slot's update on <node>
   meta/rollbacks/<node>/<service>  <node> decided to roll back the service
   meta/history/<node>/<generation> who made a generation of <node>, and what it changed
@@ -79,6 +80,7 @@ RANGES = "ranges"
 RECEIVES = "receives"
 RESTORES = "restores"
 ROLLBACKS = "rollbacks"
+RUNS = "runs"
 SENDS = "sends"
 SUBNETS = "subnets"
 TRIALS = "trials"

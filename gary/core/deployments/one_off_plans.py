@@ -13,6 +13,7 @@ from gary.core.deployments.state import State
 from gary.identity import NodeId, Slot, index_of, service_of, slot_order
 from gary.spec import EndpointMode, Healthcheck, Mode, Partition, Service, Update, has_home, sources
 from gary.spec.host_data import is_within
+from gary.spec.schedules import UTC_ZONE
 from gary.spec.stops import as_started
 
 
@@ -115,6 +116,8 @@ def as_one_off(service: Service) -> Service:
         update=Update(),
         rollback=None,
         depends_on=(),
+        schedule="",
+        timezone=UTC_ZONE,
         ports=(),
         ingress=(),
         entries=(),

@@ -28,6 +28,7 @@ from gary.core.deployments.backup_records import BackupRecord, RestoreRecord
 from gary.core.deployments.external_secret_values import origins
 from gary.core.deployments.history_records import HistoryRecord
 from gary.core.deployments.move_records import DataMove, DataMoves, MoveReply
+from gary.core.deployments.run_records import RunRecord
 from gary.core.failover.records import GroupEntry
 from gary.identity import Claim, Generation, NodeId, Slot, index_of, service_of, slot_order
 from gary.reasons import ReasonCode, code_of
@@ -220,6 +221,7 @@ class State:
     backups: tuple[BackupRecord, ...] = ()
     restores: tuple[RestoreRecord, ...] = ()
     endings: tuple[TerminalStatus, ...] = ()
+    runs: tuple[RunRecord, ...] = ()
     trials: tuple[UpdateStatus, ...] = ()
     rollbacks: tuple[Rollback, ...] = ()
     ranges: tuple[RangeClaim, ...] = ()
@@ -602,6 +604,15 @@ class State:
         if status is None or self.effective is None or status.reason or (self.has_data(slot) and status.node != node):
             return False
         return status.fingerprint == self.fingerprints.get((self.effective, service_of(slot)))
+
+    @cached_property
+    def runs_by_slot(self) -> Mapping[Slot, list[RunRecord]]:
+        """The nodes' records of each scheduled slot, except those of an application that was removed."""
+        found: dict[Slot, list[RunRecord]] = {}
+        for record in self.runs:
+            if record.generation.instance not in self.removed:
+                found.setdefault(record.slot, []).append(record)
+        return found
 
     @cached_property
     def _update_statuses_by_place(self) -> Mapping[tuple[NodeId, Slot], UpdateStatus]:

@@ -2,13 +2,14 @@
 
 ``SlotSupervisor`` collects the inputs for the decision functions in ``assignment`` and ``reconciler``, and acts on
 their results. ``container_operations`` calls the engines, ``updates.slot_updater`` performs rolling updates, and
-``outages`` handles agent restarts and engine downtime.
+``outages`` handles agent restarts and engine downtime. ``scheduled_slots`` runs the jobs that have a schedule.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 
 from gary import frozen_text
 from gary import spec as specs
@@ -68,6 +69,8 @@ from gary.core.deployments.reconciler import (
 from gary.core.deployments.renumbering import Renumbering
 from gary.core.deployments.restart_backoff import RestartState, failed, observe, settles_at_s
 from gary.core.deployments.restores import waiting_slots, while_restoring
+from gary.core.deployments.scheduled_runs import is_scheduled
+from gary.core.deployments.scheduled_slots import ScheduledSlots
 from gary.core.deployments.state import Promise, PromiseState, State
 from gary.core.deployments.traffic_targets import serves
 from gary.core.deployments.updates.choose_settings import restart_policy
@@ -102,14 +105,16 @@ class SlotSupervisor:
         self._drains = drains
         self._renumbering = renumbering
         self._operations = ContainerOperations(id, here)
-        self._updater = SlotUpdater(id, here, self._operations, self.restart_states)
+        self._schedules = ScheduledSlots(id, here, self._operations, self.restart_states)
+        self._updater = SlotUpdater(id, here, self._operations, self.restart_states, self._schedules.is_running)
         self._outages = Outages(here, is_synced_with_all)
         self.handover = Handover(here)
         self.one_offs = OneOffs(id, here)
 
     def containers(self) -> Containers:
         """Return this deployment's containers on this node, by slot. One-off containers are left out."""
-        return by_slot(c for c in self._node.engines.containers(self._id) if not is_one_off(c.labels.slot))
+        listed = self._node.engines.containers(self._id)
+        return by_slot(c for c in listed if not is_one_off(c.labels.slot) and not self._schedules.is_removed(c))
 
     @property
     def is_busy(self) -> bool:
@@ -140,11 +145,17 @@ class SlotSupervisor:
     def paused(self, state: State) -> dict[Slot, str]:
         """Return this node's slots whose containers must be stopped for now, each with the reason.
 
-        A container that has exited permanently is left alone, so that a finished job stays finished.
+        A container that has exited permanently is left alone, so that a finished job stays finished. A backup also
+        leaves the container of a scheduled job between runs, because it has the last run's output.
         """
         reasons = self._reasons_to_pause(state)
         own = state.promises_of(self._node.node) if reasons else ()
-        return {p.slot: reasons[p.slot] for p in own if p.slot in reasons and state.terminal_status_of(p) is None}
+        return {
+            p.slot: reasons[p.slot]
+            for p in own
+            if p.slot in reasons and state.terminal_status_of(p) is None
+            if not (reasons[p.slot] == self.stopped_for_now.get(p.slot) and self._schedules.is_ready(state, p))
+        }
 
     # Accepting slots
 
@@ -272,6 +283,9 @@ class SlotSupervisor:
                 continue
             if policy is None or promise.slot in self._operations.busy:
                 continue
+            if self._schedules.is_idle(state, promise) and promised_container(state, containers, promise):
+                self.restart_states.pop(promise.slot, None)  # The container is not due to run.
+                continue
             restart_state = self.restart_states.get(promise.slot, RestartState())
             terminal_status = state.terminal_status_of(promise) if restart_state == RestartState() else None
             known = (
@@ -294,6 +308,7 @@ class SlotSupervisor:
             del self.restart_states[slot]
         self.handover.observe(state, containers, now, wake_up)
         self._operations.retain(own_slots)
+        self._schedules.retain(own_slots)
         self._updater.retain(state, own_slots)
         self._outages.observe_engines(state)
         own = state.promises_of(self._node.node)
@@ -321,8 +336,10 @@ class SlotSupervisor:
     ) -> None:
         """Bring this node's promises up to date with its containers, and add the changes to ``draft``.
 
-        This also records home nodes, permanent failures, finished jobs and the progress of updates.
+        This also records home nodes, permanent failures, finished jobs, scheduled runs and the progress of updates.
         """
+        if state.runs:
+            self._schedules.end_runs(state, containers, self.paused(state), draft)
         for promise in state.promises_of(self._node.node):
             stated = while_restoring(state, self._current_promise(state, view, promise, containers, now, wake_up))
             home = (
@@ -345,10 +362,24 @@ class SlotSupervisor:
                     self._log_volumes_left_behind(state, containers, stated)
                 if self._has_failed_permanently(state, promise, stated):
                     draft.record_failure(stated.generation, stated.slot)
-            if stated.state is not PromiseState.WITHDRAWN or self._is_removed(state, view, promise.slot):
+            if is_scheduled(state, promise):
+                may_start = partial(self._may_begin_run, state, view, promise, stated)
+                present = containers.get(promise.slot, ())
+                self._schedules.follow_schedule(state, view, promise, present, may_start, draft, wake_up)
+            elif stated.state is not PromiseState.WITHDRAWN or self._is_removed(state, view, promise.slot):
                 restart_state = self.restart_states.get(promise.slot, RestartState())
                 record_terminal_status(state, promise, stated, restart_state, draft)
             self._updater.record_status(state, view, promise, stated, containers, draft, now, wake_up)
+
+    def _may_begin_run(self, state: State, view: ClusterView, promise: Promise, stated: Promise) -> bool:
+        """Whether the container of a scheduled job could start now. ``stated`` is the new version of ``promise``."""
+        service = state.promised(promise)
+        if service is None or stated != promise or not self._schedules.is_ready(state, promise):
+            return False
+        if promise.boot_epoch != self._node.boot_epoch or not self._is_synced_with_all() or self._node.is_expelled:
+            return False
+        is_engine_up = engine_down_since(self._node, state, promise) is None
+        return is_engine_up and not self._is_start_blocked(state, view, promise.slot, service)
 
     def _is_removed(self, state: State, view: ClusterView, slot: Slot) -> bool:
         """Whether ``slot`` is no longer wanted. A drain only suspends a global slot, so its job does not run again."""
@@ -364,7 +395,9 @@ class SlotSupervisor:
             containers = by_slot(self._node.engines.living(self._id))
         container = promised_container(state, containers, promise)
         withdrawal = reason_to_withdraw(state, view, promise)
-        if withdrawal is None and down_since is None and self._needs_start(promise, container):
+        if withdrawal is not None and down_since is None and self._finishes_run(state, promise, withdrawal):
+            withdrawal = None
+        if withdrawal is None and down_since is None and self._needs_start(state, promise, container):
             withdrawal = reason_not_to_start(state, view, promise)
         if withdrawal is not None:
             return self._withdrawn(promise, withdrawal)
@@ -398,8 +431,15 @@ class SlotSupervisor:
             return replace(stated, yielding=True)
         return replace(stated, instead_of=replaced_nodes(state, view, stated))
 
-    def _needs_start(self, promise: Promise, container: Container | None) -> bool:
+    def _finishes_run(self, state: State, promise: Promise, withdrawal: Withdrawal) -> bool:
+        """Whether a scheduled job keeps running although another node has taken over its slot. That node waits."""
+        may_wait = withdrawal.other_node != "" and not self._node.advertising.is_leaving
+        return may_wait and self._schedules.is_running(state, promise.slot) and not uses_data(state, promise.slot)
+
+    def _needs_start(self, state: State, promise: Promise, container: Container | None) -> bool:
         """Whether the slot needs a container start: nothing runs, no job has finished, no operation is pending."""
+        if container is not None and self._schedules.is_idle(state, promise):
+            return False
         is_running = container is not None and container.state is ContainerState.RUNNING
         is_completed = self.restart_states.get(promise.slot, RestartState()).completed
         return not is_running and not is_completed and promise.slot not in self._operations.busy
@@ -414,11 +454,14 @@ class SlotSupervisor:
         """Return ``promise`` updated from its container's state, or unchanged while an operation is in progress."""
         if promise.slot in self._operations.busy:
             return promise
-        stated = outcome(promise, container, self.restart_states.get(promise.slot, RestartState()), now)
+        if is_scheduled(state, promise):
+            stated = self._schedules.outcome(state, promise, container, now)
+        else:
+            stated = outcome(promise, container, self.restart_states.get(promise.slot, RestartState()), now)
         service = state.promised(promise)
         if service is None or stated.state is PromiseState.FAILING:
             return stated
-        needs_start = self._needs_start(promise, container)
+        needs_start = self._needs_start(state, promise, container)
         if objection := reason_to_decline(self._id, self._node, state, service, is_bound=True):
             promise_state = PromiseState.STARTING if needs_start else stated.state
             return replace(stated, state=promise_state, yielding=True, reason=objection)
@@ -486,12 +529,15 @@ class SlotSupervisor:
         unwanted: frozenset[Slot],
         now: float,
         wake_up: WakeUp,
+        *,
+        is_on_disk: bool,
     ) -> None:
         """Start and stop containers so that they match this node's promises.
 
         Only slots in ``durable_promises`` are started, because a promise that is not on disk yet could be lost in a
         crash. A stateful slot must also be in ``durable_homes``: the record that its data is on this node must be on
-        disk. The containers of ``unwanted`` slots are stopped.
+        disk. The containers of ``unwanted`` slots are stopped. A scheduled run starts only if the whole document
+        ``is_on_disk``, or a crash could repeat it.
         """
         wanted: dict[Slot, Wanted] = {}
         seen, paused = dict(containers), self.paused(state)
@@ -519,10 +565,13 @@ class SlotSupervisor:
         ):
             if isinstance(operation, Start) and self._is_start_blocked(state, view, operation.slot, operation.service):
                 continue
-            if not isinstance(operation, Start) or not self._must_record_home(state, operation.slot, durable_homes):
+            if isinstance(operation, Start) and self._must_record_home(state, operation.slot, durable_homes):
+                if not containers.get(operation.slot):
+                    self._operations.create(state, operation, is_first=True)
+            elif isinstance(operation, Start) and operation.service.schedule:
+                self._schedules.operate(state, operation, seen[operation.slot], is_on_disk=is_on_disk)
+            else:
                 self._operations.perform(state, operation)
-            elif not containers.get(operation.slot):
-                self._operations.create_first(state, operation)
         self._updater.operate(state, wanted, containers, being_read, now)
 
     def _draining(
@@ -587,6 +636,7 @@ class SlotSupervisor:
         self._operations.busy.discard(slot)
         if self._updater.operated(slot, error, now) or not error:
             return
+        self._schedules.operation_failed(slot)
         promise = state.promise(self._node.node, slot)
         policy = None if promise is None else restart_policy(state, promise)
         restart_state = self.restart_states.get(slot, RestartState())
@@ -597,7 +647,7 @@ class SlotSupervisor:
 
     def created(self, state: State, slot: Slot, error: str, now: float) -> None:
         """Record the result of creating a container for ``slot`` without starting it. ``error`` is empty on success."""
-        if is_one_off(slot) or self._operations.first_created(slot, error):
+        if is_one_off(slot) or self._operations.created(slot, error):
             self.operated(state, slot, error, now)
         else:
             self._updater.created(state, slot, error, now)

@@ -35,8 +35,11 @@ def is_reachable(state: State, view: ClusterView, node: NodeId) -> bool:
 
 
 def serves(promise: Promise) -> bool:
-    """Whether the container can take traffic: its node last reported it healthy, and it is not a completed job.
+    """Whether the container can take traffic: its node last reported it healthy, and not as completed or scheduled.
 
     The last report also counts after an agent restart, because the agent soon corrects it if it is no longer true.
     """
-    return promise.state is PromiseState.HEALTHY and promise.reason_code is not ReasonCode.COMPLETED
+    return promise.state is PromiseState.HEALTHY and promise.reason_code not in (
+        ReasonCode.COMPLETED,
+        ReasonCode.SCHEDULED,
+    )

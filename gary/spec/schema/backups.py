@@ -22,6 +22,7 @@ from gary.spec.repositories import checked_address
 from gary.spec.schedules import checked_schedule
 from gary.spec.schema.mounts import FILE
 from gary.spec.schema.scalars import BYTES, LONG, NON_EMPTY, SECONDS, parsed
+from gary.spec.schema.schedules import TIME_ZONE
 
 _BACKUP_METHOD = instance_of(BackupMethod, Record({"live": flag, "dump": list_of(LONG), "load": list_of(LONG)}))
 
@@ -46,6 +47,7 @@ BACKUP = instance_of(
             "keep": _RETENTION,
             "max_downtime_s": SECONDS,
             "is_paused": flag,
+            "timezone": TIME_ZONE,
         },
         required=("repository", "secret"),
     ),

@@ -49,6 +49,7 @@ from gary.spec.readers import (
     word_of,
 )
 from gary.spec.replication import Replicate
+from gary.spec.schedules import checked_schedule
 from gary.spec.schema.backups import read_backup_method
 from gary.spec.schema.mounts import DIGEST, read_files, read_mount
 from gary.spec.schema.scalars import (
@@ -65,6 +66,7 @@ from gary.spec.schema.scalars import (
     WORD,
     parsed,
 )
+from gary.spec.schema.schedules import TIME_ZONE
 from gary.spec.settings import SETTINGS, Kind, Setting
 from gary.spec.templates import host_name
 
@@ -328,5 +330,7 @@ SERVICE = Record(
         "files": read_files,
         "backup": read_backup_method,
         "replicate": _replicate,
+        "schedule": parsed(checked_schedule),
+        "timezone": TIME_ZONE,
     }
 )

@@ -14,10 +14,11 @@ from hypothesis import strategies as st
 from gary.core.backup_requests import Snapshot
 from gary.core.backups import catalog
 from gary.core.backups.catalog import BackupName, Manifest, Role
-from gary.core.backups.history import CATCH_UP_S, due_at_s
+from gary.core.backups.history import due_at_s
 from gary.core.deployments.backup_records import decode_backup, decode_restore
 from gary.spec import Backup, BackupPart, PartKind, Retention, Service, Spec
 from gary.spec.repositories import secret_file
+from gary.spec.schedules import CATCH_UP_S
 
 HOUR, DAY = 3600, 86_400
 MONDAY = calendar.timegm((2024, 1, 29, 0, 0, 0))

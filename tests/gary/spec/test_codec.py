@@ -45,6 +45,7 @@ from gary.spec import (
     Service,
     Spec,
     SpecError,
+    TimeZone,
     Ulimit,
     Update,
     Variant,
@@ -144,6 +145,8 @@ EVERYTHING = replace(
     pre_stop=(Hook(("drain",)),),
     backup=BackupMethod(dump=("dump",), load=("load",)),
     replicate=Replicate(3, 10.0, 45.0, 2**20),
+    schedule="0 3 * * *",
+    timezone=TimeZone("Europe/Berlin", ((0, 3600), (1_585_443_600, 7200))),
     pin=Pin(Origin.PRIVATE, (Variant("linux/amd64", "sha256:" + "a" * 64, 1024),), "sha256:" + "b" * 64),
     edition="0123456789ab",
     files=(File(FileKind.SECRET, "key", "/key", 1, 2, 0o400, Payload.of(b"\0\xff"), version="a"),),
@@ -219,7 +222,7 @@ def test_every_field_survives() -> None:
     valid = replace(
         spec,
         services=(
-            replace(EVERYTHING, endpoint_mode=EndpointMode.VIP, replicate=None),
+            replace(EVERYTHING, endpoint_mode=EndpointMode.VIP, replicate=None, schedule=""),
             Service("vpn", image="vpn", mode=Mode.GLOBAL),
         ),
     )

@@ -26,6 +26,8 @@ def plan(state: State, service: Service) -> Update:
 
 
 def parallelism(state: State, service: Service) -> int:
+    if service.schedule:
+        return 0  # The replicas serve nothing, and each one waits for the end of its own run.
     return service.rollback_parallelism if service.name in state.rolled_back else service.update_parallelism
 
 
@@ -73,6 +75,10 @@ def restart_policy(state: State, promise: Promise) -> RestartPolicy | None:
 def is_job(spec: Spec, service: Service) -> bool:
     """Whether ``service`` runs to completion: it is a job, or another service waits for it to complete."""
     awaited = (dependency for other in spec.services for dependency in other.depends_on)
-    return service.is_job or any(
-        (dependency.service, dependency.condition) == (service.name, Condition.COMPLETED) for dependency in awaited
+    return (
+        service.is_job
+        or service.schedule != ""
+        or any(
+            (dependency.service, dependency.condition) == (service.name, Condition.COMPLETED) for dependency in awaited
+        )
     )

@@ -20,7 +20,7 @@ from gary.spec import FailureAction, Mode, Service, Update
 
 def is_monitored(service: Service) -> bool:
     """Whether the updates of ``service`` are monitored: its ``update_config`` sets more than ``parallelism``."""
-    return service.update != Update()
+    return service.update != Update() and not service.schedule
 
 
 def update_status_for(state: State, promise: Promise) -> UpdateStatus | None:

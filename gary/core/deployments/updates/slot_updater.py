@@ -7,7 +7,7 @@ moves to the new generation, and the reconciler stops the old container.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 
 from gary.core.deployments.assignment import (
@@ -49,6 +49,7 @@ class SlotUpdater:
     """Updates the slots that this node runs for one deployment.
 
     ``restart_states`` is shared with ``SlotSupervisor``. A slot's entry is replaced when the slot changes generation.
+    ``is_in_run(state, slot)``: whether a scheduled job is running, which an update must not interrupt.
     """
 
     def __init__(
@@ -57,11 +58,13 @@ class SlotUpdater:
         here: MemberNode,
         operations: ContainerOperations,
         restart_states: dict[Slot, RestartState],
+        is_in_run: Callable[[State, Slot], bool],
     ) -> None:
         self._id = id
         self._node = here
         self._operations = operations
         self._restart_states = restart_states
+        self._is_in_run = is_in_run
         self._start_first = StartFirst()
         self._monitor = UpdateMonitor()
         self._replacements = Replacements(id, here, self._monitor, ENGINE_FAILOVER_S)
@@ -100,7 +103,7 @@ class SlotUpdater:
         """Whether the rolling update has reached this slot, so that it may move to the current generation."""
         # Each deploy retries a failing slot, even if its container does not change.
         tries_again = promise.state is PromiseState.FAILING and promise.generation != state.effective
-        if state.is_current(promise) and not tries_again:
+        if (state.is_current(promise) and not tries_again) or self._is_in_run(state, promise.slot):
             return False
         # Wait briefly for an engine that is down: an old container may still run and must not be stopped early.
         if away_since is not None and now - away_since < ENGINE_FAILOVER_S:

@@ -1,0 +1,90 @@
+"""The document entry about the runs of a scheduled job. Each node has at most one for each slot."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import Any
+
+from gary.identity import Generation, NodeId, Slot, is_node_id
+from gary.spec.limits import UNIX_TIME_MAX_S
+
+RUNS_KEPT = 5
+"""How many runs of a slot are remembered."""
+REASON_LENGTH_MAX = 160
+
+
+class RunResult(StrEnum):
+    """``INTERRUPTED``: Gary or a host failure ended the run. ``MISSED``: it could not begin in time."""
+
+    RUNNING = "running"
+    SUCCEEDED = "succeeded"
+    FAILED = "failed"
+    INTERRUPTED = "interrupted"
+    MISSED = "missed"
+
+
+@dataclass(frozen=True, slots=True)
+class Run:
+    """One run of a slot. Times are Unix time on the clock of ``node``.
+
+    - ``number``: one more than that of the last run that the node knew. It orders runs even if clocks are wrong.
+    - ``due_s``: the scheduled time. For a missed run, it is the first of the missed times.
+    - ``ended_s``: 0 while it runs. A missed run starts and ends when the node notices it.
+    - ``reason``: why it did not succeed.
+    """
+
+    node: NodeId
+    number: int
+    due_s: int
+    started_s: float
+    ended_s: float = 0.0
+    result: RunResult = RunResult.RUNNING
+    reason: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class RunRecord:
+    """The last ``runs`` of a slot on ``node``, oldest first, and since when the slot has had its schedule.
+
+    ``generation``: the current one when this was written. ``since_s``: earlier times are not due. ``since_number``: the
+    number of the last run before that.
+    """
+
+    node: NodeId
+    slot: Slot
+    generation: Generation
+    since_s: float
+    since_number: int
+    runs: tuple[Run, ...] = ()
+
+
+def encode_runs(record: RunRecord) -> list[object]:
+    runs = [
+        [run.number, run.due_s, float(run.started_s), float(run.ended_s), run.result, run.reason[:REASON_LENGTH_MAX]]
+        for run in record.runs
+    ]
+    return [str(record.generation), float(record.since_s), record.since_number, runs]
+
+
+def decode_runs(key: str, fields: Any) -> RunRecord:
+    """Decode the result of ``encode_runs``. Raises ``ValueError`` if it is malformed."""
+    node, _, slot = key.partition("/")
+    match fields:
+        case [str(generation), float(since_s), int(number), [*runs], *_] if is_node_id(node) and _fit(since_s, number):
+            last = tuple(_decode_run(node, run) for run in runs[-RUNS_KEPT:])
+            return RunRecord(node, slot, Generation.parse(generation), since_s, number, last)
+    raise ValueError("invalid record of scheduled runs")
+
+
+def _decode_run(node: NodeId, fields: object) -> Run:
+    match fields:
+        case [int(number), int(due_s), float(started_s), float(ended_s), str(result), str(reason), *_] if _fit(
+            number, due_s, started_s, ended_s
+        ):
+            return Run(node, number, due_s, started_s, ended_s, RunResult(result), reason[:REASON_LENGTH_MAX])
+    raise ValueError("invalid record of a scheduled run")
+
+
+def _fit(*numbers: float) -> bool:
+    return all(0 <= number <= UNIX_TIME_MAX_S for number in numbers)

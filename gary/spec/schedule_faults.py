@@ -1,0 +1,31 @@
+"""Validate ``x-gary.schedule`` against the other settings of a spec."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from gary.spec.model import Fault, RestartCondition, Spec
+
+
+def schedule_faults(spec: Spec) -> Iterator[Fault]:
+    """Yield the settings that need a scheduled job to keep running."""
+    scheduled = {service.name for service in spec.services if service.schedule}
+    for service in spec.services:
+        keys = "services", service.name
+        for name in sorted(scheduled.intersection(dependency.service for dependency in service.depends_on)):
+            reason = f"cannot depend on service {name}, which runs only on a schedule"
+            hint = f"Remove the dependency, or depend on a copy of {name} without a schedule"
+            yield Fault((*keys, "depends_on"), reason, hint)
+        if service.network_of in scheduled:
+            reason = f"cannot use the network of service {service.network_of}, which runs only on a schedule"
+            yield Fault((*keys, "network_mode"), reason, "Remove network_mode")
+        if not service.schedule:
+            continue
+        if service.ingress:
+            reason = "a scheduled job gets no traffic through ingress ports"
+            yield Fault((*keys, "ports"), reason, "Remove the ports, or publish them with mode: host")
+        if service.backup.dump:
+            yield Fault((*keys, "x-gary", "backup"), "dump and load need a container that keeps running", "Remove them")
+        if service.restart.condition is RestartCondition.ANY:
+            reason = "a scheduled job cannot be restarted after every exit"
+            yield Fault((*keys, "restart"), reason, 'Set restart: "no" or restart: on-failure')

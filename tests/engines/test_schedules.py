@@ -1,0 +1,83 @@
+"""Scheduled jobs on real engines. The agents' clocks are set ahead, so that the scheduled time comes soon."""
+
+from __future__ import annotations
+
+import time
+from datetime import datetime
+from typing import Any
+from zoneinfo import ZoneInfo
+
+import pytest
+
+from tests.engines.applications import SLEEP
+from tests.engines.hosts import Cluster, Host, in_parallel
+from tests.engines.networked import PORT, answering, anywhere, service
+from tests.engines.requirement import require_other_clocks
+
+pytestmark = pytest.mark.engine
+
+ZONE = "Asia/Kathmandu"
+"""Its offset is not a whole number of hours."""
+DUE_AFTER_S = 5
+
+
+def runs_of(host: Host) -> dict[str, list[Any]]:
+    return {row["service"]: row["runs"] for row in host.agent.ask("/v1/deployments/shop")["schedules"]}
+
+
+def results_of(host: Host) -> dict[str, list[str]]:
+    return {name: [run["result"] for run in runs] for name, runs in runs_of(host).items()}
+
+
+def test_jobs_run_once_at_their_local_time_and_again_elsewhere_if_their_host_dies(hosts: Cluster) -> None:
+    require_other_clocks()
+    due_s = int(time.time()) // 60 * 60 + 600
+    first, *others = hosts.start_agents(3)
+    local = datetime.fromtimestamp(due_s, ZoneInfo(ZONE))
+    daily = {"x-gary": {"schedule": f"{local.minute} {local.hour} * * *", "timezone": ZONE}}
+    services = {
+        "db": service(first, *answering("echo rows")),
+        "report": service(first, "sh", "-c", f"nc -w 2 db {PORT} </dev/null") | daily | {"depends_on": ["db"]},
+        "broken": service(first, "sh", "-c", "exit 3") | daily,
+        "typo": service(first, "no-such-program") | daily,
+        "slow": anywhere(*SLEEP, constraints=(f"node.hostname != {first.name}",)) | daily,
+    }
+    hosts.deploy(first, {"name": "shop", "services": services})
+    assert not any(runs_of(first).values())
+    ahead_s = int(due_s - DUE_AFTER_S - time.time())
+
+    def set_clock(host: Host) -> None:
+        host.agent.stop()
+        host.agent.start(clock_ahead_s=ahead_s)
+
+    in_parallel(set_clock, [first, *others])
+
+    ended = {"report": ["succeeded"], "broken": ["failed"], "typo": ["failed"], "slow": ["running"]}
+    hosts.eventually(lambda: results_of(first) == ended, DUE_AFTER_S + 20, "each job has run once")
+    runs = runs_of(first)
+    assert (runs["report"][0]["scheduled_at"], runs["broken"][0]["exit_code"]) == (due_s, 3)
+    assert runs["report"][0]["started_at"] >= due_s
+    assert "no-such-program" in runs["typo"][0]["reason"]
+    assert [row["line"] for row in first.agent.gary_lines("logs", "shop/report")] == ["rows"]
+    assert first.agent.ask("/v1/deployments/shop")["state"] == "whole"
+
+    lost, spare = sorted(others, key=lambda host: host.name != runs["slow"][0]["node_name"])
+    lost.power_off()
+    hosts.eventually(lambda: hosts.each_once(["slow/1"], [spare]), 40, "the run is repeated on another host")
+    hosts.eventually(lambda: results_of(first) == ended | {"slow": ["running", "interrupted"]}, 5, "both are listed")
+
+
+@pytest.mark.soak
+def test_each_run_has_a_new_container_with_the_same_volumes_and_survives_an_agent_restart(hosts: Cluster) -> None:
+    (host,) = hosts.start_agents(1)
+    count = "echo >> /named/runs; echo >> /anonymous/runs; echo >> /runs; cat /named/runs /anonymous/runs /runs | wc -l"
+    job = anywhere("sh", "-c", f"{count}; sleep 8") | {"volumes": ["data:/named", "/anonymous"]}
+    file = {"name": "shop", "services": {"job": job | {"x-gary": {"schedule": "* * * * *"}}}, "volumes": {"data": {}}}
+    hosts.deploy(host, file)
+    hosts.eventually(lambda: hosts.count([host]), 70, "the first run begins")
+    host.agent.kill()
+    host.agent.start()
+    hosts.eventually(lambda: results_of(host) == {"job": ["succeeded"] * 2}, 90, "the second run has ended")
+    assert [row["line"].strip() for row in host.agent.gary_lines("logs", "shop/job")] == ["5"]
+    assert len(host.engine.ask("GET", "/containers/json?all=1")) == 1
+    assert len(host.engine.ask("GET", "/volumes")["Volumes"]) == 2
