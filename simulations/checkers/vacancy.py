@@ -65,5 +65,12 @@ def _known_runners(agent: AnyAgent, document: Document, mine: Promise) -> Iterat
         is_there = is_rival and is_well and not is_former_member(state, other.node)
         # A finished job counts as healthy. It has no container that a move could stop before the target takes over.
         is_moved_job = other.reason_code is ReasonCode.COMPLETED and other.node in sources
-        if is_there and not is_moved_job and document.knew(place, (PROMISES, f"{other.node}/{other.slot}")):
+        # A claim is higher than all that its node knew. The promise may have been rewritten before it was submitted.
+        was_known = other.claim.lamport < mine.claim.lamport
+        if (
+            is_there
+            and not is_moved_job
+            and was_known
+            and document.knew(place, (PROMISES, f"{other.node}/{other.slot}"))
+        ):
             yield other.node
