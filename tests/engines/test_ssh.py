@@ -10,6 +10,7 @@ import re
 import select
 import shlex
 import signal
+import socket
 import subprocess
 import tempfile
 import time
@@ -182,10 +183,11 @@ def test_a_laptop_deploys_its_own_files_and_another_key_gets_access_with_the_pri
         assert done.exit_code == 0, done
         assert done.talk.count("trying the next host") == 2
         assert "uploaded shop-web" in done.talk
-        (container,) = first.running()
+        assert len(first.running()) == 1
         paths = ("/page", "/site/index", "/run/secrets/local", "/run/secrets/token")
-        assert first.docker("exec", container.id, "cat", *paths).split() == ["built", "mounted", "local", "piped"]
-        assert "whole" in scene.succeeds("-H", url(second), "ps"), "the laptop's key works through a non-member"
+        # The laptop's key works through a node that is not a member.
+        read = scene.succeeds("-H", url(second), "exec", "-i", "shop/web", "--", "cat", *paths, "-", stdin="typed")
+        assert read.split() == ["built", "mounted", "local", "piped", "typed"]
 
         other = {"GARY_OPERATOR_KEY": str(scene.home / "other.key")}
         refused = scene.gary("-H", url(second), *deploy, "--no-build", **other)
@@ -217,12 +219,12 @@ def test_a_failure_to_connect_names_its_cause_and_a_fix(
     assert [text for text in expected if text not in done.talk] == [], done.talk
 
 
+@pytest.mark.soak
 def test_a_host_whose_agent_hangs_is_skipped(scene: Scene) -> None:
-    os.kill(scene.second.agent.pid, signal.SIGSTOP)
-    try:
-        done = scene.gary("-H", url(scene.second), "-H", "ssh://h1", "version", "--json")
-    finally:
-        os.kill(scene.second.agent.pid, signal.SIGCONT)
+    with socket.socket(socket.AF_UNIX) as silent:
+        silent.bind(str(scene.home / "silent.sock"))
+        silent.listen()
+        done = scene.gary("-H", f"ssh://h3{scene.home}/silent.sock", "-H", "ssh://h1", "version", "--json")
     assert (done.json()["name"], "did not respond within 3 s" in done.talk) == ("h1", True)
 
 
@@ -275,7 +277,7 @@ def test_the_users_control_master_is_used_and_left_as_it_was(scene: Scene) -> No
         f"ControlMaster auto\nControlPersist 60\nControlPath {scene.home}/master-%n\nLocalForward 8022 localhost:22"
     )
     scene.ssh.configure(sharing)
-    scene.succeeds("-H", "ssh://h1", "nodes")
+    assert scene.succeeds("complete", "--", "-H", "ssh://h1", "expel", "").split() == ["h1", "h2"]
     scene.eventually_clean()
 
     def ssh(arguments: str) -> None:
@@ -298,6 +300,7 @@ def test_the_users_control_master_is_used_and_left_as_it_was(scene: Scene) -> No
     scene.eventually_clean()
 
 
+@pytest.mark.soak
 def test_a_lost_connection_is_made_again(scene: Scene) -> None:
     scene.succeeds("-H", "ssh://h1", "network", "create", "watched")
     with scene.at_terminal("-H", "ssh://h1", "status", "watched", "--watch", "--json") as terminal:
