@@ -25,6 +25,7 @@ from tests.engines.engines import IMAGE, request
 from tests.engines.hosts import Cluster, Host
 from tests.engines.namespaces import address, run
 from tests.engines.releases import PRESENT
+from tests.engines.requirement import backup_tools
 from tests.engines.sshd import GUEST, PASSWORD, Ssh, ssh_user
 
 pytestmark = pytest.mark.engine
@@ -312,3 +313,38 @@ def test_a_lost_connection_is_made_again(scene: Scene) -> None:
         terminal.type("\x03")
         terminal.expect("exit code")
     scene.eventually_clean()
+
+
+@pytest.mark.soak
+def test_a_laptop_backs_up_and_restores_with_its_own_secret_file(scene: Scene) -> None:
+    backup_tools()
+    with scene.cluster.own_directories() as project:
+        own, repository = scene.laptop.machine.outside(project), str(project / "repository")
+        db = {
+            "image": IMAGE,
+            "command": ["sleep", "100000"],
+            "stop_signal": "KILL",
+            "volumes": ["data:/data"],
+            "deploy": {"placement": {"constraints": ["node.hostname == h1"]}},
+        }
+        file = {
+            "name": "notes",
+            "x-gary": {"backup": {"repository": repository, "secret": "backup"}},
+            "services": {"db": db},
+            "volumes": {"data": {}},
+            "secrets": {"backup": {"file": "backup.env"}},
+        }
+        (own / "compose.yaml").write_text(json.dumps(file))
+        (own / "backup.env").write_text("RESTIC_PASSWORD=secret\n")
+        scene.first.machine.outside(Path(repository)).mkdir()
+
+        def gary(*words: str) -> str:
+            return scene.succeeds(*words, GARY_HOST="ssh://h1")
+
+        gary("deploy", str(project / "compose.yaml"))
+        gary("exec", "notes/db", "--", "sh", "-c", "echo saved > /data/note")
+        gary("backup", "notes")
+        gary("exec", "notes/db", "--", "rm", "/data/note")
+        gary("restore", "notes", "--repository", repository, "--secret-file", str(project / "backup.env"))
+        assert gary("exec", "notes/db", "--", "cat", "/data/note") == "saved\n"
+        gary("remove", "notes")
