@@ -27,6 +27,7 @@ from gary.cli.output.moves import slots_of, step_line
 from gary.cli.output.networks import application_networks_table, network_containers_table
 from gary.cli.output.replica_table import problem_lines, slots_table, unlisted_counts
 from gary.cli.output.replication import replication_section
+from gary.cli.output.schedules import schedule_parts
 from gary.cli.output.sizes import format_size
 from gary.cli.output.tables import TextTable
 from gary.shell_commands import shell_command
@@ -57,6 +58,7 @@ def status_page(answer: Answer) -> RenderableType:
         parts += ["", _data_table(answer)]
     if rows_of(answer, "replication"):
         parts += ["", *replication_section(answer)]
+    parts += schedule_parts(answer)
     if moves := rows_of(answer, "moves"):
         lines = [f"{slots_of(move)}: {step_line(cell(answer.get('name')), move)}" for move in moves]
         parts += ["", Text("Moves", PENDING), *map(indented, lines)]

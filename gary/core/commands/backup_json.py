@@ -28,6 +28,7 @@ def backup_status(state: State, now_s: float, names: Callable[[NodeId], str]) ->
     status = {
         "repository": backup.repository,
         "schedule": backup.schedule,
+        "timezone": backup.timezone.name,
         "is_paused": backup.is_paused,
         "next_at": None if next_s == math.inf else int(next_s),
         "last": good,
