@@ -10,8 +10,10 @@ process, after a tenth of the data and after all runs.
 from __future__ import annotations
 
 import argparse
+import os
 import re
 import shlex
+import signal
 import statistics
 import subprocess
 import sys
@@ -29,7 +31,7 @@ from tests.engines.releases import PRESENT
 from tests.engines.sshd import ssh_user
 
 EMPTY_RUNS = 10
-WORKER_EXIT_S = 90.0
+WORKER_EXIT_S = 10.0
 
 Exec = Callable[[Sequence[str]], list[str]]
 """Returns the command line that runs a command in the container, with standard input."""
@@ -67,6 +69,13 @@ def worker_of(host: Host) -> int | None:
     children = (file.read_text().split() for file in Path(f"/proc/{host.agent.pid}/task").glob("*/children"))
     pids = (int(pid) for listed in children for pid in listed)
     return next((pid for pid in pids if b"gary.transfer.worker" in Path(f"/proc/{pid}/cmdline").read_bytes()), None)
+
+
+def end_worker(host: Host) -> None:
+    """End the idle transfer worker, which would exit by itself after a minute."""
+    if (pid := worker_of(host)) is not None:
+        os.kill(pid, signal.SIGTERM)
+        wait_until(lambda: not Path(f"/proc/{pid}").exists(), WORKER_EXIT_S, "the transfer worker has exited")
 
 
 def through_gary(host: Host) -> Exec:
@@ -110,7 +119,7 @@ def measure(hosts: Cluster, megabytes: int, runs: int) -> list[Table]:
         for name, run in ways.items():
             cold = []
             for _ in range(0 if run is through_ssh else runs):
-                wait_until(lambda: worker_of(runner) is None, WORKER_EXIT_S, "the transfer worker has exited")
+                end_worker(runner)
                 cold.append(seconds(run(["true"])))
             empty_s = statistics.median(seconds(run(["true"])) for _ in range(EMPTY_RUNS))
             moves = (pipeline(run, megabytes, is_upload=is_upload) for is_upload in (False, True))
