@@ -27,7 +27,8 @@ def send(
 ) -> None:
     """Upload an image or a file to ``node``, and return when it has arrived completely. Raises ``CommandError``."""
     from gary.transfer.errors import TransferFailed
-    from gary.transfer.upload import open_tunnel, upload
+    from gary.transfer.tunnel import open_tunnel
+    from gary.transfer.upload import upload
 
     opened: contextlib.AbstractContextManager[IO[bytes]]
     if isinstance(content, Image):
