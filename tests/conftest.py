@@ -39,6 +39,12 @@ def operator_key() -> Iterator[Path]:
 
 
 @pytest.fixture(scope="session", autouse=True)
+def no_remote_host() -> None:
+    """Keep the tests' commands away from the cluster that the developer's ``GARY_HOST`` names."""
+    os.environ.pop("GARY_HOST", None)
+
+
+@pytest.fixture(scope="session", autouse=True)
 def isolated_docker_config() -> Iterator[None]:
     """Hide the user's Docker engine and registry credentials from the tests' commands."""
     with tempfile.TemporaryDirectory() as directory, pytest.MonkeyPatch.context() as patch:

@@ -23,6 +23,9 @@ def application(agent: Client, typed: str | None) -> str:
     if typed is not None:
         return typed.lower()
     names = applications(agent)
+    if not names and agent.call("ps").get("withheld"):
+        hint = "name the application; the error then shows the command that gives you access"
+        raise BadInput("your operator key has no access to any application", hint=hint)
     if not names:
         raise BadInput("no applications found", hint="deploy one with 'gary deploy FILE'")
     if len(names) > 1:

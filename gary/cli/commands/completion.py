@@ -2,23 +2,21 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from pathlib import Path
 from typing import Annotated, Any
 
 import typer
 
+from gary.cli.agent_choice import AgentChoice
 from gary.cli.application_names import applications
 from gary.cli.client import Client, brief_status
 from gary.cli.exit_codes import reports_errors
-from gary.cli.key_file import default_key_file
-from gary.cli.options import example
+from gary.cli.options import CHOICE, example
 from gary.cli.slot_labels import SlotLabels
 from gary.cli.terminal import print_document, print_stdout
-from gary.config import default_socket
 
 REQUEST_TIMEOUT_S = 3.0
 """The timeout for requests during completion, so that a hung agent does not block the shell."""
@@ -96,8 +94,9 @@ def completion(
 def complete(context: typer.Context, words: list[str]) -> None:
     """Print the completions of the last word, one per line."""
     *before, prefix = words
-    cursor = _cursor_after(before, _Cursor(context.find_root().command, context.obj))
-    for candidate in _candidates(cursor, prefix):
+    cursor = _cursor_after(before, _Cursor(context.find_root().command, context.meta[CHOICE]))
+    agent = cursor.choice.open(context.call_on_close, REQUEST_TIMEOUT_S)
+    for candidate in _candidates(agent, cursor, prefix):
         # Names come from other hosts, and bash inserts them without quoting.
         is_plain = all(char.isalnum() or char in "-_./=" for char in candidate)
         if candidate == FILES or (is_plain and candidate.startswith(prefix)):
@@ -112,7 +111,7 @@ class _Cursor:
     """
 
     command: Any
-    socket: Path | None
+    choice: AgentChoice
     arguments: list[str] = field(default_factory=list)
     option: Any = None
 
@@ -128,7 +127,9 @@ def _cursor_after(words: Sequence[str], cursor: _Cursor) -> _Cursor:
     for word in (part for typed in words for part in (typed.split("=", 1) if typed.startswith("--") else [typed])):
         if cursor.option is not None:
             if "--socket" in cursor.option.opts:
-                cursor.socket = Path(word)
+                cursor.choice = replace(cursor.choice, socket=Path(word))
+            elif "--host" in cursor.option.opts:
+                cursor.choice = replace(cursor.choice, hosts=[*cursor.choice.hosts, word])
             cursor.option = None
         elif word.startswith("-"):
             with_value = (option for option in cursor.parameters("option") if not option.is_flag)
@@ -140,9 +141,9 @@ def _cursor_after(words: Sequence[str], cursor: _Cursor) -> _Cursor:
     return cursor
 
 
-def _candidates(cursor: _Cursor, prefix: str) -> list[str]:
+def _candidates(agent: Client, cursor: _Cursor, prefix: str) -> list[str]:
     if cursor.option is not None:
-        return _values(cursor.option, cursor, prefix)
+        return _values(agent, cursor.option, cursor, prefix)
     if prefix.startswith("-"):
         options = cursor.parameters("option")
         return [*(word for option in options for word in (*option.opts, *option.secondary_opts)), "--help"]
@@ -150,14 +151,13 @@ def _candidates(cursor: _Cursor, prefix: str) -> list[str]:
         return [] if cursor.arguments else [name for name, command in cursor.commands.items() if not command.hidden]
     for index, argument in enumerate(cursor.parameters("argument")):
         if index == len(cursor.arguments) or argument.nargs < 0:
-            return _values(argument, cursor, prefix)
+            return _values(agent, argument, cursor, prefix)
     return []
 
 
-def _values(parameter: Any, cursor: _Cursor, prefix: str) -> list[str]:
+def _values(agent: Client, parameter: Any, cursor: _Cursor, prefix: str) -> list[str]:
     """Return the possible values of an option or argument, chosen by its metavar, such as APP or NODE."""
     kind = (parameter.metavar or "").removeprefix("[").rstrip("]")
-    agent = Client(cursor.socket or default_socket(os.environ), default_key_file(os.environ), REQUEST_TIMEOUT_S)
     if kind in ("FILE", "PATH", "DIR"):
         return [FILES]
     if kind.startswith("APP"):

@@ -53,5 +53,5 @@ def ps(
     if withheld := answer.get("withheld"):
         print_stderr(
             f"{len(withheld)} more {'deployment is' if len(withheld) == 1 else 'deployments are'} not shown: your "
-            "operator key has no access"
+            "operator key has no access; 'gary status APP' shows the command that grants it"
         )
