@@ -43,6 +43,7 @@ from gary.cli.commands import (
     restart,
     rollback,
     rotate,
+    run,
     scale,
     secret,
     simulate,
@@ -160,6 +161,7 @@ remove.add_to(app)
 logs.add_to(app)
 stats.add_to(app)
 exec.add_to(app)
+run.add_to(app)
 cp.add_to(app)
 port_forward.add_to(app)
 network.add_to(app)

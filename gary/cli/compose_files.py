@@ -33,6 +33,8 @@ class ComposeSelection:
     env_files: Sequence[Path]
     profiles: Sequence[str]
     name: str | None
+    service: str = ""
+    """A service whose profiles are active too."""
 
     def deploy_command(self, flags: Mapping[str, object]) -> str:
         """Return the shell command that deploys the same application again, with the additional ``flags``."""
@@ -47,7 +49,9 @@ def read_application(choice: ComposeSelection, agent: Client) -> Application:
     try:
         files, lookup = _files(choice)
         sources = [Source(None, _read_stdin()) if path == _STANDARD_INPUT else Source(path) for path in files]
-        found = read(sources, lookup, name=choice.name, profiles=choice.profiles, warn=warnings.append)
+        found = read(
+            sources, lookup, name=choice.name, profiles=choice.profiles, service=choice.service, warn=warnings.append
+        )
     except ComposeErrors as invalid:
         # Show only warnings on the same line as an error, which may explain it. Others would bury the errors.
         lines = {(error.file, error.line) for error in invalid.errors}
@@ -69,6 +73,13 @@ def _read_stdin() -> bytes:
 def _print_warnings(warnings: Sequence[ComposeError]) -> None:
     for warning in warnings:
         print_stderr(f"warning: {warning}")
+
+
+def has_default_file(choice: ComposeSelection) -> bool:
+    """Whether this directory, a parent or ``COMPOSE_FILE`` has a Compose file."""
+    problems = Problems()
+    lookup = variables(variables(os.environ.get, choice.env_files, problems), default_env_files(Path()), problems)
+    return bool(default_files(Path(), lookup))
 
 
 def _files(choice: ComposeSelection) -> tuple[Sequence[Path], Lookup]:

@@ -23,7 +23,7 @@ from tests.engines.requirement import docker_compose
 EMBEDDED_DNS = ("127.0.0.11", 53)
 TIMEOUT_S = 5
 CONNECTING = threading.Semaphore(2)
-"""BusyBox's ``nc`` listens with a backlog of 2. Further connections would be dropped, and retried only after seconds."""
+"""BusyBox's ``nc`` listens with a backlog of 2. Further connections are dropped, and retried seconds later."""
 
 
 @dataclass(frozen=True)

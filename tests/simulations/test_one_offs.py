@@ -166,7 +166,7 @@ def test_a_run_is_refused_while_the_home_is_down():
 
 def test_the_fence_cuts_off_the_container_before_another_host_takes_over():
     cluster = deployed(database())
-    home, other = home_and_other(cluster)
+    home, _ = home_and_other(cluster)
     run = Run(cluster, home).start()
     ((_, container),) = one_offs(cluster)
     cluster.run(30.0)

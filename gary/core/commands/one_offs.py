@@ -8,16 +8,19 @@ lost item or a lost cancellation is only a delay. The client attaches to the cre
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass, replace
 from functools import partial
 from typing import Any
 
 from gary.core.commands.command import Command, Json
+from gary.core.commands.container_streams import describe_owner, forwarded_owner
 from gary.core.commands.forwarding import forward
 from gary.core.commands.images.resolve import ResolveCommands
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.one_off_requests import OneOffRequest, read_request, with_overrides
+from gary.core.commands.preconditions import is_peer
 from gary.core.commands.secrets import SecretCommands
+from gary.core.content.io_requests import OfferContainer
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.one_off_plans import as_one_off
 from gary.core.deployments.one_offs import OneOff, OneOffPlan, OneOffStage
@@ -25,6 +28,7 @@ from gary.core.deployments.restores import unfinished
 from gary.core.rpc import Responder
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
+from gary.transfer.base import StreamKind, Ticket, check_has_streams
 
 RUN = "run"
 RESOLVE_RUN = "resolve_run"
@@ -72,7 +76,10 @@ class OneOffCommands:
     def route(self, command: Command, deployment: Deployment) -> None:
         here, responder = self._node, command.responder
         node = read_request(here, command, deployment).node
-        arguments = {**command.arguments, "deployment": deployment.id, "node": node, "by": command.operator.hex()}
+        if (profile := here.cluster.profile(node)) is not None:
+            check_has_streams(profile.version, f"{here.cluster.display_name(node)}, which must run the container,")
+        arguments = {**command.arguments, "deployment": deployment.id, "node": node}
+        arguments |= {"operator": command.operator, "relay": command.asker}
         responder.item({})  # From now on, the client does not try another member.
         if node == here.node:
             self.for_members[command.operation](replace(command, arguments=arguments), deployment)
@@ -95,14 +102,14 @@ class OneOffCommands:
 
     def _failure_of(self, node: NodeId, error: CommandError) -> CommandError:
         name = self._node.cluster.display_name(node)
-        if error.hint and error.code is not ErrorCode.TIMEOUT:
+        if node in self._node.cluster.alive and error.code is not ErrorCode.TIMEOUT:
             return error
-        if error.code is ErrorCode.REFUSED:
-            return CommandError(error.code, f"{name}: {error.message}", f"check that {name} runs Gary 0.11 or later")
         message = f"lost contact with {name}: {error.message.replace(node, name)}"
         return CommandError(ErrorCode.UNAVAILABLE, message, "check 'gary nodes'")
 
     def start(self, command: Command, deployment: Deployment) -> None:
+        if not is_peer(deployment, command.text("node")):
+            raise CommandError(ErrorCode.BAD_REQUEST, "invalid argument 'node': expected the ID of a member")
         hint = "check whether the command has run before you try again"
         forward(self._node, deployment, command.text("node"), command, self._start, hint)
 
@@ -157,8 +164,7 @@ class OneOffCommands:
         if session is None or session.run is None or session.deployment is not deployment:
             raise CommandError(ErrorCode.CONFLICT, "the one-off container no longer exists", "run the command again")
         if session.run.stage is OneOffStage.CREATED:
-            by = session.command.arguments.get("by")
-            who = f"the key {by}" if by and isinstance(by, str) else "a user of an agent's socket"
+            who = describe_owner(self._node, forwarded_owner(session.command))
             self._tell(session, f"{who} started a one-off container")
             session.run.set(OneOffStage.REQUESTED)
             self._node.evaluate(deployment.id)
@@ -178,7 +184,18 @@ class OneOffCommands:
         self._send_status(session)
 
     def _issue_ticket(self, session: _Session, run: OneOff) -> None:
-        pass
+        def issued(ticket: Ticket) -> None:
+            session.ticket = asdict(ticket)
+            self._send_status(session)
+
+        def failed(reason: str) -> None:
+            run.set(OneOffStage.ENDED, reason)
+            here.evaluate(id)
+
+        assert run.container is not None
+        here, id = self._node, session.deployment.id
+        owner = here.supply.tickets.register(id, forwarded_owner(session.command))
+        here.questions.ask(OfferContainer(id, run.container.id, StreamKind.ATTACH, False, owner), issued, failed)
 
     def _send_status(self, session: _Session) -> None:
         here, run, responder = self._node, session.run, session.command.responder
