@@ -8,6 +8,8 @@ import typer
 
 from gary.cli.client import Client
 from gary.cli.exit_codes import BadInput
+from gary.cli.slot_labels import SlotLabels
+from gary.cli.terminal import renaming_slots
 from gary.identity import normalized_name
 
 CHOICE = "gary.choice"
@@ -38,9 +40,13 @@ def example(*lines: str) -> str:
 
 
 def client(context: typer.Context) -> Client:
-    """Return the command's client. All calls return the same one, so a command logs in to another host only once."""
+    """Return the command's client. From now on, the command's output shows global slots by node name.
+
+    All calls return the same client, so a command logs in to another host only once.
+    """
     if _CLIENT not in context.meta:
-        context.meta[_CLIENT] = context.meta[CHOICE].open(context.find_root().call_on_close)
+        opened = context.meta[_CLIENT] = context.meta[CHOICE].open(context.find_root().call_on_close)
+        context.with_resource(renaming_slots(SlotLabels(lambda: opened.call("nodes")).rename))
     agent: Client = context.meta[_CLIENT]
     return agent
 

@@ -18,7 +18,7 @@ import sys
 import textwrap
 import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextvars import ContextVar
+from contextvars import ContextVar, copy_context
 from pathlib import Path
 from typing import TYPE_CHECKING, TextIO
 
@@ -36,6 +36,7 @@ PROGRESS_DELAY_S = 1.0
 _UNBROKEN = re.compile(r"'gary [^']*'(?: on\b| there\b)?|(?<=: )gary .*")
 """Matches a suggested command, which stays on one line so that it can be pasted, and the word that names its host."""
 _add_options: ContextVar[Callable[[str], str]] = ContextVar("add_options", default=str)
+_rename_slots: ContextVar[Callable[[str], str]] = ContextVar("rename_slots", default=str)
 _prompting = threading.Lock()
 
 
@@ -47,6 +48,16 @@ def suggesting_socket(path: Path) -> contextlib.AbstractContextManager[None]:
 def suggesting_hosts(hosts: Sequence[str]) -> contextlib.AbstractContextManager[None]:
     """Add ``--host`` to every ``gary`` command that a message in the ``with`` block suggests."""
     return _suggesting(lambda message: with_hosts(message, hosts))
+
+
+@contextlib.contextmanager
+def renaming_slots(rename: Callable[[str], str]) -> Iterator[None]:
+    """Pass all text for people in the ``with`` block through ``rename``. JSON and container output stay unchanged."""
+    token = _rename_slots.set(rename)
+    try:
+        yield
+    finally:
+        _rename_slots.reset(token)
 
 
 @contextlib.contextmanager
@@ -65,7 +76,7 @@ def with_global_options(message: str) -> str:
 
 def displayed(text: str) -> str:
     """Return ``text`` as the terminal shows it. A second call changes nothing."""
-    return with_global_options(printable(text))
+    return with_global_options(_rename_slots.get()(printable(text)))
 
 
 def print_stdout(*lines: str) -> None:
@@ -145,7 +156,8 @@ def _console(stream: TextIO) -> Console:
 
     if isinstance(stream, io.TextIOWrapper):
         stream.reconfigure(errors="backslashreplace")
-    return EscapingConsole(stream, displayed)
+    context = copy_context()  # A live display is also drawn by another thread.
+    return EscapingConsole(stream, lambda text: context.copy().run(displayed, text))
 
 
 def stderr_is_terminal() -> bool:
@@ -178,11 +190,12 @@ def confirm(question: str) -> None:
 @contextlib.contextmanager
 def progress_message(message: str) -> Iterator[None]:
     """Print ``message`` on stderr if the ``with`` block takes longer than ``PROGRESS_DELAY_S``."""
+    line = displayed(f"{message} …")  # The timer's thread lacks this thread's context.
 
     def report() -> None:
         with _prompting:
             if not timer.finished.is_set():
-                print_stderr(f"{message} …")
+                print_stderr(line)
 
     timer = threading.Timer(PROGRESS_DELAY_S, report)
     timer.daemon = True

@@ -307,11 +307,11 @@ class Agent:
         self.here.questions.answered(number, answer)
         return self._finish()
 
-    def logged(self, stream: int, chunk: tuple[str, bytes] | None, now: float) -> list[Effect]:
-        """Handle a chunk (stream name, bytes) of a container's logs. None marks the end of the logs."""
+    def logged(self, stream: int, chunk: tuple[str, bytes] | None, now: float, at_ns: int = 0) -> list[Effect]:
+        """Handle a chunk (stream name, bytes) of a container's logs, written at ``at_ns``. None marks their end."""
         self.here.clock.now = now
-        self.here.commands.logged(stream, chunk)
-        self.here.failures.logged(stream, chunk)
+        self.here.commands.logged(stream, chunk, at_ns)
+        self.here.failures.logged(stream, chunk, at_ns)
         return self._finish()
 
     def is_log_held(self, stream: int) -> bool:

@@ -250,7 +250,7 @@ def put_group(deployment: DeploymentId, group: str, fields: object) -> Write:
     return _put(Table.DEPLOYMENT, f"{_GROUP}{deployment}/{group}", fields)
 
 
-FailureFields = tuple[str, str, str, float, str, str, tuple[tuple[str, str], ...]]
+FailureFields = tuple[str, str, str, float, str, str, tuple[tuple[str, str], ...], tuple[int, ...]]
 
 
 def read_failures(records: Records) -> dict[tuple[DeploymentId, Slot], FailureFields]:
@@ -262,12 +262,23 @@ def read_failures(records: Records) -> dict[tuple[DeploymentId, Slot], FailureFi
         except ValueError:
             continue
         match fields:
-            case [str(run), str(generation), str(fingerprint), float(at_s), str(reason), str(check), list(lines), *_]:
+            case [
+                str(run),
+                str(generation),
+                str(fingerprint),
+                float(at_s),
+                str(reason),
+                str(check),
+                list(lines),
+                *more,
+            ]:
                 deployment, _, slot = name.partition("/")
                 pairs = tuple(
                     (str(line[0]), str(line[1])) for line in lines if isinstance(line, list) and len(line) > 1
                 )
-                found[deployment, slot] = run, generation, fingerprint, at_s, reason, check, pairs
+                listed = more[0] if more and isinstance(more[0], list) else []  # Before 0.11, lines had no times.
+                times = tuple(at_ns for at_ns in listed if isinstance(at_ns, int))
+                found[deployment, slot] = run, generation, fingerprint, at_s, reason, check, pairs, times
     return found
 
 

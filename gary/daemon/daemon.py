@@ -68,8 +68,16 @@ from gary.errors import GaryError, StorageFailed, error_in
 from gary.identity import NodeId
 from gary.network.base import HostNetwork, NetworkFailed, NetworkSettings, load_network
 from gary.runtime import linux_processes
-from gary.runtime.base import Capacity, ContainerRuntime, NetworkRuntime, ProgramRuntime, load_runtime
-from gary.runtime.errors import EngineUnavailable, RuntimeFailure
+from gary.runtime.base import (
+    Capacity,
+    ContainerRuntime,
+    LogChunk,
+    NetworkRuntime,
+    ProgramRuntime,
+    TimedLogRuntime,
+    load_runtime,
+)
+from gary.runtime.errors import EngineUnavailable, LogUnreadable, RuntimeFailure
 from gary.storage.base import Storage, Stored, Table
 from gary.storage.sqlite import SqliteStorage, make_private
 from gossip import (
@@ -509,14 +517,13 @@ class Daemon:
     async def _read_logs(self, effect: ReadLogs) -> None:
         agent = self._agent
         assert agent is not None
-        runtime = self._runtimes[effect.runtime]
         try:
-            chunks = runtime.logs(effect.container_id, follow=effect.follow, tail=effect.tail, since_s=effect.since_s)
+            chunks = _log_chunks(self._runtimes[effect.runtime], effect)
             async with aclosing(chunks):
                 async for chunk in chunks:
                     for start in range(0, len(chunk.data), LOG_PIECE_BYTES):
                         piece = chunk.data[start : start + LOG_PIECE_BYTES]
-                        effects = agent.logged(effect.stream, (chunk.stream, piece), self._loop.time())
+                        effects = agent.logged(effect.stream, (chunk.stream, piece), self._loop.time(), chunk.at_ns)
                         self._perform(effects)
                         await self._wait_for_log_readers(effect.stream, effects)
         except RuntimeFailure as error:
@@ -685,3 +692,13 @@ def _boot_id() -> str:
     except OSError as error:
         _log.warning("cannot read the kernel's boot id: %s", error)
         return ""
+
+
+def _log_chunks(runtime: ContainerRuntime, effect: ReadLogs) -> AsyncGenerator[LogChunk, None]:
+    """Open the log that ``effect`` asks for. Raises ``LogUnreadable`` if the runtime cannot filter it."""
+    id, window = effect.container_id, effect.window
+    if window is not None and isinstance(runtime, TimedLogRuntime):
+        return runtime.timed_logs(id, window, follow=effect.follow, tail=effect.tail, since_s=effect.since_s)
+    if window is not None and window.is_limited:
+        raise LogUnreadable(f"the {runtime.name} runtime does not record when lines were written")
+    return runtime.logs(id, follow=effect.follow, tail=effect.tail, since_s=effect.since_s)

@@ -268,7 +268,10 @@ class Operator:
                 raise
             found = error.details
         rest = {key: value for key, value in arguments.items() if key != "app"}
-        if operation == "logs" and rest.get("previous"):
+        if operation == "logs" and (rest.get("since") or rest.get("until") is not None):
+            # A separate operation, because an older node would ignore the arguments and send all lines.
+            yield from unpacked(self._send_to_any(found, "filtered_logs", app, name, {**rest, BATCHES: True}))
+        elif operation == "logs" and rest.get("previous"):
             # A separate operation, because an older node would ignore the argument and send the current logs.
             yield from self._send_to_any(found, "previous_logs", app, name, rest)
         elif operation == "logs":

@@ -23,6 +23,7 @@ from gary.core.commands.images.member_engines import ASK_ENGINE, MemberEngines
 from gary.core.commands.images.resolve import ResolveCommands
 from gary.core.commands.join import JoinCommands
 from gary.core.commands.leave import LeaveCommands
+from gary.core.commands.log_selection import LOCAL_FILTERED_LOGS, LOCAL_FILTERED_PREVIOUS_LOGS
 from gary.core.commands.logs import Logs
 from gary.core.commands.mounts.path_search import SEARCH_PATHS, answer_search
 from gary.core.commands.moves import MoveCommands
@@ -144,6 +145,8 @@ class Commands:
             MEASURE_DATA: partial(answer_measurement, here),
             OFFER_SLOTS: rebalance.offer_slots,
             "local_logs": logs.local_logs,
+            LOCAL_FILTERED_LOGS: logs.local_logs,
+            LOCAL_FILTERED_PREVIOUS_LOGS: previous.of_this_node,
             LOCAL_PREVIOUS_LOGS: previous.of_this_node,
             **ContentCommands(here).operations,
             CONTAINER_TICKET: partial(offer_to_member, here),
@@ -185,6 +188,7 @@ class Commands:
             "deploy": secrets.update,
             **backups.signed,
             "previous_logs": previous.of_all,
+            "filtered_logs": logs.logs,
             "hello": operators.hello,
             "summary": status.summary,
             "staying": drain.staying,
@@ -300,8 +304,8 @@ class Commands:
 
     # Inputs for commands in progress
 
-    def logged(self, stream: int, chunk: tuple[str, bytes] | None) -> None:
-        self._logs.logged(stream, chunk)
+    def logged(self, stream: int, chunk: tuple[str, bytes] | None, at_ns: int) -> None:
+        self._logs.logged(stream, chunk, at_ns)
 
     def is_log_held(self, stream: int) -> bool:
         return self._logs.is_held(stream)

@@ -531,7 +531,7 @@ def test_logs_of_several_slots_are_merged_and_prefixed_with_the_slot_name(
     assert result.stdout == "web/1 | one\nworker/10 | two [bold]\nweb/1     | \n"
     assert result.stderr == "(3 log lines were dropped in transit)\n"
     expected_arguments = {"app": SHOP, "service": "web", "index": None, "follow": False, "tail": 5, "previous": False}
-    assert commands.given == [("logs", expected_arguments)]
+    assert commands.given == [("logs", expected_arguments | {"since": None, "until": None, "timestamps": False})]
     assert [json.loads(line) for line in gary(agent, "logs", "shop", "--json").stdout.splitlines()] == lines
 
 
