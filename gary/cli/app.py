@@ -116,7 +116,6 @@ def gary(
         bool, typer.Option("--version", callback=_print_version, is_eager=True, help="Print the version and exit.")
     ] = False,
 ) -> None:
-    context.obj = socket
     context.meta[CHOICE] = AgentChoice(socket, hosts or ())
     if hosts and context.invoked_subcommand in _LOCAL_COMMANDS:
         message = f"--host cannot be used with the {context.invoked_subcommand} command, which runs on this machine"

@@ -34,7 +34,7 @@ _ALIASES = {
 """Docker commands that are run as the Gary command that takes the same arguments."""
 
 _HINT_GROUPS = {
-    ("up", "create", "run", "apply", "deploy", "update"): (
+    ("up", "create", "apply", "deploy", "update"): (
         "use 'gary deploy compose.yaml' to deploy or update an application; add -d to skip waiting"
     ),
     ("down", "delete"): "use 'gary remove APP' to stop an application on all nodes; named volumes are kept",
@@ -42,16 +42,15 @@ _HINT_GROUPS = {
     ("start", "unpause"): "use 'gary start APP/SERVICE' to start a stopped service",
     ("scale",): "use 'gary scale APP SERVICE=N' to run N replicas",
     ("restart",): "use 'gary restart APP/SERVICE' to replace a service's containers one at a time",
-    (
-        "exec",
-        "attach",
-        "cp",
-        "top",
-        "stats",
-    ): "use 'gary status APP' to find the container's host, then run docker on that host",
+    ("run",): "use 'gary run APP/SERVICE -- COMMAND' to run a command once in a new container",
+    ("exec",): "use 'gary exec APP/SERVICE -- COMMAND' to run a command in a running container",
+    ("attach",): "use 'gary logs APP/SERVICE -f' for the output, or 'gary exec -it APP/SERVICE -- sh' for a shell",
+    ("cp",): "use 'gary cp APP/SERVICE:PATH DEST' to copy files, or swap the arguments to upload them",
+    ("top",): "use 'gary exec APP/SERVICE -- ps' to list processes, or 'gary stats APP' for CPU and memory usage",
+    ("stats",): "use 'gary stats APP' to show CPU and memory usage",
     ("build", "push", "pull"): "'gary deploy FILE' builds and pulls images, and copies them to the hosts",
     ("rollback", "undo"): "use 'gary rollback APP' to deploy the previous version again",
-    ("stat",): "did you mean 'gary status'?",
+    ("stat",): "did you mean 'gary status' or 'gary stats'?",
     ("config",): "use 'gary deploy FILE --dry-run' to validate a file and see what it would change",
     ("port",): "use 'gary endpoints APP' to list the published ports",
     ("service ps", "service inspect"): "use 'gary status APP' to show all services of an application",

@@ -333,7 +333,8 @@ class ContainerRuntime(Protocol):
         """Ensure that the container ``request.name`` runs, and return its state.
 
         An existing container of the same deployment, slot and node is reused if its generation or its fingerprint
-        matches, and is started if it is stopped. It is replaced if neither matches, or if it cannot be started.
+        matches, and is started if it is stopped. It is replaced if neither matches, or if it cannot be started. The
+        container of a one-off slot (``identity.is_one_off``) has been created before, and must not be replaced.
 
         Raises ``ImageMissing`` (the image is absent and cannot be pulled), ``NameTaken`` (a container of another
         deployment, slot or node has the name, and is left untouched), ``PortTaken``, ``StartRefused`` (with the

@@ -30,6 +30,7 @@ from urllib.parse import parse_qsl, quote, urlsplit
 import aiodocker
 from aiodocker.exceptions import DockerError
 
+from gary.identity import is_one_off
 from gary.network.base import bridge
 from gary.runtime import docker_api as api
 from gary.runtime import docker_hooks, docker_logs, docker_mounts, docker_networks, docker_stats, docker_volumes
@@ -237,7 +238,17 @@ class DockerRuntime:
         return await self._ensure(request, runs=False)
 
     async def start(self, request: StartRequest) -> Container:
+        if is_one_off(request.labels.slot):
+            return await self._start_once(request)
         return await self._ensure(request, runs=True)
+
+    async def _start_once(self, request: StartRequest) -> Container:
+        """Start a created one-off container. It is never replaced, because its client is attached to it."""
+        with suppress(ContainerMissing):
+            container = await self._inspect(request.name)
+            if container and request.labels.owns(container.labels) and container.state is ContainerState.CREATED:
+                return await self._run(container.id, request)
+        raise StartRefused("another program has started or removed the container")
 
     async def _ensure(self, request: StartRequest, *, runs: bool) -> Container:
         self._pending_requests.append(request)
@@ -643,7 +654,8 @@ class DockerRuntime:
         if not mounted or container.state is ContainerState.CREATED:
             return  # A container that never ran got its volumes from another one, which may still run.
         slot = container.labels.of_volumes
-        _remember(self._previous_volumes, slot, self._previous_volumes.get(slot, {}) | dict(mounted))
+        if not is_one_off(container.labels.slot):
+            _remember(self._previous_volumes, slot, self._previous_volumes.get(slot, {}) | dict(mounted))
 
     def _has_wrong_volumes(self, container: Container) -> bool:
         """Whether a container that has never run has other anonymous volumes than the replica's previous container.

@@ -59,6 +59,8 @@ def status_page(answer: Answer) -> RenderableType:
     if rows_of(answer, "replication"):
         parts += ["", *replication_section(answer)]
     parts += schedule_parts(answer)
+    if lines := [f"{cell(row.get('name'))} on {cell(row.get('node'))}" for row in rows_of(answer, "one_offs")]:
+        parts += ["", Text("One-off containers"), *map(indented, lines)]
     if moves := rows_of(answer, "moves"):
         lines = [f"{slots_of(move)}: {step_line(cell(answer.get('name')), move)}" for move in moves]
         parts += ["", Text("Moves", PENDING), *map(indented, lines)]

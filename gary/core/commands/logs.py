@@ -23,7 +23,7 @@ from gary.core.effects import ReadLogs, StopLogs
 from gary.core.rpc import RemoteResponder, Responder
 from gary.core.stream_batches import BATCHES, Packer
 from gary.errors import CommandError, ErrorCode
-from gary.identity import DeploymentId, NodeId, Slot
+from gary.identity import DeploymentId, NodeId, Slot, is_one_off
 from gary.runtime.base import Container, ContainerState
 from gary.shell_commands import shell_command
 
@@ -163,7 +163,7 @@ class Logs:
         for container in present:
             slot, runtime = container.labels.slot, here.engines.runtime_of(container.id)
             is_read = container.id in runs and runs[container.id] == container.started_at_s
-            if is_read or container.state is ContainerState.CREATED or not selection.includes(slot):
+            if is_read or container.state is ContainerState.CREATED or is_one_off(slot) or not selection.includes(slot):
                 continue
             assert runtime is not None
             number, (tail, since_s) = here.next_number(), _start_position(reading, container)

@@ -14,7 +14,7 @@ import threading
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any, Final, TypeGuard
+from typing import Any, Final
 
 from gary.syscalls import setns
 from gary.transfer.containers.engine import ContainerApi
@@ -24,7 +24,7 @@ CONNECT_S: Final = 10.0
 _CLONE_NEWNET: Final = 0x40000000
 
 
-def _is_in(container: str, pid: object) -> TypeGuard[int]:
+def _is_in(container: str, pid: object) -> bool:
     try:
         return type(pid) is int and pid > 1 and container in Path(f"/proc/{pid}/cgroup").read_text()
     except (FileNotFoundError, ProcessLookupError):
@@ -32,7 +32,7 @@ def _is_in(container: str, pid: object) -> TypeGuard[int]:
 
 
 def _check_is_in(container: str, pid: object) -> int:
-    if _is_in(container, pid):
+    if isinstance(pid, int) and _is_in(container, pid):
         return pid
     raise ProcessLookupError(errno.ESRCH, "the agent cannot see the container's processes")
 
