@@ -23,6 +23,8 @@ NODE_ID_SIZE_BYTES = 16
 WITNESS = "witness"
 ONE_OFF_INDEX = "0"
 """The index in the slot of a container of ``gary run``. Replicas are numbered from 1."""
+ONE_OFF_SUFFIX = "-run"
+"""In such a slot, this and a number follow the name of the service."""
 PSEUDONYM_MARK = "~"
 _PSEUDONYM_CACHE_SIZE = 4096
 _RENDEZVOUS_CACHE_SIZE = 256
@@ -74,7 +76,8 @@ def index_of(slot: Slot) -> str:
 
 
 def is_one_off(slot: Slot) -> bool:
-    return index_of(slot) == ONE_OFF_INDEX
+    """Whether ``slot`` is that of a container of ``gary run``, such as ``web-run1/0``."""
+    return index_of(slot) == ONE_OFF_INDEX and service_of(slot).rstrip("0123456789").endswith(ONE_OFF_SUFFIX)
 
 
 def slot_order(slot: Slot) -> tuple[str, int, str]:

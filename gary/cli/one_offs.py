@@ -110,7 +110,7 @@ def _upload_service(agent: Client, choice: ComposeSelection, missing: CommandErr
     from gary.cli.images.local_artifacts import prepare_artifacts
     from gary.cli.mounts.deploy_bundle import create_bundle
     from gary.cli.mounts.payload_spool import PayloadSpool
-    from gary.core.content.artifacts import blobs_of
+    from gary.core.content.blobs import blobs_of
     from gary.spec import to_json
 
     if missing is not None and not has_default_file(choice):

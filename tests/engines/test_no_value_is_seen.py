@@ -35,6 +35,7 @@ READ_ONLY = {
     "events": 0,
     "history shop": 0,
     "rollback shop 1 --dry-run": 0,
+    "stats shop --no-stream": 0,
     "volumes": 0,
     "secret ls": 0,
     "rebalance shop --dry-run": 0,
@@ -63,11 +64,20 @@ OTHERS = {
     "promote shop/web": 4,
     "snapshots shop/web": 4,
     "restore shop/web --snapshot 00000000": 4,
+    "exec shop/web -- true": 0,
+    "cp shop/web:/absent /tmp": 4,
+    "port-forward shop/absent :80": 4,
     "backup shop": 5,
     "backups shop": 5,
     "restore shop --dry-run": 5,
 }
-SEQUENTIAL = ("deploy {file} --json", "grant shop {key}", "restart shop", "scale shop web=1")
+SEQUENTIAL = (
+    "run shop/web --no-interactive -- true",
+    "deploy {file} --json",
+    "grant shop {key}",
+    "restart shop",
+    "scale shop web=1",
+)
 FINAL = ("remove shop", "rotate --yes")
 SEPARATE = ("agent", "doctor", "leave", "secret set")
 """The test runs each of these in a separate step."""

@@ -12,6 +12,7 @@ import pytest
 from tests.engines.engines import IMAGE
 from tests.engines.hosts import Cluster, Host
 from tests.engines.networked import answering, anywhere, service
+from tests.engines.requirement import require_btrfs
 from tests.engines.streams import TIMEOUT_S, Terminal, User, read_until
 
 pytestmark = pytest.mark.engine
@@ -92,15 +93,16 @@ def test_a_command_runs_once_with_the_services_data_and_leaves_nothing_behind(
 def test_replicated_data_is_used_at_its_home_and_the_fence_ends_the_command(
     hosts: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    require_btrfs()
     first, second, third = hosts.start_agents(3)
     monkeypatch.setenv("DOCKER_HOST", first.agent.docker_environment["DOCKER_HOST"])
-    settings = {"x-gary": {"replicate": {"max_data_loss": "10s"}, "partition": "failover"}}
+    settings = {"x-gary": {"replicate": {"every": "10s"}, "partition": "failover"}}
     file, user = project(tmp_path, first, second, **settings), User(first, tmp_path / "key")
     user.output("deploy", file)
     user.output("run", "shop/db", "sh", "-c", "echo once >> /data/runs; echo own > /cache/file")
     assert user.output("run", "-f", file, "shop/tool", "sh", "-c", "touch /scratch/a; cat /data/runs") == b"once\n"
     assert user.output("exec", "shop/db", "sh", "-c", "cat /data/runs; ls /cache") == b"once\n"
-    (home,) = (host for host in (first, second, third) if host.name in hosts.running()["db/1"])
+    (home,) = (host for host in (first, second, third) if "db/1" in hosts.running()[host.name])
 
     with User(home, user.key_file).start(
         "run", "shop/db", "sh", "-c", "trap exit TERM; echo on; sleep 1000 & wait"

@@ -6,11 +6,13 @@ from dataclasses import replace
 
 import pytest
 
+from gary.core.effects import ReadLogs
 from gary.identity import is_one_off
 from gary.runtime.base import ContainerState
 from gary.spec import Mount, MountType, Partition, Port, Service, Spec, to_json
 from tests.simulations.replicated import VOLUME, database
 from tests.simulations.support import app, cluster_of
+from tests.simulations.test_backups import SETTINGS
 
 pytestmark = pytest.mark.long
 
@@ -154,6 +156,44 @@ def test_a_stopped_service_runs_at_the_home_of_its_data_and_a_move_is_refused_me
     run.cancel()
     cluster.run(15.0)
     assert move() is None
+
+
+def test_a_backup_waits_for_a_run_and_a_run_is_refused_during_the_backup():
+    cluster = deployed(replace(database(Partition.HOLD, None), backup=SETTINGS))
+    home, other = home_and_other(cluster)
+    run = Run(cluster, other).start()
+    cluster.post(home, "backup", {"app": "shop"})
+    cluster.run(60.0)
+    assert cluster.answer(home, "status", {"app": "shop"})["backup"]["last"] is None
+    assert "a backup is reading its data" in Run(cluster, other).error
+    run.cancel()
+    cluster.run(60.0)
+    assert cluster.answer(home, "status", {"app": "shop"})["backup"]["last"] is not None
+
+
+def test_a_snapshot_is_restored_only_after_a_run_has_ended():
+    cluster = deployed(database())
+    _, other = home_and_other(cluster)
+    run = Run(cluster, other).start()
+    snapshot = cluster.answer(other, "snapshots", {"app": "shop", "slot": "web/1"})["snapshots"][0]["id"]
+
+    def restore():
+        return cluster.command(other, "restore_snapshot", {"app": "shop", "slot": "web/1", "id": snapshot}).error
+
+    assert "web-run1" in str(restore())
+    run.cancel()
+    cluster.run(15.0)
+    assert restore() is None
+
+
+def test_the_output_of_a_run_is_not_in_the_applications_logs():
+    cluster = deployed(app(1))
+    run = Run(cluster, cluster.hosts[0]).start()
+    ((host, container),) = one_offs(cluster)
+    reads = []
+    cluster.act(host, lambda agent, now: reads.extend(agent.command(10**6, "logs", {"app": "shop"}, now)) or [])
+    read = [effect.container_id for effect in reads if isinstance(effect, ReadLogs)]
+    assert (len(read), container.id in read, run.error) == (1, False, "")
 
 
 def test_a_run_is_refused_while_the_home_is_down():

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from itertools import islice
 
 from gary.core.capabilities import Capabilities
+from gary.core.content.blobs import blobs_of
 from gary.core.deployments.assignment import is_dispensable, resilience, staying_members
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.data_moves import incoming_services
@@ -14,7 +15,7 @@ from gary.core.deployments.history import rollback_targets
 from gary.core.deployments.replicated_groups import held_services
 from gary.core.deployments.state import Stage, State
 from gary.identity import NodeId, rendezvous
-from gary.spec import Payload, Service, Spec
+from gary.spec import Service, Spec
 from gary.spec.pins import Origin, Pin, Variant
 from gary.transfer.base import Blob, Content, Image
 
@@ -49,21 +50,6 @@ def key_of(content: Content) -> str:
         return content.digest
     id = next((variant.id for variant in content.pin.variants if variant.platform == content.platform), "")
     return id or f"{content.pin.digest}/{content.platform}"
-
-
-def blobs_of(service: Service, seedable: Collection[str] | None = None) -> dict[Blob, str]:
-    """Return the files of ``service`` that are transferred separately from the spec, with their display names.
-
-    Initial contents of writable mounts are included only for the sources in ``seedable``, or for all if it is None.
-    """
-    mounts = (mount for mount in service.mounts if mount.read_only or seedable is None or mount.source in seedable)
-    named: list[tuple[Payload | None, str]] = [(file.payload, f"the {file.kind} {file.name}") for file in service.files]
-    named += [(mount.payload, f"the path {mount.beside or mount.source}") for mount in mounts]
-    return {
-        Blob(payload.digest, payload.size_bytes): name
-        for payload, name in named
-        if payload is not None and payload.data is None
-    }
 
 
 def artifacts_of(spec: Spec) -> tuple[Artifact, ...]:

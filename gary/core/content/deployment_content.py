@@ -6,13 +6,13 @@ from dataclasses import replace
 
 from gary.core.content.artifacts import (
     Artifact,
-    blobs_of,
     contents_in,
     key_of,
     needed_to_run,
     retained,
     services_to_run,
 )
+from gary.core.content.blobs import blobs_of
 from gary.core.content.node_interface import ContentNode
 from gary.core.content.pull_and_fetch_retries import Download, Want
 from gary.core.content.replication import Copies

@@ -22,7 +22,7 @@ from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode, MissingContent
 from gary.core.deployments.state import Promise, PromiseState, State
 from gary.core.io_requests import RemoveVolume
-from gary.identity import ONE_OFF_INDEX, Claim, DeploymentId, Slot, index_of, is_one_off, service_of
+from gary.identity import ONE_OFF_INDEX, ONE_OFF_SUFFIX, Claim, DeploymentId, Slot, index_of, is_one_off, service_of
 from gary.runtime.base import Container, ContainerState, StartRequest
 from gary.spec import Network, Service
 
@@ -100,7 +100,7 @@ class OneOffs:
         """Add a one-off container. Its name has the lowest free number, so that the document's addresses are reused."""
         in_use = (*self.runs, *self._volumes, *self._removing, *(c.labels.slot for c in self._containers()))
         taken = {*state.services, *map(service_of, in_use)}
-        names = (f"{plan.service.name[:_BASE_NAME_LENGTH_MAX]}-run{number}" for number in count(1))
+        names = (f"{plan.service.name[:_BASE_NAME_LENGTH_MAX]}{ONE_OFF_SUFFIX}{number}" for number in count(1))
         service = replace(plan.service, name=next(name for name in names if name not in taken))
         run = OneOff(replace(plan, service=service), changed)
         self.runs[run.slot], self._local = run, None

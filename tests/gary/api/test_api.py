@@ -20,6 +20,8 @@ from gary.errors import CommandError, ErrorCode, SocketUnusable
 from tests.examples import examples
 from tests.gary.agent_double import AgentDouble, PreparedCommands
 
+LOG_DEFAULTS = {"previous": False, "since": None, "until": None, "timestamps": False}
+
 
 class _Connection(http.client.HTTPConnection):
     def __init__(self, path: Path) -> None:
@@ -133,13 +135,13 @@ def test_each_route_calls_its_operation_with_checked_arguments(
             "GET",
             "/v1/deployments/app/logs?service=web&index=2&follow=1&tail=5",
             "logs",
-            {"app": "app", "service": "web", "index": "2", "follow": True, "tail": 5, "previous": False},
+            {"app": "app", "service": "web", "index": "2", "follow": True, "tail": 5, **LOG_DEFAULTS},
         ),
         (
             "GET",
             "/v1/deployments/app/logs",
             "logs",
-            {"app": "app", "service": None, "index": None, "follow": False, "tail": None, "previous": False},
+            {"app": "app", "service": None, "index": None, "follow": False, "tail": None, **LOG_DEFAULTS},
         ),
         ("GET", "/v1/events?app=app", "events", {"app": "app", "follow": False}),
         ("POST", "/v1/leave", "leave", {"timeout_s": 120.0, "abandon_data": False}),

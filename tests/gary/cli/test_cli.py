@@ -832,11 +832,12 @@ def test_the_cli_starts_without_importing_heavy_modules() -> None:
 
 def test_every_command_has_help_with_an_example_and_supports_json() -> None:
     _, *sections = reference().split("\n## `gary ")
-    assert len(sections) == 48
+    assert len(sections) == 53
+    without_json = ("agent", "completion", "exec", "run", "cp", "port-forward")
     for section in sections:
         name = section.partition("`")[0]
         assert f"Example:\n    gary {name}" in section
-        assert "--json" in section or name in ("agent", "completion") or "\nCommands:\n" in section
+        assert "--json" in section or name in without_json or "\nCommands:\n" in section
 
 
 def test_the_reference_of_the_command_line_is_current() -> None:

@@ -89,10 +89,14 @@ def _is_valid_command(line: str) -> bool:
     has_only_subcommands = name != "simulate" and any(other.startswith(f"{name} ") for other in known)
     if (not name and words[0][0] != "-") or (has_only_subcommands and words[1:] and words[1].isalpha()):
         return False
-    return set(FLAG.findall(line)) <= known[name] | known[""]
+    flags = FLAG.findall(line.partition(" -- ")[0])
+    single = {each for flag in flags for each in ([flag] if flag[1] == "-" else (f"-{one}" for one in flag[1:]))}
+    return single <= known[name] | known[""]
 
 
-@pytest.mark.parametrize("line", ["revert APP", "deploy --force", "secret delete", "simulate replay --nodes 3"])
+@pytest.mark.parametrize(
+    "line", ["revert APP", "deploy --force", "secret delete", "simulate replay --nodes 3", "exec -iz a/b -- sh"]
+)
 def test_a_command_that_does_not_exist_is_detected(line: str) -> None:
     assert not _is_valid_command(line)
 

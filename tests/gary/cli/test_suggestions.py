@@ -26,7 +26,8 @@ TOKEN = "gary1." + "Ab-_" * 200
 @pytest.mark.parametrize(
     ("typed", "named"),
     [
-        ("exec web sh", "gary status APP"),
+        ("compose exec web sh", "gary exec APP/SERVICE"),
+        ("top", "gary exec APP/SERVICE -- ps"),
         ("stat", "gary status"),
         ("up -d", "gary deploy"),
         ("down", "gary remove APP"),
@@ -75,7 +76,7 @@ def test_a_bare_service_name_works_for_logs_but_not_for_restart(agent: AgentDoub
     commands.answers = {"ps": ONE, "status": WHOLE, "logs": [NO_SUCH], "restart": NO_SUCH}
     gary(agent, "logs", "web/2")
     expected_arguments = {"app": SHOP, "service": "web", "index": "2", "follow": False, "tail": None, "previous": False}
-    assert commands.given[-1] == ("logs", expected_arguments)
+    assert commands.given[-1] == ("logs", expected_arguments | {"since": None, "until": None, "timestamps": False})
     result = gary(agent, "restart", "web")
     assert (result.exit_code, "gary restart shop/web" in result.stderr) == (4, True)
 

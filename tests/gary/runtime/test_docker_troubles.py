@@ -79,7 +79,7 @@ class BusyEngine:
                 self._log += [(first, "begins\n"), (last, "ends\n")]
                 self.container["State"] |= {"Status": "exited", "StartedAt": started, "FinishedAt": finished}
             case "GET", "containers", _, "logs":
-                since_s = float(request.query["since"])
+                since_s = float(request.query.get("since", 0))
                 return web.Response(text="".join(line for at, line in self._log if api.seconds_of(at) >= since_s))
             case "GET", "info":
                 body = {"SystemTime": self._now()}
