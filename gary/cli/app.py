@@ -1,4 +1,4 @@
-"""The root of the ``gary`` command line: global options, and the registration of every subcommand."""
+"""The root of the ``gary`` command line: its global options. ``command_table`` lists the subcommands."""
 
 from __future__ import annotations
 
@@ -9,52 +9,7 @@ from typing import Annotated
 import typer
 
 from gary import __version__
-from gary.cli import demo
 from gary.cli.agent_choice import AgentChoice
-from gary.cli.commands import (
-    agent,
-    backup,
-    completion,
-    cp,
-    deploy,
-    doctor,
-    drain,
-    endpoints,
-    events,
-    exec,
-    expel,
-    grant,
-    history,
-    invite,
-    join,
-    key,
-    leave,
-    logs,
-    move,
-    network,
-    nodes,
-    port_forward,
-    promises,
-    promote,
-    ps,
-    rebalance,
-    release,
-    remove,
-    restart,
-    rollback,
-    rotate,
-    run,
-    scale,
-    secret,
-    simulate,
-    snapshots,
-    stats,
-    status,
-    stop,
-    upgrade,
-    version,
-    volumes,
-)
 from gary.cli.exit_codes import BAD_INPUT, fail
 from gary.cli.options import CHOICE
 from gary.cli.suggestions import Commands
@@ -127,48 +82,3 @@ def gary(
         context.with_resource(suggesting_hosts(hosts))
     elif socket is not None and (socket != default_socket(os.environ) or os.environ.get(HOST_VARIABLE)):
         context.with_resource(suggesting_socket(socket))
-
-
-agent.add_to(app)
-nodes.add_to(app)
-join.add_to(app)
-drain.add_to(app)
-leave.add_to(app)
-volumes.add_to(app)
-version.add_to(app)
-invite.add_to(app)
-expel.add_to(app)
-rotate.add_to(app)
-upgrade.add_to(app)
-deploy.add_to(app)
-ps.add_to(app)
-status.add_to(app)
-promises.add_to(app)
-endpoints.add_to(app)
-scale.add_to(app)
-restart.add_to(app)
-stop.add_to(app)
-history.add_to(app)
-rollback.add_to(app)
-rebalance.add_to(app)
-move.add_to(app)
-promote.add_to(app)
-snapshots.add_to(app)
-backup.add_to(app)
-release.add_to(app)
-remove.add_to(app)
-logs.add_to(app)
-stats.add_to(app)
-exec.add_to(app)
-run.add_to(app)
-cp.add_to(app)
-port_forward.add_to(app)
-network.add_to(app)
-secret.add_to(app)
-key.add_to(app)
-grant.add_to(app)
-events.add_to(app)
-doctor.add_to(app)
-completion.add_to(app)
-demo.add_to(app)
-simulate.add_to(app)

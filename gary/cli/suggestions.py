@@ -6,11 +6,12 @@ import contextlib
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from difflib import get_close_matches
-from typing import Any
+from typing import Any, cast
 
 from typer import BadParameter
 from typer.core import TyperGroup
 
+from gary.cli.command_table import CommandTable
 from gary.cli.exit_codes import BAD_INPUT, fail
 from gary.printable import printable
 from gary.shell_commands import shell_command
@@ -81,6 +82,10 @@ class Commands(TyperGroup):
 
     Contexts and commands are typed ``Any``, because Typer does not export their types.
     """
+
+    def __init__(self, **settings: Any) -> None:
+        super().__init__(**settings)
+        self.commands = cast(Any, CommandTable())  # Typer only reads it.
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         # Check this first: a usage error would echo the argument, and a token is a secret.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import importlib
 import io
 import json
 import os
@@ -16,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import typer
 from hypothesis import given
 from hypothesis import strategies as st
 from rich.console import Console, RenderableType
@@ -24,6 +26,7 @@ from typer.testing import CliRunner
 from gary import __version__
 from gary.cli import terminal
 from gary.cli.app import app
+from gary.cli.command_table import MODULES
 from gary.cli.deploy_wait import (
     AGENT_DOWN_TIMEOUT_S,
     STALL_TIMEOUT_S,
@@ -818,16 +821,31 @@ def test_an_agent_rejects_a_state_directory_that_other_users_can_access(tmp_path
     assert [entry.name for entry in tmp_path.iterdir()] == ["foreign-file"]
 
 
-def test_the_cli_starts_without_importing_heavy_modules() -> None:
-    code = (
-        "import sys, gary.cli.app; "
-        "heavy = {'rich', 'aiohttp', 'asyncio', 'pynng', 'automerge', 'yaml', 'msgpack', 'pydantic', 'nacl'}; "
-        "print(sorted(heavy & set(sys.modules)))"
-    )
+def loaded_by(code: str) -> set[str]:
+    program = f"import sys\n{code}\nprint(*sys.modules)"
     result = subprocess.run(
-        [sys.executable, "-c", code], capture_output=True, text=True, cwd=REPOSITORY, timeout=30, check=True
+        [sys.executable, "-c", program], capture_output=True, text=True, cwd=REPOSITORY, timeout=30, check=True
     )
-    assert result.stdout == "[]\n"
+    return set(result.stdout.split())
+
+
+def test_no_command_imports_heavy_modules_before_it_runs() -> None:
+    heavy = {"rich", "aiohttp", "asyncio", "pynng", "automerge", "yaml", "msgpack", "pydantic", "nacl"}
+    assert not heavy & loaded_by("import gary.cli.app; dict(gary.cli.command_table.CommandTable())")
+
+
+def test_a_command_imports_no_other_command_and_no_pydantic() -> None:
+    loaded = loaded_by("from gary.cli.app import app; app('--socket /absent version'.split(), standalone_mode=False)")
+    assert {name for name in loaded if name.startswith(("gary.cli.commands.", "pydantic"))} == {
+        "gary.cli.commands.version"
+    }
+
+
+def test_the_table_has_every_command_that_a_module_registers() -> None:
+    registered = typer.Typer()
+    for file in (REPOSITORY / "gary/cli/commands").glob("[a-z]*.py"):
+        importlib.import_module(f"gary.cli.commands.{file.stem}").add_to(registered)
+    assert {*typer.main.get_group(registered).commands, "demo"} == MODULES.keys()
 
 
 def test_every_command_has_help_with_an_example_and_supports_json() -> None:

@@ -10,6 +10,8 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
+from gary.cli.command_table import MODULES
+
 REPOSITORY = Path(__file__).parents[3]
 OF_LINUX_COMMANDS = ("gary.cli.demo.cluster", "gary.cli.demo.engines")
 """The modules that only ``gary demo`` loads. ``gary agent`` and ``gary simulate`` do not import their code."""
@@ -45,7 +47,7 @@ def _executed(node: ast.AST) -> Iterator[ast.AST]:
 def _client_code() -> dict[str, list[ast.AST]]:
     """Return the code of all of our modules that any client command may import, also inside functions."""
     found: dict[str, list[ast.AST]] = {}
-    pending = ["gary.__main__"]
+    pending = ["gary.__main__", *MODULES.values()]
     while pending:
         module = pending.pop()
         if module in found or module in OF_LINUX_COMMANDS or not module or (file := _file(module)) is None:
