@@ -21,11 +21,12 @@ from pathlib import Path
 import pytest
 
 from tests.engines.agents import CLI_TIMEOUT_S, CommandResult
-from tests.engines.engines import IMAGE, request
+from tests.engines.databases import POSTGRESQL
+from tests.engines.engines import IMAGE, image_archive, request
 from tests.engines.hosts import Cluster, Host
 from tests.engines.namespaces import address, run
 from tests.engines.releases import PRESENT
-from tests.engines.requirement import backup_tools
+from tests.engines.requirement import backup_tools, postgresql
 from tests.engines.sshd import GUEST, PASSWORD, Ssh, ssh_user
 
 pytestmark = pytest.mark.engine
@@ -348,3 +349,44 @@ def test_a_laptop_backs_up_and_restores_with_its_own_secret_file(scene: Scene) -
         gary("restore", "notes", "--repository", repository, "--secret-file", str(project / "backup.env"))
         assert gary("exec", "notes/db", "--", "cat", "/data/note") == "saved\n"
         gary("remove", "notes")
+
+
+@pytest.mark.soak
+def test_a_laptop_migrates_dumps_and_queries_postgresql_through_a_host_that_is_no_member(scene: Scene) -> None:
+    programs = Path(postgresql()[0]).parent
+    scene.first.engine.import_image(image_archive(*postgresql(), str(programs / "pg_dump")), "postgres:1")
+    db = {
+        "image": "postgres:1",
+        "command": ["sh", "-c", POSTGRESQL],
+        "environment": {"PATH": f"{programs}:/bin:/usr/bin", "PGUSER": "nobody", "PGDATABASE": "postgres"},
+        "healthcheck": {"test": "psql -h 127.0.0.1 -c 'SELECT 1'", "interval": "1s", "retries": 30},
+        "stop_signal": "INT",
+        "volumes": ["data:/data"],
+        "deploy": {"placement": {"constraints": ["node.hostname == h1"]}},
+    }
+    file = {"name": "bank", "x-gary": {"resilience": 1}, "services": {"db": db}, "volumes": {"data": {}}}
+    scene.succeeds("-H", "ssh://h1", "deploy", str(scene.cluster.write(file)))
+
+    def gary(*words: str, stdin: str = "") -> str:
+        return scene.succeeds("-H", url(scene.second), *words, stdin=stdin)
+
+    rows = "CREATE TABLE t AS SELECT md5(n::text) FROM generate_series(1, 100000) n"
+    gary("run", "bank/db", "--", "psql", "-h", "db", "-c", rows)
+    dump = gary("exec", "bank/db", "--", "pg_dump", "-h", "/tmp", "--clean")
+    gary("exec", "bank/db", "--", "psql", "-h", "/tmp", "-c", "DELETE FROM t")
+    gary("exec", "bank/db", "-i", "--", "psql", "-h", "/tmp", "-v", "ON_ERROR_STOP=1", stdin=dump)
+    gary("cp", "bank/db:/data/pg_hba.conf", str(scene.home))
+    assert (scene.home / "pg_hba.conf").read_text().endswith("host all all all trust\n")
+
+    with scene.at_terminal("-H", url(scene.second), "port-forward", "bank/db", "15432:5432") as terminal:
+        terminal.expect("forwarding 127.0.0.1:15432 to port 5432 of db/1 on h1")
+        count = [
+            str(programs / "psql"),
+            "postgresql://nobody@127.0.0.1:15432/postgres",
+            "-Atc",
+            "SELECT count(*) FROM t",
+        ]
+        assert scene.laptop.machine.run(count) == "100000\n"
+        gary("remove", "bank")
+        terminal.expect("exit code 1")
+    scene.eventually_clean()
