@@ -17,6 +17,7 @@ BIN := $(VENV)/bin
 PYTEST := $(BIN)/python -m pytest --dist worksteal
 COMPOSE := build/compose/bin/docker-compose
 BACKUP_TOOLS := build/backup-tools/bin
+PROXY_TOOLS := build/proxy-tools/bin
 DOCKER := current
 ON_ENGINES := engine and not soak
 export PIP_DISABLE_PIP_VERSION_CHECK := 1
@@ -55,7 +56,8 @@ quick: lint test ## Run lint, type checks and the quick tests; use this before e
 check soak: export GARY_REQUIRE_ENGINES := 1
 check soak: export GARY_TEST_COMPOSE := $(abspath $(COMPOSE))
 check soak: export GARY_TEST_BACKUP_TOOLS := $(abspath $(BACKUP_TOOLS))
-check: $(STAMP) $(COMPOSE) $(BACKUP_TOOLS) ## Run everything that CI runs; needs root and the packages that .ci/run installs
+check soak: export GARY_TEST_PROXY_TOOLS := $(abspath $(PROXY_TOOLS))
+check: $(STAMP) $(COMPOSE) $(BACKUP_TOOLS) $(PROXY_TOOLS) ## Run everything that CI runs; needs root and the packages that .ci/run installs
 	@$(MAKE) --jobs=2 check-foreground check-background
 
 check-foreground:
@@ -69,7 +71,7 @@ check-foreground:
 check-background:
 	@output=$$(chrt --idle 0 $(MAKE) simulations 2>&1); status=$$?; echo "$$output"; exit $$status
 
-soak: $(STAMP) $(COMPOSE) $(BACKUP_TOOLS) ## Run the tests that are too slow for CI: repetitions, all versions, fresh seeds; takes hours, and also needs firewalld ufw dbus qemu-system-x86 kmod
+soak: $(STAMP) $(COMPOSE) $(BACKUP_TOOLS) $(PROXY_TOOLS) ## Run the tests that are too slow for CI: repetitions, all versions, fresh seeds; takes hours, and also needs firewalld ufw dbus qemu-system-x86 kmod
 	$(PYTEST) -m soak --numprocesses 2 $(ARGS)
 	$(MAKE) engines DOCKER=classic
 	$(MAKE) engines DOCKER=installed
@@ -140,6 +142,9 @@ $(COMPOSE):
 # Backups are tested with Debian 12's restic and with a current one. rclone serves S3 and SFTP.
 $(BACKUP_TOOLS):
 	micromamba create --quiet --yes --override-channels --channel conda-forge --prefix $(abspath build/backup-tools) restic=0.18 rclone=1.73
+
+$(PROXY_TOOLS):
+	micromamba create --quiet --yes --override-channels --channel conda-forge --prefix $(abspath build/proxy-tools) traefik=3.7 prometheus
 
 lock: ## Update requirements.lock and requirements-agent.lock from pyproject.toml; ARGS=--upgrade takes newer versions
 	$(CHECK_PYTHON)

@@ -32,6 +32,8 @@ REPLICATION: Final = 5
 """The first format that supports ``x-gary.replicate``."""
 SCHEDULES: Final = 6
 """The first format that supports scheduled jobs, and a time zone for the schedule of backups."""
+PROXIES: Final = 6
+"""The first format that supports ``x-gary.docker_socket`` and ``x-gary.routing_labels``."""
 AUTOMATIC: Final = 3
 """The highest format that every document gets once the cluster has settled on it. A later one needs a spec that uses
 it."""

@@ -325,6 +325,7 @@ class Cluster:
         host.storage.crash()
         self.network.detach(host.address, host_is_up=not with_host)
         if with_host and self.wire is not None and host.private_network is not None:
+            host.sockets.clear()
             self.wire.take_out(host.private_network)
         if with_host:
             host.boots += 1

@@ -49,6 +49,7 @@ from gary.core.io_requests import (
     ProbeTunnel,
     RemoveVolume,
     SendJoinRequest,
+    ServeSockets,
     UsageSeen,
     VolumesSeen,
 )
@@ -490,6 +491,8 @@ class Driver:
             case ApplyNetwork(wanted):
                 assert host.private_network is not None
                 self._answer(host, life, SHAPE_S, number, _apply_network(host.private_network, wanted))
+            case ServeSockets(listings):
+                self._answer(host, life, INSPECT_S, number, host.serve_sockets(listings))
             case AnswerNames(networks):
                 assert host.private_network is not None
                 named = host.private_network.with_names(networks)

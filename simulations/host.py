@@ -6,6 +6,7 @@ import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 
+from gary.cluster_socket.base import Listing
 from gary.core.agent import Agent
 from gary.core.effects import Reply
 from gary.core.host_policy import Policy
@@ -75,6 +76,7 @@ class Host:
     Network:
 
     - ``private_network``: the driver that connects its containers to those of other hosts, if any.
+    - ``sockets``: the identity and the last listing of each cluster socket, by key. They outlive the agent.
     - ``public_key``: the node key for which that driver was made.
     - ``lacks_network``: the host does not support private networks.
     - ``fences``: the fences in its kernel, by ID.
@@ -120,6 +122,8 @@ class Host:
     hanging: list[HungRequest] = field(default_factory=list)
     replies: dict[int, list[Reply]] = field(default_factory=dict)
     private_network: MemoryNetwork | None = None
+    sockets: dict[str, tuple[str, Listing | None]] = field(default_factory=dict)
+    sockets_created: int = 0
     public_key: bytes = b""
     lacks_network: bool = False
     content_store: HostContent = field(default_factory=HostContent)
@@ -151,6 +155,15 @@ class Host:
         """Make the host's clock advance ``rate`` seconds per virtual second, starting at ``now``."""
         self.clock_ahead_s = self.local_s(now) - now * rate
         self.clock_rate = rate
+
+    def serve_sockets(self, listings: Mapping[str, Listing | None]) -> dict[str, str]:
+        """Answer ``ServeSockets``."""
+        before, self.sockets = self.sockets, {}
+        for key, listing in listings.items():
+            self.sockets_created += key not in before
+            identity, last = before.get(key, (str(self.sockets_created), None))
+            self.sockets[key] = identity, listing or last
+        return {key: identity for key, (identity, _) in self.sockets.items()}
 
     def fenced_from_s(self, container_id: str) -> float:
         """Return the virtual time from which a fence drops the container's traffic, unless something changes."""

@@ -530,6 +530,13 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
             "`@daily`, `@weekly` or `@monthly`."
         ),
         "timezone": Supported("The time zone of `schedule`, such as `Europe/Berlin`. Default: `UTC`."),
+        "docker_socket": Supported(
+            "`cluster`: the mount of Docker's socket becomes a read-only socket that shows a "
+            "[reverse proxy](../operating/proxies.md) the containers on all hosts. Default: `engine`."
+        ),
+        "routing_labels": Supported(
+            "Prefixes of the labels that such a proxy sees for this service, besides `traefik.` and `caddy`."
+        ),
         "resilience": Rejected(
             "this key belongs to the application, not to a service",
             "Move it to the top-level x-gary section",

@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from gary.compose import keys, values
 from gary.compose.backups import read_method
+from gary.compose.docker_socket import with_docker_socket
 from gary.compose.dotenv import read_dotenv
 from gary.compose.engine_keys import device_requests, engine_fields
 from gary.compose.errors import InvalidValue, Place, Problems
@@ -112,6 +113,7 @@ def read_service(name: str, entry: Entry, service_context: ServiceContext) -> Se
         **engine_fields(entries, deploy, service_context.directory, problems),
         **_connections(name, entries, service_context),
         entries=_list(gary, "entries", parsed(values.constraint), problems),
+        routing_labels=tuple(sorted(set(_list(gary, "routing_labels", parsed(_label_prefix), problems)))),
         expose=_expose(entries, problems),
         mounts=tuple(
             replace(mount, beside="") if _is_same_everywhere(mount, service_context) else mount for mount in mounts
@@ -129,6 +131,7 @@ def read_service(name: str, entry: Entry, service_context: ServiceContext) -> Se
         ),
     )
     service = _with_ports_for_network_mode(service, entries, service_context)
+    service = with_docker_socket(service, entries, gary, problems, service_context.warn)
     service = replace(service, backup=read_method(gary, service, problems))
     if service.schedule and "restart" not in entries and "restart_policy" not in deploy:
         service = replace(service, restart=RestartPolicy(RestartCondition.NONE))
@@ -184,6 +187,12 @@ def _is_same_everywhere(mount: Mount, service_context: ServiceContext) -> bool:
     return is_network_volume(mount) or any(
         PurePath(source_of(mount)).is_relative_to(source) for source in service_context.same_everywhere
     )
+
+
+def _label_prefix(written: str) -> str:
+    if not written:
+        raise ValueError("invalid prefix: an empty one would disclose all labels")
+    return written
 
 
 def _runtime(written: str) -> RuntimeName:

@@ -7,11 +7,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from gary.network.base import PrivateNetwork, Taken, Wanted
 from gary.runtime.base import Volume
 from gossip.transport import Credentials
+
+if TYPE_CHECKING:
+    from gary.cluster_socket.base import Listing
 
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
@@ -167,6 +170,16 @@ class AnswerNames(IoRequest[None]):
     """Request to serve DNS for these networks, without changing the rest of their configuration."""
 
     networks: tuple[PrivateNetwork, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class ServeSockets(IoRequest[Mapping[str, str | IoFailure]]):
+    """Request to serve exactly these cluster sockets, by key. One without a listing keeps the one that it has, if any.
+
+    Returns each socket's identity, which changes whenever the socket had to be created again.
+    """
+
+    listings: Mapping[str, Listing | None] = field(repr=False)
 
 
 @dataclass(frozen=True, slots=True)

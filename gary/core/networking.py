@@ -13,6 +13,7 @@ from ipaddress import IPv4Network
 from gary.core.advertising import Settings
 from gary.core.clock import Clock
 from gary.core.cluster import Cluster
+from gary.core.cluster_sockets import ClusterSockets
 from gary.core.deployments.addresses import SharedEndpoint
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.connection_draining import Wait
@@ -23,13 +24,14 @@ from gary.core.deployments.range_set import RangeSet
 from gary.core.deployments.state import State
 from gary.core.engines import Engines
 from gary.core.events import EventLog
-from gary.core.io_requests import AnswerNames, ApplyNetwork, IoRequests, ListRoutes
+from gary.core.io_requests import AnswerNames, ApplyNetwork, IoFailure, IoRequests, ListRoutes
 from gary.core.network_cache import NetworkCache, combined_networks
 from gary.core.shared_networks import SharedNetworks
 from gary.core.trust.keys import wireguard_public
 from gary.identity import DeploymentId, NodeId, service_of
 from gary.network.base import Peer, PrivateNetwork, Taken, Wanted
 from gary.runtime.base import Attachment
+from gary.spec import Service
 from gary.spec.networks import PRIVATE
 from gossip import Swim
 
@@ -75,6 +77,7 @@ class Networking:
         self._engines = engines
         self._evaluate = evaluate
         self._cache = NetworkCache(swim.node, cluster, deployments, shared_networks.of)
+        self._sockets = ClusterSockets(swim.node, clock, questions, events, engines, deployments, self._cache, evaluate)
         self._is_watching = False
         self._taken: Sequence[Taken] = ()
         """The private IP ranges in use on this host. Other hosts and Compose files may choose any private range."""
@@ -155,6 +158,9 @@ class Networking:
             self._unconnected.add(deployment)
         return is_ready
 
+    def socket_identity(self, deployment: DeploymentId, service: Service) -> str | IoFailure:
+        return self._sockets.identity(deployment, service)
+
     def announce(self, state: State, until_s: float) -> Sequence[Wait]:
         if not self.are_on:
             return ()
@@ -196,6 +202,7 @@ class Networking:
             self._is_busy = self._has_applied = True
             applied, failed = partial(self._on_applied, wanted), partial(self._finish_apply, wanted, RETRY_S)
             self._questions.ask(ApplyNetwork(wanted), applied, failed)
+        self._sockets.consider()
 
     def _track_deployments(self) -> None:
         """Track which deployments have networks on this host, and clean up after those that are gone.

@@ -8,6 +8,7 @@ members gain access by proving that they know this id (``deployments.membership_
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 
 from gary.core.clock import Clock
 from gary.core.cluster import Cluster
@@ -91,8 +92,14 @@ class SharedNetworks:
 
     def guests(self, network: DeploymentId) -> tuple[SharedEndpoint, ...]:
         """Return the containers on this host that are attached to ``network``, or are about to be."""
-        held = self._deployments[network].state.instances
-        return tuple(guest for id, key, guest in self._guests() if id == network and key in held)
+        state = self._deployments[network].state
+        local = tuple(guest for id, key, guest in self._guests() if id == network and key in state.instances)
+        if state.has_proxy or any(guest.is_proxy for guest in local):
+            return local
+        # Labels can hold password hashes, so only a proxy's presence discloses them. Those that are already recorded
+        # stay, so that a proxy that moves to another host finds them.
+        recorded = {guest.slot: guest.routing for guest in state.guests if guest.node == self._node}
+        return tuple(each if each.routing == recorded.get(each.slot) else replace(each, routing=None) for each in local)
 
     def _guests(self) -> list[_Guest]:
         """Return every container on this host that uses a shared network."""

@@ -50,11 +50,12 @@ from gary.core.effects import (
     StopContainer,
     StopLogs,
 )
-from gary.core.io_requests import InstallCredentials
+from gary.core.io_requests import InstallCredentials, ServeSockets
 from gary.core.snapshot_requests import ListStores, SnapshotRequest
 from gary.core.trust.keys import SEED_SIZE_BYTES, KeyPair
 from gary.core.trust.state import TrustState, found, founding_writes
 from gary.daemon.certificate_issuer import CertificateIssuer
+from gary.daemon.cluster_sockets import HostSockets
 from gary.daemon.content import ContentRequest, HostContent
 from gary.daemon.data import HostData
 from gary.daemon.host_access import StartGuard, has_gpus, policy_of
@@ -124,6 +125,7 @@ class Daemon:
         self._runtimes: dict[str, ContainerRuntime] = {}
         self._files = Files(config, self._runtimes, self._policy)
         self._start_guard = StartGuard(self._policy, self._files.places)
+        self._sockets = HostSockets(config.state_dir / "sockets")
         self._disk = ThreadPoolExecutor(1, thread_name_prefix="disk")
         self._inputs = InputQueue(self._loop)
         self._writes: list[Persist] = []
@@ -366,6 +368,7 @@ class Daemon:
         self._metrics.add_gauges("node", agent.gauges)
         self._metrics.add_counters("content", lambda: self._content.counters)
         self._metrics.add_gauges("content", self._content.gauges)
+        self._metrics.add_counters("cluster_socket", self._sockets.counters)
         if (network := self._network) is not None:
             self._metrics.add_counters("names", lambda: network.questions)
 
@@ -483,6 +486,8 @@ class Daemon:
             answer = await self._data.answer(effect.question)
         elif isinstance(effect.question, FilesRequest):
             answer = await self._files.answer(effect.question, self._data.upload_paths)
+        elif isinstance(effect.question, ServeSockets):
+            answer = await self._sockets.answer(effect.question)
         else:
             answer = await self._io.answer(effect.question)
         self._enqueue(lambda agent, now: agent.answered(effect.number, answer, now))
@@ -495,14 +500,16 @@ class Daemon:
             match effect:
                 case CreateContainer(request=request):
                     async with self._start_guard.admit(runtime, request):
-                        container = await runtime.create(await self._data.redirected(runtime, request, runs=False))
+                        redirected = await self._data.redirected(runtime, request, runs=False)
+                        container = await runtime.create(self._sockets.mounted(redirected))
                     if request.service.fixed_ports:
                         # Refresh the container list: whether the new container may replace the running one depends on
                         # which containers now use its ports.
                         await self._list_containers(effect.runtime, await runtime.capacity())
                 case StartContainer(request=request):
                     async with self._start_limiter.turn(), self._start_guard.admit(runtime, request):
-                        container = await runtime.start(await self._data.redirected(runtime, request, runs=True))
+                        redirected = await self._data.redirected(runtime, request, runs=True)
+                        container = await runtime.start(self._sockets.mounted(redirected))
                 case StopContainer(container_id=container_id, grace_s=grace_s):
                     await runtime.stop(container_id, grace_s)
                     self._listings[effect.runtime].record(container_id, None)

@@ -122,6 +122,7 @@ class Container:
     - ``warning``: a requested setting that is not in effect, such as a limit that the kernel cannot enforce.
     - ``is_paused``: the processes are frozen, as by ``docker pause``. ``state`` stays ``RUNNING``, and ``health`` keeps
       its value from before the pause.
+    - ``exposed``: the ports that the service or its image declares, published or not, such as ``80/tcp``.
     """
 
     id: str
@@ -137,6 +138,7 @@ class Container:
     anonymous_volumes: tuple[str, ...] = ()
     warning: str = ""
     is_paused: bool = False
+    exposed: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -421,6 +421,7 @@ class Detail:
     """Overrides the engine's health status, which is wrong after a pause. It can change without an event or new
     ``sign``.
     """
+    exposed: tuple[str, ...] = ()
 
     def following(self, before: Detail | None) -> Detail:
         """Return these details with ``ended_before_s`` copied from an earlier inspection of the same container run."""
@@ -472,6 +473,7 @@ class Summary:
             anonymous_volumes=tuple(name for _, name in detail.anonymous_volumes),
             warning=detail.warning,
             is_paused=self.is_paused,
+            exposed=detail.exposed,
         )
 
 
@@ -548,6 +550,7 @@ def inspected(body: Mapping[str, Any], known: Mapping[str, Detail] | None = None
         warning=_discarded(body),
         pre_stop=tuple(json.loads(body["Config"]["Labels"].get(pre_stop_label(summary.name)) or "[]")),
         inferred_health=inferred,
+        exposed=tuple(sorted(map(str, body["Config"].get("ExposedPorts") or ()))),
     )
     return summary, detail
 

@@ -240,7 +240,10 @@ class MemoryEngine:
             for mount in service.mounts
             if mount.type is MountType.VOLUME and not mount.read_only and not volume_name(request.application, mount)
         )
-        container = Container(id, request.name, request.labels, ContainerState.CREATED, anonymous_volumes=volumes)
+        exposed = tuple(sorted({f"{port.container}/{port.protocol}" for port in (*service.ports, *service.expose)}))
+        container = Container(
+            id, request.name, request.labels, ContainerState.CREATED, anonymous_volumes=volumes, exposed=exposed
+        )
         record = self._records[id] = _Record(container, service, behaviour)
         self._changed()
         return record

@@ -148,6 +148,8 @@ def _summary(service: Service) -> str:
 
 _TITLES: Final[Mapping[str, str]] = {
     "mounts": "volumes",
+    "docker_socket": "cluster socket",
+    "routing_labels": "prefixes of routing labels",
     "network_mode": "network mode",
     "working_dir": "working directory",
     "healthcheck": "health check",

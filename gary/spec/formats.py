@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import Final
 
-from gary.formats import BACKUPS, FIRST, REPLICATION, SCHEDULES
+from gary.formats import BACKUPS, FIRST, PROXIES, REPLICATION, SCHEDULES
 from gary.spec.model import Partition, PullPolicy, Service, Spec
 from gary.spec.readers import join
 from gary.spec.schedules import UTC_ZONE
@@ -67,6 +67,8 @@ _SINCE: Final[Mapping[str, tuple[int, str]]] = {
     "replicate": (REPLICATION, "x-gary.replicate"),
     "schedule": (SCHEDULES, "x-gary.schedule"),
     "timezone": (SCHEDULES, "x-gary.timezone"),
+    "docker_socket": (PROXIES, "x-gary.docker_socket"),
+    "routing_labels": (PROXIES, "x-gary.routing_labels"),
 }
 """For each service field added after the first format: the format that introduced it, and its Compose key."""
 NEW_DIRECTORIES_SINCE: Final = 3

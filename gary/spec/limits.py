@@ -13,8 +13,8 @@ RESILIENCE_MAX: Final = 128
 """At most 128 nodes can store a deployment's document."""
 
 ITEMS_MAX: Final = 4096
-UNIX_TIME_MAX_S: Final = 2**36
 """The maximum number of entries in one list or map (arguments, variables, labels, ports, mounts)."""
+UNIX_TIME_MAX_S: Final = 2**36
 TEXT_MAX: Final = 131_072
 """The maximum length of a string. Linux does not accept a longer argument or environment variable."""
 WORD_MAX: Final = 4096

@@ -352,6 +352,8 @@ class Service:
     - ``files``: the secrets and configs, sorted by target.
     - ``replicate``: how the data that the service writes is copied to other hosts, or None if it is not.
     - ``schedule``: a cron expression in ``timezone``. If it is set, the containers run only at those times.
+    - ``docker_socket``: the path in the container of a socket that lists the containers in the service's networks.
+    - ``routing_labels``: further prefixes of the labels that such sockets show for this service.
     """
 
     name: str
@@ -443,6 +445,8 @@ class Service:
     replicate: Replicate | None = None
     schedule: str = ""
     timezone: TimeZone = UTC_ZONE
+    docker_socket: str = ""
+    routing_labels: tuple[str, ...] = ()
 
     @property
     def fixed_ports(self) -> tuple[Port, ...]:

@@ -24,7 +24,7 @@ def needs_network(service: Service) -> bool:
     (``container_name``, ``hostname``), which needs nothing more than the service name does.
     """
     has_aliases = any(alias.network for alias in service.aliases)
-    has_endpoints = service.endpoint_mode is not EndpointMode.VIP or service.ingress
+    has_endpoints = service.endpoint_mode is not EndpointMode.VIP or service.ingress or service.docker_socket
     return bool(service.networks or has_aliases or service.links or has_endpoints)
 
 

@@ -72,6 +72,14 @@ def backup_tools() -> Path:
     return Path(found)
 
 
+def proxy_tools() -> Path:
+    """Return the directory with Traefik and Prometheus. Skip or fail the test if they or Pebble are missing."""
+    require_programs("pebble", "pebble-challtestsrv", "nginx")
+    found = os.environ.get("GARY_TEST_PROXY_TOOLS", "")
+    _require("" if found else "GARY_TEST_PROXY_TOOLS is not set to a directory with traefik and prometheus")
+    return Path(found)
+
+
 def require_btrfs() -> None:
     """Skip or fail the test unless btrfs images can be mounted and their snapshots sent."""
     _require("" if os.geteuid() == 0 and Path("/dev/loop-control").exists() else "images need root and loop devices")

@@ -165,9 +165,9 @@ class Operator:
         more = {
             "images": [{"name": image, "origin": pinned[image]} for image in sorted(pinned)],
             "notes": [*answer.get("notes", ()), *resolved.get("notes", ()), *notes],
-            "warnings": [*answer.get("warnings", ()), *_clash_warnings(spec, present)],
         }
-        return {**answer, **{key: entries for key, entries in more.items() if entries}}
+        answer = {**answer, **{key: entries for key, entries in more.items() if entries}}
+        return _with_network_remarks(answer, spec, present)
 
     def prepare_run(self, service: str, spec: Mapping[str, Any], cargo: LocalArtifacts) -> Mapping[str, Any]:
         """Give the images and files of ``spec`` to the node that will run ``service``, which is not deployed.
@@ -258,7 +258,7 @@ class Operator:
             spec, notes, present = self._with_networks(spec, is_planned=bool(arguments.get("dry_run")))
             (holders,) = self._ask("holders", {"app": app})
             for item in self._run_deploy_step(holders, DEPLOY, app, name, {**arguments, "spec": spec}):
-                yield _with_remarks(item, notes=notes, warnings=_clash_warnings(spec, present))
+                yield _with_network_remarks(_with_remarks(item, notes=notes), spec, present)
             return
         try:
             yield from self._ask(operation, {**arguments, "app": app})
@@ -314,8 +314,8 @@ class Operator:
 
     def _with_networks(
         self, spec: Mapping[str, Any], *, is_planned: bool
-    ) -> tuple[Mapping[str, Any], list[str], dict[str, object]]:
-        """Return ``spec`` with the access keys of its shared networks, notes for the user, and each network's services.
+    ) -> tuple[Mapping[str, Any], list[str], dict[str, Mapping[str, Any]]]:
+        """Return ``spec`` with the access keys of its shared networks, notes for the user, and each network's contents.
 
         Missing networks are created, except in a dry run (``is_planned``).
         """
@@ -330,8 +330,7 @@ class Operator:
                 continue
             found = self._network(name)
             key = str(found.get("key", ""))
-            if found.get("services"):
-                present[name] = found["services"]
+            present[name] = found
             if not key:
                 notes.append(f"the shared network {name!r} {'would be' if is_planned else 'was'} created")
             if not key and not is_planned:
@@ -579,14 +578,20 @@ def _with_remarks(answer: Mapping[str, Any], **remarks: list[str]) -> Mapping[st
     return {**answer, **{kind: [*answer.get(kind, ()), *added] for kind, added in remarks.items() if added}}
 
 
-def _clash_warnings(spec: Mapping[str, Any], present: Mapping[str, object]) -> list[str]:
-    """Return warnings about DNS names that clash on shared networks. A node must already have validated ``spec``."""
+def _with_network_remarks(
+    answer: Mapping[str, Any], spec: Mapping[str, Any], present: Mapping[str, Mapping[str, Any]]
+) -> Mapping[str, Any]:
+    """Add remarks about DNS names and routing labels in shared networks. A node must have validated ``spec``."""
     if not present:
-        return []
+        return answer
     from gary.spec import from_json
     from gary.spec.name_clashes import clash_warnings
+    from gary.spec.routing_labels import label_remarks
 
-    return clash_warnings(from_json(spec), present)
+    parsed = from_json(spec)
+    notes, warnings = label_remarks(parsed, {name: found.get("has_proxy") is True for name, found in present.items()})
+    clashes = clash_warnings(parsed, {name: found.get("services") for name, found in present.items()})
+    return _with_remarks(answer, notes=notes, warnings=[*clashes, *warnings])
 
 
 def _external_files(spec: Mapping[str, Any]) -> list[dict[str, Any]]:

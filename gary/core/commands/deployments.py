@@ -258,7 +258,8 @@ class DeploymentCommands:
             message = f"{deployment.name!r} is an application, not a network"
             raise CommandError(ErrorCode.CONFLICT, message, "'gary network ls' lists the networks")
         services = networks.shared_services(state, deployment.view())
-        command.responder.end({"name": deployment.name, "key": state.effective.instance, "services": services})
+        answer = {"name": deployment.name, "key": state.effective.instance, "services": services}
+        command.responder.end({**answer, "has_proxy": state.has_proxy})
 
     # Writing a new generation. It is sent to other nodes only after it is on disk.
 

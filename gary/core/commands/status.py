@@ -13,6 +13,7 @@ from gary.core.commands.deployment_lookup import ADVERTISEMENT_WAIT_S, Deploymen
 from gary.core.commands.move_json import move_row
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.rebalance import violation_rows
+from gary.core.commands.replica_addresses import all_replicas, local_replicas
 from gary.core.commands.replication.group_json import GroupJson
 from gary.core.commands.replication.survey import Survey, survey, survey_all, survey_for
 from gary.core.commands.scatter_gather import OnAnswers, gather
@@ -121,15 +122,23 @@ class StatusCommands:
         def answer(reports: Mapping[NodeId, Json]) -> None:
             state, view = deployment.state, deployment.view()
             ports = status_json.endpoints(state, view, self._node.cluster.display_name, reports)
-            command.responder.end({**ports, "names": networks.names(state, view)})
+            names = self._node.cluster.display_name
+            running = (node for node in live_members(state, view) if state.promises_of(node))
+            replicas = {
+                "name": deployment.name,
+                "replicas": all_replicas(reports, names),
+                "unreported": sorted(names(node) for node in running if "replicas" not in reports.get(node, {})),
+            }
+            command.responder.end({**ports, "names": networks.names(state, view), **replicas})
 
-        self._with_reports(deployment, answer)
+        self._with_reports(deployment, answer, replicas=True)
 
     # Reports
 
     def report(self, command: Command, deployment: Deployment) -> None:
         def answer(sizes: Mapping[str, int]) -> None:
-            command.responder.end(self._own_report(deployment, sizes, is_brief=command.has_flag("brief")))
+            flags = {"is_brief": command.has_flag("brief"), "replicas": command.has_flag("replicas")}
+            command.responder.end(self._own_report(deployment, sizes, **flags))
 
         self._with_sizes(deployment, answer, are_wanted=command.has_flag("sizes"))
 
@@ -146,7 +155,13 @@ class StatusCommands:
             done({})
 
     def _with_reports(
-        self, deployment: Deployment, done: OnAnswers, *, sizes: bool = False, is_brief: bool = True
+        self,
+        deployment: Deployment,
+        done: OnAnswers,
+        *,
+        sizes: bool = False,
+        is_brief: bool = True,
+        replicas: bool = False,
     ) -> None:
         """Call ``done`` with the status reports of this node and of all live members that reply in time."""
         here = self._node
@@ -154,12 +169,12 @@ class StatusCommands:
         others = [node for node in members if node != here.node]
 
         def ask(own_sizes: Mapping[str, int]) -> None:
-            own = {here.node: self._own_report(deployment, own_sizes, is_brief=is_brief)}
+            own = {here.node: self._own_report(deployment, own_sizes, is_brief=is_brief, replicas=replicas)}
             gather(
                 here,
                 others,
                 "report",
-                {"deployment": deployment.id, "sizes": sizes, "brief": is_brief},
+                {"deployment": deployment.id, "sizes": sizes, "brief": is_brief, "replicas": replicas},
                 lambda answers: done(
                     {**own, **{node: status_json.validate_report(reply) for node, reply in answers.items()}}
                 ),
@@ -167,7 +182,7 @@ class StatusCommands:
 
         self._with_sizes(deployment, ask, are_wanted=sizes)
 
-    def _own_report(self, deployment: Deployment, sizes: Mapping[str, int], *, is_brief: bool) -> Json:
+    def _own_report(self, deployment: Deployment, sizes: Mapping[str, int], *, is_brief: bool, replicas: bool) -> Json:
         here, state = self._node, deployment.state
         view = deployment.view()
         situation = current_assignments(state, view)
@@ -196,6 +211,8 @@ class StatusCommands:
             report["restoring"] = restoring
         if one_offs := sorted(service_of(c.labels.slot) for c in present if is_one_off(c.labels.slot)):
             report["one_offs"] = one_offs
+        if replicas:
+            report["replicas"] = local_replicas(here, deployment)
         report["failures"] = previous_logs.unresolved(here, deployment)
         is_held = deployment.id in here.deployments
         return {**report, **content.report(here.supply.content_of(deployment.id))} if is_held else report

@@ -15,6 +15,7 @@ from gary import frozen_text
 from gary import spec as specs
 from gary.core.commands import jobs, updates
 from gary.core.commands.command import Json
+from gary.core.commands.replica_addresses import REPLICA
 from gary.core.deployments.address_claims import is_internal
 from gary.core.deployments.addresses import SharedEndpoint
 from gary.core.deployments.assignment import (
@@ -154,6 +155,7 @@ _REPORT: Json = {
     "address": str,
     "trouble": str,
     "one_offs": [str],
+    "replicas": [REPLICA],
     "sizes": {...: int},
     "content": {...: {"held": bool, "stored_bytes": int, "reason": str, "engine_id": str}},
 }

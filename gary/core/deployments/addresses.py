@@ -20,6 +20,7 @@ from functools import cached_property
 from ipaddress import IPv4Address, IPv4Network
 from typing import Final
 
+from gary.core.deployments.routing import Routing
 from gary.identity import DeploymentId, NodeId, Slot
 from gary.spec import DEFAULT_NETWORK, RuntimeName, Service, Spec
 from gary.spec.networks import PRIVATE
@@ -131,8 +132,8 @@ class SharedEndpoint:
 
     ``slot``: see ``shared_slot``. ``service`` and ``aliases``: its DNS names. ``has_virtual``: the service name
     resolves to a stable virtual IP address. ``application``: its application's name. ``host_name``: its hostname,
-    unless that is one of the aliases. ``boot_epoch``: that of its promise. Nodes before Gary 0.4 do not record the last
-    three.
+    unless that is one of the aliases. ``boot_epoch``: that of its promise. Nodes before Gary 0.4 do not record these
+    three. ``is_proxy``: it has a cluster socket. ``routing``: recorded since 0.11, once the network has a proxy.
     """
 
     node: NodeId
@@ -144,6 +145,8 @@ class SharedEndpoint:
     application: str = ""
     host_name: str = ""
     boot_epoch: int = 0
+    is_proxy: bool = False
+    routing: Routing | None = None
 
     @property
     def application_id(self) -> str:

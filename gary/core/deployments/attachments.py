@@ -18,6 +18,7 @@ from gary.core.deployments.host_networks import attachments, network_id
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.placement import NO_NETWORKS, is_suitable
 from gary.core.deployments.state import State
+from gary.core.io_requests import IoFailure
 from gary.identity import DeploymentId, Slot
 from gary.reasons import waiting_for
 from gary.runtime.base import NO_FILES, Attachment, Container, ContainerState, StartRequest
@@ -29,12 +30,13 @@ class NetworkAttachments:
     """The networks that a container must be attached to.
 
     ``owner``: the container whose network namespace it joins, if any. ``missing``: why it cannot be connected yet;
-    empty if it can.
+    empty if it can. ``socket``: the identity of the cluster socket that it mounts, if any.
     """
 
     attachments: tuple[Attachment, ...] = ()
     owner: Container | None = None
     missing: str = ""
+    socket: str = ""
 
     @property
     def label(self) -> str:
@@ -45,6 +47,8 @@ class NetworkAttachments:
         )
         if self.owner is not None:  # Each run of a container has a new network namespace.
             parts.append(f"{self.owner.id} {self.owner.started_at_s}")
+        if self.socket:  # A container cannot reach a socket that was created after its start.
+            parts.append(self.socket)
         return hashlib.blake2b(",".join(parts).encode(), digest_size=8).hexdigest() if parts else ""
 
     def outdates(self, container: Container) -> bool:
@@ -80,11 +84,14 @@ def network_attachments(
     places = attachments(id, state, here.node, slot, service, networks.mtu, shared)
     if len(places) < len(networks_of(service)):
         return NetworkAttachments(missing=waiting_for("an IP address in each of its networks"))
+    socket = networks.socket_identity(id, service) if service.docker_socket else ""
+    if isinstance(socket, IoFailure):
+        return NetworkAttachments(missing=socket.reason)
     if not shared:
-        return NetworkAttachments(places)
+        return NetworkAttachments(places, socket=socket)
     ids, own = {network_id(item.id, DEFAULT_NETWORK) for item in shared.values()}, tuple(sorted(short_names(state)))
     return NetworkAttachments(
-        tuple(replace(item, reserved_names=own) if item.network in ids else item for item in places)
+        tuple(replace(item, reserved_names=own) if item.network in ids else item for item in places), socket=socket
     )
 
 
@@ -110,7 +117,7 @@ def reason_to_decline(id: DeploymentId, here: MemberNode, state: State, service:
 
 
 def _objection(here: MemberNode, service: Service) -> str:
-    if service.files and here.engines.runtime_for(service) == RuntimeName.DOCKER:
+    if (service.files or service.docker_socket) and here.engines.runtime_for(service) == RuntimeName.DOCKER:
         engine = here.engines.main_engine()
         if engine is not None and engine.is_remote:
             return NO_FILES

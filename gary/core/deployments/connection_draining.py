@@ -24,6 +24,8 @@ DRAIN_S = 2.0
 """How long a container keeps running once all members know of its stop, so load balancers and DNS caches drop it."""
 OVERLAP_DRAIN_S = 5.0
 """The drain time if the replacement already serves. No replica is missing, so requests get longer to finish."""
+PROXY_DRAIN_S = 5.0
+"""The drain time if a proxy may send traffic to the container's own address. Traefik delays changes by up to 2 s."""
 HEARING_S_MAX = 10.0
 """How long to wait for live members to acknowledge that a container was taken out of service."""
 LOOK_AGAIN_S = 0.25
@@ -59,11 +61,12 @@ class Drains:
     """Delays the stops of one deployment's containers until their traffic has drained. An agent restart resets this.
 
     ``announce(until_s)`` returns functions that report whether all hosts have this node's latest changes. They are
-    polled until ``until_s``.
+    polled until ``until_s``. ``has_proxy`` tells whether a cluster socket may list the deployment's containers.
     """
 
-    def __init__(self, announce: Callable[[float], Sequence[Wait]]) -> None:
+    def __init__(self, announce: Callable[[float], Sequence[Wait]], has_proxy: Callable[[], bool]) -> None:
         self._announce = announce
+        self._has_proxy = has_proxy
         self._drains: dict[str, _Drain] = {}
 
     def draining(
@@ -76,6 +79,7 @@ class Drains:
             drain = former.get(container.id)
             duration_s = _duration_s(state, view, container)
             if drain is None and duration_s:
+                duration_s = max(duration_s, PROXY_DRAIN_S) if self._has_proxy() else duration_s
                 drain = _Drain(self._announce(now + HEARING_S_MAX), now + HEARING_S_MAX, duration_s)
             if drain is None:
                 continue

@@ -94,7 +94,11 @@ class Deployment:
         self._renumbering = Renumbering(id, here)
         self.recruitment = Recruitment(id, here, self._renumbering, lambda: self.replication.is_awaited)
         self.slot_supervisor = SlotSupervisor(
-            id, here, lambda: self.replication.is_synced_with_all, Drains(self._announce), self._renumbering
+            id,
+            here,
+            lambda: self.replication.is_synced_with_all,
+            Drains(self._announce, self._has_proxy),
+            self._renumbering,
         )
         self.handover = self.slot_supervisor.handover
         self.replication = Replication(
@@ -607,6 +611,10 @@ class Deployment:
     def _announce(self, until_s: float) -> Sequence[Wait]:
         self._node.networks.look_soon(self.id)  # Shared networks must learn which containers are about to stop.
         return self.when_replicated(until_s), *self._node.networks.announce(self.network_state, until_s)
+
+    def _has_proxy(self) -> bool:
+        shared = self._node.networks.shared(self.network_state).values()
+        return self.state.has_proxy or any(network.state.has_proxy for network in shared)
 
     def when_replicated(self, until_s: float) -> Wait:
         """Return a function that tells whether all live members have stored the current document.

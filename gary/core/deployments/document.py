@@ -104,6 +104,7 @@ from gary.core.deployments.document_entries import (
 )
 from gary.core.deployments.history_records import HistoryRecord, decode_history, encode_history
 from gary.core.deployments.move_records import DataMove, MoveReply, decode_move, decode_reply, encode_move, encode_reply
+from gary.core.deployments.routing import decode_routing, encode_routing, valid_ports
 from gary.core.deployments.run_records import RunRecord, decode_runs, encode_runs
 from gary.core.deployments.state import (
     DocumentMember,
@@ -132,6 +133,7 @@ CHANGE_SIZE_BYTES = 256 * 1024
 DELETED_ENDPOINT = b""
 """The value that marks a container's entry in a shared network as deleted."""
 _ANONYMOUS_DATA, _RESERVED = "anonymous-data", "reserved"
+_EXPOSED = "exposed:"
 """The marks that may follow a promise's fixed fields, from format 2 on."""
 _DEPTH_MAX = 256
 """The nesting limit of a value. All members must reject the same values, and Python's recursion limit varies."""
@@ -256,6 +258,7 @@ class Draft:
                 promise.reason[:REASON_LENGTH_MAX],
                 *([_ANONYMOUS_DATA] if promise.has_anonymous_data else ()),
                 *([_RESERVED] if promise.is_reserved else ()),
+                *([_EXPOSED + ",".join(promise.exposed)] if promise.exposed else ()),
                 *(_unpack(promise.further) if promise.further else ()),
             ]
         )
@@ -338,6 +341,8 @@ class Draft:
         fields = [endpoint.service, list(endpoint.aliases), endpoint.is_healthy, endpoint.has_virtual, self._breaks]
         if endpoint.application:
             fields += [endpoint.application, endpoint.host_name, endpoint.boot_epoch]
+        if endpoint.routing is not None:
+            fields += [endpoint.is_proxy, encode_routing(endpoint.routing)]
         self._writes[GUESTS, f"{endpoint.node}/{endpoint.slot}"] = _pack(fields)
 
     def disconnect(self, slot: Slot) -> None:
@@ -624,7 +629,8 @@ def _membership(key: str, raw: bytes) -> tuple[NodeId, DocumentMember]:
 def _promise(key: str, raw: bytes) -> Promise:
     node, _, slot = key.partition("/")
     lamport, generation, epoch, state, once_healthy, yielding, instead_of, reason, *later = _unpack(raw)
-    further = [field for field in later if field not in (_ANONYMOUS_DATA, _RESERVED)]
+    exposed = next((field for field in later if isinstance(field, str) and field.startswith(_EXPOSED)), _EXPOSED)
+    further = [field for field in later if field not in (_ANONYMOUS_DATA, _RESERVED, exposed)]
     if not isinstance(generation, str) or not isinstance(state, str):
         raise TypeError("invalid promise: the generation and the state must be strings")
     is_familiar = state in set(PromiseState)
@@ -644,6 +650,7 @@ def _promise(key: str, raw: bytes) -> Promise:
         further=_pack(further) if further else b"",
         has_anonymous_data=_ANONYMOUS_DATA in later,
         is_reserved=_RESERVED in later,
+        exposed=valid_ports(exposed.removeprefix(_EXPOSED).split(",")),
     )
 
 
@@ -714,12 +721,11 @@ def _shared_endpoints(key: str, raw: bytes) -> tuple[SharedEndpoint, ...]:
         return ()
     service, aliases, is_healthy, has_virtual, *further = _unpack(raw)
     names = (_network_name(service), tuple(_network_name(alias) for alias in aliases))
-    application, host_name, epoch = [*further[1:], "", "", ""][:3]  # The first item is the ``breaks`` counter.
+    application, host_name, epoch, is_proxy, routing = [*further[1:], *[""] * 5][:5]  # After the ``breaks`` counter.
     later = (_name_or_empty(application, NAME), _name_or_empty(host_name, HOST_NAME).lower())
     boot_epoch = epoch if isinstance(epoch, int) else 0
-    return (
-        SharedEndpoint(_node(node), _slot(slot), *names, is_healthy is True, has_virtual is True, *later, boot_epoch),
-    )
+    flags, for_proxies = (is_healthy is True, has_virtual is True), (is_proxy is True, decode_routing(routing))
+    return (SharedEndpoint(_node(node), _slot(slot), *names, *flags, *later, boot_epoch, *for_proxies),)
 
 
 def _name_or_empty(value: object, pattern: re.Pattern[str]) -> str:

@@ -59,6 +59,15 @@ def _endpoints(
     return sorted(found, key=lambda endpoint: endpoint.is_internal)
 
 
+def addresses_of(
+    id: DeploymentId, state: State, node: NodeId, slot: Slot, service: Service, shared: Shared
+) -> dict[str, str]:
+    """Return the container's IP addresses, by the application's names for its networks."""
+    return {
+        each.name: each.address for each in _endpoints(id, state, node, slot, service, shares_of(id, state, shared))
+    }
+
+
 def attachments(
     id: DeploymentId, state: State, node: NodeId, slot: Slot, service: Service, mtu: int, shared: Shared
 ) -> tuple[Attachment, ...]:

@@ -15,6 +15,7 @@ from gary.core.deployments.addresses import SharedEndpoint, address_at, networks
 from gary.core.deployments.assignment import current_slots
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.container_names import host_name
+from gary.core.deployments.routing import routing_of
 from gary.core.deployments.state import Promise, PromiseState, State
 from gary.core.deployments.traffic_targets import may_run, reachable, serves
 from gary.core.deployments.view_cache import cached_per_view
@@ -210,6 +211,7 @@ def guests(
             has_virtual = service.endpoint_mode is EndpointMode.VIP
             for candidate, keyed_service in keys.items():
                 is_healthy = is_serving and not is_second and candidate == address_key(slot, present)
+                running = keyed_service or service
                 host = (
                     ""
                     if keyed_service is None
@@ -227,5 +229,7 @@ def guests(
                         state.name,
                         host,
                         boot_epoch,
+                        bool(service.docker_socket),
+                        routing_of(running, wanted, () if promise is None else promise.exposed),
                     ),
                 )

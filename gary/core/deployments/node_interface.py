@@ -22,7 +22,7 @@ from gary.core.engines import Engines
 from gary.core.enrolment import Enrolment
 from gary.core.events import EventLog
 from gary.core.failure_logs import Failures
-from gary.core.io_requests import IoRequests
+from gary.core.io_requests import IoFailure, IoRequests
 from gary.core.outbox import Outbox
 from gary.core.retained_data import RetainedData
 from gary.core.upgrade import Upgrade
@@ -56,6 +56,9 @@ class PrivateNetworks(Protocol):
 
     def check(self, deployment: DeploymentId, attachments: Sequence[Attachment]) -> bool:
         """Whether this host's network is set up for a container. If not, the deployment is evaluated once it is."""
+
+    def socket_identity(self, deployment: DeploymentId, service: Service) -> str | IoFailure:
+        """Return the identity of the service's cluster socket, or why it has none. A change causes an evaluation."""
 
     def announce(self, state: State, until_s: float) -> Sequence[Callable[[], bool]]:
         """Tell the members of the application's shared networks that a container was taken out of service.

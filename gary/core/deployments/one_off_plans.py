@@ -129,6 +129,7 @@ def as_one_off(service: Service) -> Service:
         mac_address="",
         labels=(),
         service_labels=(),
+        docker_socket="",
         healthcheck=Healthcheck(("NONE",)),
         healthcheck_defaults=(),
         post_start=(),

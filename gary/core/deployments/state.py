@@ -73,7 +73,8 @@ class Promise:
     another node may take over, because the slot keeps failing here or is being handed over. ``instead_of``: the
     yielding nodes that this promise replaces. ``further``: packed extra fields written by a newer Gary version.
     ``has_anonymous_data``: the slot has been healthy here with anonymous volumes. ``is_reserved``: because of such
-    volumes, the slot waits for this node if it goes down.
+    volumes, the slot waits for this node if it goes down. ``exposed``: the container's ports, if a proxy may need
+    them.
     """
 
     node: NodeId
@@ -89,6 +90,7 @@ class Promise:
     further: bytes = b""
     has_anonymous_data: bool = False
     is_reserved: bool = False
+    exposed: tuple[str, ...] = ()
 
     @property
     def reason_code(self) -> ReasonCode:
@@ -463,6 +465,12 @@ class State:
     def has_shared_networks(self) -> bool:
         """Whether any generation uses a shared network, even one that no container runs any more."""
         return any(network.external_name for spec in self.specs.values() for network in spec.networks)
+
+    @cached_property
+    def has_proxy(self) -> bool:
+        """Whether a service of this application, or a container in this shared network, has a cluster socket."""
+        services = (service for spec in self._in_use for service in spec.services)
+        return any(service.docker_socket for service in services) or any(guest.is_proxy for guest in self.guests)
 
     @cached_property
     def _in_use(self) -> tuple[Spec, ...]:

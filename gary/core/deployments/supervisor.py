@@ -69,6 +69,7 @@ from gary.core.deployments.reconciler import (
 from gary.core.deployments.renumbering import Renumbering
 from gary.core.deployments.restart_backoff import RestartState, failed, observe, settles_at_s
 from gary.core.deployments.restores import waiting_slots, while_restoring
+from gary.core.deployments.routing import valid_ports
 from gary.core.deployments.scheduled_runs import is_scheduled
 from gary.core.deployments.scheduled_slots import ScheduledSlots
 from gary.core.deployments.state import Promise, PromiseState, State
@@ -350,7 +351,7 @@ class SlotSupervisor:
             if home is not None:
                 draft.settle(home)
                 stated = self._withdrawn(promise, Withdrawal(DATA_ELSEWHERE))
-            stated = self.handover.completed(state, view, stated)
+            stated = _with_exposed_ports(state, containers, self.handover.completed(state, view, stated))
             if containers.get(promise.slot) and not stated.yielding and stated.state is not PromiseState.WITHDRAWN:
                 record_home(
                     self._node, state, promise, containers, draft, is_synced_with_all=self._is_synced_with_all()
@@ -671,3 +672,9 @@ class SlotSupervisor:
         if self._may_belong_elsewhere(state, slot) or self._missing(state, view, promise, service):
             return True
         return not self._operations.may_start(service, self._operations.attachments(state, slot, service))
+
+
+def _with_exposed_ports(state: State, containers: Containers, promise: Promise) -> Promise:
+    """Add the ports of the promise's healthy container, if a proxy may see it. Only its host knows the image's."""
+    container = promised_container(state, containers, promise) if state.shared or state.has_proxy else None
+    return replace(promise, exposed=valid_ports(container.exposed)) if container and serves(promise) else promise

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from dataclasses import replace
 from ipaddress import IPv4Address
@@ -332,5 +333,7 @@ SERVICE = Record(
         "replicate": _replicate,
         "schedule": parsed(checked_schedule),
         "timezone": TIME_ZONE,
+        "docker_socket": matching(re.compile(r"/[^\0]{1,4095}"), "an absolute path"),
+        "routing_labels": set_of(NON_EMPTY),
     }
 )

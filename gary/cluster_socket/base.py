@@ -1,0 +1,45 @@
+"""What a cluster socket lists. The core computes it, and the socket's server process receives it."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+Pairs = tuple[tuple[str, str], ...]
+
+
+class ListedNetwork(NamedTuple):
+    """A network of the proxy. ``name`` is what Docker would call it, and ``alias`` its key in the Compose file."""
+
+    name: str
+    alias: str
+    subnet: str
+
+
+class ListedContainer(NamedTuple):
+    """A healthy container. ``replica``: its slot's index. ``addresses``: by network name."""
+
+    application: str
+    service: str
+    replica: str
+    node: str
+    addresses: Pairs
+    ports: tuple[str, ...]
+    labels: Pairs
+
+
+class ListedService(NamedTuple):
+    """A service with its ``deploy.labels``, and its virtual IP addresses by network name, if it has any."""
+
+    application: str
+    service: str
+    addresses: Pairs
+    labels: Pairs
+
+
+class Listing(NamedTuple):
+    """All that one socket shows. ``own``: the IDs and names that the engine has for the proxy's local containers."""
+
+    networks: tuple[ListedNetwork, ...]
+    containers: tuple[ListedContainer, ...]
+    services: tuple[ListedService, ...]
+    own: tuple[str, ...]

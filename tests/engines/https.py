@@ -1,0 +1,115 @@
+"""An ACME server, an HTTPS client and an nginx image for the tests of reverse proxies."""
+
+from __future__ import annotations
+
+import contextlib
+import http.client
+import json
+import re
+import signal
+import socket
+import ssl
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+from tests.engines.engines import image_archive
+from tests.engines.hosts import Cluster, Host, in_parallel
+from tests.engines.namespaces import address, run
+
+GUIDE = Path(__file__).parents[2] / "docs/operating/proxies.md"
+_NGINX = r"""
+mkdir -p /var/lib/nginx /var/log/nginx /etc/nginx/conf.d
+[ -e /etc/nginx/conf.d/default.conf ] ||
+    echo "server { listen 80; return 200 '# $SAYS $(hostname)\nup_and_running 1\n'; }" > /etc/nginx/conf.d/default.conf
+echo 'user nobody; pid /tmp/pid; events {} http { include conf.d/*.conf; }' > /etc/nginx/nginx.conf
+exec /usr/sbin/nginx -g 'daemon off;'
+"""
+
+
+def guide_files() -> dict[str, Any]:
+    """Return the Compose files of the guide, by application name."""
+    blocks = re.findall(r"```yaml\n(name: .*?)```", GUIDE.read_text(), re.DOTALL)
+    return {file["name"]: file for file in map(yaml.safe_load, blocks)}
+
+
+def load_nginx(hosts: list[Host], directory: Path) -> None:
+    """Make an image ``nginx`` that, like the official one, exposes port 80 and stops gracefully.
+
+    Unless it gets a configuration, it answers with a metric and the comment ``# $SAYS HOSTNAME``.
+    """
+    (directory / "nginx.tar").write_bytes(image_archive("nginx"))
+    changes = ("EXPOSE 80", "STOPSIGNAL SIGQUIT", f"CMD {json.dumps(['sh', '-c', _NGINX])}")
+    hosts[0].docker("import", *(f"--change={each}" for each in changes), str(directory / "nginx.tar"), "nginx")
+    hosts[0].docker("save", "--output", str(directory / "nginx.tar"), "nginx")
+    in_parallel(lambda host: host.docker("load", "--input", str(directory / "nginx.tar")), hosts[1:])
+
+
+def connect(client: Host, host: str, port: int, timeout_s: float) -> socket.socket:
+    with ThreadPoolExecutor(1, initializer=client.machine.enter_network) as thread:
+        return thread.submit(socket.create_connection, (host, port), timeout_s).result()
+
+
+class Browser:
+    """One keep-alive connection from ``client`` to the site ``name`` at ``entry``. It trusts only ``root``."""
+
+    def __init__(self, client: Host, entry: Host, name: str, root: str, timeout_s: float = 10.0) -> None:
+        self._connection = http.client.HTTPConnection(name)
+        with connect(client, address(entry.number), 443, timeout_s) as plain:
+            sock = self._connection.sock = ssl.create_default_context(cadata=root).wrap_socket(
+                plain, server_hostname=name
+            )
+        self._connection.auto_open = False
+        self.certificate = sock.getpeercert(binary_form=True)
+
+    def get(self) -> str:
+        """Return the first line of the page, or the status if it is not 200."""
+        self._connection.request("GET", "/")
+        response = self._connection.getresponse()
+        body = response.read().decode()
+        return body.partition("\n")[0].removeprefix("# ") if response.status == 200 else str(response.status)
+
+    def close(self) -> None:
+        self._connection.close()
+
+
+@dataclass(frozen=True)
+class Acme:
+    """``certificate``: the file with the server's own certificate. ``root``: the CA of those that it issues."""
+
+    url: str
+    certificate: Path
+    root: str
+    log: Path
+
+
+@contextlib.contextmanager
+def acme_server(hosts: Cluster, host: Host, entry: Host, directory: Path) -> Iterator[Acme]:
+    """Run Pebble on ``host``. It resolves every name to ``entry``, and validates challenges on the standard ports."""
+    own, certificate, key, log = (
+        address(host.number),
+        directory / "pebble.pem",
+        directory / "key.pem",
+        directory / "log",
+    )
+    names = ("-subj", "/CN=pebble", "-addext", f"subjectAltName=IP:{own}")
+    new_key = ("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", str(key))
+    run(["openssl", "req", "-x509", *new_key, *names, "-out", str(certificate)])
+    settings = {"listenAddress": ":14000", "managementListenAddress": ":15000", "httpPort": 80, "tlsPort": 443}
+    settings |= {"certificate": str(certificate), "privateKey": str(key)}
+    (directory / "pebble.json").write_text(json.dumps({"pebble": settings}))
+    dns = ["pebble-challtestsrv", "-defaultIPv4", address(entry.number), "-defaultIPv6=", "-http01=", "-https01="]
+    pebble = ["pebble", "-config", str(directory / "pebble.json"), "-dnsserver", "127.0.0.1:8053"]
+    root = ["sh", "-c", f"curl -s --noproxy '*' --cacert {certificate} https://{own}:15000/roots/0 || true"]
+    with contextlib.ExitStack() as stack:
+        output = stack.enter_context(log.open("wb"))
+        for command in (dns, pebble):
+            process = host.machine.spawn(command, output, {"PEBBLE_VA_NOSLEEP": "1", "PEBBLE_WFE_NONCEREJECT": "0"})
+            stack.callback(process.wait, 10)
+            stack.callback(process.send, signal.SIGKILL)
+        hosts.eventually(lambda: host.machine.run(root), 30, "Pebble has started")
+        yield Acme(f"https://{own}:14000/dir", certificate, host.machine.run(root), log)

@@ -1,0 +1,243 @@
+"""The guide to HTTPS with real Traefik, Pebble, nginx and Prometheus. h1 to h3 are the cluster, and h4 the internet."""
+
+from __future__ import annotations
+
+import contextlib
+import copy
+import http.client
+import json
+import os
+import signal
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.engines.engines import IMAGE
+from tests.engines.hosts import Cluster, Host
+from tests.engines.https import Acme, Browser, acme_server, connect, guide_files, load_nginx
+from tests.engines.namespaces import address
+from tests.engines.requirement import proxy_tools, require_btrfs
+
+pytestmark = pytest.mark.engine
+
+PATIENCE_S = 60.0
+
+
+@dataclass
+class Sites:
+    cluster: Cluster
+    hosts: list[Host]
+    client: Host
+    acme: Acme
+
+    def deploy(self, name: str, says: str = "", **web: Any) -> Any:
+        file = copy.deepcopy(guide_files()[name])
+        if says:
+            file["services"]["web"] |= {"environment": {"SAYS": says}, **web}
+        return self.cluster.deploy(self.live[0], file)
+
+    @property
+    def live(self) -> list[Host]:
+        return [host for host in self.hosts if host.is_on]
+
+    @property
+    def proxy_host(self) -> Host:
+        (host,) = (host for host in self.live if any(each.slot == "traefik/1" for each in host.running()))
+        return host
+
+    def browser(self, site: str, entry: Host | None = None, timeout_s: float = 10.0) -> contextlib.closing[Browser]:
+        name = f"{site}.example.com"
+        return contextlib.closing(Browser(self.client, entry or self.live[-1], name, self.acme.root, timeout_s))
+
+    def page(self, site: str, entry: Host | None = None) -> str:
+        try:
+            with self.browser(site, entry, timeout_s=1.0) as browser:
+                return browser.get()
+        except (OSError, http.client.HTTPException) as error:
+            return repr(error)
+
+    def seconds_until(self, is_done: Callable[[], bool], why: str) -> float:
+        started = time.monotonic()
+        self.cluster.eventually(is_done, PATIENCE_S, why)
+        print(f"{why} after {time.monotonic() - started:.1f} s")
+        return time.monotonic() - started
+
+    def wait_for(self, site: str, says: str) -> float:
+        return self.seconds_until(lambda: self.page(site).startswith(f"{says} "), f"{site} says {says}")
+
+
+@pytest.fixture(scope="module")
+def sites(engines: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sites]:
+    tools, directory = proxy_tools(), tmp_path_factory.mktemp("https")
+    require_btrfs()
+    if engines.is_used:
+        engines.reset()
+    engines.is_used = True
+    hosts, client = engines.start_agents(3, labels=lambda host: ["public=yes"]), engines.hosts[3]
+    load_nginx(hosts, directory)
+    with acme_server(engines, client, hosts[0], directory) as acme:
+        edge = guide_files()["edge"]
+        traefik = edge["services"]["traefik"]
+        traefik |= {"image": "nginx", "entrypoint": ["/traefik"], "stop_signal": "TERM"}  # That image has a C library.
+        traefik["environment"] = {"LEGO_CA_CERTIFICATES": "/pebble.pem"}
+        traefik["volumes"] += [f"{tools / 'traefik'}:/traefik:ro", f"{acme.certificate}:/pebble.pem:ro"]
+        traefik["command"] += [f"--certificatesresolvers.letsencrypt.acme.caserver={acme.url}"]
+        engines.deploy(hosts[0], edge)
+        sites = Sites(engines, hosts, client, acme)
+        sites.deploy("blog", "blog")
+        sites.deploy("shop", "one")
+        sites.wait_for("shop", "one")
+        sites.wait_for("blog", "blog")
+        yield sites
+    engines.reset()
+    engines.is_used = False
+
+
+def test_two_applications_that_both_have_a_web_are_served_over_https_on_every_host(sites: Sites) -> None:
+    for host in sites.hosts:
+        assert [sites.page(site, host).split()[1][:8] for site in ("shop", "blog")] == ["shop-web", "blog-web"]
+    with sites.browser("shop") as browser:
+        assert len({browser.get() for _ in range(4)}) == 2, "both replicas get requests"
+
+
+def test_the_proxy_cannot_write_or_read_anything_else_through_its_socket(sites: Sites) -> None:
+    host = sites.proxy_host
+    (container,) = (each for each in host.running() if each.slot == "traefik/1")
+    pid = host.engine.ask("GET", f"/containers/{container.id}/json")["State"]["Pid"]
+
+    def docker(*words: str) -> str:
+        command = f"docker -H unix:///proc/{pid}/root/var/run/docker.sock {' '.join(words)} 2>&1 || true"
+        return host.machine.run(["sh", "-c", command])
+
+    names = ["blog-web-1", "blog-web-2", "edge-traefik-1", "shop-web-1", "shop-web-2"]
+    assert docker("ps", "--format={{.Names}}").split() == names
+    assert "SAYS" not in docker("inspect", *names)
+    assert "read-only" in docker("kill", "shop-web-1")
+    assert "read-only" in docker("run", "--privileged", IMAGE)
+    assert "lists only" in docker("logs", "shop-web-1")
+
+
+def answers_during(sites: Sites, *updates: Callable[[], object]) -> set[str]:
+    """Send at least 1,000 requests to each site over one connection during the ``updates``, and return the answers."""
+    with ThreadPoolExecutor() as pool, sites.browser("shop") as shop, sites.browser("blog") as blog:
+        running, answers = [pool.submit(update) for update in updates], Counter[str]()
+        while answers.total() < 2000 or not all(update.done() for update in running):
+            answers.update(browser.get().split()[0] for browser in (shop, blog))
+            time.sleep(0.01)
+        for update in running:
+            update.result()
+    print(answers)
+    return set(answers)
+
+
+def test_rolling_updates_fail_no_request_with_either_provider(sites: Sites) -> None:
+    updates = partial(sites.deploy, "shop", "two"), partial(sites.deploy, "blog", "news")
+    assert answers_during(sites, *updates) == {"one", "two", "blog", "news"}
+
+
+@pytest.mark.soak
+def test_a_rolling_update_that_changes_the_router_fails_no_request(sites: Sites) -> None:
+    labels = [*guide_files()["shop"]["services"]["web"]["labels"], "traefik.http.routers.shop.priority=2"]
+    answers = answers_during(sites, partial(sites.deploy, "shop", "three", labels=labels))
+    assert answers - {"one", "two", "blog", "news"} == {"three"}
+
+
+def test_routes_outlive_the_agent_and_the_sockets_server_and_new_ones_appear(sites: Sites) -> None:
+    host = sites.proxy_host
+    before = [each for each in sites.cluster.placed([host]) if each.slot == "traefik/1"]
+    with ThreadPoolExecutor(1) as pool, sites.browser("shop") as shop:
+        host.agent.kill()
+        restart = pool.submit(host.agent.start, arguments=["--label", "public=yes"])
+        while not restart.done():
+            assert "shop-web" in shop.get()
+        restart.result()
+        file = guide_files()["shop"] | {"name": "wiki"}
+        labels = ["traefik.enable=true", "traefik.http.routers.wiki.rule=Host(`shop.example.com`) && Path(`/`)"]
+        file["services"]["web"] |= {"labels": labels, "environment": {"SAYS": "wiki"}, "deploy": {}}
+        sites.cluster.deploy(sites.hosts[0], file)
+        sites.seconds_until(lambda: shop.get().startswith("wiki "), "the new route works")
+        os.kill(socket_server(host), signal.SIGKILL)
+        sites.hosts[0].agent.gary("remove", "wiki")
+        sites.seconds_until(lambda: "shop-web" in sites.page("shop"), "the route is gone")
+    assert [each for each in sites.cluster.placed([host]) if each.slot == "traefik/1"] == before
+
+
+def socket_server(host: Host) -> int:
+    def name(pid: int) -> str:
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # It has just exited.
+            return Path(f"/proc/{pid}/comm").read_text()
+        return ""
+
+    (pid,) = (pid for pid in host.machine.processes() if name(pid) == "gary-socket\n")
+    print([line for line in Path(f"/proc/{pid}/smaps_rollup").read_text().splitlines() if line[:4] in ("Rss:", "Pss:")])
+    return pid
+
+
+@pytest.mark.soak
+def test_the_proxy_is_recreated_if_the_agent_and_the_sockets_server_are_both_killed(sites: Sites) -> None:
+    host = sites.proxy_host
+    before = {each.id for each in host.running() if each.slot == "traefik/1"}
+    host.agent.kill()
+    os.kill(socket_server(host), signal.SIGKILL)
+    host.agent.start(arguments=["--label", "public=yes"])
+    sites.seconds_until(lambda: not before & {each.id for each in host.running()}, "the old container is gone")
+    sites.seconds_until(lambda: "shop-web" in sites.page("shop"), "the site is back")
+
+
+def fetch(sites: Sites, host: Host, port: int, path: str) -> str:
+    with contextlib.closing(http.client.HTTPConnection("test")) as connection:
+        try:
+            connection.sock = connect(sites.client, address(host.number), port, 10.0)
+            connection.request("GET", path)
+            return connection.getresponse().read().decode()
+        except (OSError, http.client.HTTPException) as error:
+            return repr(error)
+
+
+def test_nginx_reaches_a_service_by_name_and_prometheus_scrapes_every_replica(sites: Sites, tmp_path: Path) -> None:
+    first = sites.hosts[0]
+    for name in ("shop", "blog"):
+        done = first.agent.run("endpoints", name, "--format", "prometheus")
+        (tmp_path / f"{name}.json").write_text(done.output)
+    job = {"job_name": "gary", "scrape_interval": "1s", "file_sd_configs": [{"files": ["/files/*.json"]}]}
+    (tmp_path / "prometheus.yml").write_text(json.dumps({"scrape_configs": [job]}))
+    file = guide_files()["front"]
+    file["services"]["prometheus"] = {
+        "image": IMAGE,
+        "command": ["/prometheus", "--config.file=/files/prometheus.yml"],
+        "volumes": [f"{proxy_tools() / 'prometheus'}:/prometheus:ro", f"{tmp_path}:/files:ro"],
+        "ports": [{"target": 9090, "published": 9090, "mode": "ingress"}],
+        "networks": ["proxy"],
+    }
+    sites.cluster.deploy(first, file)
+    sites.seconds_until(lambda: "shop-web" in fetch(sites, first, 8080, "/"), "nginx reaches the shop")
+
+    def scraped() -> list[tuple[str, str]]:
+        answer = fetch(sites, first, 9090, "/api/v1/query?query=up_and_running")
+        series = json.loads(answer)["data"]["result"] if answer.startswith("{") else []
+        return sorted((each["metric"]["application"], each["metric"]["replica"]) for each in series)
+
+    expected = [("blog", "1"), ("blog", "2"), ("shop", "1"), ("shop", "2")]
+    sites.seconds_until(lambda: scraped() == expected, "Prometheus has scraped all replicas")
+    first.agent.gary("remove", "front")
+
+
+def test_the_sites_return_with_the_same_certificates_after_the_proxys_host_dies(sites: Sites) -> None:
+    def certificates() -> list[bytes | None]:
+        with sites.browser("shop") as shop, sites.browser("blog") as blog:
+            return [shop.certificate, blog.certificate]
+
+    before, issued = certificates(), sites.acme.log.read_text().count("Issued certificate")
+    assert issued >= 2
+    sites.proxy_host.power_off()
+    sites.seconds_until(
+        lambda: all(f"{site}-web" in sites.page(site) for site in ("shop", "blog") * 3), "both sites are back"
+    )
+    assert (certificates(), sites.acme.log.read_text().count("Issued certificate")) == (before, issued)

@@ -1,0 +1,192 @@
+"""The cluster socket as its clients see it: a real server process, and the requests that proxies send."""
+
+from __future__ import annotations
+
+import contextlib
+import http.client
+import json
+import os
+import signal
+import socket
+import struct
+from pathlib import Path
+from urllib.parse import quote
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from gary.cluster_socket import supervisor
+from gary.cluster_socket.base import ListedContainer, ListedNetwork, ListedService, Listing
+from gary.cluster_socket.docker_api import DockerApi, Refusal, parse_filters
+from gary.cluster_socket.http_server import CONNECTIONS_MAX
+from gary.cluster_socket.supervisor import SocketSupervisor
+from gary.core.deployments.routing import Routing, decode_routing, encode_routing
+
+OWN = "ab" * 32
+NETWORKS = (ListedNetwork("proxy", "proxy", "10.130.0.0/20"), ListedNetwork("edge_back", "back", "10.131.0.0/20"))
+
+
+def web(replica, application="shop", network="proxy"):
+    return ListedContainer(
+        application, "web", replica, "n", ((network, f"10.130.0.{replica}"),), ("80/tcp",), (("caddy", "shop"),)
+    )
+
+
+def listing(*containers):
+    services = (ListedService("shop", "web", (("proxy", "10.130.14.1"),), ()), ListedService("edge", "web", (), ()))
+    return Listing(NETWORKS, containers, services, (OWN,))
+
+
+class Host:
+    def __init__(self, root):
+        self.root = root
+        self.agent = SocketSupervisor(root)
+        self.connections = contextlib.ExitStack()
+
+    def serve(self, listed):
+        identity = self.agent.serve({"key": listed})["key"]
+        assert isinstance(identity, str), identity
+        return identity
+
+    def connect(self):
+        sock = self.connections.enter_context(socket.socket(socket.AF_UNIX))
+        sock.settimeout(30)
+        with contextlib.chdir(self.root / "key"):
+            sock.connect("docker.sock")
+        return sock
+
+    def send(self, path, method="GET", body=None):
+        connection = self.connections.enter_context(contextlib.closing(http.client.HTTPConnection("docker")))
+        connection.sock = self.connect()
+        connection.request(method, path, body)
+        return connection
+
+    def get(self, path, **filters):
+        response = self.send(f"/v1.51{path}?filters={quote(json.dumps(filters))}").getresponse()
+        assert response.status == 200, response.read()
+        return json.load(response)
+
+    def names(self):
+        return [container["Names"][0] for container in self.get("/containers/json")]
+
+    def server_pid(self):
+        with socket.socket(socket.AF_UNIX) as sock, contextlib.chdir(self.root / "key"):
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED, 1)
+            sock.connect("control.sock")
+            _, ((_, _, credentials),), _, _ = sock.recvmsg(4096, socket.CMSG_LEN(12))
+        return struct.unpack("3i", credentials)[0]
+
+
+@pytest.fixture
+def host(tmp_path):
+    host = Host(tmp_path / ("a-state-directory-whose-path-is-too-long-for-a-socket" * 2))
+    with host.connections:
+        yield host
+    host.agent.serve({})
+    assert not list(host.root.iterdir())
+
+
+def test_a_request_waits_until_the_first_listing_has_arrived(host):
+    host.serve(None)
+    assert host.send("/_ping", "HEAD").getresponse().getheader("Api-Version") == "1.44"
+    waiting = host.send("/containers/json")
+    waiting.sock.settimeout(0.3)
+    with pytest.raises(TimeoutError):
+        waiting.sock.recv(1, socket.MSG_PEEK)
+    waiting.sock.settimeout(30)
+    host.serve(listing(web("1")))
+    assert len(json.load(waiting.getresponse())) == 1
+
+
+def test_a_change_between_listing_inspecting_and_subscribing_is_not_lost(host):
+    host.serve(listing(web("1")))
+    (listed,) = host.get("/containers/json")
+    host.serve(listing(web("2")))
+    assert host.get(f"/containers/{listed['Id']}/json")["State"]["Running"]
+    events = host.send("/events?filters=" + quote('{"type":{"container":true}}')).getresponse()
+    assert json.loads(events.readline())["Actor"]["Attributes"] == {"name": "shop-web-2"}
+    host.serve(listing())
+    assert json.loads(events.readline())["Action"] == "die"
+
+
+def test_the_requests_of_caddy_docker_proxy_lead_to_one_address_for_each_container(host):
+    host.serve(listing(web("1"), web("2", "edge", "edge_back")))
+    own = host.get(f"/containers/{OWN}/json")["NetworkSettings"]["Networks"].values()
+    ingress = {host.get(f"/networks/{network['NetworkID']}")["Id"] for network in own}
+    assert (host.get("/info")["Swarm"]["LocalNodeState"], host.get("/configs")) == ("active", [])
+    attached = (each for row in host.get("/containers/json") for each in row["NetworkSettings"]["Networks"].values())
+    assert [each["IPAddress"] for each in attached if each["NetworkID"] in ingress] == ["10.130.0.1", "10.130.0.2"]
+    tasks = [host.get("/tasks", service=[row["ID"]], **{"desired-state": ["running"]}) for row in host.get("/services")]
+    attachments = (each for (task,) in tasks for each in task["NetworksAttachments"])
+    assert [each["Addresses"] for each in attachments if each["Network"]["ID"] in ingress] == [
+        ["10.130.14.1/20"],
+        ["10.130.0.2/20"],
+    ]
+
+
+def test_filters_select_and_an_own_network_has_both_names(host):
+    host.serve(listing(web("1"), web("2", "edge", "edge_back")))
+    (found,) = host.get("/containers/json", label=["caddy", "com.docker.compose.project=edge"])
+    assert list(found["NetworkSettings"]["Networks"]) == ["edge_back", "back"]
+    assert host.send("/containers/json?filters=" + quote('{"volume":["a"]}')).getresponse().status == 400
+
+
+def test_writes_and_other_reads_are_refused_and_counted(host):
+    host.serve(listing(web("1")))
+    requests = [(method, "/containers/shop-web-1") for method in ("POST", "PUT", "DELETE", "PATCH")]
+    requests += [("GET", path) for path in ("/containers/shop-web-1/archive", "/secrets", "/images/json")]
+    assert {host.send(path, method).getresponse().status for method, path in requests} == {403}
+    garbage = host.connect()
+    garbage.sendall(b"\xff\x00 \x01\r\n\r\n")
+    assert b"invalid HTTP request" in garbage.makefile("rb", 0).read()
+    host.serve(None)
+    assert (host.agent.counters, host.names()) == ({"requests_refused": 8}, ["/shop-web-1"])
+
+
+def test_connections_over_the_limit_are_closed_and_counted(host):
+    host.serve(listing())
+    *_, last = (host.connect() for _ in range(CONNECTIONS_MAX + 1))
+    assert last.recv(1) == b""
+    host.serve(None)
+    assert host.agent.counters == {"connections_refused": 1}
+
+
+def test_the_socket_stays_the_same_through_a_new_agent_a_new_version_and_a_killed_server(host, monkeypatch):
+    identity, first = host.serve(listing(web("1"))), host.server_pid()
+    assert Path(f"/proc/{first}/status").read_text().partition("Uid:")[2].split()[0] != "0"
+    former, host.agent = host.agent, SocketSupervisor(host.root)
+    monkeypatch.setattr(supervisor, "_build", lambda: "a later version")
+    assert (host.serve(None), host.names(), host.server_pid()) == (identity, ["/shop-web-1"], first)
+    assert (host.serve(listing(web("2"))), host.names()) == (identity, ["/shop-web-2"])
+    assert host.server_pid() != first
+    os.kill(host.server_pid(), signal.SIGKILL)
+    assert (host.serve(listing(web("2"))), host.names()) == (identity, ["/shop-web-2"])
+    former.serve({})
+
+
+@given(st.lists(st.sampled_from(["containers", "json", "tasks", "networks", "services", "x"]), max_size=3), st.data())
+def test_any_request_is_answered_or_refused(path, data):
+    values = st.recursive(st.none() | st.text(max_size=3), st.lists, max_leaves=3)
+    filters = st.dictionaries(st.sampled_from(["label", "service", "name", "x"]), values).map(json.dumps)
+    try:
+        json.dumps(DockerApi(listing(web("1"))).get(path, parse_filters(data.draw(filters | st.text()))))
+    except Refusal as refusal:
+        status = refusal.status
+    else:
+        status = 200
+    assert status in (200, 400, 403, 404)
+
+
+_PLAIN = st.recursive(
+    st.none() | st.booleans() | st.text(max_size=4) | st.sampled_from(["80/tcp", "70000/tcp"]),
+    lambda inner: st.lists(inner, max_size=5) | st.dictionaries(st.text(max_size=2), inner, max_size=2),
+    max_leaves=8,
+)
+
+
+@given(_PLAIN | st.tuples(st.lists(_PLAIN), *[st.dictionaries(st.text(max_size=2), _PLAIN)] * 2, st.booleans()))
+def test_any_recorded_routing_is_ignored_or_survives_a_round_trip(fields):
+    routing = decode_routing(fields) or Routing()
+    assert decode_routing(encode_routing(routing)) == routing
+    assert set(routing.ports) <= {"80/tcp"}
