@@ -274,6 +274,7 @@ def test_metrics_in_the_reference_are_counted_somewhere() -> None:
         "node": ("gary/core/agent.py",),
         "content": ("gary/transfer/*.py", "gary/daemon/*.py"),
         "names": ("gary/network/dns/server.py",),
+        "sockets": ("gary/cluster_socket/http_server.py",),
         "api": ("gary/api/server.py", "gary/api/connections.py"),
     }
     missing = []

@@ -368,7 +368,7 @@ class Daemon:
         self._metrics.add_gauges("node", agent.gauges)
         self._metrics.add_counters("content", lambda: self._content.counters)
         self._metrics.add_gauges("content", self._content.gauges)
-        self._metrics.add_counters("cluster_socket", self._sockets.counters)
+        self._metrics.add_counters("sockets", self._sockets.counters)
         if (network := self._network) is not None:
             self._metrics.add_counters("names", lambda: network.questions)
 

@@ -112,8 +112,10 @@ def test_the_proxy_cannot_write_or_read_anything_else_through_its_socket(sites: 
     (container,) = (each for each in host.running() if each.slot == "traefik/1")
     pid = host.engine.ask("GET", f"/containers/{container.id}/json")["State"]["Pid"]
 
+    path = Path(f"/proc/{pid}/root", "var/run/docker.sock")
+
     def docker(*words: str) -> str:
-        command = f"docker -H unix:///proc/{pid}/root/var/run/docker.sock {' '.join(words)} 2>&1 || true"
+        command = f"docker -H unix://{path} {' '.join(words)} 2>&1 || true"
         return host.machine.run(["sh", "-c", command])
 
     names = ["blog-web-1", "blog-web-2", "edge-traefik-1", "shop-web-1", "shop-web-2"]
@@ -176,7 +178,6 @@ def socket_server(host: Host) -> int:
         return ""
 
     (pid,) = (pid for pid in host.machine.processes() if name(pid) == "gary-socket\n")
-    print([line for line in Path(f"/proc/{pid}/smaps_rollup").read_text().splitlines() if line[:4] in ("Rss:", "Pss:")])
     return pid
 
 
@@ -229,6 +230,20 @@ def test_nginx_reaches_a_service_by_name_and_prometheus_scrapes_every_replica(si
     first.agent.gary("remove", "front")
 
 
+@pytest.mark.soak
+def test_kept_connections_through_the_proxy_recover_after_a_replicas_host_dies(sites: Sites) -> None:
+    entry = sites.proxy_host
+    with sites.browser("shop", entry, 30.0) as shop, sites.browser("blog", entry, 30.0) as blog:
+        prefix = blog.get().split()[1]
+        (lost,) = (host for host in sites.hosts if prefix in host.docker("ps", "--format={{.Names}}"))
+        lost = lost if lost is not entry else next(host for host in sites.hosts if host is not entry)
+        lost.power_off()
+        sites.seconds_until(lambda: all("-web" in each.get() for each in (shop, blog) * 4), "both sites answer")
+    lost.power_on()
+    lost.agent.start(arguments=["--label", "public=yes"])
+    sites.seconds_until(lambda: "-web" in sites.page("shop", lost), "the host forwards again")
+
+
 def test_the_sites_return_with_the_same_certificates_after_the_proxys_host_dies(sites: Sites) -> None:
     def certificates() -> list[bytes | None]:
         with sites.browser("shop") as shop, sites.browser("blog") as blog:
@@ -236,6 +251,14 @@ def test_the_sites_return_with_the_same_certificates_after_the_proxys_host_dies(
 
     before, issued = certificates(), sites.acme.log.read_text().count("Issued certificate")
     assert issued >= 2
+    saved_at = time.monotonic() + 2.0
+
+    def are_copied() -> bool:
+        (group,) = sites.hosts[0].agent.gary("status", "edge")["replication"]
+        ages_s = [each["age_s"] for each in group["copies"] if each["age_s"] is not None]
+        return len(ages_s) == 2 and max(ages_s) < time.monotonic() - saved_at
+
+    sites.seconds_until(are_copied, "the certificates are copied")
     sites.proxy_host.power_off()
     sites.seconds_until(
         lambda: all(f"{site}-web" in sites.page(site) for site in ("shop", "blog") * 3), "both sites are back"

@@ -99,7 +99,6 @@ def test_the_socket_lists_the_healthy_containers_of_its_networks_with_only_their
 def test_a_proxy_sees_the_services_of_its_own_application_in_its_networks_only():
     proxy = Proxy()
     web = replace(site().services[0], networks=("back", "front"), constraints=on("n1"))
-    proxy.deploy(edge(Service("db", "img", networks=("back",)), networks=("front",)))
     spec = edge(Service("db", "img", networks=("back",)), networks=("front",))
     proxy.deploy(replace(spec, services=(*spec.services, web)))
     assert [network[:2] for network in proxy.listing.networks] == [("edge_front", "front")]
