@@ -175,6 +175,7 @@ ROUTES = (
     Route("DELETE", "/v1/deployments/{app}", "remove"),
     Route("GET", "/v1/deployments/{app}/promises", "promises"),
     Route("GET", "/v1/deployments/{app}/endpoints", "endpoints"),
+    Route("GET", "/v1/deployments/{app}/placement", "placement"),
     Route("GET", "/v1/deployments/{app}/holders", "holders"),
     Route("GET", "/v1/deployments/{app}/network", "network"),
     Route("GET", "/v1/deployments/{app}/secret", "secret"),

@@ -8,8 +8,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from gary.cli.client import Client
-from gary.cli.exit_codes import BadInput
+from gary.cli.exit_codes import AgentUnreachable, BadInput
 from gary.cli.key_file import default_key_file
+from gary.cli.terminal import print_stderr
 from gary.config import HOST_VARIABLE, default_socket
 
 
@@ -31,6 +32,32 @@ class AgentChoice:
         remote = RemoteClient(parse_addresses(hosts), key_file, response_timeout_s)
         on_close(remote.close)
         return remote
+
+    def open_each(
+        self, on_close: Callable[[Callable[[], None]], object], response_timeout_s: float
+    ) -> tuple[Sequence[Client], int]:
+        """Return a client for each host, and the index of the first that answers. Raises ``AgentUnreachable``."""
+        if not (hosts := self._hosts()):
+            local = self.open(on_close, response_timeout_s)
+            local.call("version")
+            return [local], 0
+        from gary.cli.remote.addresses import parse_addresses
+        from gary.cli.remote.client import RemoteClient
+
+        key_file = default_key_file(os.environ)
+        *others, last = clients = [
+            RemoteClient([host], key_file, response_timeout_s) for host in parse_addresses(hosts)
+        ]
+        for each in clients:
+            on_close(each.close)
+        for index, each in enumerate(others):
+            try:
+                each.log_in(is_last=False)
+                return clients, index
+            except AgentUnreachable as error:
+                print_stderr(f"warning: {error.message}; trying the next host")
+        last.log_in(is_last=True)
+        return clients, len(others)
 
     def _hosts(self) -> Sequence[str]:
         if self.socket is not None and self.hosts:

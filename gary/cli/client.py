@@ -68,6 +68,9 @@ class Client:
         """Whether the agent's host is the machine on which this command runs."""
         return True
 
+    def close(self) -> None:
+        """End the connection to the agent's host, if there is one. The next request makes a new one."""
+
     def call(self, operation: str, **arguments: Any) -> Answer:
         """Run an API operation and return its response. Of a streamed response, return the last item."""
         answer: Answer = {}

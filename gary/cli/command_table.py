@@ -13,8 +13,8 @@ _NAMES = (
     *("agent", "nodes", "join", "drain", "undrain", "leave", "volumes", "version", "invite", "expel", "rotate"),
     *("upgrade", "deploy", "ps", "status", "promises", "endpoints", "scale", "restart", "stop", "start", "history"),
     *("rollback", "rebalance", "move", "promote", "snapshots", "backup", "backups", "restore", "release", "remove"),
-    *("logs", "stats", "exec", "run", "cp", "port-forward", "key", "grant", "events", "doctor", "completion"),
-    *("complete", "demo", "simulate", "network", "secret"),
+    *("logs", "stats", "exec", "run", "cp", "port-forward", "key", "grant", "events", "doctor", "dashboard"),
+    *("what-if", "completion", "complete", "demo", "simulate", "network", "secret"),
 )
 _SHARED = {"undrain": "drain", "start": "stop", "backups": "backup", "restore": "backup", "complete": "completion"}
 

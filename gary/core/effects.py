@@ -89,13 +89,20 @@ class Reply:
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """An entry in the node's event log, as shown by ``gary events``. ``at_s`` is Unix time on this node."""
+    """An entry in the node's event log, as shown by ``gary events``. ``at_s`` is Unix time on this node.
+
+    ``state`` is the new state of ``slot`` on this node. Or it is ``lost`` or ``back``, for another ``host`` that was
+    running ``slots``.
+    """
 
     at_s: float
     kind: str
     message: str
     deployment: str = ""
     slot: str = ""
+    state: str = ""
+    host: str = ""
+    slots: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

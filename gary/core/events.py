@@ -26,9 +26,11 @@ class EventLog:
         """Call ``listener`` with every future event."""
         self._listeners.append(listener)
 
-    def tell(self, kind: str, message: str, *, deployment: str = "", slot: Slot = "") -> None:
+    def tell(self, kind: str, message: str, *, deployment: str = "", slot: Slot = "", state: str = "") -> None:
         """Log an event and notify the listeners. Stored reasons that ``message`` quotes are reworded for display."""
-        event = Event(self._clock.wall_s(), kind, describe(message), deployment, slot)
+        self.add(Event(self._clock.wall_s(), kind, describe(message), deployment, slot, state))
+
+    def add(self, event: Event) -> None:
         self.past.append(event)
         self._emit([Notify(event)])
         for listener in self._listeners:

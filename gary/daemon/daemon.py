@@ -58,6 +58,7 @@ from gary.daemon.certificate_issuer import CertificateIssuer
 from gary.daemon.cluster_sockets import HostSockets
 from gary.daemon.content import ContentRequest, HostContent
 from gary.daemon.data import HostData
+from gary.daemon.event_file import EventFile
 from gary.daemon.host_access import StartGuard, has_gpus, policy_of
 from gary.daemon.input_queue import InputQueue
 from gary.daemon.io_handler import IoHandler
@@ -79,7 +80,7 @@ from gary.runtime.base import (
     load_runtime,
 )
 from gary.runtime.errors import EngineUnavailable, LogUnreadable, RuntimeFailure
-from gary.storage.base import Storage, Stored, Table
+from gary.storage.base import DropDocument, Storage, Stored, Table
 from gary.storage.sqlite import SqliteStorage, make_private
 from gossip import (
     PROFILES,
@@ -216,6 +217,7 @@ class Daemon:
             entropy=os.urandom,
             agent_wait_s=self._config.agent_wait_s,
         )
+        self._restore_events(self._agent)
         self._register_metrics()
         _log.info("node %s (%s) is listening on %s", self._config.name, identity.node, self._transport.address)
         self._agent.clock(time.time() - self._loop.time())
@@ -227,6 +229,15 @@ class Daemon:
                 self._spawn(self._watch_programs(name, runtime))
         self._metrics.add_counters("api", self._api.counters)
         await self._api.start()
+
+    def _restore_events(self, agent: Agent) -> None:
+        def held() -> list[str]:
+            return [deployment.name for deployment in agent.deployments.values()]
+
+        past = agent.here.events.past
+        self._events = EventFile(self._config.state_dir / "events.jsonl", self._disk, lambda: past, held)
+        past.extendleft(reversed(self._events.read()))
+        self._events.rewrite()
 
     async def _boot(self) -> tuple[Boot, Stored]:
         """Load the node's identity and stored state. On first start, create a new identity and a one-node cluster."""
@@ -401,6 +412,8 @@ class Daemon:
                     loop.call_later(delay_s, self._alarm, alarm)
                 case Persist():
                     self._writes.append(effect)
+                    if any(isinstance(write, DropDocument) for write in effect.writes):
+                        self._events.rewrite()
                     if not self._is_writing:
                         self._is_writing = True
                         self._spawn(self._write())
@@ -415,6 +428,7 @@ class Daemon:
                 case Notify(event):
                     subject = "/".join(part for part in (event.deployment, event.slot) if part)
                     _log.info("%s: %s", f"{event.kind} {subject}".strip(), event.message)
+                    self._events.add(event)
                 case ReadLogs(stream):
                     self._logs[stream] = loop.create_task(self._read_logs(effect))
                 case StopLogs(stream):

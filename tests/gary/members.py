@@ -21,7 +21,7 @@ from gary.core.deployments.document_entries import MAPS
 from gary.core.deployments.document_write_rules import permit, permit_in
 from gary.core.deployments.placement import AvailableResources
 from gary.core.deployments.state import Promise, State
-from gary.core.effects import Effect, Persist
+from gary.core.effects import Effect, Event, Persist
 from gary.core.messages import (
     Acceptance,
     Acquaintance,
@@ -344,7 +344,10 @@ class _Outbox(_Collaborator):
 
 
 class _Events(_Collaborator):
-    def tell(self, kind: str, message: str, *, deployment: str = "", slot: Slot = "") -> None:
+    def add(self, event: Event) -> None:
+        self.tell(event.kind, event.message, deployment=event.deployment)
+
+    def tell(self, kind: str, message: str, *, deployment: str = "", slot: Slot = "", state: str = "") -> None:
         self._member.told.append(f"{kind}: {message}")
 
 

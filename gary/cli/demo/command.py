@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+import sys
 import time
 from collections import Counter
 from collections.abc import Callable, Container, Iterator, Mapping
@@ -30,7 +31,7 @@ POLL_INTERVAL_S = 0.1
 
 
 def add_to(app: typer.Typer) -> None:
-    app.command(epilog=example("gary demo", "gary demo --runtime process"))(demo)
+    app.command(epilog=example("gary demo", "gary demo --runtime process", "gary demo --dashboard"))(demo)
 
 
 @reports_errors
@@ -42,6 +43,9 @@ def demo(
             help="Runtime for the demo's containers. Default: docker if available, otherwise process.",
         ),
     ] = None,
+    dashboard: Annotated[
+        bool, typer.Option("--dashboard", help="Also serve the dashboard, and wait for Enter before each further step.")
+    ] = False,
     as_json: AsJson = False,
 ) -> None:
     """Run a five-node cluster on this machine and show a failover."""
@@ -56,7 +60,7 @@ def demo(
         raise BadInput(str(error), hint="to run the demo without Docker, use: gary demo --runtime process") from error
     print_stderr(f"Runtime: {engine.runtime} ({why}).")
     with _termination_as_interrupt():
-        times = _run(engine)
+        times = _run(engine, has_dashboard=dashboard)
     if as_json:
         print_json({"runtime": engine.runtime, "times_s": {name: round(value, 3) for name, value in times.items()}})
         return
@@ -65,10 +69,10 @@ def demo(
         print_stdout(f"{name:<44}{value:7.2f}")
 
 
-def _run(engine: Engine) -> dict[str, float]:
+def _run(engine: Engine, *, has_dashboard: bool) -> dict[str, float]:
     """Run all stages of the demo, and return each stage's duration in seconds. Always cleans up."""
     from gary.cli.demo.cluster import DemoCluster
-    from gary.cli.demo.view import view_for
+    from gary.cli.demo.view import DemoLines, view_for
 
     started = time.monotonic()
     print_stderr(f"Starting {NODES} agents …")
@@ -80,10 +84,10 @@ def _run(engine: Engine) -> dict[str, float]:
             cluster = DemoCluster(engine, NODES)
         cluster.wait_until_up()
         times = {f"{NODES} agents started": time.monotonic() - started}
-        view = view_for([agent.name for agent in cluster.agents])
+        view = DemoLines() if has_dashboard else view_for([agent.name for agent in cluster.agents])
         times |= _form(cluster, view)
         times |= _deploy(cluster, engine, view)
-        times |= _lose_a_node(cluster, view)
+        times |= (_lose_a_node_on_request if has_dashboard else _lose_a_node)(cluster, view)
         times |= _remove(cluster, view)
     except KeyboardInterrupt:
         print_stderr("Interrupted; cleaning up …")
@@ -156,6 +160,23 @@ def _lose_a_node(cluster: DemoCluster, view: DemoView) -> Mapping[str, float]:
     elapsed_s = time.monotonic() - started
     view.tell(f"  {wanted} replicas are healthy again after {elapsed_s:.1f} s: {_holders(status, lost)} took over.")
     return {f"{victim.name} known to be dead": noticed[0], "whole again without it": elapsed_s}
+
+
+def _lose_a_node_on_request(cluster: DemoCluster, view: DemoView) -> Mapping[str, float]:
+    """Serve the dashboard through the node that is about to die, so that it has to switch to the next one."""
+    from gary.cli.client import Client
+    from gary.cli.dashboard.feeds import RESPONSE_TIMEOUT_S, Agents
+    from gary.cli.dashboard.server import serving
+
+    clients = [Client(agent.client.socket_path, agent.key_file, RESPONSE_TIMEOUT_S) for agent in cluster.agents]
+    with serving(Agents(clients)) as url:
+        view.tell(f"The dashboard is at {url}")
+        view.tell(f"Press Enter to kill {cluster.agents[0].name}.")
+        sys.stdin.readline()
+        times = _lose_a_node(cluster, view)
+        view.tell("Press Enter to end the demo.")
+        sys.stdin.readline()
+    return times
 
 
 def _remove(cluster: DemoCluster, view: DemoView) -> Mapping[str, float]:

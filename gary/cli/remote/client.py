@@ -58,6 +58,10 @@ class RemoteClient(Client):
         if self._tunnel is not None:
             self._tunnel.close()
 
+    def log_in(self, *, is_last: bool) -> None:
+        """Connect to the first host now, and let ``ssh`` prompt. ``is_last``: no other host is left to try."""
+        self._connect(self._hosts[0], LAST_TIMEOUT_S if is_last else TIMEOUT_S, may_prompt=True)
+
     def stream(self, operation: str, **arguments: Any) -> Iterator[Answer]:
         if operation in _CHANGES_TO_OWN_NODE and not arguments.get("node") and len(self._hosts) > 1:
             message = f"this command changes the host that it connects to, but {len(self._hosts)} hosts are given"

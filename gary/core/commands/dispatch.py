@@ -162,6 +162,7 @@ class Commands:
             "status": status.status,
             "promises": status.promises,
             "endpoints": status.endpoints,
+            "placement": status.placement,
             "scale": deployments.scale,
             "restart": deployments.restart,
             "rebalance": rebalance.rebalance,

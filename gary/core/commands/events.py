@@ -112,6 +112,8 @@ class Events:
             "deployment": event.deployment,
             "slot": event.slot,
             "message": event.message,
+            **({"state": event.state} if event.state else {}),
+            **({"host": event.host, "slots": list(event.slots)} if event.host else {}),
         }
 
 
@@ -131,4 +133,8 @@ def _event_in(node: NodeId, event: object) -> Json | None:
     texts = {key: event.get(key) for key in ("node_name", "kind", "deployment", "slot", "message")}
     if not isinstance(at_s, float) or not isfinite(at_s) or not all(isinstance(text, str) for text in texts.values()):
         return None
+    if isinstance(state := event.get("state"), str):
+        texts["state"] = state
+        if isinstance(event.get("host"), str) and isinstance(slots := event.get("slots"), list):
+            texts |= {"host": event["host"], "slots": [slot for slot in slots if isinstance(slot, str)]}
     return {"at": at_s, "node": node, **texts}

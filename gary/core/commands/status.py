@@ -133,6 +133,11 @@ class StatusCommands:
 
         self._with_reports(deployment, answer, replicas=True)
 
+    def placement(self, command: Command, deployment: Deployment) -> None:
+        from gary.core.commands.placement_facts import placement_facts
+
+        placement_facts(self._node, command, deployment)
+
     # Reports
 
     def report(self, command: Command, deployment: Deployment) -> None:

@@ -38,6 +38,7 @@ from gary.core.deployments.history import add_generation
 from gary.core.deployments.history_records import Cause
 from gary.core.deployments.home_nodes import GUESSED_TURN, HOMES_SINCE, slots_with_leftover_data, uses_data
 from gary.core.deployments.home_records import inherit_homes
+from gary.core.deployments.member_losses import MemberLosses
 from gary.core.deployments.membership_proofs import digest, is_proven, proof_of_instance, proofs
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
@@ -107,6 +108,7 @@ class Deployment:
         self.departure = Departure(id, here, self.replication, self.slot_supervisor, self.view)
         self._node = here
         self._notices = DeployNotices(here, document.state)
+        self._losses = MemberLosses(here)
         self._propagation = SecretPropagation(here)
         self._network_state = NetworkState()
         self._removed_at: float | None = None
@@ -350,6 +352,7 @@ class Deployment:
         """
         if change is NodeChange.CAME:
             self.replication.node_came(node, now)
+        self._losses.member_changed(self.state, node, change)
         may_help = change is not NodeChange.WENT and self.recruitment.end_backoff()
         if change is NodeChange.CAPACITY:
             return may_help

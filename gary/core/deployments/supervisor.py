@@ -498,7 +498,9 @@ class SlotSupervisor:
     def _log_state_change(self, state: State, before: Promise, stated: Promise) -> None:
         if stated.state is not before.state:
             message = f"{stated.state}" + (f": {stated.reason}" if stated.reason else "")
-            self._node.events.tell("promise", message, deployment=state.name, slot=stated.slot)
+            self._node.events.tell(
+                "promise", message, deployment=state.name, slot=stated.slot, state=stated.state.value
+            )
 
     def _log_volumes_left_behind(self, state: State, containers: Containers, promise: Promise) -> None:
         """Log an event if the slot moved to this node and its anonymous volumes stayed on the previous host."""

@@ -1,0 +1,44 @@
+"""``gary what-if``: predict what the loss of a host or a zone would do."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import typer
+
+from gary.cli.exit_codes import reports_errors
+from gary.cli.options import AsJson, client, example
+from gary.cli.terminal import print_json, print_stderr, progress_message, show
+
+
+def add_to(app: typer.Typer) -> None:
+    app.command("what-if", epilog=example("gary what-if", "gary what-if node-2", "gary what-if --zone rack-1"))(what_if)
+
+
+@reports_errors
+def what_if(
+    context: typer.Context,
+    nodes: Annotated[
+        list[str] | None,
+        typer.Argument(
+            metavar="[NODE]...", help="Nodes that die together. Default: a summary for each.", show_default=False
+        ),
+    ] = None,
+    zones: Annotated[
+        list[str] | None, typer.Option("--zone", metavar="ZONE", help="All nodes of this zone die. Repeatable.")
+    ] = None,
+    as_json: AsJson = False,
+) -> None:
+    """Predict what happens to each replica if a host dies now. Nothing is changed."""
+    from gary.cli.output.what_if import loss_page, losses_table
+    from gary.cli.what_if import cluster_facts
+
+    with progress_message("asking the applications' nodes"):
+        facts = cluster_facts(client(context).call)
+    lost = facts.lost_nodes(nodes or (), zones or ())
+    answer = facts.loss(lost) if lost else {"losses": facts.each_loss()}
+    if as_json:
+        print_json({**answer, "left_out": facts.left_out})
+        return
+    show(loss_page(answer) if lost else losses_table(answer["losses"]))
+    print_stderr(*(f"warning: {line}" for line in facts.left_out))

@@ -1,0 +1,1 @@
+"""The read-only web page of ``gary dashboard``. The command serves it, and asks an agent like any other command."""

@@ -1,0 +1,237 @@
+"""The page of one application."""
+
+from __future__ import annotations
+
+import time
+from typing import Final
+
+from gary.cli.client import Answer, Client
+from gary.cli.dashboard.elements import Command, Node, actions, badge, lines, link, meter, note, section, table, tag
+from gary.cli.dashboard.page_data import PageData
+from gary.cli.dashboard.spans import spans_by_slot
+from gary.cli.dashboard.timeline import timeline
+from gary.cli.output.backups import age, status_lines
+from gary.cli.output.cells import as_mapping, local_time, reason_cell, rows_of
+from gary.cli.output.events import event_line
+from gary.cli.output.replica_table import displayed_slots, problem_lines
+from gary.errors import CommandError, ErrorCode
+from gary.shell_commands import shell_command
+
+REPLICAS_MAX: Final = 100
+LOG_LINES_MAX: Final = 200
+LOG_REPLICAS_MAX: Final = 20
+"""The logs are read again for each refresh, so those of more replicas are shown one replica at a time."""
+EVENTS_SHOWN: Final = 30
+
+
+def application_page(data: PageData, app: str, source: str) -> list[Node]:
+    """``source``: the service or slot whose logs to show, or empty for all."""
+    status = data.call("status", app=app, brief=True)
+    if status is None:
+        return [data.placeholder("status", app, True)]
+    copies = as_mapping(status.get("resilience"))
+    problems = lines(problem_lines(status))
+    events = data.fetch(
+        ("events", app), lambda agent: [each for each in agent.stream("events", app=app) if "at" in each]
+    )
+    slots = rows_of(status, "slots")
+    return [
+        tag("p", badge(status["state"]), f" generation {status['generation']}, stored on {copies.get('have')} hosts"),
+        problems and section("Problems", problems),
+        _services(app, status),
+        section(
+            "Timeline",
+            *(
+                [data.placeholder("events", app)]
+                if events is None
+                else timeline(spans_by_slot(events, slots), time.time())
+            ),
+        ),
+        _replicas(app, status),
+        _copies(app, status),
+        _backups(app, status),
+        _schedules(status),
+        _endpoints(data, app, status),
+        _history(data, app),
+        _logs(data, app, source, status),
+        section("Events", _console("Events", [tag("div", event_line(each)) for each in events[-EVENTS_SHOWN:]]))
+        if events
+        else None,
+        _commands(app, status, source.partition("/")[0]),
+    ]
+
+
+def _services(app: str, status: Answer) -> Node:
+    updates = {row["service"]: row for row in rows_of(status, "updates")}
+
+    def row(service: Answer) -> list[Node]:
+        name, wanted, update = service["name"], service["wanted"], updates.get(service["name"])
+        healthy = f"{service['healthy']} of {wanted}"
+        state = "stopped" if service.get("stopped") else "healthy" if service["healthy"] >= wanted else "degraded"
+        progress = meter(service["updated"] / max(1, wanted), f"{service['updated']} of {wanted}")
+        phase = update and tag("span", " ", badge(update["state"]), tag("small", reason_cell(update["reason"])))
+        labels = lines(f"{key}={value}" for key, value in as_mapping(service.get("labels")).items())
+        image = service["image"] or service["runtime"]
+        return [
+            name,
+            badge(state, "" if service.get("stopped") else healthy),
+            tag("span", progress, phase or None),
+            image,
+            labels,
+        ]
+
+    headings = ("Service", "Healthy", "Up to date", "Image", "Labels")
+    return section("Services", table(f"Services of {app}", headings, map(row, rows_of(status, "services"))))
+
+
+def _replicas(app: str, status: Answer) -> Node:
+    def row(slot: Answer) -> list[Node]:
+        logs = link("Logs", "app", app, slot["slot"], data_scroll="Logs", aria_label=f"Logs of {slot['slot']}")
+        state = badge("unassigned" if slot["state"] == "unkept" else slot["state"])
+        generation, reason = str(slot["generation"] or ""), reason_cell(slot["reason"])
+        return [slot["slot"], state, slot["node_name"], generation, str(slot["restarts"]), reason, logs]
+
+    slots = sorted(displayed_slots(status), key=lambda slot: slot["state"] in ("healthy", "completed"))
+    hidden = max(0, len(slots) - REPLICAS_MAX) + sum(as_mapping(status.get("unlisted")).values())
+    headings = ("Replica", "State", "Host", "Generation", "Restarts", "Reason", "Logs")
+    more = note(f"{hidden} more: ", Command(shell_command("gary status {} --json", app))) if hidden else None
+    return section("Replicas", table("Replicas", headings, map(row, slots[:REPLICAS_MAX])), more)
+
+
+def _copies(app: str, status: Answer) -> Node:
+    def copy(each: Answer) -> Node:
+        state = "unreachable" if not each["is_reachable"] else "late" if each["is_late"] else "current"
+        old = "no snapshot yet" if each["age_s"] is None else f"{each['age_s']} s old"
+        return tag("span", badge(state), f" {each['node_name']}, {old}")
+
+    def row(group: Answer) -> list[Node]:
+        waiting = as_mapping(group["waiting"])
+        promote = (
+            Command(shell_command("gary promote {}/{}", app, group["name"])) if waiting.get("needs_operator") else None
+        )
+        problems = lines(filter(None, (waiting.get("reason"), *group["problems"], promote)))
+        return [group["name"], group["mode"], group["home"], lines(map(copy, group["copies"])), problems]
+
+    groups = rows_of(status, "replication")
+    replicated = {slot for group in groups for slot in group["slots"]}
+    rows = [*map(row, groups)]
+    homes = {each["slot"]: each["node_name"] for each in rows_of(status, "data") if each["slot"] not in replicated}
+    rows += ([slot, "not replicated", host, "none", None] for slot, host in homes.items())
+    return section("Data", table("Data", ("Replica", "Mode", "Home", "Copies", "Attention"), rows)) if rows else None
+
+
+def _backups(app: str, status: Answer) -> Node:
+    if not (backup := as_mapping(status.get("backup"))):
+        return None
+    last = as_mapping(backup["last"])
+    state = "failed" if backup["failure"] else "overdue" if backup["is_overdue"] else "current" if last else "none yet"
+    head = tag("p", badge(state), f" The last backup was made {age(last['age_s'])}." if last else None)
+    commands = [("Back up now", shell_command("gary backup {}", app)), ("List", shell_command("gary backups {}", app))]
+    return section("Backups", head, lines(status_lines(status)), actions(commands))
+
+
+def _schedules(status: Answer) -> Node:
+    def row(job: Answer) -> list[Node]:
+        last = next(
+            (tag("span", badge(run["result"]), f" {local_time(run['scheduled_at'])}") for run in job["runs"]), None
+        )
+        return [job["service"], f"{job['schedule']} ({job['timezone']})", last, local_time(job["next_at"])]
+
+    rows = [*map(row, rows_of(status, "schedules"))]
+    return section("Schedules", table("Schedules", ("Job", "Schedule", "Last run", "Next run"), rows)) if rows else None
+
+
+def _endpoints(data: PageData, app: str, status: Answer) -> Node:
+    answer = data.call("endpoints", app=app) or {}
+    rows: list[list[Node]] = [
+        [
+            each["service"],
+            f"port {each['port']}/{each['protocol']}",
+            "on its entry hosts" if each["entries"] else "on all its hosts",
+        ]
+        for each in rows_of(status, "ingress")
+    ]
+    rows += (
+        [each["slot"], f"{each['address']}:{each['port']}", f"to port {each['container_port']}/{each['protocol']}"]
+        for each in rows_of(answer, "endpoints")[:REPLICAS_MAX]
+    )
+    services = {service["name"] for service in rows_of(status, "services")}
+    rows += (
+        [each["name"], ", ".join(each["addresses"]), f"in the private network {each['network']}"]
+        for each in rows_of(answer, "names")
+        if each["name"] in services
+    )
+    return section("Endpoints", table("Endpoints", ("Name", "Address", "Reach"), rows)) if rows else None
+
+
+def _history(data: PageData, app: str) -> Node:
+    def row(each: Answer) -> list[Node]:
+        changes = lines(f"{change['service']}: {change['detail'] or change['action']}" for change in each["changes"])
+        rollback = (
+            Command(shell_command("gary rollback {} {}", app, each["generation"])) if each["can_roll_back"] else None
+        )
+        action = f"{each['action'] or 'change'} on {each['host']}"
+        return [str(each["generation"]), local_time(each["at"]), action, badge(each["outcome"]), changes, rollback]
+
+    if (answer := data.call("history", app=app)) is None:
+        return section("History", data.placeholder("history", app))
+    headings = ("Generation", "When", "What", "Outcome", "Changes", "Go back")
+    return section("History", table("History", headings, map(row, rows_of(answer, "generations"))))
+
+
+def _logs(data: PageData, app: str, source: str, status: Answer) -> Node:
+    slots = [
+        row["slot"] for row in rows_of(status, "slots") if row["node"] and source in ("", row["service"], row["slot"])
+    ]
+    shown = source if len(slots) <= LOG_REPLICAS_MAX else slots[0]
+    service, _, index = shown.partition("/")
+
+    def read(agent: Client) -> list[Answer]:
+        arguments = {"app": app, "service": service or None, "index": index or None, "tail": LOG_LINES_MAX // 4}
+        try:
+            items = [item for item in agent.stream("logs", **arguments, timestamps=True) if "line" in item]
+        except CommandError as error:
+            if error.code is not ErrorCode.NOT_FOUND:  # No replica is running.
+                raise
+            return []
+        return sorted(items, key=lambda item: (item.get("timestamp", ""), item["slot"]))[-LOG_LINES_MAX:]
+
+    items = data.fetch(("logs", app, shown), read)
+    names = ["", *(each["name"] for each in rows_of(status, "services")), *([source] if "/" in source else ())]
+    choices = (
+        link(name or "all", "app", app, name, aria_current=str(name == source).lower(), data_scroll="Logs")
+        for name in names
+    )
+    rows = [tag("div", tag("b", item["slot"]), " ", str(item["line"])) for item in items or ()]
+    return section(
+        "Logs",
+        tag("nav.choices", *choices, aria_label="Source of the logs"),
+        note(f"Only {shown} is shown, of {len(slots)} replicas.") if shown != source else None,
+        data.placeholder("logs", app, shown) if items is None else _console("Logs", rows or ["No output."]),
+    )
+
+
+def _console(label: str, rows: list[Node] | list[str]) -> Node:
+    return tag("div.console", *rows, tabindex=0, role="region", aria_label=label)
+
+
+def _commands(app: str, status: Answer, chosen: str) -> Node:
+    services = rows_of(status, "services")
+    service = next((each for each in services if each["name"] == chosen), next(iter(services), {}))
+    name, is_stopped = service.get("name", ""), any(each.get("stopped") for each in services)
+    return section(
+        "Commands",
+        actions(
+            [
+                ("Follow the logs", shell_command("gary logs {} -f", app)),
+                ("Open a shell", shell_command("gary exec {}/{} -it -- sh", app, name)),
+                ("Scale", shell_command("gary scale {} {}={}", app, name, service.get("wanted", 0) + 1)),
+                ("Restart", shell_command("gary restart {}", app)),
+                ("Roll back", shell_command("gary rollback {}", app)),
+                ("Spread the replicas", shell_command("gary rebalance {}", app)),
+                ("Start", shell_command("gary start {}", app))
+                if is_stopped
+                else ("Stop", shell_command("gary stop {}", app)),
+            ]
+        ),
+    )

@@ -1,0 +1,111 @@
+"""Keep recent answers of the cluster while a page shows them, and use the next agent when one stops responding."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable, Hashable, Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+
+from gary.cli.client import Answer, Client
+from gary.cli.exit_codes import AgentUnreachable
+from gary.errors import CommandError, ErrorCode, GaryError
+
+RESPONSE_TIMEOUT_S: Final = 4.0
+PAUSE_S: Final = 0.5
+"""The least pause between two requests of a feed. After a slow request, it pauses for as long as that took."""
+IDLE_S: Final = 5.0
+"""A feed stops when no page has shown it for this long."""
+STALE_S: Final = 3.0
+"""An answer is stale if the next one is overdue by this long."""
+FEEDS_MAX: Final = 64
+
+
+class Agents:
+    """The agents to ask. The one in use is replaced by the next if it does not answer the question for its nodes."""
+
+    def __init__(self, clients: Sequence[Client], first: int = 0) -> None:
+        self._clients = clients
+        self._index = first
+
+    @property
+    def current(self) -> Client:
+        return self._clients[self._index]
+
+    def nodes(self) -> Answer:
+        """Ask for the nodes, which an agent answers alone. So only its own failure makes this fail."""
+        agent = self.current
+        try:
+            return agent.call("nodes")
+        except (AgentUnreachable, CommandError) as error:
+            if isinstance(error, AgentUnreachable) or error.code is ErrorCode.TIMEOUT:
+                self._index = (self._index + 1) % len(self._clients)
+                agent.close()
+            raise
+
+
+@dataclass(frozen=True, slots=True)
+class Reading:
+    """A feed's last ``value`` with its Unix time, and the ``error`` of its last request."""
+
+    value: Any = None
+    at_s: float = 0.0
+    error: str = ""
+    due_s: float = float("inf")
+
+    @property
+    def is_stale(self) -> bool:
+        return self.value is not None and (bool(self.error) or time.monotonic() > self.due_s)
+
+
+@dataclass(slots=True)
+class _Feed:
+    wanted_s: float
+    reading: Reading = Reading()
+
+
+class Feeds:
+    """Repeats each request in its own thread, so that a host which hangs never delays the page."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._feeds: dict[Hashable, _Feed] = {}
+        self._closed = threading.Event()
+
+    def read(self, key: Hashable, fetch: Callable[[], object]) -> Reading:
+        """Return the last result of ``fetch``, and start calling it if the feed ``key`` is new."""
+        with self._lock:
+            if key not in self._feeds:
+                if len(self._feeds) >= FEEDS_MAX:
+                    return Reading(error="too many pages are open; close some")
+                self._feeds[key] = _Feed(time.monotonic())
+                threading.Thread(target=self._run, args=(key, self._feeds[key], fetch), daemon=True).start()
+            self._feeds[key].wanted_s = time.monotonic()
+            return self._feeds[key].reading
+
+    def close(self) -> None:
+        self._closed.set()
+
+    def _run(self, key: Hashable, feed: _Feed, fetch: Callable[[], object]) -> None:
+        try:
+            while time.monotonic() < feed.wanted_s + IDLE_S:
+                if self._closed.wait(self._refresh(feed, fetch)):
+                    return
+        finally:
+            with self._lock:
+                del self._feeds[key]
+
+    def _refresh(self, feed: _Feed, fetch: Callable[[], object]) -> float:
+        """Fetch once, and return how long to pause."""
+        started_s, last = time.monotonic(), feed.reading
+        try:
+            value = fetch()
+        except GaryError as error:
+            is_gone = isinstance(error, CommandError) and error.code in (ErrorCode.NOT_FOUND, ErrorCode.REFUSED)
+            message = error.message if isinstance(error, CommandError) else str(error)
+            feed.reading = Reading(None if is_gone else last.value, last.at_s, message)
+            return PAUSE_S
+        took_s = time.monotonic() - started_s
+        feed.reading = Reading(value, time.time(), due_s=time.monotonic() + 2 * took_s + STALE_S)
+        return max(PAUSE_S, took_s)

@@ -1,0 +1,66 @@
+"""The pages that show what the loss of a host or a zone would do."""
+
+from __future__ import annotations
+
+from gary.cli.client import Answer, Client
+from gary.cli.dashboard.elements import Command, Node, actions, badge, link, note, section, table, tag
+from gary.cli.dashboard.page_data import PageData
+from gary.cli.what_if import HEADINGS, cluster_facts, detail
+from gary.core.client.what_if import Outcome
+from gary.core.commands.node_names import listed
+from gary.shell_commands import shell_command
+
+
+def _each_loss(agent: Client) -> tuple[list[Answer], list[str]]:
+    facts = cluster_facts(agent.call)
+    return [*facts.each_loss()], [*facts.left_out]
+
+
+def losses_page(data: PageData) -> list[Node]:
+    if (found := data.fetch(("what-if",), _each_loss)) is None:
+        return [data.placeholder("what-if")]
+    losses, left_out = found
+    parts: list[Node] = [note("How many replicas each loss would affect, if it happened now. The worst come first.")]
+    for kind, title in (("zone", "Zones"), ("node", "Hosts")):
+        if rows := [_summary(loss) for loss in losses if loss["kind"] == kind]:
+            headings = (title.removesuffix("s"), *map(str.capitalize, HEADINGS.values()), "Writes lost")
+            parts.append(section(title, table(title, headings, rows)))
+    return [*parts, *map(note, left_out), section("Commands", actions([("Print this", "gary what-if")]))]
+
+
+def _summary(loss: Answer) -> list[Node]:
+    counts = (badge(text, str(count)) if (count := loss["counts"][each]) else None for each, text in HEADINGS.items())
+    writes = None if loss["lost_writes_s"] is None else f"up to {loss['lost_writes_s']} s"
+    return [link(loss["name"], "what-if", loss["kind"], loss["name"]), *counts, writes]
+
+
+def loss_page(data: PageData, kind: str, name: str) -> list[Node]:
+    def predict(agent: Client) -> tuple[Answer, list[str]]:
+        facts = cluster_facts(agent.call)
+        lost = facts.lost_nodes([name], []) if kind == "node" else facts.lost_nodes([], [name])
+        return facts.loss(lost), [*facts.left_out]
+
+    if (found := data.fetch(("what-if", kind, name), predict)) is None:
+        return [data.placeholder("what-if", kind, name)]
+    loss, left_out = found
+    rows = [_replica(row) for row in loss["replicas"]]
+    commands = [("Print this", shell_command("gary what-if {}", [name] if kind == "node" else {"--zone": name}))]
+    if kind == "node":
+        commands += [
+            ("Empty it for maintenance", shell_command("gary drain {}", name)),
+            ("Also move its data", shell_command("gary drain {} --move-data", name)),
+        ]
+    return [
+        note(f"The zone has {listed(loss['nodes'])}.") if kind == "zone" else None,
+        table("Replicas", ("Replica", "Outcome", "Detail", "If the loss is permanent"), rows)
+        if rows
+        else note("No replica depends on it."),
+        *map(note, left_out),
+        section("Commands", actions(commands)),
+    ]
+
+
+def _replica(row: Answer) -> list[Node]:
+    remedy = row["remedy"] and tag("span", Command(row["remedy"]["command"]), tag("small", row["remedy"]["effect"]))
+    replica = link(f"{row['application']}/{row['slot']}", "app", row["application"])
+    return [replica, badge(HEADINGS[Outcome(row["outcome"])]), detail(row), remedy]

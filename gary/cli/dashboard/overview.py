@@ -1,0 +1,97 @@
+"""The overview: applications and hosts, each with its problems first."""
+
+from __future__ import annotations
+
+from gary.cli.application_names import is_application
+from gary.cli.client import Answer
+from gary.cli.dashboard.elements import Command, Node, actions, badge, link, meter, note, section, table, tag
+from gary.cli.dashboard.page_data import PageData
+from gary.cli.output.cells import as_mapping, rows_of
+from gary.cli.output.sizes import format_size
+from gary.cli.what_if import unlisted_lines
+from gary.core.commands.node_names import counted, listed
+from gary.shell_commands import shell_command
+
+_LIVE = ("alive", "suspect")
+
+
+def overview_page(data: PageData) -> list[Node]:
+    listing, stats = data.call("ps"), data.call("host_stats")
+    if listing is None:
+        return [data.placeholder("ps")]
+    applications = sorted(filter(is_application, rows_of(listing, "deployments")), key=_application_rank)
+    hosts = [node for node in data.nodes if node["status"] not in ("left", "expelled")]
+    hosts.sort(key=lambda node: (node["status"] == "alive", not node.get("drained")))
+    loads = {row["node"]: row for row in rows_of(stats or {}, "hosts")}
+    headings = ("Host", "State", "Zone", "CPU", "Memory", "Containers", "If it dies")
+    return [
+        _totals(applications, hosts),
+        section(
+            "Applications",
+            table(
+                "Applications", ("Application", "State", "Healthy", "Attention", "Stored on"), map(_row, applications)
+            )
+            if applications
+            else note("Nothing is deployed. In a directory with a Compose file, run ", Command("gary deploy")),
+            *map(note, unlisted_lines(listing)),
+        ),
+        section("Hosts", table("Hosts", headings, (_host_row(node, loads.get(node["node"], {})) for node in hosts))),
+        section(
+            "Commands",
+            actions(
+                [("Add a host", "gary invite"), ("Check a host", "gary doctor"), ("Follow events", "gary events -f")]
+            ),
+        ),
+    ]
+
+
+def _totals(applications: list[Answer], hosts: list[Answer]) -> Node:
+    def tile(good: int, total: int, what: str) -> Node:
+        state = badge("whole", "all fine") if good == total else badge("degraded", f"{total - good} not")
+        return tag("div", tag("strong", f"{good} of {total}"), tag("span", what), state)
+
+    return tag(
+        "div.totals",
+        tile(sum(row["state"] == "whole" for row in applications), len(applications), "applications whole"),
+        tile(
+            sum(row["healthy"] + row.get("exited", 0) for row in applications),
+            sum(row["wanted"] for row in applications),
+            "replicas healthy",
+        ),
+        tile(sum(node["status"] == "alive" for node in hosts), len(hosts), "hosts alive"),
+    )
+
+
+def _attention(row: Answer) -> list[str]:
+    replication = as_mapping(row.get("replication"))
+    return [
+        *(f"{slot} waits for you to promote a copy" for slot in replication.get("waiting", ())),
+        *(f"{slot} is not replicated" for slot in replication.get("not_replicated", ())),
+        *([f"late copies: {replication['late_copies']}"] if replication.get("late_copies") else ()),
+    ]
+
+
+def _application_rank(row: Answer) -> tuple[bool, bool, bool]:
+    return row["state"] != "degraded", not _attention(row), row["state"] == "whole"
+
+
+def _row(row: Answer) -> list[Node]:
+    stopped = [f"{counted(row['stopped'], 'service')} stopped"] if row.get("stopped") else []
+    healthy = f"{row['healthy']} of {row['wanted']}"
+    attention = "; ".join((*_attention(row), *stopped))
+    return [link(row["name"], "app", row["name"]), badge(row["state"]), healthy, attention, listed(row["members"], 3)]
+
+
+def _host_row(node: Answer, load: Answer) -> list[Node]:
+    name, is_live = node["name"], node["status"] in _LIVE
+    state = badge("drained" if is_live and node.get("drained") else node["status"])
+    cpu: Node = None
+    memory: Node = None
+    if is_live and load.get("cpu_percent") is not None:
+        used, total = load["memory_bytes"], load["memory_total_bytes"]
+        cpu = meter(load["cpu_percent"] / 100, f"{load['cpu_percent']:.0f} % of {load['cpus']}")
+        memory = meter(used / max(1, total), f"{format_size(used)} of {format_size(total)}")
+    what_if = link("What if?", "what-if", "node", name, aria_label=f"What if {name} dies?") if is_live else None
+    undrain = Command(shell_command("gary undrain {}", name)) if is_live and node.get("drained") else None
+    containers = str(node["containers"]) if is_live else None
+    return [name, tag("span", state, undrain), node["labels"].get("zone"), cpu, memory, containers, what_if]

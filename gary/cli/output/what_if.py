@@ -1,0 +1,41 @@
+"""The tables of ``gary what-if``."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from rich.console import Group, RenderableType
+from rich.text import Text
+
+from gary.cli.output.cells import BAD, DIM, GOOD, PENDING, indented
+from gary.cli.output.tables import TextTable
+from gary.cli.what_if import HEADINGS, detail
+from gary.core.commands.node_names import listed
+
+if TYPE_CHECKING:
+    from gary.cli.client import Answer
+
+_STYLES = dict(zip(HEADINGS, (BAD, BAD, PENDING, GOOD, DIM), strict=True))
+
+
+def losses_table(losses: Sequence[Answer]) -> RenderableType:
+    table = TextTable("LOST", *map(str.upper, HEADINGS.values()), "WRITES LOST", spare=("ENDS",))
+    for loss in losses:
+        counts = (Text(str(count), _STYLES[each]) if (count := loss["counts"][each]) else "-" for each in HEADINGS)
+        writes = "-" if loss["lost_writes_s"] is None else f"{loss['lost_writes_s']} s"
+        table.add(f"zone {loss['name']}" if loss["kind"] == "zone" else loss["name"], *counts, writes)
+    return table
+
+
+def loss_page(loss: Answer) -> RenderableType:
+    if not loss["replicas"]:
+        return Text(f"No replica depends on {listed(loss['nodes'])}.")
+    table = TextTable("REPLICA", "OUTCOME", "DETAIL", prose=("DETAIL",))
+    for row in loss["replicas"]:
+        outcome = Text(HEADINGS[row["outcome"]], _STYLES[row["outcome"]])
+        table.add(f"{row['application']}/{row['slot']}", outcome, detail(row))
+    remedies = dict.fromkeys(
+        f"'{each['command']}' {each['effect']}" for row in loss["replicas"] if (each := row["remedy"])
+    )
+    return Group(table, *(("", "If the loss is permanent:", *map(indented, remedies)) if remedies else ()))

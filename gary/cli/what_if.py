@@ -1,0 +1,133 @@
+"""Collect the cluster's facts, and describe losses as JSON. ``gary what-if`` and the dashboard both show that."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Collection, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from typing import Any, Final
+
+from gary.cli.application_names import is_application
+from gary.cli.client import SUMMARIES_AT_ONCE, Answer
+from gary.core.client.what_if import Outcome, Prediction, Remedy, live_nodes, predict, zones
+from gary.core.commands.node_names import counted, find_node, listed
+from gary.errors import CommandError, ErrorCode
+from gary.identity import NodeId
+from gary.shell_commands import shell_command
+
+Call = Callable[..., Answer]
+"""Runs an API operation, like ``Client.call``."""
+
+HEADINGS: Final = {
+    Outcome.STAYS_DOWN: "stays down",
+    Outcome.DOES_NOT_FIT: "does not fit",
+    Outcome.FAILS_OVER: "fails over",
+    Outcome.MOVES: "moves",
+    Outcome.ENDS: "ends",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterFacts:
+    """``left_out``: a sentence for each reason why applications are missing from the predictions."""
+
+    nodes: Sequence[Answer]
+    applications: Sequence[Answer]
+    left_out: Sequence[str]
+
+    @property
+    def names(self) -> dict[NodeId, str]:
+        return {node["node"]: node["name"] for node in live_nodes(self.nodes)}
+
+    def lost_nodes(self, hosts: Sequence[str], zone_names: Sequence[str]) -> set[NodeId]:
+        """Return the live nodes that these names mean. Raises ``CommandError``."""
+        known = zones(self.nodes)
+        for zone in (zone for zone in zone_names if zone not in known):
+            hint = f"the zones are {listed([*known])}" if known else "no live node has the label 'zone'"
+            raise CommandError(ErrorCode.NOT_FOUND, f"no such zone {zone!r}", hint)
+        every = {node["node"]: node["name"] for node in self.nodes}
+        for host in (host for host in hosts if host in every.values() and host not in self.names.values()):
+            raise CommandError(ErrorCode.CONFLICT, f"{host} is already down", "'gary ps' shows the effects")
+        return {
+            *(find_node(host, self.names) for host in hosts),
+            *(node for zone in zone_names for node in known[zone]),
+        }
+
+    def loss(self, lost: Collection[NodeId]) -> dict[str, Any]:
+        """Describe the loss of the given nodes, with a row for each affected replica."""
+        names, predictions = self.names, predict(self.nodes, self.applications, lost)
+        counts = Counter(each.outcome for each in predictions)
+        failing_over = (each.lost_writes_s for each in predictions if each.outcome is Outcome.FAILS_OVER)
+        return {
+            "nodes": sorted(names[node] for node in lost),
+            "counts": {outcome.value: counts[outcome] for outcome in Outcome},
+            "lost_writes_s": max((age for age in failing_over if age is not None), default=None),
+            "replicas": [_row(each, names) for each in predictions],
+        }
+
+    def each_loss(self) -> list[dict[str, Any]]:
+        """Describe the loss of each zone and of each host, the worst first."""
+        cases = [("zone", zone, nodes) for zone, nodes in zones(self.nodes).items()]
+        cases += [("node", name, [node]) for node, name in self.names.items()]
+        losses = [{"kind": kind, "name": name, **self.loss(nodes)} for kind, name, nodes in cases]
+        return sorted(
+            losses, key=lambda loss: -loss["counts"][Outcome.STAYS_DOWN] - loss["counts"][Outcome.DOES_NOT_FIT]
+        )
+
+
+def cluster_facts(call: Call) -> ClusterFacts:
+    def facts_of(name: str) -> Answer | str:
+        try:
+            return call("placement", app=name)
+        except CommandError as error:
+            is_older = error.code in (ErrorCode.BAD_REQUEST, ErrorCode.NOT_FOUND)
+            return f"{name} is left out: {'it was removed, or its nodes need Gary 0.11' if is_older else error.message}"
+
+    listing = call("ps")
+    with ThreadPoolExecutor(SUMMARIES_AT_ONCE) as pool:
+        found = list(pool.map(facts_of, [row["name"] for row in listing["deployments"] if is_application(row)]))
+    left_out = [*(each for each in found if isinstance(each, str)), *unlisted_lines(listing)]
+    return ClusterFacts(call("nodes")["nodes"], [each for each in found if not isinstance(each, str)], left_out)
+
+
+def unlisted_lines(listing: Answer) -> list[str]:
+    """Return a sentence for each kind of deployment that the answer to ``ps`` could not describe."""
+    causes = {"withheld": "your key has no access", "unanswered": "no response from the nodes"}
+    return [
+        f"{counted(len(listing[key]), 'deployment')} left out: {cause}"
+        for key, cause in causes.items()
+        if listing.get(key)
+    ]
+
+
+def _row(prediction: Prediction, names: dict[NodeId, str]) -> dict[str, Any]:
+    return {
+        "application": prediction.application,
+        "slot": prediction.slot,
+        "outcome": prediction.outcome.value,
+        "to": names.get(prediction.to),
+        "lost_writes_s": prediction.lost_writes_s,
+        "reason": prediction.reason,
+        "remedy": _remedy(prediction),
+    }
+
+
+def _remedy(prediction: Prediction) -> dict[str, str] | None:
+    app, slot = prediction.application, prediction.slot
+    match prediction.remedy:
+        case Remedy.PROMOTE:
+            return {"command": shell_command("gary promote {}/{}", app, slot), "effect": "starts it from a copy"}
+        case Remedy.RELEASE:
+            return {"command": shell_command("gary release {}/{}", app, slot), "effect": "starts it EMPTY elsewhere"}
+        case Remedy.DEPLOY:
+            return {"command": "gary deploy", "effect": "starts it from its Compose file, without its data"}
+    return None
+
+
+def detail(row: Answer) -> str:
+    """Describe a replica's row in words, without its outcome and remedy."""
+    parts = [f"probably to {row['to']}" if row["to"] else "", row["reason"]]
+    if (age_s := row["lost_writes_s"]) is not None:
+        parts.append(f"loses the last {age_s} s of writes" if row["to"] else f"its newest copy is {age_s} s old")
+    return "; ".join(filter(None, parts))

@@ -1,0 +1,104 @@
+"""What ``gary what-if`` needs to know about one application. The agent loads this module when it is first asked.
+
+Applications compete for the same free capacity, and no node knows them all. So each reports here what does not depend
+on capacity, and the client places the replicas of all of them.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+from gary.core.commands.command import Command, Json
+from gary.core.commands.node_interface import CommandedNode
+from gary.core.commands.preconditions import check_is_application
+from gary.core.commands.replication.group_json import GroupJson
+from gary.core.commands.replication.survey import Survey, survey_for
+from gary.core.deployments.assignment import assignment_of, current_assignments, live_members
+from gary.core.deployments.cluster_view import ClusterView
+from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.home_nodes import group_of
+from gary.core.deployments.placement import NO_NETWORKS, per_node_max, refusal, requirement
+from gary.core.deployments.state import State
+from gary.core.deployments.volunteer_search import TOO_OLD
+from gary.core.failover.protocol import reaches_minimum
+from gary.identity import NodeId
+from gary.spec import Mode, Partition, Service, has_home, needs_network, sources
+
+
+def placement_facts(here: CommandedNode, command: Command, deployment: Deployment) -> None:
+    check_is_application(deployment)
+
+    def answer(surveys: Sequence[Survey]) -> None:
+        state, view = deployment.state, deployment.view()
+        command.responder.end(
+            {
+                "name": state.name,
+                "members": list(live_members(state, view)),
+                "services": [_service(here, view, service) for service in state.services.values()],
+                "slots": list(_slots(state, view)),
+                "groups": [_group(GroupJson(here, deployment), each) for each in surveys if each.is_active],
+            }
+        )
+
+    survey_for(here, command, deployment, answer)
+
+
+def _service(here: CommandedNode, view: ClusterView, service: Service) -> Json:
+    """Describe one replica's needs. ``unsuitable`` lists, by reason, the nodes that no free capacity would help."""
+    needed, unsuitable = requirement(service), dict[str, list[NodeId]]()
+    lacking = here.networks.lacking(view.alive) if needs_network(service) else ()
+    for node in sorted(view.alive):
+        if (room := here.cluster.room(node)) is None:
+            continue
+        empty = replace(
+            room, free_cpus=needed.cpus, free_memory_bytes=sys.maxsize, free_containers=1, ports=frozenset()
+        )
+        if reason := TOO_OLD if node in view.behind else NO_NETWORKS if node in lacking else refusal(needed, empty):
+            unsuitable.setdefault(reason, []).append(node)
+    return {
+        "name": service.name,
+        "is_global": service.mode is Mode.GLOBAL,
+        "cpus": needed.cpus,
+        "memory_bytes": needed.memory_bytes,
+        "host_ports": [list(port) for port in needed.ports],
+        "per_node_max": per_node_max(service),
+        "spread": list(service.spread),
+        "unsuitable": unsuitable,
+    }
+
+
+def _slots(state: State, view: ClusterView) -> Iterator[Json]:
+    """Describe each running slot. ``places``: the only nodes that may run it once its own is gone; empty means any."""
+    without: dict[NodeId, ClusterView] = {}
+    for slot, assignment in current_assignments(state, view).items():
+        holder, service = assignment.holder, state.service(slot)
+        if holder is None or service is None or (state.has_completed(slot, holder.node) and not has_home(service)):
+            continue
+        if holder.node not in without:
+            alive = {node: view.alive[node] for node in view.alive if node != holder.node}
+            without[holder.node] = replace(view, alive=alive)
+        yield {
+            "slot": slot,
+            "node": holder.node,
+            "group": group_of(state, slot),
+            "places": sorted(assignment_of(state, without[holder.node], slot).places),
+            "has_data": holder.has_anonymous_data or bool(sources(service)),
+        }
+
+
+def _group(json: GroupJson, survey: Survey) -> Json:
+    """Describe a replicated group. A copy that ``is_recent`` may take over without an operator, if the mode allows."""
+    record, mode = survey.record, Partition.HOLD if survey.spec is None else survey.spec.mode
+    copies = [
+        {
+            "node": node,
+            "age_s": json.age_s(snapshot),
+            "is_recent": mode is Partition.HEAL or reaches_minimum(record, snapshot.position),
+        }
+        for node, snapshot in survey.copies()
+        if node != record.home
+    ]
+    voters = [sorted(each) for each in record.voters]
+    return {"slots": list(survey.slots), "mode": mode.value, "home": record.home, "voters": voters, "copies": copies}

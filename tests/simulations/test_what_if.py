@@ -1,0 +1,150 @@
+"""Compare the predictions of ``gary what-if`` and the dashboard's timeline with what happens in a simulated cluster."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from gary.cli.dashboard.spans import spans_by_slot
+from gary.cli.output.what_if import loss_page, losses_table
+from gary.cli.what_if import cluster_facts
+from gary.errors import CommandError
+from gary.spec import Constraint, Mode, Partition, Port, Resources, Service, Spec
+from simulations.cluster import Cluster
+from tests.simulations.replicated import VOLUME, database
+from tests.simulations.support import app, asked, settled
+from tests.simulations.test_network_operation import shown
+
+pytestmark = pytest.mark.long
+
+
+def caller(cluster, host):
+    return lambda operation, **arguments: list(cluster.operator(host).command(operation, arguments))[-1]
+
+
+def facts_of(cluster):
+    """Collect the facts one request at a time, because the simulator is not thread-safe."""
+    call = caller(cluster, cluster.live()[-1])
+    answers = {("ps", None): call("ps"), ("nodes", None): call("nodes")}
+    answers |= {("placement", row["name"]): call("placement", app=row["name"]) for row in call("ps")["deployments"]}
+    return cluster_facts(lambda operation, app=None: answers[operation, app])
+
+
+def healthy(cluster):
+    """Return the host of each healthy replica, by application and slot."""
+    call = caller(cluster, cluster.live()[-1])
+    statuses = [call("status", app=row["name"]) for row in call("ps")["deployments"]]
+    rows = ((status["name"], row) for status in statuses for row in status["slots"])
+    return {(name, row["slot"]): row["node_name"] for name, row in rows if row["state"] == "healthy"}
+
+
+def mixed_cluster(seed):
+    cluster = Cluster(5, seed, has_private_networks=True)
+    for host, zone in zip(cluster.hosts, "aabbc", strict=True):
+        host.labels = {"zone": zone}
+    cluster.form()
+    large = Resources(
+        reserve_memory_bytes=int(0.6 * cluster.answer(cluster.hosts[0], "nodes")["nodes"][0]["memory_bytes"])
+    )
+    shop = (
+        Service("api", "img", replicas=6),
+        Service("db", "img", mounts=(VOLUME,), partition=Partition.HOLD),
+        Service("edge", "img", replicas=4, ports=(Port(80, host=80),)),
+        Service("pinned", "img", constraints=(Constraint("node.labels.zone", True, "a"),)),
+        Service("probe", "img", mode=Mode.GLOBAL),
+        Service("reader", "img", mounts=(replace(VOLUME, read_only=True),)),
+        Service("vpn", "img", network_mode="none", network_of="pinned"),
+    )
+    replicated = (replace(database(mode), name=f"db-{mode}") for mode in Partition)
+    for spec in (
+        Spec("shop", shop),
+        app(5, name="large", resources=large),
+        app(1, name="alone", resilience=1),
+        *replicated,
+    ):
+        settled(cluster, spec)
+    cluster.run(60.0)
+    return cluster
+
+
+CASES = [(1, ["n0"], []), (1, [], ["b"]), (2, ["n1"], [])]
+MORE = [
+    (seed, hosts, zones)
+    for seed in (3, 4, 5)
+    for hosts, zones in [*(([f"n{n}"], []) for n in range(5)), ([], ["a"]), ([], ["b"])]
+]
+
+
+@pytest.mark.parametrize(
+    ("seed", "hosts", "zones"), [*CASES, *(pytest.param(*case, marks=pytest.mark.soak) for case in MORE)], ids=str
+)
+def test_the_prediction_matches_what_happens(seed, hosts, zones):
+    cluster = mixed_cluster(seed)
+    facts, before = facts_of(cluster), healthy(cluster)
+    lost = facts.lost_nodes(hosts, zones)
+    loss = facts.loss(lost)
+    assert all(row["application"] in shown(loss_page(loss)) for row in loss["replicas"])
+    assert "zone c" in shown(losses_table(facts.each_loss()))
+    for node in lost:
+        cluster.kill(cluster.host_of(node))
+    cluster.run(90.0)
+
+    after, rows = healthy(cluster), {(row["application"], row["slot"]): row for row in loss["replicas"]}
+    assert rows.keys() == {key for key, host in before.items() if after.get(key) != host}
+
+    def running(keys):
+        """Of a service's replicas, any may be the one that gets the last free place."""
+        return sorted((name, slot.partition("/")[0]) for name, slot in keys)
+
+    returning = [key for key, row in rows.items() if row["outcome"] in ("moves", "fails_over")]
+    assert running(returning) == running(rows.keys() & after.keys())
+    told = [each.message for host in cluster.live() for each in host.agent.events if "s old" in each.message]
+    ages_s = sorted(int(message.split()[-3]) for message in told)
+    predicted_s = sorted(row["lost_writes_s"] for row in rows.values() if row["outcome"] == "fails_over")
+    # A snapshot's age at the takeover also includes the time that the takeover took.
+    assert all(-12 <= age_s - lost_s <= 30 for age_s, lost_s in zip(ages_s, predicted_s, strict=True))
+
+
+def test_applications_compete_for_the_last_free_capacity():
+    cluster = Cluster(2, 1, has_private_networks=True)
+    cluster.form()
+    half = Resources(
+        reserve_memory_bytes=int(0.4 * cluster.answer(cluster.hosts[0], "nodes")["nodes"][0]["memory_bytes"])
+    )
+    for name in "abc":
+        settled(cluster, app(1, name=name, resources=half))
+    cluster.run(30.0)
+    facts = facts_of(cluster)
+    assert [(loss["counts"]["moves"], loss["counts"]["does_not_fit"]) for loss in facts.each_loss()] in (
+        [(1, 1), (0, 1)],
+        [(0, 1), (1, 1)],
+    )
+    for hosts, zones, message in ((["n9"], [], "no such node"), ([], ["x"], "no such zone")):
+        with pytest.raises(CommandError, match=message):
+            facts.lost_nodes(hosts, zones)
+
+
+def timeline(cluster):
+    host = next(host for host in cluster.live() if host.agent.deployments)
+    events = [each for each in asked(cluster, host, "events", {"app": "shop"}) if "at" in each]
+    spans = spans_by_slot(events, cluster.answer(host, "status", {"app": "shop"})["slots"])
+    return {slot: [(each.host, each.is_lost) for each in own if each.state == "healthy"] for slot, own in spans.items()}
+
+
+@pytest.mark.parametrize("fault", ["dies", "is cut off for a while"])
+def test_the_timeline_shows_the_lost_host_and_its_successor_and_no_other_loss(fault):
+    cluster = Cluster(3, 1)
+    cluster.form()
+    settled(cluster, app(3, replicas_per_node_max=2))
+    before, victim = timeline(cluster), cluster.hosts[0]
+    (slot,) = (slot for slot, spans in before.items() if spans == [("n0", False)])
+    (cluster.kill if fault == "dies" else cluster.cut)(victim)
+    cluster.run(30.0)
+    if fault != "dies":
+        cluster.heal()
+        cluster.run(30.0)
+    after = timeline(cluster)
+    assert after[slot][0] == ("n0", True)
+    assert after[slot][1][0] in ("n1", "n2")
+    assert [other for other, spans in after.items() if any(is_lost for _, is_lost in spans)] == [slot]
