@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import contextlib
 import shutil
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from selenium import webdriver
@@ -25,9 +25,12 @@ class Browser:
         script = "return [...document.querySelectorAll(arguments[0])].map(each => each.innerText ?? each.textContent)"
         return "\n".join(self.driver.execute_script(script, selector))
 
+    def wait_until(self, is_done: Callable[[], bool]) -> None:
+        WebDriverWait(self.driver, PATIENCE_S, 0.05).until(lambda _: is_done())
+
     def wait_for(self, wanted: str, selector: str = "body") -> None:
         try:
-            WebDriverWait(self.driver, PATIENCE_S, 0.05).until(lambda _: wanted in self.text(selector))
+            self.wait_until(lambda: wanted in self.text(selector))
         except Exception as error:
             error.add_note(f"no {wanted!r} in {selector} of: {self.text()}")
             raise
@@ -50,7 +53,14 @@ def chromium() -> Iterator[Browser]:
     require_programs("chromium", "chromedriver")
     options = webdriver.ChromeOptions()
     options.binary_location = str(shutil.which("chromium"))
-    for flag in ("--headless", "--no-sandbox", "--no-proxy-server", "--disable-gpu", "--disable-dev-shm-usage"):
+    for flag in (
+        "--headless",
+        "--no-sandbox",
+        "--no-proxy-server",
+        "--disable-gpu",
+        "--hide-scrollbars",
+        "--disable-dev-shm-usage",
+    ):
         options.add_argument(flag)
     options.add_argument("--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1")
     options.set_capability("goog:loggingPrefs", {"browser": "ALL"})

@@ -2,7 +2,7 @@
 
     python -m tests.docs_dashboard DIRECTORY [--hosts 60]
 
-It needs ``chromium`` and ``chromium-driver``. The README shows ``app-light.png`` of the default size.
+It needs ``chromium`` and ``chromium-driver``. The README shows the top of ``app-light.png`` at the default size.
 """
 
 from __future__ import annotations
@@ -55,8 +55,9 @@ def after_a_loss(size: int) -> Cluster:
     settled(cluster, Spec("shop", (db, web)))
     settled(cluster, Spec("shop", (db, replace(web, image="shop/web:1.5"))))
     settled(cluster, Spec("wiki", (Service("wiki", "wiki:2", mounts=(VOLUME,), partition=Partition.HOLD),)))
-    for number in range(size // 3 if size >= 10 else 0):
-        cluster.deploy(cluster.hosts[number], Spec(f"api-{number}", (Service("api", "api:3", replicas=50),)))
+    for number, replicas in enumerate([40, *[8] * (2 * size)] if size >= 10 else []):
+        service = Service("api", "api:3", replicas=replicas)
+        cluster.deploy(cluster.hosts[number % size], Spec(f"api-{number}", (service,)))
     cluster.run(50.0)
     (home,) = cluster.running()["db/1"]
     cluster.kill(next(host for host in cluster.hosts if host.name == home))

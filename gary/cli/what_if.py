@@ -117,7 +117,10 @@ def _remedy(prediction: Prediction) -> dict[str, str] | None:
     app, slot = prediction.application, prediction.slot
     match prediction.remedy:
         case Remedy.PROMOTE:
-            return {"command": shell_command("gary promote {}/{}", app, slot), "effect": "starts it from a copy"}
+            return {
+                "command": shell_command("gary promote {}/{}", app, slot),
+                "effect": "starts it from the newest data that is left",
+            }
         case Remedy.RELEASE:
             return {"command": shell_command("gary release {}/{}", app, slot), "effect": "starts it EMPTY elsewhere"}
         case Remedy.DEPLOY:

@@ -217,11 +217,12 @@ class Daemon:
             entropy=os.urandom,
             agent_wait_s=self._config.agent_wait_s,
         )
-        self._restore_events(self._agent)
         self._register_metrics()
         _log.info("node %s (%s) is listening on %s", self._config.name, identity.node, self._transport.address)
         self._agent.clock(time.time() - self._loop.time())
-        self._perform(self._agent.start(self._loop.time()))
+        effects = self._agent.start(self._loop.time())
+        self._restore_events(self._agent)
+        self._perform(effects)
         for name, runtime in self._runtimes.items():
             self._refresh_needed[name], self._engine_down[name] = asyncio.Event(), asyncio.Event()
             self._spawn(self._watch(name, runtime))
@@ -236,8 +237,11 @@ class Daemon:
 
         past = agent.here.events.past
         self._events = EventFile(self._config.state_dir / "events.jsonl", self._disk, lambda: past, held)
-        past.extendleft(reversed(self._events.read()))
-        self._events.rewrite()
+        earlier, new = self._events.read(), list(past)
+        past.clear()
+        past.extend(earlier)
+        self._events.rewrite()  # The new events are appended when their effects are performed.
+        past.extend(new)
 
     async def _boot(self) -> tuple[Boot, Stored]:
         """Load the node's identity and stored state. On first start, create a new identity and a one-node cluster."""

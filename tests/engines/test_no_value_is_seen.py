@@ -36,6 +36,7 @@ READ_ONLY = {
     "history shop": 0,
     "rollback shop 1 --dry-run": 0,
     "stats shop --no-stream": 0,
+    "what-if": 0,
     "volumes": 0,
     "secret ls": 0,
     "rebalance shop --dry-run": 0,
@@ -81,6 +82,8 @@ SEQUENTIAL = (
 FINAL = ("remove shop", "rotate --yes")
 SEPARATE = ("agent", "doctor", "leave", "secret set")
 """The test runs each of these in a separate step."""
+IN_BROWSER = ("dashboard",)
+"""It shows the answers of the routes, which are all searched. ``test_dashboard.py`` searches its pages."""
 WITHOUT_CLUSTER = ("completion", "demo", "simulate")
 """These contact no agent of a user's cluster. ``tests/simulations/test_projects.py`` searches their traces and pages.
 """
@@ -92,7 +95,7 @@ def names_in(group: Any) -> Iterator[str]:
 
 
 def test_every_command_is_searched_for_values() -> None:
-    covered = (*READ_ONLY, *OTHERS, *SEQUENTIAL, *FINAL, *SEPARATE, *WITHOUT_CLUSTER)
+    covered = (*READ_ONLY, *OTHERS, *SEQUENTIAL, *FINAL, *SEPARATE, *IN_BROWSER, *WITHOUT_CLUSTER)
     assert [
         name for name in names_in(get_command(app)) if not any(f"{x} ".startswith(f"{name} ") for x in covered)
     ] == []

@@ -390,3 +390,24 @@ def test_a_laptop_migrates_dumps_and_queries_postgresql_through_a_host_that_is_n
         gary("remove", "bank")
         terminal.expect("exit code 1")
     scene.eventually_clean()
+
+
+@pytest.mark.soak
+def test_the_dashboard_switches_to_the_next_host_when_its_own_is_cut_off(scene: Scene) -> None:
+    with scene.at_terminal("-H", f"{url(scene.second)},ssh://h1", "dashboard") as terminal:
+        view = terminal.expect("Open this address").strip() + "view/"
+
+        def page() -> tuple[str, bool]:
+            answer = json.loads(scene.laptop.machine.run(["curl", "-s", "--noproxy", "*", view]))
+            return answer["from"], bool(answer["stale"])
+
+        scene.cluster.eventually(lambda: page() == ("h2", False), PATIENCE_S, "the page comes from the first host")
+        scene.second.cut()
+        try:
+            scene.cluster.eventually(lambda: page()[1], PATIENCE_S, "the page is stale")
+            scene.cluster.eventually(lambda: page() == ("h1", False), PATIENCE_S, "it comes from the next host")
+        finally:
+            scene.second.restore()
+        terminal.type("\x03")
+        terminal.expect("exit code")
+    scene.eventually_clean()

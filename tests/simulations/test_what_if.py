@@ -84,8 +84,8 @@ def test_the_prediction_matches_what_happens(seed, hosts, zones):
     facts, before = facts_of(cluster), healthy(cluster)
     lost = facts.lost_nodes(hosts, zones)
     loss = facts.loss(lost)
-    assert all(row["application"] in shown(loss_page(loss)) for row in loss["replicas"])
-    assert "zone c" in shown(losses_table(facts.each_loss()))
+    assert all(row["slot"] in str(shown(loss_page(loss))) for row in loss["replicas"])
+    assert ["zone", "c"] in [line[:2] for line in shown(losses_table(facts.each_loss()))]
     for node in lost:
         cluster.kill(cluster.host_of(node))
     cluster.run(90.0)
@@ -99,7 +99,8 @@ def test_the_prediction_matches_what_happens(seed, hosts, zones):
 
     returning = [key for key, row in rows.items() if row["outcome"] in ("moves", "fails_over")]
     assert running(returning) == running(rows.keys() & after.keys())
-    told = [each.message for host in cluster.live() for each in host.agent.events if "s old" in each.message]
+    messages = (each.message for host in cluster.live() for each in host.agent.events)
+    told = [message for message in messages if "starting from a snapshot" in message]
     ages_s = sorted(int(message.split()[-3]) for message in told)
     predicted_s = sorted(row["lost_writes_s"] for row in rows.values() if row["outcome"] == "fails_over")
     # A snapshot's age at the takeover also includes the time that the takeover took.
@@ -116,10 +117,8 @@ def test_applications_compete_for_the_last_free_capacity():
         settled(cluster, app(1, name=name, resources=half))
     cluster.run(30.0)
     facts = facts_of(cluster)
-    assert [(loss["counts"]["moves"], loss["counts"]["does_not_fit"]) for loss in facts.each_loss()] in (
-        [(1, 1), (0, 1)],
-        [(0, 1), (1, 1)],
-    )
+    counts = [loss["counts"] for loss in facts.each_loss() if loss["kind"] == "node"]
+    assert sorted((each["moves"], each["does_not_fit"]) for each in counts) == [(0, 1), (1, 1)]
     for hosts, zones, message in ((["n9"], [], "no such node"), ([], ["x"], "no such zone")):
         with pytest.raises(CommandError, match=message):
             facts.lost_nodes(hosts, zones)

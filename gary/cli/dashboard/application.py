@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Sequence
 from typing import Final
 
 from gary.cli.client import Answer, Client
@@ -170,7 +171,7 @@ def _history(data: PageData, app: str) -> Node:
         rollback = (
             Command(shell_command("gary rollback {} {}", app, each["generation"])) if each["can_roll_back"] else None
         )
-        action = f"{each['action'] or 'change'} on {each['host']}"
+        action = tag("span.whole", f"{each['action'] or 'change'} on {each['host']}")
         return [str(each["generation"]), local_time(each["at"]), action, badge(each["outcome"]), changes, rollback]
 
     if (answer := data.call("history", app=app)) is None:
@@ -211,7 +212,7 @@ def _logs(data: PageData, app: str, source: str, status: Answer) -> Node:
     )
 
 
-def _console(label: str, rows: list[Node] | list[str]) -> Node:
+def _console(label: str, rows: Sequence[Node]) -> Node:
     return tag("div.console", *rows, tabindex=0, role="region", aria_label=label)
 
 
@@ -225,7 +226,7 @@ def _commands(app: str, status: Answer, chosen: str) -> Node:
             [
                 ("Follow the logs", shell_command("gary logs {} -f", app)),
                 ("Open a shell", shell_command("gary exec {}/{} -it -- sh", app, name)),
-                ("Scale", shell_command("gary scale {} {}={}", app, name, service.get("wanted", 0) + 1)),
+                ("Scale", shell_command("gary scale {} {}={}", app, name, service.get("wanted", 1))),
                 ("Restart", shell_command("gary restart {}", app)),
                 ("Roll back", shell_command("gary rollback {}", app)),
                 ("Spread the replicas", shell_command("gary rebalance {}", app)),

@@ -73,7 +73,9 @@ def meter(fraction: float, text: str) -> Element:
 
 
 def table(label: str, headings: Sequence[str], rows: Iterable[Sequence[Node]]) -> Element:
-    """Return a table whose first column names the rows. On a narrow screen, each cell shows its heading."""
+    """Return a table whose first column names the rows, without its empty columns."""
+    columns = [column for column in zip(headings, *rows, strict=True) if any(column[1:])]
+    headings, rows = [str(column[0]) for column in columns], list(zip(*columns, strict=True))[1:]
     head = tag("tr", *(tag("th", heading, scope="col") for heading in headings))
     body = (
         tag(

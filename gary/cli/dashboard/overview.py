@@ -46,19 +46,22 @@ def overview_page(data: PageData) -> list[Node]:
 
 
 def _totals(applications: list[Answer], hosts: list[Answer]) -> Node:
-    def tile(good: int, total: int, what: str) -> Node:
-        state = badge("whole", "all fine") if good == total else badge("degraded", f"{total - good} not")
+    def tile(good: int, total: int, what: str, others: str) -> Node:
+        state = badge("whole", "all fine") if good == total else badge("degraded", f"{total - good} {others}")
         return tag("div", tag("strong", f"{good} of {total}"), tag("span", what), state)
 
     return tag(
         "div.totals",
-        tile(sum(row["state"] == "whole" for row in applications), len(applications), "applications whole"),
+        tile(
+            sum(row["state"] == "whole" for row in applications), len(applications), "applications whole", "not whole"
+        ),
         tile(
             sum(row["healthy"] + row.get("exited", 0) for row in applications),
             sum(row["wanted"] for row in applications),
             "replicas healthy",
+            "unhealthy",
         ),
-        tile(sum(node["status"] == "alive" for node in hosts), len(hosts), "hosts alive"),
+        tile(sum(node["status"] == "alive" for node in hosts), len(hosts), "hosts alive", "down"),
     )
 
 

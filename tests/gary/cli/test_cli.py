@@ -850,7 +850,7 @@ def test_the_table_has_every_command_that_a_module_registers() -> None:
 
 def test_every_command_has_help_with_an_example_and_supports_json() -> None:
     _, *sections = reference().split("\n## `gary ")
-    assert len(sections) == 53
+    assert len(sections) == 55
     without_json = ("agent", "completion", "exec", "run", "cp", "port-forward")
     for section in sections:
         name = section.partition("`")[0]

@@ -55,7 +55,7 @@ OWN_CONTROLS = re.compile(r"\x1b\[(?:[0-9;]*m|\?25[hl]|\?1049[hl]|H|2K|1A)|\r(?!
 """Matches Gary's colours and the cursor movements of its live views."""
 SUGGESTION = re.compile(r"(^ *|[:;] |')gary (?=--socket |agent --state-dir |simulate .* --seed \d+$)")
 DOLLAR_QUOTED = re.compile(r"(?<![^ =])\$'([^']*)'")
-ENDLESS = {"--follow", "--watch"}
+ENDLESS = {"--follow", "--watch", "dashboard"}
 LAST = ("leave",)
 """Commands after which the agent no longer serves the others."""
 VALID = {
