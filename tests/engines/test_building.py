@@ -58,6 +58,7 @@ def page_at(host: Host) -> list[str]:
     return host.docker("exec", container.id, "cat", "/page").split()
 
 
+@pytest.mark.soak
 def test_each_build_is_deployed_regardless_of_tags_and_a_rollback_finds_the_previous_image(
     hosts: Cluster, tmp_path: Path
 ) -> None:

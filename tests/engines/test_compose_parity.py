@@ -296,6 +296,7 @@ def outside_world(hosts: Sequence[Host], outside: Host) -> Iterator[list[str]]:
 
 
 @pytest.mark.engine
+@pytest.mark.soak
 def test_services_reach_each_other_as_under_docker_compose(hosts: Cluster) -> None:
     near, far = hosts.start_agents(2)
     single, outside = hosts.hosts[2:4]

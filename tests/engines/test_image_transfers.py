@@ -84,7 +84,8 @@ def test_images_are_transferred_to_and_from_gary_0_2_0(hosts: Cluster, tmp_path)
         assert all(host.agent.gary("status", "shop")["images"][0]["held_by"] == ["h1", "h2"] for host in both)
 
 
-@pytest.mark.parametrize("password", [PASSWORD, pytest.param("", marks=pytest.mark.soak)], ids=["private", "public"])
+@pytest.mark.soak
+@pytest.mark.parametrize("password", [PASSWORD, ""], ids=["private", "public"])
 def test_a_registry_is_needed_for_the_first_pull_only(hosts: Cluster, password: str) -> None:
     first, second = both = hosts.start_agents(2)
     newcomer, publisher = hosts.hosts[2], hosts.hosts[-1]

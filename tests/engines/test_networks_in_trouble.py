@@ -77,6 +77,7 @@ def test_a_chain_of_services_recovers_when_the_middle_one_loses_its_host_or_is_c
     recovers("partition healed", hosts.unite, others)
 
 
+@pytest.mark.soak
 def test_connections_outlive_agents_and_dns_recovers_from_engine_restarts_and_a_flushed_firewall(
     hosts: Cluster,
 ) -> None:

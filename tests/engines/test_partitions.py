@@ -15,6 +15,7 @@ STEADY_S = 3.0
 ONE_WAY_S = 20.0
 
 
+@pytest.mark.soak
 def test_07_both_sides_of_a_partition_converge_and_merge_into_one_application_again(hosts: Cluster) -> None:
     everyone = hosts.start_agents(5)
     hosts.deploy(everyone[0], application(10))

@@ -24,6 +24,7 @@ HANG_SEEN_TIMEOUT_S = 75.0
 SMALL_DISK = "4m"
 
 
+@pytest.mark.soak
 def test_06_agents_and_engines_that_stop_and_start_leave_all_other_containers_as_they_were(hosts: Cluster) -> None:
     everyone = hosts.start_agents(5)
     hosts.deploy(everyone[0], application(10))

@@ -109,7 +109,8 @@ def test_the_newest_release_is_upgraded_with_all_its_features_in_use_and_no_requ
         assert not touched, f"{touched}\n{hosts.report()}"
 
 
-@pytest.mark.parametrize("version", [OLDER[0], *(pytest.param(each, marks=pytest.mark.soak) for each in OLDER[1:])])
+@pytest.mark.soak
+@pytest.mark.parametrize("version", OLDER)
 def test_an_older_release_is_upgraded_in_one_step(hosts: Cluster, version: str) -> None:
     former = released(version)
     with high_priority():

@@ -13,7 +13,7 @@ from gary import __version__
 from tests.engines.requirement import require_debian
 from tests.installing.debian import HOST_SUITE, Debian, booted, bootstrap, fetch_for, make_package_in, run
 
-pytestmark = pytest.mark.engine
+pytestmark = [pytest.mark.engine, pytest.mark.soak]
 
 REPOSITORY = Path(__file__).parents[2]
 SIZE_BYTES_MAX = 100_000_000
@@ -29,7 +29,7 @@ services:
 """
 
 
-@pytest.fixture(params=[HOST_SUITE, pytest.param("trixie", marks=pytest.mark.soak)])
+@pytest.fixture(params=[HOST_SUITE, "trixie"])
 def debian(request: pytest.FixtureRequest) -> Iterator[Debian]:
     require_debian()
     with tempfile.TemporaryDirectory(prefix="gary-debian-") as directory:

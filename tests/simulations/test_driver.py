@@ -105,7 +105,7 @@ def test_equal_seeds_give_equal_traces_whatever_the_hash_seed(options: tuple[str
     [
         ("--for", "60s", "--faults", "--deployments", "3"),
         pytest.param(("mixed-versions", "--deployments", "3"), marks=pytest.mark.soak),
-        ("registry-loss",),
+        pytest.param(("registry-loss",), marks=pytest.mark.soak),
     ],
 )
 def test_the_compiled_form_gives_the_same_trace(options: tuple[str, ...]) -> None:
