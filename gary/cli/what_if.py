@@ -71,9 +71,7 @@ class ClusterFacts:
         cases = [("zone", zone, nodes) for zone, nodes in zones(self.nodes).items()]
         cases += [("node", name, [node]) for node, name in self.names.items()]
         losses = [{"kind": kind, "name": name, **self.loss(nodes)} for kind, name, nodes in cases]
-        return sorted(
-            losses, key=lambda loss: -loss["counts"][Outcome.STAYS_DOWN] - loss["counts"][Outcome.DOES_NOT_FIT]
-        )
+        return sorted(losses, key=lambda loss: [-loss["counts"][outcome] for outcome in HEADINGS])
 
 
 def cluster_facts(call: Call) -> ClusterFacts:

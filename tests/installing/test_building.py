@@ -20,7 +20,9 @@ def _run(*command: str) -> subprocess.CompletedProcess[str]:
 
 
 def _lines(lock: str) -> set[str]:
-    return {line for line in (REPOSITORY / lock).read_text().splitlines() if not line.lstrip().startswith("#")}
+    """Return the versions and hashes, without markers: a development tool may need a library on more Pythons."""
+    lines = (REPOSITORY / lock).read_text().splitlines()
+    return {re.split(r" [;\\]", line)[0] for line in lines if not line.lstrip().startswith("#")}
 
 
 def _name(requirement: str) -> str:

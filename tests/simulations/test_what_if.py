@@ -85,7 +85,10 @@ def test_the_prediction_matches_what_happens(seed, hosts, zones):
     lost = facts.lost_nodes(hosts, zones)
     loss = facts.loss(lost)
     assert all(row["slot"] in str(shown(loss_page(loss))) for row in loss["replicas"])
-    assert ["zone", "c"] in [line[:2] for line in shown(losses_table(facts.each_loss()))]
+    losses = facts.each_loss()
+    assert ["zone", "c"] in [line[:2] for line in shown(losses_table(losses))]
+    harm = [[each["counts"][outcome] for outcome in ("stays_down", "does_not_fit", "fails_over")] for each in losses]
+    assert harm == sorted(harm, reverse=True)
     for node in lost:
         cluster.kill(cluster.host_of(node))
     cluster.run(90.0)

@@ -14,6 +14,7 @@ _KINDS: Final = {
     **dict.fromkeys(("stopped", "left", "expelled", "replaced", "ends", "withdrawn", "exited"), "off"),
 }
 _SYMBOLS: Final = {"good": "✓", "bad": "✕", "off": "○", "pending": "◆"}
+_ROWS_SHOWN: Final = 20
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,7 +74,7 @@ def meter(fraction: float, text: str) -> Element:
 
 
 def table(label: str, headings: Sequence[str], rows: Iterable[Sequence[Node]]) -> Element:
-    """Return a table whose first column names the rows, without its empty columns."""
+    """Return a table whose first column names the rows, without its empty columns. A long one scrolls."""
     columns = [column for column in zip(headings, *rows, strict=True) if any(column[1:])]
     headings, rows = [str(column[0]) for column in columns], list(zip(*columns, strict=True))[1:]
     head = tag("tr", *(tag("th", heading, scope="col") for heading in headings))
@@ -85,7 +86,8 @@ def table(label: str, headings: Sequence[str], rows: Iterable[Sequence[Node]]) -
         )
         for first, *rest in rows
     )
-    return tag("table", tag("thead", head), tag("tbody", *body), aria_label=label)
+    whole = tag("table", tag("thead", head), tag("tbody", *body), aria_label=label)
+    return tag("div.long", whole, tabindex=0, role="region", aria_label=label) if len(rows) > _ROWS_SHOWN else whole
 
 
 def section(title: str, *children: Node) -> Element:
