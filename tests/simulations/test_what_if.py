@@ -68,7 +68,7 @@ def mixed_cluster(seed):
     return cluster
 
 
-CASES = [(1, ["n0"], []), (1, [], ["b"]), (2, ["n1"], [])]
+CASES = [(1, ["n0"], []), (1, [], ["b"]), (2, [], ["a"])]
 MORE = [
     (seed, hosts, zones)
     for seed in (3, 4, 5)

@@ -6,7 +6,7 @@ The inputs are the rows of ``gary nodes``, and each application's answer from ``
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Any
 
@@ -107,6 +107,18 @@ class _Application:
         self._has_member = any(node in rooms for node in facts["members"])
 
     def predictions(self) -> Iterator[Prediction]:
+        """Yield the affected replicas. One that uses another container's network can only run beside it."""
+        found = {each.slot: each for each in self._independent_predictions()}
+        owners = {row["slot"]: found.get(row["network_owner"]) for row in self._facts["slots"]}
+        for slot, own in found.items():
+            if own.outcome is not Outcome.MOVES or (owner := owners[slot]) is None:
+                yield own
+            elif owner.to:
+                yield replace(own, to=owner.to)
+            else:
+                yield Prediction(self._name, slot, Outcome.STAYS_DOWN, f"it uses the network of {owner.slot}")
+
+    def _independent_predictions(self) -> Iterator[Prediction]:
         groups = {slot: group for group in self._facts["groups"] for slot in group["slots"]}
         stateless = []
         for row in self._facts["slots"]:

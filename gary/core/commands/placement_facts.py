@@ -18,7 +18,7 @@ from gary.core.commands.replication.survey import Survey, survey_for
 from gary.core.deployments.assignment import assignment_of, current_assignments, live_members
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.home_nodes import group_of
+from gary.core.deployments.home_nodes import group_of, network_owner
 from gary.core.deployments.placement import NO_NETWORKS, per_node_max, refusal, requirement
 from gary.core.deployments.state import State
 from gary.core.deployments.volunteer_search import TOO_OLD
@@ -83,6 +83,7 @@ def _slots(state: State, view: ClusterView) -> Iterator[Json]:
             "slot": slot,
             "node": holder.node,
             "group": group_of(state, slot),
+            "network_owner": network_owner(state, slot, service),
             "places": sorted(assignment_of(state, without[holder.node], slot).places),
             "has_data": holder.has_anonymous_data or bool(sources(service)),
         }
