@@ -179,6 +179,7 @@ def test_the_agent_process_does_not_load_modules_that_it_does_not_need() -> None
         *("typer", "rich", "pydantic", "yaml", "argparse", "gary.cli", "gary.compose"),
         *("prometheus_client", "tomllib", "frozenlist._frozenlist", "cronsim", "gary.backup.restic"),
         *("gary.core.replication.participant", "gary.daemon.fence", "gary.daemon.snapshot_host"),
+        *("gary.core.commands.doctor.facts", "gary.core.commands.placement_facts"),
     }
     code = (
         "import importlib, sys; from gary.daemon import launch; launch.load(); "

@@ -8,9 +8,11 @@ from __future__ import annotations
 
 import importlib
 import os
+import ssl
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
 
 from gary.config import decode
 from gary.daemon.log_format import print_startup_error
@@ -31,10 +33,25 @@ def main() -> int:
 
 
 def load() -> None:
-    """Import the daemon without the C extension of ``frozenlist``, to save memory."""
-    # Only that extension needs the C++ library (1 MB), and aiohttp uses it for just a dozen short, stable lists.
-    with _temporary_env("FROZENLIST_NO_EXTENSIONS", "1"):
+    """Import the daemon without the parts of its libraries that would only take memory."""
+    with ExitStack() as stack:
+        # Only this extension needs the C++ library (1 MB), and aiohttp uses it for just a dozen short, stable lists.
+        stack.enter_context(_temporary_env("FROZENLIST_NO_EXTENSIONS", "1"))
+        if _is_ca_file_redundant():  # aiohttp parses all of it on import (2 MB).
+            stack.enter_context(_temporary_env("SSL_CERT_FILE", os.devnull))
         importlib.import_module("gary.daemon.daemon")
+
+
+def _is_ca_file_redundant() -> bool:
+    """Whether OpenSSL's CA file is a bundle of its CA directory, as on Debian. It reads the directory on demand.
+
+    Gary does not use aiohttp's default TLS context, but an extension may.
+    """
+    paths = ssl.get_default_verify_paths()
+    if not paths.cafile or not paths.capath:
+        return False
+    directory = Path(paths.capath).resolve()
+    return Path(paths.cafile).resolve() == directory / "ca-certificates.crt" and any(directory.glob("*.0"))
 
 
 @contextmanager

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from gary.core.commands.doctor.examination import DIALS_MAX
+from gary.core.commands.doctor.requests import DIALS_MAX
 from gary.core.effects import Effect, RequestIo
 from gary.core.io_requests import Dial
 from gary.spec import Port, Resources

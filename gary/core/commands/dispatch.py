@@ -15,7 +15,7 @@ from gary.core.commands.deploy_disk_estimate import MEASURE_DATA, answer_measure
 from gary.core.commands.deploy_host_check import CHECK_REPLICATION, answer_check
 from gary.core.commands.deployment_lookup import ADVERTISEMENT_WAIT_S, DeploymentLookup
 from gary.core.commands.deployments import DeploymentCommands
-from gary.core.commands.doctor.examination import Doctor
+from gary.core.commands.doctor.requests import Doctor
 from gary.core.commands.drain import DRAIN_NODE, DrainCommands
 from gary.core.commands.events import Events
 from gary.core.commands.history import HistoryCommands

@@ -21,7 +21,6 @@ from gary.cli.app import app
 from gary.cli.demo.cluster import free_ports
 from gary.core.commands.command import Command
 from gary.core.commands.doctor.checks import CHECKS, examine
-from gary.core.commands.doctor.examination import DIALS_MAX, Doctor
 from gary.core.commands.doctor.facts import (
     ClockFacts,
     DialFacts,
@@ -34,6 +33,7 @@ from gary.core.commands.doctor.facts import (
 )
 from gary.core.commands.doctor.findings import Finding, Severity, finding_from, worst
 from gary.core.commands.doctor.host import FREE_BYTES_LOW, FREE_BYTES_MIN, FREE_FILES_LOW, FREE_FILES_MIN, privacy
+from gary.core.commands.doctor.requests import DIALS_MAX, Doctor
 from gary.core.engines import EngineFacts
 from gary.core.io_requests import Dial, DiskFacts
 from gary.daemon.host_diagnostics import dial, inspect_disk, resolved

@@ -50,6 +50,36 @@ def test_child_processes_of_the_agent_inherit_the_original_environment(given: di
     assert _run_in_agent_process(code, **given) == (given.get("FROZENLIST_NO_EXTENSIONS", "unset"))
 
 
+@pytest.mark.parametrize(("has_links", "parsed"), [(True, 0), (False, 1)])
+def test_an_extension_can_verify_servers_although_no_ca_is_parsed_in_advance(tmp_path, has_links, parsed):
+    bundle, key = tmp_path / "ca-certificates.crt", tmp_path / "key"
+    request = ["req", "-x509", "-newkey", "ed25519", "-nodes", "-subj", "/CN=localhost", "-out", bundle, "-keyout", key]
+    subprocess.run(["openssl", *request], capture_output=True, check=True)
+    if has_links:
+        subprocess.run(["openssl", "rehash", tmp_path], capture_output=True, check=True)
+    code = f"""
+import asyncio, os, ssl, aiohttp
+
+async def answer(reader, writer):
+    await reader.readuntil(b"\\r\\n\\r\\n")
+    writer.write(b"HTTP/1.1 204 No Content\\r\\n\\r\\n")
+    writer.close()
+
+async def main():
+    print(aiohttp.connector._SSL_CONTEXT_VERIFIED.cert_store_stats()["x509"], os.environ["SSL_CERT_FILE"])
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain({str(bundle)!r}, {str(key)!r})
+    async with await asyncio.start_server(answer, "127.0.0.1", 0, ssl=context) as server:
+        url = "https://127.0.0.1:%d/" % server.sockets[0].getsockname()[1]
+        async with aiohttp.ClientSession() as session, session.get(url, server_hostname="localhost") as response:
+            print(response.status)
+
+asyncio.run(main())
+"""
+    output = _run_in_agent_process(code, SSL_CERT_FILE=str(bundle), SSL_CERT_DIR=str(tmp_path))
+    assert output.split() == [str(parsed), str(bundle), "204"]
+
+
 def test_an_invalid_configuration_argument_exits_with_a_hint() -> None:
     result = subprocess.run(
         [sys.executable, "-m", "gary.daemon.launch", "nonsense"],

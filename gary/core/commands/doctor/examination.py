@@ -11,7 +11,6 @@ from typing import Any
 from gary import formats
 from gary.core.backups import history
 from gary.core.certificate_requests import YEARS
-from gary.core.commands.command import Command
 from gary.core.commands.doctor.checks import examine
 from gary.core.commands.doctor.facts import (
     BackupFacts,
@@ -38,9 +37,8 @@ from gary.core.commands.replication.survey import Survey, survey_all
 from gary.core.commands.status_json import with_last_known_names
 from gary.core.commands.upgrade import formats_by_node
 from gary.core.deployments.deployment import Deployment
-from gary.core.io_requests import Dial, DiskFacts, InspectDisk, ListRoutes, MeasureLogs, ProbePort, ProbeTunnel
+from gary.core.io_requests import DiskFacts, InspectDisk, ListRoutes, MeasureLogs, ProbePort, ProbeTunnel
 from gary.core.node_profile import PROTOCOL
-from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, service_of
 from gary.network.base import Taken, Wanted
 from gossip import Status
@@ -52,8 +50,6 @@ attempt and its round-trip time would be unknown.
 """
 DIALS_ASKED_MAX = 3
 DIAL_WAIT_S = 4.0
-DIALS_MAX = 4
-"""The maximum number of connection tests that this node runs for peers at the same time."""
 EXAMINATION_WAIT_S = 5.0
 PATHS_MAX = 32
 """The maximum number of peers to probe through the tunnel."""
@@ -61,43 +57,7 @@ FAILURES_MAX = 4
 FAILURE_LENGTH_MAX = 200
 
 
-class Doctor:
-    """Handles ``gary doctor``, and the ``clock`` and ``dial_back`` requests that it sends to peers."""
-
-    def __init__(self, here: CommandedNode) -> None:
-        self._node = here
-        self._dialling = 0
-
-    def doctor(self, command: Command) -> None:
-        _Examination(self._node, command.responder.end).begin()
-
-    def clock(self, command: Command) -> None:
-        """Reply with this host's wall-clock time, and with its file transfer port if a fixed one is configured."""
-        port = self._node.settings.content_port
-        command.responder.end({"at": self._node.clock.wall_s()} | ({"content_port": port} if port else {}))
-
-    def dial_back(self, command: Command) -> None:
-        """Test whether this node can connect to the requesting node, and reply with the errors.
-
-        The address comes from cluster membership, so a peer cannot make this node connect to an arbitrary address.
-        """
-        asker = self._node.swim.member(command.asker)
-        if asker is None or asker.status is not Status.ALIVE:
-            raise CommandError(
-                ErrorCode.REFUSED, "cannot test the connection: the requesting node is not a live cluster member"
-            )
-        if self._dialling >= DIALS_MAX:
-            raise CommandError(ErrorCode.UNAVAILABLE, "cannot test the connection: too many tests are in progress")
-        self._dialling += 1
-
-        def dialled(failures: Sequence[str]) -> None:
-            self._dialling -= 1
-            command.responder.end({"failures": list(failures)})
-
-        self._node.questions.ask(Dial(asker.address), dialled)
-
-
-class _Examination:
+class Examination:
     """One run of ``gary doctor``. Calls ``done`` with the findings once all facts are collected, or on timeout."""
 
     def __init__(self, here: CommandedNode, done: Callable[[Mapping[str, Any]], None]) -> None:
