@@ -11,12 +11,15 @@ from typing import Any, Protocol
 
 import aiodocker
 
-from gary.spec import Service, Spec, to_json
+from gary import compose
+from gary.spec import to_json
 from tests.engines.engines import IMAGE, EngineError, request
 from tests.engines.hosts import Cluster, Host
 from tests.engines.namespaces import address
 
 COMMAND = ("sleep", "1000000")
+PRIVATE = "private"
+"""The network that a Compose file gets: Gary's private network, Swarm's overlay, or a user-defined bridge."""
 MANAGERS = 3
 SWARM_PORT = 2377
 READY_TIMEOUT_S = 30.0
@@ -33,7 +36,7 @@ class Contestant(Protocol):
         """Form a cluster of all hosts, which have just been reset with ``Cluster.reset``."""
 
     def deploy(self, cluster: Cluster, count: int, network: str) -> float:
-        """Request ``count`` containers, and return the monotonic time at which the request was sent."""
+        """Request ``count`` containers on "host" or a new ``PRIVATE`` network. Return the monotonic time of that."""
 
     def special(self, cluster: Cluster) -> Host:
         """Return the host that the others might depend on: the leader, or the one that received the deploy."""
@@ -66,6 +69,8 @@ class RawApi:
         try:
             await asyncio.gather(*(client.version() for client in clients))
             begin = time.monotonic()
+            if network == PRIVATE:
+                await asyncio.gather(*(client.networks.create({"Name": network}) for client in clients))
             await asyncio.gather(*(self._run(clients[n % len(clients)], network) for n in range(count)))
             return begin
         finally:
@@ -80,7 +85,8 @@ class RawApi:
         return cluster.hosts[0]
 
     def clear(self, cluster: Cluster) -> None:
-        """Nothing to do: ``Cluster.reset`` removes the containers."""
+        for host in cluster.hosts:
+            host.engine.ask("POST", "/networks/prune")
 
 
 class Swarm:
@@ -110,11 +116,12 @@ class Swarm:
         host.engine.ask("POST", target, {"ListenAddr": own, "AdvertiseAddr": own, **more})
 
     def deploy(self, cluster: Cluster, count: int, network: str) -> float:
-        task: dict[str, object] = {"ContainerSpec": {"Image": IMAGE, "Command": list(COMMAND)}}
-        if network == "host":
-            task["Networks"] = [{"Target": "host"}]
+        task = {"ContainerSpec": {"Image": IMAGE, "Command": list(COMMAND)}, "Networks": [{"Target": network}]}
         service = {"Name": "benchmark", "TaskTemplate": task, "Mode": {"Replicated": {"Replicas": count}}}
         begin = time.monotonic()
+        if network == PRIVATE:
+            cluster.hosts[0].engine.ask("POST", "/networks/create", {"Name": network, "Driver": "overlay"})
+            service["EndpointSpec"] = {"Mode": "dnsrr"}  # Virtual IPs need IPVS, which not every kernel has.
         cluster.hosts[0].engine.ask("POST", "/services/create", service)
         return begin
 
@@ -149,10 +156,9 @@ class Gary:
         cluster.start_agents(len(cluster.hosts))
 
     def deploy(self, cluster: Cluster, count: int, network: str) -> float:
-        service = Service(
-            name="web", image=IMAGE, command=COMMAND, network_mode=network, stop_signal="SIGKILL", replicas=count
-        )
-        spec = Spec("benchmark", (service,))
+        service = {"image": IMAGE, "command": COMMAND, "stop_signal": "SIGKILL", "deploy": {"replicas": count}}
+        service |= {} if network == PRIVATE else {"network_mode": network}
+        spec = compose.load(cluster.write({"name": "benchmark", "services": {"web": service}}))
         body = json.dumps({"spec": to_json(spec), "dry_run": False, "replace": False}).encode()
         agent = cluster.hosts[0].agent
         begin = time.monotonic()

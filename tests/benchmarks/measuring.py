@@ -30,6 +30,13 @@ def resident_mb(pid: int) -> float:
     return int(found[1]) * 1024 / 1e6
 
 
+def proportional_mb(pid: int) -> float:
+    """Return a process's PSS, which divides each shared page among its users, in units of 10^6 bytes."""
+    found = re.search(r"^Pss:\s+(\d+) kB", Path(f"/proc/{pid}/smaps_rollup").read_text(), re.MULTILINE)
+    assert found is not None
+    return int(found[1]) * 1024 / 1e6
+
+
 def wait_until(condition: Callable[[], bool], timeout_s: float, what: str) -> None:
     """Poll until ``condition`` is true. Raises ``TimeoutError``."""
     deadline = time.monotonic() + timeout_s

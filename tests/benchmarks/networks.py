@@ -1,4 +1,4 @@
-"""Compares private networks with Docker Swarm's overlay, a bare WireGuard link and the raw Docker API.
+"""Compares private networks with Docker Swarm's overlay and a bare WireGuard link.
 
     python -m tests.benchmarks.networks [--only death] [--repeats 3] [--rest-minutes 1] [--json figures.json]
 
@@ -27,9 +27,9 @@ from typing import Any, Protocol, TypeVar
 from rich.console import Console
 from rich.table import Table
 
-from tests.benchmarks.contestants import Contestant, Gary, RawApi, Swarm
+from tests.benchmarks.contestants import Contestant, Gary, Swarm
 from tests.benchmarks.measuring import children_cpu_s, cpu_s, resident_mb
-from tests.benchmarks.orchestrators import CONTAINERS, HOSTS, Benchmark, Trial
+from tests.benchmarks.orchestrators import HOSTS, Trial
 from tests.engines.applications import SLEEP
 from tests.engines.engines import IMAGE, EngineError, missing_for_engines
 from tests.engines.hosts import Cluster, Host, cluster, in_parallel
@@ -45,7 +45,7 @@ NETWORKS = 10
 SETTLE_S = 3.0
 BARE_PORT = 51999
 TABLE_WIDTH = 170
-ROWS = ("name", "death", "tunnel", "wireguard", "deploy", "rest")
+ROWS = ("name", "death", "tunnel", "wireguard", "rest")
 
 # Requests run concurrently. ``$`` is escaped as ``$$``, as in Compose files.
 ASKING = f"""
@@ -137,19 +137,6 @@ class PlainGary(Gary):
 
     def prepare(self, cluster: Cluster) -> None:
         cluster.start_agents(len(cluster.hosts), arguments=["--network-port", "0"])
-
-
-class RawApiWithNames(RawApi):
-    """The raw API on an existing user-defined bridge, as in Compose. Unlike the default bridge, it provides DNS."""
-
-    def prepare(self, cluster: Cluster) -> None:
-        in_parallel(lambda host: host.engine.ask("POST", "/networks/create", {"Name": "own"}), cluster.hosts)
-
-    def deploy(self, cluster: Cluster, count: int, network: str) -> float:
-        return super().deploy(cluster, count, "own")
-
-    def clear(self, cluster: Cluster) -> None:
-        in_parallel(lambda host: host.engine.ask("DELETE", "/networks/own"), cluster.hosts)
 
 
 class OverlaySwarm(Swarm):
@@ -413,21 +400,6 @@ def over_wireguard(hosts: Cluster, repeats: int) -> Iterator[Row]:
             yield Row(f"WireGuard: {work}", unit, ours, "a bare link", theirs, wanted)
 
 
-def deployments(benchmark: Benchmark, repeats: int) -> Iterator[Row]:
-    """Measure the time until all containers run: with a private network, and with the raw API on both bridges."""
-
-    def taken_s(contestant: Contestant) -> float:
-        taken = benchmark.deploy(contestant)
-        if taken is None:
-            raise RuntimeError(f"{contestant.name} did not get {CONTAINERS} containers to run")
-        return taken
-
-    contestants = PrivateGary(), RawApi(), RawApiWithNames()
-    ours, default, own = zip(*([taken_s(each) for each in contestants] for _ in range(repeats)), strict=True)
-    for other, theirs in (("raw API, default bridge", default), ("raw API, own bridge", own)):
-        yield Row(f"{CONTAINERS} containers over {HOSTS} engines", "s", ours, other, theirs, "1.25 x or less")
-
-
 def at_rest(hosts: Cluster, contestant: Gary, minutes: int) -> tuple[tuple[float, ...], tuple[float, ...]]:
     """Return the resident megabytes and CPU percentage of each idle agent that runs containers of ten applications.
 
@@ -447,7 +419,7 @@ def at_rest(hosts: Cluster, contestant: Gary, minutes: int) -> tuple[tuple[float
         return tuple(map(resident_mb, pids)), tuple(100 * one / rest_s for one in used)
 
 
-def measured(hosts: Cluster, chosen: Collection[str], repeats: int, minutes: int, console: Console) -> Iterator[Row]:
+def measured(hosts: Cluster, chosen: Collection[str], repeats: int, minutes: int) -> Iterator[Row]:
     """Yield each chosen row as soon as it has been measured."""
     if "name" in chosen or "death" in chosen:
         yield from delays(hosts, chosen, repeats)
@@ -455,8 +427,6 @@ def measured(hosts: Cluster, chosen: Collection[str], repeats: int, minutes: int
         yield from over_kernel_tunnel(hosts, repeats)
     if "wireguard" in chosen:
         yield from over_wireguard(hosts, repeats)
-    if "deploy" in chosen:
-        yield from deployments(Benchmark(hosts, "bridge", TIMEOUT_S, console), repeats)
     if "rest" in chosen:
         (with_mb, with_cpu), (mb, cpu) = (at_rest(hosts, each, minutes) for each in (PrivateGary(), PlainGary()))
         work = f"an agent at rest with {NETWORKS} networks"
@@ -494,7 +464,7 @@ def main() -> int:
         return 2
     rows = []
     with cluster(HOSTS) as hosts:
-        for row in measured(hosts, chosen.only or ROWS, chosen.repeats, chosen.rest_minutes, console):
+        for row in measured(hosts, chosen.only or ROWS, chosen.repeats, chosen.rest_minutes):
             console.print(f"{time.strftime('%H:%M:%S')} {row}")
             rows.append(row)
     output = Console()

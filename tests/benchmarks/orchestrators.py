@@ -5,8 +5,8 @@
 The small case has one application with 20 containers on five hosts. See ``many_applications`` for the large case.
 
 Needs root and the prerequisites of the engine tests. Timing starts when the request is sent to the local API, or when
-the host is lost, and stops when the engines report the containers as running. All contestants use the same image and
-network mode, on warm engines.
+the host is lost, and stops when the engines report the containers as running. All contestants use the same image on
+warm engines, and each creates its own kind of network as part of the deploy.
 """
 
 from __future__ import annotations
@@ -24,9 +24,9 @@ from rich.console import Console
 from rich.table import Table
 
 from tests.benchmarks import many_applications
-from tests.benchmarks.contestants import Contestant, Gary, RawApi, Swarm, daemons
+from tests.benchmarks.contestants import PRIVATE, Contestant, Gary, RawApi, Swarm
+from tests.benchmarks.idle_usage import AGENT, TOTAL, idle_usage
 from tests.benchmarks.many_applications import ManyApplications
-from tests.benchmarks.measuring import cpu_s, resident_mb
 from tests.engines.engines import missing_for_engines
 from tests.engines.hosts import Cluster, Host, cluster, power_off
 from tests.engines.watch import at_least, watching
@@ -92,14 +92,17 @@ def _all_but_one(hosts: Cluster, contestant: Contestant) -> Sequence[Host]:
 
 DEPLOY = f"{CONTAINERS} containers over {HOSTS} engines running"
 LOSSES = (
-    Loss("a host cut off, its share running elsewhere", _ordinary, cut, "6 s"),
+    Loss("a host cut off, its share running elsewhere", _ordinary, cut, "Swarm / 4"),
     Loss("the special host (leader or deploying node) cut off", _special, cut, "6 s"),
     Loss("3 of 5 hosts killed at once", _most, power_off, "10 s"),
     Loss("all but one killed at once", _all_but_one, power_off, "15 s"),
 )
-MEMORY = f"at rest with {CONTAINERS} containers: memory per node"
-PROCESSOR = f"at rest with {CONTAINERS} containers: CPU per node"
-TARGETS = {DEPLOY: "1.25 x raw", **{loss.work: loss.target for loss in LOSSES}, MEMORY: "50 MB", PROCESSOR: "0.5 %"}
+TARGETS = {
+    DEPLOY: "below Swarm; 1.25 x raw",
+    **{loss.work: loss.target for loss in LOSSES},
+    f"idle, {AGENT}: RSS": "50 MB",
+    f"idle, {TOTAL}: CPU": "below Swarm",
+}
 
 
 class Benchmark:
@@ -132,22 +135,14 @@ class Benchmark:
             end = watch.wait_until(at_least(CONTAINERS, left), self._failover_timeout_s)
             return None if end is None else end - begin
 
-    def rest(self, contestant: Contestant, duration_s: float) -> tuple[float, float]:
-        """Return the resident megabytes and CPU percentage of the contestant's idle daemons on the median host."""
+    def rest(self, contestant: Contestant, duration_s: float) -> dict[tuple[str, str, str], float]:
+        """Return the ``idle_usage`` of the hosts while they run the containers."""
         with Trial(self._hosts, contestant), watching(self._hosts.hosts) as watch:
             contestant.deploy(self._hosts, CONTAINERS, self._network)
             if watch.wait_until(at_least(CONTAINERS, self._hosts.hosts), DEPLOY_TIMEOUT_S) is None:
                 raise RuntimeError(f"{contestant.name} did not get {CONTAINERS} containers to run")
             self._settle()
-            pids_by_host = [daemons(host, contestant) for host in self._hosts.hosts]
-            before = [sum(map(cpu_s, pids)) for pids in pids_by_host]
-            begin = time.monotonic()
-            time.sleep(duration_s)  # the measurement itself
-            after = [sum(map(cpu_s, pids)) for pids in pids_by_host]
-            passed_s = time.monotonic() - begin
-            used = statistics.median(late - early for early, late in zip(before, after, strict=True))
-            memory = statistics.median(sum(map(resident_mb, pids)) for pids in pids_by_host)
-            return memory, 100 * used / passed_s
+            return idle_usage(self._hosts.hosts, duration_s)
 
     def _settle(self) -> None:
         """Wait for the activity after a deploy to die down, so that it does not affect the next measurement."""
@@ -172,10 +167,10 @@ class Trial:
 
 def measure(benchmark: Benchmark, contestants: Sequence[Contestant], repeats: int, rest_s: float) -> list[Figures]:
     """Measure all contestants in interleaved rounds, so that a temporary slowdown of the machine affects them all."""
-    values: dict[tuple[str, str], list[float | None]] = {}
+    values: dict[tuple[str, str, str], list[float | None]] = {}
 
     def note(work: str, contestant: Contestant, value: float | None, unit: str = "s") -> None:
-        values.setdefault((work, contestant.name), []).append(value)
+        values.setdefault((work, contestant.name, unit), []).append(value)
         log(benchmark.console, contestant, work, value, unit)
 
     for _ in range(repeats):
@@ -190,13 +185,9 @@ def measure(benchmark: Benchmark, contestants: Sequence[Contestant], repeats: in
                     break  # a repeat would only time out again
     if rest_s:
         for contestant in contestants:
-            memory, processor = benchmark.rest(contestant, rest_s)
-            note(MEMORY, contestant, memory, "MB")
-            note(PROCESSOR, contestant, processor, "%")
-    units = {MEMORY: "MB", PROCESSOR: "%"}
-    return [
-        Figures(work, contestant, units.get(work, "s"), tuple(found)) for (work, contestant), found in values.items()
-    ]
+            for (program, what, unit), value in benchmark.rest(contestant, rest_s).items():
+                note(f"idle, {program}: {what}", contestant, value, unit)
+    return [Figures(*row, tuple(found)) for row, found in values.items()]
 
 
 def measure_many(contestants: Sequence[Contestant], repeats: int, rest_s: float, console: Console) -> list[Figures]:
@@ -220,7 +211,7 @@ def log(console: Console, contestant: Contestant, work: str, value: float | None
 
 def table(figures: Sequence[Figures], contestants: Sequence[Contestant], rest_s: float) -> Table:
     """Return a table with the minimum, median and maximum of each measurement."""
-    about_rest = f"idle figures cover {rest_s:g} s; raw API and Swarm are dockerd and containerd"
+    about_rest = f"idle figures are per host, and cover {rest_s:g} s"
     shown = Table(title="minimum / median / maximum", caption=about_rest)
     shown.add_column("work")
     for contestant in contestants:
@@ -242,7 +233,7 @@ def main() -> int:
     parser.add_argument(
         "--only", choices=sorted(CONTESTANTS), action="append", help="measure only this contestant (repeatable)"
     )
-    parser.add_argument("--network", choices=("host", "bridge"), default="host", help="network mode in the small case")
+    parser.add_argument("--network", choices=(PRIVATE, "host"), default=PRIVATE, help="network mode in the small case")
     parser.add_argument("--patience", type=float, default=90, help="seconds to wait for a failover")
     parser.add_argument("--rest", type=float, default=60, help="seconds to measure at rest; 0 skips this")
     parser.add_argument("--json", type=Path, help="also write all values to this file")

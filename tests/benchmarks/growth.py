@@ -1,0 +1,71 @@
+"""Shows whether anything on a host keeps growing over many deploys.
+
+    python -m tests.benchmarks.growth [--deploys 1000]
+
+Needs root and the prerequisites of the engine tests. Most deploys replace the container of one long-lived application.
+Every tenth instead creates an application with a new name, network and published port, which is removed at once.
+"""
+
+from __future__ import annotations
+
+import argparse
+import sys
+from pathlib import Path
+from typing import Any
+
+from tests.benchmarks.contestants import COMMAND
+from tests.benchmarks.idle_usage import ENGINE, programs
+from tests.benchmarks.measuring import resident_mb
+from tests.engines.engines import IMAGE, missing_for_engines
+from tests.engines.hosts import Host, cluster
+
+HOSTS = 2
+SAMPLES = 10
+FIREWALL = (
+    "iptables-save; nft list ruleset; ip -all netns exec nft list ruleset"
+)
+
+
+def application(name: str, number: int, **more: object) -> dict[str, Any]:
+    service = {"image": IMAGE, "command": COMMAND, "stop_signal": "SIGKILL", "environment": {"NUMBER": str(number)}}
+    return {"name": name, "services": {"web": service | more}}
+
+
+def usage(host: Host) -> dict[str, float]:
+    pids = [pid for name, pid in programs(host) if name != ENGINE]
+    state = host.machine.run(["du", "--summarize", "--bytes", str(host.agent.directory)])
+    return {
+        "agent, MB": resident_mb(host.agent.pid),
+        "with helpers, MB": sum(map(resident_mb, pids)),
+        "descriptors": sum(len(list(Path(f"/proc/{pid}/fd").iterdir())) for pid in pids),
+        "state, MB": int(state.split()[0]) / 1e6,
+        "firewall lines": len(host.machine.run(["sh", "-ec", FIREWALL]).splitlines()),
+        "links": len(host.machine.run(["ip", "-brief", "link"]).splitlines()),
+    }
+
+
+def main() -> int:
+    """Print each measure on each host, at even intervals. Return exit code 2 if engines cannot run."""
+    parser = argparse.ArgumentParser(description="Show whether anything on a host keeps growing over many deploys.")
+    parser.add_argument("--deploys", type=int, default=1000)
+    deploys = parser.parse_args().deploys
+    if reason := missing_for_engines():
+        print(f"cannot measure here: {reason}", file=sys.stderr)
+        return 2
+    with cluster(HOSTS) as hosts:
+        first, *_ = hosts.start_agents(HOSTS)
+        for number in range(1, deploys + 1):
+            if number % 10 == 5:
+                hosts.deploy(first, application(f"preview{number}", number, ports=[f"{10_000 + number}:80"]))
+                first.agent.gary("remove", f"preview{number}")
+            else:
+                hosts.deploy(first, application("shop", number))
+            if number % max(1, deploys // SAMPLES) == 0:
+                for host in hosts.hosts:
+                    figures = "; ".join(f"{name}: {round(value, 2):g}" for name, value in usage(host).items())
+                    print(f"{number:5} {host.name}  {figures}", flush=True)
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
