@@ -1,13 +1,14 @@
 """Hypothesis profiles and fixtures for all tests.
 
 The profiles use few examples, set no deadline because the machine may be busy, and print how to replay a failure. `make
-test` tries a third of the examples, and `make check` tries all.
+test` tries a third of the examples, and `make soak` tries all.
 
 The fixtures keep tests away from the operator key and the Docker configuration of the user who runs them.
 """
 
 import gc
 import os
+import signal
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
@@ -21,6 +22,12 @@ from tests.examples import EXAMPLES
 settings.register_profile("gary", max_examples=EXAMPLES, deadline=None, print_blob=True)
 settings.register_profile("fast", settings.get_profile("gary"), max_examples=EXAMPLES // 3)
 settings.load_profile("gary")
+
+
+def pytest_configure() -> None:
+    """Let the tests' commands be interrupted. They would inherit a background job's ignored SIGINT."""
+    if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
+        signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 def pytest_collection_finish() -> None:
