@@ -62,7 +62,7 @@ check: $(STAMP) $(COMPOSE) $(BACKUP_TOOLS) $(PROXY_TOOLS) ## Run everything that
 
 check-foreground:
 	@$(MAKE) lint
-	@$(MAKE) test PROFILE=gary
+	@$(MAKE) test
 	@$(MAKE) long
 	@$(MAKE) engines
 	@$(MAKE) engines DOCKER=installed ON_ENGINES="old_docker and not soak"
@@ -72,6 +72,7 @@ check-background:
 	@output=$$(chrt --idle 0 $(MAKE) simulations 2>&1); status=$$?; echo "$$output"; exit $$status
 
 soak: $(STAMP) $(COMPOSE) $(BACKUP_TOOLS) $(PROXY_TOOLS) ## Run the tests that are too slow for CI: repetitions, all versions, fresh seeds; takes hours, and also needs firewalld ufw dbus qemu-system-x86 kmod
+	$(MAKE) test PROFILE=gary
 	$(PYTEST) -m soak --numprocesses 2 $(ARGS)
 	$(MAKE) engines DOCKER=classic
 	$(MAKE) engines DOCKER=installed

@@ -21,9 +21,7 @@ from tests.engines.hosts import Host, cluster
 
 HOSTS = 2
 SAMPLES = 10
-FIREWALL = (
-    "iptables-save; nft list ruleset; ip -all netns exec nft list ruleset"
-)
+FIREWALL = "iptables-save; nft list ruleset; ip -all netns exec nft list ruleset"
 
 
 def application(name: str, number: int, **more: object) -> dict[str, Any]:

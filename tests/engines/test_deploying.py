@@ -100,6 +100,7 @@ def test_01_twenty_replicas_run_on_five_hosts_and_a_sixth_stores_none_of_their_d
         assert found(words, wire.received()) == []
 
 
+@pytest.mark.soak
 def test_05_non_members_take_over_and_know_nothing_before_they_join(hosts: Cluster) -> None:
     everyone = hosts.start_agents(6)
     words = {where: canary(where) for where in ("name", "image", "value")}

@@ -111,6 +111,7 @@ def test_a_host_with_data_leaves_only_with_abandon_data(hosts: Cluster) -> None:
     hosts.eventually_each_once(["web/1"], HEALED_WITHIN_S, "the database starts empty elsewhere", on=others)
 
 
+@pytest.mark.soak
 def test_a_host_whose_agent_lost_its_state_runs_its_database_again(hosts: Cluster) -> None:
     everyone, home = deploy_database(hosts)
     others = [host for host in everyone if host is not home]

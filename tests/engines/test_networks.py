@@ -186,6 +186,7 @@ def test_the_documented_rule_keeps_local_users_from_unpublished_ports(hosts: Clu
         first.machine.run(["nft", "delete table ip local_users"])
 
 
+@pytest.mark.soak
 def test_a_host_with_a_route_to_the_range_takes_a_slot_only_if_no_other_can_and_renumbers(
     hosts: Cluster, request: pytest.FixtureRequest
 ) -> None:

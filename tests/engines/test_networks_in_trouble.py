@@ -35,6 +35,7 @@ exec postgres -D /tmp/db -c listen_addresses='*' -c unix_socket_directories=/tmp
 """
 
 
+@pytest.mark.soak
 def test_a_chain_of_services_recovers_when_the_middle_one_loses_its_host_or_is_cut_off(hosts: Cluster) -> None:
     """Prints the number of failed requests, which depends on the machine's load. ``pytest -rP`` shows it."""
     everyone = hosts.start_agents(5)

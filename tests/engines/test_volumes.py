@@ -38,6 +38,7 @@ def test_a_slot_keeps_its_anonymous_volume_after_an_update_a_failed_check_and_a_
     assert written(book) == "1 2 2 2"
 
 
+@pytest.mark.soak
 def test_a_service_deployed_by_gary_0_1_keeps_its_volumes_when_this_version_updates_it(hosts: Cluster) -> None:
     [host] = hosts.start_agents(1, release=released("0.1.0"))
     hosts.deploy(host, diary(version=1))

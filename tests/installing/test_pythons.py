@@ -40,7 +40,8 @@ def _succeeds(python: Path, *arguments: str, timeout_s: float) -> None:
     assert done.returncode == 0, f"{' '.join(command)}\n{done.stdout}{done.stderr}"
 
 
-@pytest.mark.parametrize("version", [pytest.param("3.13", marks=pytest.mark.soak), "3.14"])
+@pytest.mark.soak
+@pytest.mark.parametrize("version", ["3.13", "3.14"])
 def test_the_version_sensitive_tests_pass_with(version: str) -> None:
     _succeeds(with_test_tools(version).python, "pytest", "--quiet", *QUICK, *SENSITIVE, timeout_s=600)
 

@@ -331,6 +331,7 @@ def compared(monkeypatch):
     return pairs
 
 
+@pytest.mark.soak
 def test_cached_networks_always_equal_freshly_computed_ones(compared):
     assert Run(Overrides(seed=1).apply(find("bad-day"))).run_to_completion().findings == []
     assert sum(bool(cached) for cached, _ in compared) > 100

@@ -354,6 +354,7 @@ def test_a_sweep_resumes_and_reports_all_runs(tmp_path: Path, capsys: pytest.Cap
     TagBalanceChecker((into / "report.html").read_text())
 
 
+@pytest.mark.soak
 def test_a_sweep_runs_on_a_dask_cluster_as_well(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     scenario, into = tmp_path / "mine.toml", tmp_path / "sweep"
     scenario.write_text(TOML)

@@ -21,11 +21,14 @@ from simulations.host import Host
 from simulations.releases.archive import releases
 from simulations.releases.release import format_of
 from tests.simulations.support import Safely, app, runs
+from tests.simulations.test_releases import IN_CHECK
 
 pytestmark = pytest.mark.long
 
 OLD = "0.1.0"
-from_each_release = pytest.mark.parametrize("old", releases())
+from_each_release = pytest.mark.parametrize(
+    "old", [each if each in IN_CHECK else pytest.param(each, marks=pytest.mark.soak) for each in releases()]
+)
 from_each_earlier_format = pytest.mark.parametrize(
     "old", {format_of(old): old for old in releases() if format_of(old) < formats.READS}.values()
 )
