@@ -116,11 +116,13 @@ class Swarm:
         host.engine.ask("POST", target, {"ListenAddr": own, "AdvertiseAddr": own, **more})
 
     def deploy(self, cluster: Cluster, count: int, network: str) -> float:
-        task = {"ContainerSpec": {"Image": IMAGE, "Command": list(COMMAND)}, "Networks": [{"Target": network}]}
+        # A host that was cut off keeps the overlay of an earlier trial, so the name cannot be used again.
+        target = f"overlay-{time.monotonic_ns()}" if network == PRIVATE else network
+        task = {"ContainerSpec": {"Image": IMAGE, "Command": list(COMMAND)}, "Networks": [{"Target": target}]}
         service = {"Name": "benchmark", "TaskTemplate": task, "Mode": {"Replicated": {"Replicas": count}}}
         begin = time.monotonic()
         if network == PRIVATE:
-            cluster.hosts[0].engine.ask("POST", "/networks/create", {"Name": network, "Driver": "overlay"})
+            cluster.hosts[0].engine.ask("POST", "/networks/create", {"Name": target, "Driver": "overlay"})
             service["EndpointSpec"] = {"Mode": "dnsrr"}  # Virtual IPs need IPVS, which not every kernel has.
         cluster.hosts[0].engine.ask("POST", "/services/create", service)
         return begin

@@ -23,6 +23,7 @@ def programs(host: Host) -> Iterator[tuple[str, int]]:
     for entry in Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(FileNotFoundError, ProcessLookupError, PermissionError):  # It exited, or is hidden.
             if (entry / "ns/pid").stat().st_ino == namespace and (pid := int(entry.name)) != first:
+                (entry / "exe").readlink()  # This fails for a zombie.
                 name = (entry / "comm").read_text().strip()
                 if host.agent.runs and pid == host.agent.pid:
                     yield AGENT, pid
