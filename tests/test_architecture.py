@@ -178,6 +178,7 @@ def test_the_agent_process_does_not_load_modules_that_it_does_not_need() -> None
     useless = {
         *("typer", "rich", "pydantic", "yaml", "argparse", "gary.cli", "gary.compose"),
         *("prometheus_client", "tomllib", "frozenlist._frozenlist", "cronsim", "gary.backup.restic"),
+        *("aiohttp.web_app", "aiohttp.web_urldispatcher"),
         *("gary.core.replication.participant", "gary.daemon.fence", "gary.daemon.snapshot_host"),
         *("gary.core.commands.doctor.facts", "gary.core.commands.placement_facts"),
     }

@@ -16,20 +16,22 @@ import logging
 import re
 import socket
 from collections import Counter
-from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
+from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Protocol
 
+from aiohttp.abc import AbstractStreamWriter
+from aiohttp.http_parser import RawRequestMessage
 from aiohttp.http_writer import HttpVersion10, HttpVersion11
+from aiohttp.streams import StreamReader
 
-# Avoid ``aiohttp.web``: it exports the same names, but its command line imports 0.9 MB of argparse and gettext.
-from aiohttp.web_app import Application
-from aiohttp.web_exceptions import HTTPException, HTTPRequestEntityTooLarge
-from aiohttp.web_middlewares import middleware
-from aiohttp.web_request import Request
+# Avoid ``aiohttp.web``: it exports the same names, but its application, router and command line take 2 MB.
+from aiohttp.web_exceptions import HTTPRequestEntityTooLarge
+from aiohttp.web_protocol import RequestHandler
+from aiohttp.web_request import BaseRequest
 from aiohttp.web_response import Response, StreamResponse, json_response
-from aiohttp.web_routedef import RouteDef, route
-from aiohttp.web_runner import AppRunner
+from aiohttp.web_server import Server
 
 from gary.api import unix_socket
 from gary.api.connections import Connection, Connections, Limits
@@ -43,6 +45,7 @@ TUNNELS_MAX = 200
 """Each forwarded connection is a tunnel, and takes two of the agent's file descriptors, of which there may be 1,024."""
 FIRST_ITEM_WAIT_S = 0.25
 """How long a stream delays its HTTP status line, so that an immediate error still gets the right status code."""
+SHUTDOWN_TIMEOUT_S = 1.0
 METRICS_CONNECTIONS_MAX = 16
 ALLOWED_HOSTS = frozenset({"", "gary", "localhost"})
 """The ``Host`` header values that are accepted on the Unix socket."""
@@ -81,7 +84,10 @@ class Commands(Protocol):
         """Return the agent's metrics in the Prometheus text format."""
 
 
-Handler = Callable[[Request], Awaitable[StreamResponse]]
+PathValues = Mapping[str, str]
+Handler = Callable[[BaseRequest, PathValues], Awaitable[StreamResponse]]
+Endpoint = tuple[str, str, Handler]
+"""A method, a path with ``{name}`` for each variable segment, and their handler."""
 
 
 class _Refusal(CommandError):
@@ -115,7 +121,6 @@ class Api:
         self._metrics_bind = metrics_bind
         self._limits = limits or Limits()
         self._listener: socket.socket | None = None
-        self._runners: list[AppRunner] = []
         self._servers: list[tuple[asyncio.Server, Connections]] = []
         self._streams_open = 0
         self._counters: Counter[str] = Counter()
@@ -129,10 +134,10 @@ class Api:
         if self._listener is None:
             self.open()
         assert self._listener is not None
-        metrics = _route_to("GET", "/metrics", self._metrics)
-        routes = [_route_to(route.method, route.path, self._handler(route)) for route in ROUTES]
-        routes.append(_route_to("POST", "/v1/nodes/{node}/courier/{port:[0-9]{1,5}}", self._tunnel))
-        await self._serve([*routes, metrics], self._listener, self._limits, ALLOWED_HOSTS)
+        metrics = ("GET", "/metrics", self._metrics)
+        tunnel = ("POST", "/v1/nodes/{node}/courier/{port}", self._tunnel)
+        commands = [(route.method, route.path, partial(self._command, route)) for route in ROUTES]
+        await self._serve([*commands, tunnel, metrics], self._listener, self._limits, ALLOWED_HOSTS)
         if self._metrics_bind:
             listener = _listen_over_tcp(self._metrics_bind)
             # Accept any Host header: Prometheus may use any name for this host, and the metrics are not sensitive.
@@ -142,9 +147,10 @@ class Api:
         """Stop serving, close all connections and remove the socket file."""
         for server, _ in self._servers:
             server.close()
-        for runner in self._runners:
-            await runner.cleanup()
+        await asyncio.sleep(0)  # Let the requests that have arrived begin, so that their connections are not idle.
         for _, connections in self._servers:
+            connections.server.pre_shutdown()
+            await connections.server.shutdown(SHUTDOWN_TIMEOUT_S)
             connections.close()
         for relaying in list(self._tunnels):
             relaying.cancel()
@@ -153,7 +159,6 @@ class Api:
             self._listener.close()
             unix_socket.remove(self._control)
             self._listener = None
-        self._runners.clear()
         self._servers.clear()
 
     def counters(self) -> Mapping[str, int]:
@@ -161,26 +166,18 @@ class Api:
         return self._counters | {"streams_open": self._streams_open}
 
     async def _serve(
-        self, routes: list[RouteDef], listener: socket.socket, limits: Limits, names: frozenset[str] | None
+        self, endpoints: Sequence[Endpoint], listener: socket.socket, limits: Limits, names: frozenset[str] | None
     ) -> None:
-        """Serve ``routes`` on ``listener``. ``names`` are the accepted ``Host`` header values; None accepts any."""
-
-        @middleware
-        async def admit(request: Request, handler: Handler) -> StreamResponse:
-            return await self._answer(request, handler, names)
-
-        application = Application(client_max_size=BODY_SIZE_BYTES_MAX, middlewares=[admit])
-        application.add_routes([*routes, _route_to("*", "/{path:.*}", _not_found)])
+        """Serve ``endpoints`` on ``listener``. ``names`` are the accepted ``Host`` header values; None accepts any."""
         # Cancel the handler when its client disconnects. This is what stops a followed log.
-        runner = AppRunner(application, handler_cancellation=True, shutdown_timeout=1.0)
-        await runner.setup()
-        self._runners.append(runner)
-        assert runner.server is not None
-        connections = Connections(runner.server, limits, self._counters)
+        http = Server(partial(self._answer, endpoints, names), request_factory=_new_request, handler_cancellation=True)
+        connections = Connections(http, limits, self._counters)
         server = await asyncio.get_running_loop().create_server(connections, sock=listener, backlog=unix_socket.BACKLOG)
         self._servers.append((server, connections))
 
-    async def _answer(self, request: Request, handler: Handler, names: frozenset[str] | None) -> StreamResponse:
+    async def _answer(
+        self, endpoints: Sequence[Endpoint], names: frozenset[str] | None, request: BaseRequest
+    ) -> StreamResponse:
         connection = _connection(request)
         connection.on_headers_received()
         try:
@@ -191,13 +188,11 @@ class Api:
                 raise _Refusal(403, reason, "use the gary CLI or curl, with the host name localhost")
             await self._read_body(request)
             connection.on_body_received()
-            response = await handler(request)
+            response = await _route(endpoints, request)
         except _Refusal as refusal:
             response = self._error(refusal, refusal.status)
         except CommandError as error:
             response = self._error(error)
-        except HTTPException as error:
-            response = self._error(CommandError(ErrorCode.BAD_REQUEST, error.reason), error.status)
         except ConnectionError:
             raise  # The client disconnected, so no response can be sent.
         except Exception as error:  # noqa: BLE001 - report a bug as an internal error, and keep running
@@ -208,7 +203,7 @@ class Api:
         response.force_close()
         return response
 
-    async def _read_body(self, request: Request) -> None:
+    async def _read_body(self, request: BaseRequest) -> None:
         """Read the complete request body, enforcing the timeout and size limit. Raises ``_Refusal``."""
         expected = request.headers.get("Expect", "")
         if expected and expected.lower() != "100-continue":
@@ -229,14 +224,16 @@ class Api:
         self._counters[f"errors_{error.code}"] += 1
         return json_response(error.to_json(), status=status or STATUS[error.code])
 
-    async def _metrics(self, _request: Request) -> StreamResponse:
+    async def _metrics(self, _request: BaseRequest, _values: PathValues) -> StreamResponse:
         return Response(body=self._commands.metrics(), headers={"Content-Type": "text/plain; version=0.0.4"})
 
-    async def _tunnel(self, request: Request) -> StreamResponse:
+    async def _tunnel(self, request: BaseRequest, values: PathValues) -> StreamResponse:
         from gary.api import tunnel  # Imported late, because most agents never relay an upload or a stream.
 
+        if not re.fullmatch("[0-9]{1,5}", values["port"]):
+            raise _no_such_route(request)
         self._counters["requests_tunnel"] += 1
-        node, port = request.match_info["node"], int(request.match_info["port"])
+        node, port = values["node"], int(values["port"])
         if not 0 < port <= 65535:
             raise CommandError(ErrorCode.BAD_REQUEST, f"invalid port {port}: must be between 1 and 65535")
         if (host := self._host_of(node)) is None:
@@ -257,17 +254,14 @@ class Api:
         relaying.add_done_callback(self._tunnels.remove)
         return Response()  # Never sent: the connection is no longer HTTP.
 
-    def _handler(self, route: Route) -> Handler:
-        async def handle(request: Request) -> StreamResponse:
-            self._counters[f"requests_{route.op}"] += 1
-            args = await _arguments(route, request)
-            if route.streams:
-                return await self._stream(request, route.op, args)
-            return json_response(await self._commands.call(route.op, args))
+    async def _command(self, route: Route, request: BaseRequest, values: PathValues) -> StreamResponse:
+        self._counters[f"requests_{route.op}"] += 1
+        args = await _arguments(route, request, values)
+        if route.streams:
+            return await self._stream(request, route.op, args)
+        return json_response(await self._commands.call(route.op, args))
 
-        return handle
-
-    async def _stream(self, request: Request, op: str, args: Arguments) -> StreamResponse:
+    async def _stream(self, request: BaseRequest, op: str, args: Arguments) -> StreamResponse:
         if self._streams_open >= STREAMS_MAX:
             message = f"the agent's API is at its limit of {STREAMS_MAX} open streams"
             raise CommandError(ErrorCode.UNAVAILABLE, message, "stop one of the clients that follow logs or events")
@@ -278,7 +272,7 @@ class Api:
         finally:
             self._streams_open -= 1
 
-    async def _send_items(self, request: Request, items: AsyncGenerator[Answer, None]) -> StreamResponse:
+    async def _send_items(self, request: BaseRequest, items: AsyncGenerator[Answer, None]) -> StreamResponse:
         first = asyncio.ensure_future(anext(items, None))
         try:
             await asyncio.wait({first}, timeout=FIRST_ITEM_WAIT_S)
@@ -328,12 +322,12 @@ def _listen_over_tcp(address: str) -> socket.socket:
         raise SocketUnusable(f"cannot serve metrics on {address}: {error.strerror or error}") from error
 
 
-def _connection(request: Request) -> Connection:
+def _connection(request: BaseRequest) -> Connection:
     assert isinstance(request.protocol, Connection)
     return request.protocol
 
 
-def _rejection_reason(request: Request, names: frozenset[str] | None) -> str:
+def _rejection_reason(request: BaseRequest, names: frozenset[str] | None) -> str:
     """Return why the request looks like it comes from a web page, or an empty string if it is acceptable.
 
     ``names`` are the accepted ``Host`` header values; None accepts any.
@@ -355,26 +349,49 @@ def _rejection_reason(request: Request, names: frozenset[str] | None) -> str:
     return ""
 
 
-def _route_to(method: str, path: str, handler: Handler) -> RouteDef:
-    # Otherwise a HEAD request would run the GET route's command and discard the result.
-    more = {"allow_head": False} if method == "GET" else {}
-    return route(method, path, handler, expect_handler=_defer_continue, **more)
+def _new_request(
+    message: RawRequestMessage,
+    payload: StreamReader,
+    protocol: RequestHandler,
+    writer: AbstractStreamWriter,
+    task: asyncio.Task[None],
+) -> BaseRequest:
+    return BaseRequest(message, payload, protocol, writer, task, task.get_loop(), client_max_size=BODY_SIZE_BYTES_MAX)
 
 
-async def _defer_continue(_request: Request) -> None:
-    """Disable aiohttp's automatic ``100 Continue``. ``Api._read_body`` sends it after the headers are accepted."""
+async def _route(endpoints: Sequence[Endpoint], request: BaseRequest) -> StreamResponse:
+    """Pass ``request`` to the handler of its method and path. Raises ``CommandError`` if there is none."""
+    # ``path_safe`` is decoded except for ``%2F`` and ``%25``, so that an encoded slash does not end a segment.
+    segments = request.rel_url.path_safe.split("/")
+    for method, path, handler in endpoints:
+        if method == request.method and (values := _path_values(path.split("/"), segments)) is not None:
+            return await handler(request, values)
+    raise _no_such_route(request)
 
 
-async def _not_found(request: Request) -> StreamResponse:
+def _path_values(pattern: Sequence[str], segments: Sequence[str]) -> PathValues | None:
+    """Return the decoded value of each ``{name}`` in ``pattern``, or None if ``segments`` do not match it."""
+    if len(pattern) != len(segments):
+        return None
+    values = {}
+    for expected, segment in zip(pattern, segments, strict=True):
+        if expected.startswith("{") and re.fullmatch("[^{}]+", segment):
+            values[expected.strip("{}")] = segment.replace("%2F", "/").replace("%25", "%")
+        elif expected.startswith("{") or segment != expected:
+            return None
+    return values
+
+
+def _no_such_route(request: BaseRequest) -> CommandError:
     message = f"no such API route: {request.method} {request.path}"
-    raise CommandError(ErrorCode.NOT_FOUND, message, "see the API reference for the available routes")
+    return CommandError(ErrorCode.NOT_FOUND, message, "see the API reference for the available routes")
 
 
-async def _arguments(route: Route, request: Request) -> Arguments:
+async def _arguments(route: Route, request: BaseRequest, values: PathValues) -> Arguments:
     """Return the validated path, query and body arguments. Raises one ``CommandError`` that lists all problems."""
     problems: list[str] = []
-    path_fields = tuple(field for field in PATH_FIELDS if f"{{{field.name}}}" in route.path)
-    arguments = _read_fields(path_fields, dict(request.match_info), "path", problems)
+    path_fields = tuple(field for field in PATH_FIELDS if field.name in values)
+    arguments = _read_fields(path_fields, values, "path", problems)
     arguments |= _read_fields(route.query, dict(request.query), "query", problems)
     body = await request.read()
     if body and not route.body:

@@ -78,6 +78,7 @@ def _request_json(agent: AgentDouble, method: str, path: str, body: object = Non
             {"spec": {"name": "a"}, "dry_run": True, "replace": False, "no_way_back": False, "operator": None},
         ),
         ("GET", "/v1/deployments/a%20b", None, "status", {"app": "a b", "brief": False}),
+        ("GET", "/v1/%64eployments/a%2fb%252F", None, "status", {"app": "a/b%2F", "brief": False}),
         ("POST", "/v1/deployments/a/restart", {"service": "web"}, "restart", {"app": "a", "service": "web"}),
         ("DELETE", "/v1/deployments/app", None, "remove", {"app": "app"}),
         ("GET", "/v1/deployments/app/promises", None, "promises", {"app": "app"}),
@@ -193,7 +194,12 @@ def test_an_unexpected_exception_is_an_internal_error_without_details(
 
 @pytest.mark.parametrize(
     ("method", "path"),
-    [("GET", "/"), ("GET", "/v2/nodes"), ("PUT", "/v1/nodes"), ("POST", "/v1/nodes"), ("DELETE", "/metrics")],
+    [
+        *[("GET", "/"), ("GET", "/v2/nodes"), ("PUT", "/v1/nodes"), ("POST", "/v1/nodes"), ("DELETE", "/metrics")],
+        *[("GET", "/v1/nodes/"), ("GET", "/v1%2Fnodes"), ("GET", "/v1/deployments//history")],
+        ("GET", "/v1/deployments/%7Bapp%7D"),
+        *[("POST", "/v1/nodes/a/courier/http"), ("POST", "/v1/nodes/a/courier/123456")],
+    ],
 )
 def test_an_unknown_route_is_a_404_in_json(
     agent: AgentDouble, commands: PreparedCommands, method: str, path: str
