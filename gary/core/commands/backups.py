@@ -6,7 +6,7 @@ references to external secrets and shared networks. ``restore`` gets the images 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
 
@@ -20,7 +20,6 @@ from gary.core.backups.history import backup_of
 from gary.core.backups.job import ID_SIZE_BYTES, Job, JobFailed, Steps
 from gary.core.backups.node_interface import POLL_S, request
 from gary.core.backups.planning import coordinator, repository_of
-from gary.core.backups.slot_backup import SAVE_SLOTS
 from gary.core.commands.command import Command, Json
 from gary.core.commands.deployment_lookup import DeploymentLookup, command_recipients
 from gary.core.commands.deployments import check_name_available, parse_spec
@@ -40,8 +39,6 @@ COMMANDS_MAX = 8
 """How many commands may read repositories through this node at once."""
 _GIVEN_SECRET = "backup"
 
-Handler = Callable[[Command, Deployment | None], None]
-
 
 class BackupCommands:
     def __init__(self, here: CommandedNode, lookup: DeploymentLookup, secrets: SecretCommands) -> None:
@@ -49,21 +46,18 @@ class BackupCommands:
         self._lookup = lookup
         self._secrets = secrets
         self._reading: list[Job] = []
-        self.on_deployments = {"backup": self.backup}
-        self.signed: Mapping[str, Handler] = {"backups": self.backups, "read_backup": self.read, RESTORE: self.restore}
-        self.for_socket = {name: partial(self._local, handler) for name, handler in self.signed.items()}
-        self.for_members = {RUN_BACKUP: self._run_backup, SAVE_SLOTS: self._save_slots}
 
-    def _local(self, handler: Handler, command: Command) -> None:
+    def local(self, command: Command) -> None:
         """Run a command from the socket. Like a deploy, it also works for an application that does not exist."""
         if not NAME.fullmatch(command.deployment):
             raise CommandError(ErrorCode.BAD_REQUEST, f"invalid application name {command.deployment[:64]!r}")
+        handler = {"backups": self.backups, "read_backup": self.read, RESTORE: self.restore}[command.operation]
         handler(command, self._lookup.to_deploy(command.deployment))
 
-    def _run_backup(self, command: Command, deployment: Deployment) -> None:
+    def run_backup(self, command: Command, deployment: Deployment) -> None:
         command.responder.end(self._node.backups.run_backup(deployment, dict(command.arguments)))
 
-    def _save_slots(self, command: Command, deployment: Deployment) -> None:
+    def save_slots(self, command: Command, deployment: Deployment) -> None:
         command.responder.end(self._node.backups.save_slots(deployment, dict(command.arguments)))
 
     def _start(self, command: Command, failure: str, steps: Callable[[Job], Steps[None]], hint: str = "") -> Job:

@@ -14,6 +14,7 @@ from gary.identity import NodeId
 Json = dict[str, Any]
 TEXT_SIZE_MAX = 512
 SECONDS_MAX = 86_400
+SIGNED_COMMAND = "order"
 
 
 @dataclass(frozen=True, slots=True)

@@ -26,7 +26,6 @@ from gary.shell_commands import shell_command
 from gary.spec import RuntimeName
 from gary.transfer.base import StreamKind, Ticket, check_has_streams
 
-CONTAINER_TICKET = "container_ticket"
 _ACTIONS = {
     StreamKind.EXEC: "ran a command in",
     StreamKind.COPY: "copied files to or from",

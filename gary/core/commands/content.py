@@ -11,7 +11,7 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.content.artifacts import Artifact, artifacts_of
 from gary.core.content.deployment_content import DeploymentContent
 from gary.core.content.io_requests import IssueTicket
-from gary.core.content.peer_requests import HOLDINGS, TICKET, Holding
+from gary.core.content.peer_requests import Holding
 from gary.core.content.tickets import TicketOwner
 from gary.core.deployments.assignment import resilience
 from gary.core.deployments.cluster_view import ClusterView
@@ -31,7 +31,6 @@ class ContentCommands:
 
     def __init__(self, here: CommandedNode) -> None:
         self._node = here
-        self.operations = {HOLDINGS: self.holdings, TICKET: self.ticket}
 
     def holdings(self, command: Command, deployment: Deployment) -> None:
         """Reply with the local state of each image or file in ``keys``."""

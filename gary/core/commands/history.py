@@ -21,7 +21,6 @@ class HistoryCommands:
     def __init__(self, here: CommandedNode, deployments: DeploymentCommands) -> None:
         self._node = here
         self._deployments = deployments
-        self.on_deployments = {"history": self.history, "rollback": self.rollback}
 
     def history(self, command: Command, deployment: Deployment) -> None:
         """Reply with the latest generations, newest first."""

@@ -24,8 +24,7 @@ from gary.core.deployments.home_nodes import home_of
 from gary.core.deployments.move_records import DataMove
 from gary.core.deployments.replicated_groups import replicated_slots
 from gary.core.deployments.state import State
-from gary.core.moves.planning import DATA_CAPACITY, Outcome, reason_not_to_begin
-from gary.core.moves.target import DATA_TICKET
+from gary.core.moves.planning import Outcome, reason_not_to_begin
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, Slot, service_of
 from gary.spec import Mode
@@ -42,14 +41,6 @@ class MoveCommands:
 
     def __init__(self, here: CommandedNode) -> None:
         self._node = here
-        self.on_deployments = {"move": self.move, "cancel_move": self.cancel, "moves": self.moves}
-        self.for_members = {
-            _BEGIN: self._begin,
-            _CANCEL: self._cancel,
-            _PROGRESS: self._progress,
-            DATA_TICKET: self._ticket,
-        }
-        self.for_any_node = {DATA_CAPACITY: self._capacity}
 
     # Operators
 
@@ -118,14 +109,14 @@ class MoveCommands:
             raise CommandError(ErrorCode.CONFLICT, f"cannot reach {name}, which has the data of {slot}", hint)
         hint = f"check that {name} runs Gary 0.7 or later, and that the service is not scaled down"
         request = Command(operation, arguments, command.responder)
-        forward(here, deployment, source, request, self.for_members[operation], hint)
+        forward(here, deployment, source, request, self.begin if operation == _BEGIN else self.end, hint)
 
     def _row(self, deployment: Deployment, move: DataMove, progress: Mapping[str, Any] | None = None) -> Json:
         return move_row(deployment.state, deployment.view(), self._node.cluster.display_name, move, progress)
 
     # The source
 
-    def _begin(self, command: Command, deployment: Deployment) -> None:
+    def begin(self, command: Command, deployment: Deployment) -> None:
         here, responder, slot = self._node, command.responder, _slot_named(deployment.state, command.text("slot"))
         to = command.text("to") if command.arguments.get("to") else ""
         if (group := replicated_group(here, deployment, slot)) is not None:
@@ -157,7 +148,7 @@ class MoveCommands:
             return f"{reason}; try again when it has ended"
         return reason_not_to_begin(deployment, move)
 
-    def _cancel(self, command: Command, deployment: Deployment) -> None:
+    def end(self, command: Command, deployment: Deployment) -> None:
         slot = _replicated_slot(deployment.state, command.text("slot"))
         if slot is not None and (group := replicated_group(self._node, deployment, slot)) is not None:
             command.responder.end(cancel_handover(group))
@@ -172,7 +163,7 @@ class MoveCommands:
 
         self._node.moves.sender.cancel(deployment, move, written, is_forced=command.has_flag("force"))
 
-    def _ticket(self, command: Command, deployment: Deployment) -> None:
+    def ticket(self, command: Command, deployment: Deployment) -> None:
         here, responder, wanted = self._node, command.responder, (command.text("move"), self._node.node, command.asker)
         move = next((m for m in deployment.state.data_moves.unanswered if (m.id, m.source, m.target) == wanted), None)
         if move is None:
@@ -186,12 +177,12 @@ class MoveCommands:
 
     # The target
 
-    def _capacity(self, command: Command) -> None:
+    def capacity(self, command: Command) -> None:
         self._node.questions.ask(
             CheckDataHost(), lambda free_bytes: command.responder.end({"free_bytes": free_bytes}), _fail(command)
         )
 
-    def _progress(self, command: Command, deployment: Deployment) -> None:
+    def progress(self, command: Command, deployment: Deployment) -> None:
         self._own_progress(deployment, command.responder.end)
 
     def _own_progress(self, deployment: Deployment, done: Callable[[Json], None]) -> None:

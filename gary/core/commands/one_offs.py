@@ -7,7 +7,7 @@ lost item or a lost cancellation is only a delay. The client attaches to the cre
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import asdict, dataclass, replace
 from functools import partial
 from typing import Any
@@ -30,16 +30,11 @@ from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
 from gary.transfer.base import StreamKind, Ticket, check_has_streams
 
-RUN = "run"
-RESOLVE_RUN = "resolve_run"
-START_RUN = "start_run"
 RUNS_MAX = 32
 """The most one-off containers of one deployment on one node."""
 REPEAT_S = 2.0
 FIRST_ITEM_TIMEOUT_S = 10.0
 _ID_SIZE_BYTES = 16
-
-Handler = Callable[[Command, Deployment], None]
 
 
 @dataclass(eq=False, slots=True)
@@ -61,8 +56,6 @@ class OneOffCommands:
         self._resolve = resolve
         self._sessions: dict[str, _Session] = {}
         self._forwarded: list[tuple[Responder, int]] = []
-        self.for_members: Mapping[str, Handler] = {RUN: self._run, RESOLVE_RUN: self._pin, START_RUN: self._start}
-        self.on_deployments: Mapping[str, Handler] = {RUN: self.route, RESOLVE_RUN: self.route, START_RUN: self.start}
 
     def cancel(self, responder: Responder) -> None:
         for session in [each for each in self._sessions.values() if each.command.responder is responder]:
@@ -82,7 +75,8 @@ class OneOffCommands:
         arguments |= {"operator": command.operator, "relay": command.asker}
         responder.item({})  # From now on, the client does not try another member.
         if node == here.node:
-            self.for_members[command.operation](replace(command, arguments=arguments), deployment)
+            handler = self.run if command.operation == "run" else self.pin
+            handler(replace(command, arguments=arguments), deployment)
             return
 
         def heard(item: Mapping[str, Any], last: bool) -> None:
@@ -111,14 +105,14 @@ class OneOffCommands:
         if not is_peer(deployment, command.text("node")):
             raise CommandError(ErrorCode.BAD_REQUEST, "invalid argument 'node': expected the ID of a member")
         hint = "check whether the command has run before you try again"
-        forward(self._node, deployment, command.text("node"), command, self._start, hint)
+        forward(self._node, deployment, command.text("node"), command, self.start_here, hint)
 
     # The container's node
 
-    def _pin(self, command: Command, deployment: Deployment) -> None:
+    def pin(self, command: Command, deployment: Deployment) -> None:
         self._resolve.ordered(replace(command, arguments={**command.arguments, "replace": True}), deployment)
 
-    def _run(self, command: Command, deployment: Deployment) -> None:
+    def run(self, command: Command, deployment: Deployment) -> None:
         command.responder.item({})
         if command.arguments.get("spec") is None:
             self._begin(deployment, command)
@@ -159,7 +153,7 @@ class OneOffCommands:
             return "a backup is reading its data"
         return ""
 
-    def _start(self, command: Command, deployment: Deployment) -> None:
+    def start_here(self, command: Command, deployment: Deployment) -> None:
         session = self._sessions.get(command.text("id"))
         if session is None or session.run is None or session.deployment is not deployment:
             raise CommandError(ErrorCode.CONFLICT, "the one-off container no longer exists", "run the command again")

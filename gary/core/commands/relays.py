@@ -8,13 +8,12 @@ from collections.abc import Mapping
 from typing import Any
 
 from gary.core.commands.access import node_expelled, this_node_expelled
-from gary.core.commands.command import Command
+from gary.core.commands.command import SIGNED_COMMAND, Command
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.rpc import WINDOW, Responder
 from gary.core.trust.envelope import ENVELOPE_SIZE_BYTES_MAX
 from gary.errors import CommandError, ErrorCode
 
-SIGNED_COMMAND = "order"
 """The operation name of a request that carries an encrypted, signed command."""
 RELAY_WAIT_S = 30.0
 

@@ -5,14 +5,15 @@ The nodes that relay such a command can read neither the command nor its reply.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from collections.abc import Mapping
 from typing import Any
 
 from gary.core.commands.access import OperatorAccess, RunningCommands
 from gary.core.commands.command import Command
 from gary.core.commands.deployment_lookup import DeploymentLookup
+from gary.core.commands.handlers import ClusterOperation, Handlers
 from gary.core.commands.node_interface import CommandedNode
+from gary.core.commands.operations import SIGNED_ON_CLUSTER, SIGNED_ON_DEPLOYMENTS
 from gary.core.commands.preconditions import not_held
 from gary.core.deployments.deployment import Deployment
 from gary.core.rpc import RemoteResponder
@@ -25,17 +26,6 @@ from gary.shell_commands import shell_command
 EVENT_PAUSE_S = 10.0
 """The minimum time between events about refused commands, so that an unauthorized operator cannot flood the log."""
 
-DeploymentOperation = Callable[[Command, Deployment], None]
-ClusterOperation = Callable[[Command], None]
-
-
-@dataclass(frozen=True, slots=True)
-class SignedOperations:
-    """The handlers, by operation name, that an operator can call with a signed command."""
-
-    on_deployments: Mapping[str, DeploymentOperation]
-    on_cluster: Mapping[str, ClusterOperation]
-
 
 class SignedCommands:
     """Runs the signed commands of authorized operators.
@@ -44,11 +34,11 @@ class SignedCommands:
     """
 
     def __init__(
-        self, here: CommandedNode, lookup: DeploymentLookup, operations: SignedOperations, running: RunningCommands
+        self, here: CommandedNode, lookup: DeploymentLookup, handlers: Handlers, running: RunningCommands
     ) -> None:
         self._node = here
         self._lookup = lookup
-        self._operations = operations
+        self._handlers = handlers
         self._running = running
         self._replay_guard = ReplayGuard(here.node)
         self._last_event_at = float("-inf")
@@ -92,18 +82,17 @@ class SignedCommands:
             raise not_held()
         if order.operator not in deployment.state.operators:
             raise self._refusal(order, f"deployment {deployment.name!r}", deployment.name)
-        operation = self._operations.on_deployments.get(order.operation)
-        if operation is None:
+        if order.operation not in SIGNED_ON_DEPLOYMENTS:
             raise _unknown_operation(order.operation)
+        operation = SIGNED_ON_DEPLOYMENTS[order.operation](self._handlers)
         return (lambda command: operation(command, deployment)), deployment
 
     def _permitted_on_cluster(self, order: SignedCommand) -> ClusterOperation:
         if order.operator not in self._node.standing.ledger.operators:
             raise self._refusal(order, "the cluster", "")
-        operation = self._operations.on_cluster.get(order.operation)
-        if operation is None:
+        if order.operation not in SIGNED_ON_CLUSTER:
             raise _unknown_operation(order.operation)
-        return operation
+        return SIGNED_ON_CLUSTER[order.operation](self._handlers)
 
     def _refusal(self, order: SignedCommand, what: str, deployment: str) -> CommandError:
         here, key = self._node, order.operator.hex()

@@ -14,7 +14,6 @@ from typing import Any
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.older_nodes import older_version
-from gary.core.commands.signed_commands import ClusterOperation, DeploymentOperation
 from gary.core.commands.status_json import validate_report, with_last_known_names
 from gary.core.deployments.deployment import Deployment
 from gary.core.io_requests import MeasureUsage, UsageSeen
@@ -43,16 +42,14 @@ class StatsCommands:
         self._node = here
         self._waiting: dict[DeploymentId, list[Callable[[Json], None]]] = {}
         """The callbacks of each measurement in progress. The key is empty for the host alone."""
-        self.for_socket: dict[str, ClusterOperation] = {"host_stats": self._host_stats}
-        self.for_any_node: dict[str, ClusterOperation] = {
-            LOCAL_HOST_STATS: lambda command: self._measure("", command.responder.end)
-        }
-        self.for_members: dict[str, DeploymentOperation] = {
-            LOCAL_STATS: lambda command, deployment: self._measure(deployment.id, command.responder.end)
-        }
-        self.on_deployments: dict[str, DeploymentOperation] = {"stats": self._stats}
 
-    def _host_stats(self, command: Command) -> None:
+    def local_host_stats(self, command: Command) -> None:
+        self._measure("", command.responder.end)
+
+    def local_stats(self, command: Command, deployment: Deployment) -> None:
+        self._measure(deployment.id, command.responder.end)
+
+    def host_stats(self, command: Command) -> None:
         cluster = self._node.cluster
 
         def answer(reports: Mapping[NodeId, Json]) -> None:
@@ -60,7 +57,7 @@ class StatsCommands:
 
         self._gather((*cluster.alive, *cluster.away()), "", answer)
 
-    def _stats(self, command: Command, deployment: Deployment) -> None:
+    def stats(self, command: Command, deployment: Deployment) -> None:
         state, cluster = deployment.state, self._node.cluster
         names = with_last_known_names(state, cluster.display_name)
         promised: dict[NodeId, list[Slot]] = {}

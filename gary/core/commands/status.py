@@ -9,7 +9,7 @@ from gary import spec as specs
 from gary.core.commands import content, networks, previous_logs, status_json
 from gary.core.commands.backup_json import backup_status
 from gary.core.commands.command import Command, Json
-from gary.core.commands.deployment_lookup import ADVERTISEMENT_WAIT_S, DeploymentLookup
+from gary.core.commands.deployment_lookup import DeploymentLookup
 from gary.core.commands.move_json import move_row
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.rebalance import violation_rows
@@ -31,17 +31,6 @@ class StatusCommands:
     def __init__(self, here: CommandedNode, lookup: DeploymentLookup) -> None:
         self._node = here
         self._lookup = lookup
-
-    def is_catching_up(self) -> bool:
-        """Whether this agent has just started, and has not yet reached its peers or confirmed the state of its
-        replicas.
-        """
-        here, now = self._node, self._node.clock.now
-        if not here.cluster.is_starting(now, ADVERTISEMENT_WAIT_S):
-            return False
-        promises = (promise for held in here.deployments.values() for promise in held.state.promises_of(here.node))
-        is_stale = any(promise.boot_epoch != here.boot_epoch for promise in promises)
-        return is_stale or here.cluster.is_expecting_others(now, ADVERTISEMENT_WAIT_S)
 
     # All deployments
 
@@ -132,11 +121,6 @@ class StatusCommands:
             command.responder.end({**ports, "names": networks.names(state, view), **replicas})
 
         self._with_reports(deployment, answer, replicas=True)
-
-    def placement(self, command: Command, deployment: Deployment) -> None:
-        from gary.core.commands.placement_facts import placement_facts
-
-        placement_facts(self._node, command, deployment)
 
     # Reports
 

@@ -19,7 +19,6 @@ from gary.spec.stops import started, stopped
 class StopCommands:
     def __init__(self, deployments: DeploymentCommands) -> None:
         self._deployments = deployments
-        self.on_deployments = {"stop": self.stop, "start": self.start}
 
     def stop(self, command: Command, deployment: Deployment) -> None:
         names = _names(command, deployment)

@@ -33,7 +33,7 @@ from gary.core.commands.doctor.facts import (
 )
 from gary.core.commands.doctor.findings import Finding, Severity, finding_from, worst
 from gary.core.commands.doctor.host import FREE_BYTES_LOW, FREE_BYTES_MIN, FREE_FILES_LOW, FREE_FILES_MIN, privacy
-from gary.core.commands.doctor.requests import DIALS_MAX, Doctor
+from gary.core.commands.doctor.requests import DIALS_MAX, DoctorRequests
 from gary.core.engines import EngineFacts
 from gary.core.io_requests import Dial, DiskFacts
 from gary.daemon.host_diagnostics import dial, inspect_disk, resolved
@@ -297,14 +297,14 @@ def _member(node: str, status: Status) -> Member:
     return Member(node, f"10.0.0.{ord(node)}:7946", Incarnation(1, 0), status)
 
 
-def _ask(peer: Doctor, asker: str, answers: list[object]) -> None:
+def _ask(peer: DoctorRequests, asker: str, answers: list[object]) -> None:
     arguments = {"address": "192.0.2.1:22", "peer": "192.0.2.1:22"}
     peer.dial_back(Command("dial_back", arguments, _Responder(answers), asker))
 
 
 def test_a_peer_dials_the_address_from_membership_and_never_one_from_the_request() -> None:
     host, answers = _Host({"a": _member("a", Status.ALIVE)}), list[object]()
-    _ask(Doctor(cast(Any, host)), "a", answers)
+    _ask(DoctorRequests(cast(Any, host)), "a", answers)
     [(address, dialled)] = host.dialling
     assert address == "10.0.0.97:7946"
     dialled(["it failed"])
@@ -318,13 +318,13 @@ def test_a_dial_back_is_refused_unless_a_live_member_requests_it(asker: str) -> 
         list[object](),
     )
     with pytest.raises(CommandError, match="not a live cluster member"):
-        _ask(Doctor(cast(Any, host)), asker, answers)
+        _ask(DoctorRequests(cast(Any, host)), asker, answers)
     assert (host.dialling, answers) == ([], [])
 
 
 def test_concurrent_dial_backs_are_limited() -> None:
     host, answers = _Host({"a": _member("a", Status.ALIVE)}), list[object]()
-    peer = Doctor(cast(Any, host))
+    peer = DoctorRequests(cast(Any, host))
     for _ in range(DIALS_MAX):
         _ask(peer, "a", answers)
     with pytest.raises(CommandError, match="too many tests are in progress"):

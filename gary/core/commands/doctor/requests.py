@@ -1,4 +1,4 @@
-"""The requests of ``gary doctor``. The agent loads the examination and its checks when it is first asked."""
+"""Answers the requests that ``gary doctor`` sends to peers, which do not need to load its checks for that."""
 
 from __future__ import annotations
 
@@ -14,17 +14,12 @@ DIALS_MAX = 4
 """The maximum number of connection tests that this node runs for peers at the same time."""
 
 
-class Doctor:
-    """Handles ``gary doctor``, and the ``clock`` and ``dial_back`` requests that it sends to peers."""
+class DoctorRequests:
+    """Handles the ``clock`` and ``dial_back`` requests."""
 
     def __init__(self, here: CommandedNode) -> None:
         self._node = here
         self._dialling = 0
-
-    def doctor(self, command: Command) -> None:
-        from gary.core.commands.doctor.examination import Examination
-
-        Examination(self._node, command.responder.end).begin()
 
     def clock(self, command: Command) -> None:
         """Reply with this host's wall-clock time, and with its file transfer port if a fixed one is configured."""

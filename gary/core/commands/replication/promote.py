@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from functools import partial
+from collections.abc import Sequence
 
 from gary.core.commands.command import Command, Json
 from gary.core.commands.forwarding import forward
@@ -14,12 +13,10 @@ from gary.core.commands.replication.group_json import GroupJson
 from gary.core.commands.replication.member_reports import PROMOTION, operation_id, own_report
 from gary.core.commands.replication.promotion_plan import PromotionPlan, plan_promotion
 from gary.core.commands.replication.survey import (
-    GROUP_REPORTS,
     STATUS_HINT,
     Survey,
     active_survey,
     local_group,
-    report_groups,
     survey_for,
 )
 from gary.core.deployments.data_moves import services_of
@@ -37,11 +34,6 @@ class PromoteCommands:
 
     def __init__(self, here: CommandedNode) -> None:
         self._node = here
-        self.on_deployments = {"promote": self.promote, "replication": self.replication}
-        self.for_members: dict[str, Callable[[Command, Deployment], None]] = {
-            _BEGIN: self._begin,
-            GROUP_REPORTS: partial(report_groups, here),
-        }
 
     def replication(self, command: Command, deployment: Deployment) -> None:
         def answer(surveys: Sequence[Survey]) -> None:
@@ -66,7 +58,7 @@ class PromoteCommands:
             else:
                 arguments = {"group": survey.id, "force": plan.is_forced, "term": survey.record.term, "plan": row}
                 request = Command(_BEGIN, arguments, command.responder)
-                forward(here, deployment, plan.target, request, self._begin, STATUS_HINT)
+                forward(here, deployment, plan.target, request, self.begin, STATUS_HINT)
 
         survey_for(here, command, deployment, surveyed)
 
@@ -99,7 +91,7 @@ class PromoteCommands:
         reasons = (refusal(requirement(service), room) for service in services_of(state, survey.slots).values())
         return next(filter(None, reasons), "")
 
-    def _begin(self, command: Command, deployment: Deployment) -> None:
+    def begin(self, command: Command, deployment: Deployment) -> None:
         group = local_group(self._node, command, deployment)
         term, plan = command.arguments.get("term"), command.arguments.get("plan")
         if not isinstance(term, list | tuple) or not isinstance(plan, dict):

@@ -44,12 +44,6 @@ class SnapshotCommands:
 
     def __init__(self, here: CommandedNode) -> None:
         self._node = here
-        self.on_deployments = {
-            "snapshots": self.snapshots,
-            "remove_snapshot": self.remove,
-            "restore_snapshot": self.restore,
-        }
-        self.for_members = {_RESTORE: self._restore, _DELETE: self._delete}
 
     # Operators
 
@@ -87,7 +81,8 @@ class SnapshotCommands:
                 command.responder.end({**row, "step": "planned"})
                 return
             arguments = {"group": survey.id, "position": hosts[source].position, "source": source, "reply": row}
-            forward(here, deployment, home, Command(_RESTORE, arguments, command.responder), self._restore, STATUS_HINT)
+            request = Command(_RESTORE, arguments, command.responder)
+            forward(here, deployment, home, request, self.begin_restore, STATUS_HINT)
 
         survey_for(here, command, deployment, surveyed)
 
@@ -113,13 +108,13 @@ class SnapshotCommands:
             reply = {**row, "hosts": names[:1], "remaining": names[1:]}
             arguments = {"group": survey.id, "position": snapshot.position, "reply": reply}
             request = Command(_DELETE, arguments, command.responder)
-            forward(here, deployment, keepers[0], request, self._delete, STATUS_HINT)
+            forward(here, deployment, keepers[0], request, self.delete, STATUS_HINT)
 
         survey_for(here, command, deployment, surveyed)
 
     # Members
 
-    def _restore(self, command: Command, deployment: Deployment) -> None:
+    def begin_restore(self, command: Command, deployment: Deployment) -> None:
         group, (position, reply) = local_group(self._node, command, deployment), _request(command)
         if unfinished(deployment.state) or self._node.backups.is_saving(deployment.id):
             message = "a backup of the application is being made or restored"
@@ -128,7 +123,7 @@ class SnapshotCommands:
         group.local.tell("an operator has asked to go back to a snapshot")
         command.responder.end({**reply, "id": operation_id(group, RESTORE, restoration), "step": "running"})
 
-    def _delete(self, command: Command, deployment: Deployment) -> None:
+    def delete(self, command: Command, deployment: Deployment) -> None:
         clock, (position, reply) = self._node.clock, _request(command)
         group, until = local_group(self._node, command, deployment), clock.now + DELETE_S
         store = group.local.store

@@ -1,0 +1,98 @@
+"""Tests that the agent loads a feature only when it is used, and of what happens if it cannot load one.
+
+A test that looks at imports uses its own process, because imports cannot be undone.
+"""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+import textwrap
+from pathlib import Path
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+
+from gary.api.routes import ROUTES
+from gary.core.commands import operations
+from gary.core.commands.handlers import Handlers
+
+REPOSITORY = Path(__file__).parents[3]
+UNUSED_COMMANDS = (
+    *("backups", "container_streams", "doctor", "drain", "events", "history", "join", "leave", "logs", "moves"),
+    *("one_offs", "placement_facts", "relays", "replication.promote", "replication.snapshots", "signed_commands"),
+    "stats",
+)
+UNUSED = {f"gary.core.commands.{name}" for name in UNUSED_COMMANDS}
+
+
+def _result_with_agent(code: str) -> Any:
+    """Run ``code`` in a new process beside the daemon ``agent``, and return the value that it gives to ``result``."""
+    program = f"""
+import asyncio, json, pathlib, sys
+from gary.daemon.launch import UpgradeGuard
+from gary.errors import CommandError
+from tests.gary.daemon.test_daemon import answer, daemon, program, slot_after
+
+async def main():
+    async with daemon(name="node-1") as agent:
+{textwrap.indent(textwrap.dedent(code), " " * 8)}
+    print(json.dumps(result))
+
+asyncio.run(main())
+"""
+    ended = subprocess.run(
+        [sys.executable, "-c", program], cwd=REPOSITORY, capture_output=True, text=True, timeout=120, check=False
+    )
+    assert ended.returncode == 0, ended.stderr
+    return json.loads(ended.stdout)
+
+
+def test_a_plain_deploy_and_its_status_load_no_other_feature() -> None:
+    loaded = _result_with_agent("""
+        await slot_after(agent, program("import signal; signal.pause()"), lambda slot: slot["state"] == "healthy")
+        await answer(agent, "ps", {})
+        agent.metrics()
+        result = list(sys.modules)
+    """)
+    assert "gary.core.commands.status" in loaded
+    assert UNUSED & set(loaded) == set()
+
+
+@pytest.mark.parametrize(
+    ("change", "reason"),
+    [("write_text('0.2.0')", "another version of Gary was installed"), ("unlink()", "No such file or directory")],
+)
+def test_a_command_fails_clearly_while_the_files_of_the_agent_are_replaced(
+    tmp_path: Path, change: str, reason: str
+) -> None:
+    code, message, version, listing = _result_with_agent(f"""
+        file = pathlib.Path({str(tmp_path / "version")!r})
+        file.write_text("0.1.0")
+        sys.meta_path.insert(0, UpgradeGuard(file))
+        file.{change}
+        try:
+            await answer(agent, "ps", {{}})
+        except CommandError as error:
+            result = [error.code, error.message, await answer(agent, "version", {{}})]
+        file.write_text("0.1.0")
+        result.append(await answer(agent, "ps", {{}}))
+    """)
+    assert code == "unavailable"
+    assert message.startswith("the agent on node-1 cannot load the code for this command")
+    assert reason in message
+    assert version["version"]
+    assert listing["deployments"] == []
+
+
+def test_the_handler_of_every_operation_can_be_loaded() -> None:
+    handlers = Handlers(Mock())
+    tables = [table for name, table in vars(operations).items() if name.isupper()]
+    assert tables
+    assert all(callable(load(handlers)) for table in tables for load in table.values())
+
+
+def test_every_route_has_an_operation() -> None:
+    assert {route.op for route in ROUTES} == {*operations.FOR_SOCKET, *operations.ON_DEPLOYMENTS, "relay"}
