@@ -23,6 +23,7 @@ import time
 from collections.abc import AsyncGenerator, Callable, Collection, Mapping, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 from urllib.parse import parse_qsl, quote, urlsplit
@@ -62,6 +63,7 @@ from gary.runtime.errors import (
     VolumeKept,
 )
 from gary.runtime.host import is_in_container, listening_ports, search_domains
+from gary.runtime.shared_lookups import SharedLookups
 from gary.spec import Mount, MountType, Pin, PullPolicy, Service
 from gary.transfer.base import Image, RegistryCredentials
 from gary.transfer.engine import EngineError, FoundImage
@@ -128,6 +130,8 @@ class DockerRuntime:
         self._inspections = asyncio.Semaphore(INSPECTIONS_MAX)
         self._is_podman = False
         self._images = DockerImages(url, self._image_request, self._pulls.pull_now, registry_s_max)
+        self._pinned_images: SharedLookups[FoundImage | None] = SharedLookups()
+        self._named_images: SharedLookups[Mapping[str, Any]] = SharedLookups()
         # The anonymous volumes of each slot's previous container, by mount path. Gary 0.1 did not label its volumes.
         self._previous_volumes: dict[VolumeLabels, dict[str, str]] = {}
         self._volume_lock = asyncio.Lock()
@@ -269,7 +273,7 @@ class DockerRuntime:
             await self._pulls.pull(service.image, service.platform)
         for attempt in range(START_ATTEMPTS):
             try:
-                container_id = await (self._create_from(found, request) if found else self._create(request))
+                container_id = await (self._create_from(found, request) if found else self._create_by_name(request))
             except DockerError as error:
                 if api.is_name_conflict_error(error.message):
                     present = await self._reuse_existing(request, runs=runs)
@@ -293,7 +297,8 @@ class DockerRuntime:
     async def _find_pinned_image(self, service: Service, pin: Pin) -> FoundImage | None:
         await self._connection.connect()
         with self._connection.translated():
-            return await self._images.find_for(service, pin)
+            find = partial(self._images.find_for, service, pin)
+            return await self._pinned_images.get((service.image, service.platform, pin), find)
 
     async def _reuse_without_image(self, request: StartRequest, *, runs: bool) -> Container:
         """Reuse an up-to-date existing container when its image is missing, or else raise ``ImageMissing``.
@@ -309,13 +314,20 @@ class DockerRuntime:
 
     async def _create_from(self, image: FoundImage, request: StartRequest) -> str:
         """Create a container from the image's readable name, or from its id if the tag has just been moved."""
-        container_id = await self._create(replace(request, service=replace(request.service, image=image.name)))
+        named = replace(request, service=replace(request.service, image=image.name))
+        container_id = await self._create(named, image.inspected)
         async with self._connection.engine(START_S_MAX) as docker:
             container, id = docker.containers.container(container_id), image.inspected["Id"]
             if (await container.show())["Image"].removeprefix("sha256:") == id.removeprefix("sha256:"):
                 return container_id
             await container.delete()
-        return await self._create(replace(request, service=replace(request.service, image=id)))
+        return await self._create(replace(request, service=replace(request.service, image=id)), image.inspected)
+
+    async def _create_by_name(self, request: StartRequest) -> str:
+        name = quote(request.service.image, safe="/:@")
+        async with self._connection.engine(START_S_MAX) as docker:
+            image = await self._named_images.get(name, partial(docker.images.inspect, name))
+        return await self._create(request, image)
 
     async def _container_exists(self, name: str) -> bool:
         try:
@@ -324,13 +336,14 @@ class DockerRuntime:
             return False
         return True
 
-    async def _create(self, request: StartRequest) -> str:
+    async def _create(self, request: StartRequest, image: Mapping[str, Any]) -> str:
+        """Create a container, and return its ID. ``image`` is the engine's description of its image."""
         async with self._connection.engine(START_S_MAX) as docker:
             service, version = request.service, api.version_of(docker.api_version)
             body = api.configuration(request, version)  # Raises before any volume is created.
             if self._is_podman:
                 await self._check_paths(docker, service)
-            mounts = await self._ensure_volumes(docker, request)
+            mounts = await self._ensure_volumes(docker, request, image)
             if not self._is_podman:
                 await self._check_binds(docker, service)
             body["HostConfig"] |= docker_mounts.configuration(mounts, request.application)
@@ -400,9 +413,10 @@ class DockerRuntime:
         async with docker._query(f"networks/{id}", "DELETE"):
             pass
 
-    async def _ensure_volumes(self, docker: aiodocker.Docker, request: StartRequest) -> Sequence[Mount]:
+    async def _ensure_volumes(
+        self, docker: aiodocker.Docker, request: StartRequest, image: Mapping[str, Any]
+    ) -> Sequence[Mount]:
         """Create the container's missing volumes, and return its mounts with the volume names filled in."""
-        image = await docker.images.inspect(quote(request.service.image, safe="/:@"))
         mounts = docker_volumes.with_image_volumes(request.service.mounts, image)
         if request.image_volume is not None:
             declared = [await request.image_volume(mount.target) for mount in mounts[len(request.service.mounts) :]]
