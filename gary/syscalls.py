@@ -53,6 +53,12 @@ def getsockopt(descriptor: int, level: int, option: int, request: bytes) -> byte
     return buffer.raw
 
 
+def malloc_trim() -> None:
+    """Return the C heap's free pages to the kernel. Only glibc has this call; musl does it on ``free``."""
+    if hasattr(_LIBC, "malloc_trim"):
+        _LIBC.malloc_trim(ctypes.c_size_t(0))
+
+
 def syncfs(descriptor: int) -> None:
     """Flush the file system that holds ``descriptor``. Linux reports its write errors from version 5.8 on."""
     _check_errno(_LIBC.syncfs(descriptor))

@@ -96,7 +96,8 @@ class NetworkCache:
         """The outdated parts from which ``_combined`` was computed."""
 
     def invalidate(self, deployment: DeploymentId) -> None:
-        self._invalid.add(deployment)
+        if deployment in self._parts:
+            self._invalid.add(deployment)
 
     def ranges(self) -> RangeSet:
         """Return the IP ranges of the networks on this host, each owned by its deployment."""

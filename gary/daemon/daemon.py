@@ -82,6 +82,7 @@ from gary.runtime.base import (
 from gary.runtime.errors import EngineUnavailable, LogUnreadable, RuntimeFailure
 from gary.storage.base import DropDocument, Storage, Stored, Table
 from gary.storage.sqlite import SqliteStorage, make_private
+from gary.syscalls import malloc_trim
 from gossip import (
     PROFILES,
     CancelTimer,
@@ -106,6 +107,7 @@ LOG_PIECE_BYTES = 4096
 """The maximum number of bytes of container output that are passed to the agent at a time."""
 LOG_FRAME_S = 0.0002
 """The delay per log frame sent to another node. Gary 0.1 does not acknowledge frames, and a full queue drops them."""
+TRIM_INTERVAL_S = 10.0
 _DEFAULT_RUNTIMES = ("docker", "process")
 
 _log = logging.getLogger("gary")
@@ -228,6 +230,7 @@ class Daemon:
             self._spawn(self._watch(name, runtime))
             if isinstance(runtime, ProgramRuntime):
                 self._spawn(self._watch_programs(name, runtime))
+        self._spawn(_return_free_memory())
         self._metrics.add_counters("api", self._api.counters)
         await self._api.start()
 
@@ -633,6 +636,13 @@ class Daemon:
         else:
             self._engine_down[name].clear()
         self._enqueue(lambda agent, now: agent.observed(name, containers, capacity, now, reason))
+
+
+async def _return_free_memory() -> None:
+    """Periodically give back what a burst of work has freed. glibc would keep megabytes of it forever."""
+    while True:
+        await asyncio.sleep(TRIM_INTERVAL_S)
+        malloc_trim()
 
 
 async def _set_on_each(changes: AsyncGenerator[None, None], event: asyncio.Event) -> None:

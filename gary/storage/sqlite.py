@@ -223,6 +223,7 @@ def _open(path: Path) -> tuple[sqlite3.Connection, tuple[str, ...], bool]:
         connection.execute("PRAGMA journal_mode = WAL")
         connection.execute("PRAGMA synchronous = FULL")
         connection.execute("PRAGMA journal_size_limit = 4194304")
+        connection.execute("PRAGMA cache_size = -256")  # In KiB. The agent reads the file only when it starts.
         # With these settings, a transaction needs no disk space before it commits.
         connection.execute("PRAGMA cache_spill = OFF")
         connection.execute("PRAGMA temp_store = MEMORY")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import signal
 import socket
 import sys
@@ -25,6 +26,7 @@ from gary.runtime.process import live_processes
 from gary.spec import Constraint, Port, RuntimeName, Service, Spec, to_json
 from gary.storage.sqlite import SqliteStorage
 from gossip.nng import NngTransport
+from tests.benchmarks.measuring import resident_mb
 
 
 @asynccontextmanager
@@ -124,3 +126,23 @@ async def test_an_exception_after_one_write_does_not_stop_later_writes(
         await failed.wait()
         await answer(started, "deploy", {"spec": second})
         unanswered.cancel()
+
+
+async def test_the_events_of_a_removed_application_leave_the_disk() -> None:
+    async with daemon() as started, asyncio.timeout(20):
+        events = started._config.state_dir / "events.jsonl"
+        await slot_after(started, program("import signal; signal.pause()"), lambda slot: slot["state"] == "healthy")
+        assert b"shop" in events.read_bytes()
+        await answer(started, "remove", {"app": "shop"})
+        while b"shop" in events.read_bytes():  # noqa: ASYNC110 - another thread writes the file
+            await asyncio.sleep(0.05)
+
+
+async def test_freed_memory_is_returned_to_the_system(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("gary.daemon.daemon.TRIM_INTERVAL_S", 0.01)
+    async with daemon(), asyncio.timeout(10):
+        blocks = [bytes([number % 256]) * 50_000 for number in range(1000)]
+        before_mb = resident_mb(os.getpid())
+        blocks = blocks[::10]  # The rest leaves holes in the heap, which glibc does not return by itself.
+        while resident_mb(os.getpid()) > before_mb - 20:  # noqa: ASYNC110 - nothing signals it
+            await asyncio.sleep(0.01)
