@@ -174,7 +174,7 @@ class LinuxNetwork:
             (self._update_dns, plan.names),
             (self._set_devices, layout),
             (self._set_peers, (layout, plan.valid.peers)),
-            (self._plug_in_all, plan),
+            (self._plug_in_all, layout),
             (partial(self._ingress.publish, plan.valid.networks), ports),
         )
         for number, (step, step_input) in enumerate(steps):
@@ -257,6 +257,7 @@ class LinuxNetwork:
         try:
             await self._plug_in(ports)
         except NetworkFailed as failure:
+            self._done.clear()  # The next change retries.
             _log.warning("cannot connect the router to a private network's bridge yet: %s", failure)
 
     async def _plug_in(self, ports: Mapping[str, str]) -> None:
