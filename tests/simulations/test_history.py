@@ -7,7 +7,7 @@ import pytest
 from gary.core.content.artifacts import retained
 from gary.core.deployments.document import Document
 from gary.core.deployments.document_compaction import facts_to_copy
-from gary.core.deployments.history import HISTORY_MAX
+from gary.core.deployments.history import HISTORY_MAX, PLACEHOLDERS_KEPT
 from gary.spec import File, Mode, Partition, Payload
 from gary.spec.files import FileKind
 from gary.spec.pins import Origin, Pin, Variant
@@ -19,8 +19,8 @@ pytestmark = pytest.mark.long
 
 
 class Shop:
-    def __init__(self):
-        self.cluster = cluster_of(3, 1)
+    def __init__(self, **settings):
+        self.cluster = cluster_of(3, 1, **settings)
         self.host = self.cluster.hosts[0]
 
     def deploy(self, version, replicas=3, **service):
@@ -107,6 +107,29 @@ def test_compaction_keeps_three_versions_and_a_bounded_history(shop):
     after.commit_all(facts_to_copy(before, after))
     assert len(after.state.history) == HISTORY_MAX
     assert sorted(map(after.state.number, after.state.specs)) == [20, 21, 22, 23]
+
+
+@pytest.mark.parametrize("release", ["", "0.11.0"])
+def test_old_generations_are_dropped_and_the_others_keep_their_numbers(release):
+    shop = Shop(changes_per_epoch=40)
+    away = shop.cluster.hosts[2]
+    away.release = release
+    shop.cluster.restart(away)
+    shop.cluster.run(10.0)
+    shop.deploy(1, 1)
+    shop.deploy(2, 1)
+    last = 2 + 3 * PLACEHOLDERS_KEPT
+    for number in range(3, last + 1):
+        shop.cluster.answer(shop.host, "scale", {"app": "shop", "services": {"web": 1 + number % 2}})
+        shop.cluster.run(2.0)
+        assert shop.deployment.state.number(shop.deployment.state.effective) == number
+    for host in shop.cluster.hosts:
+        assert shop.cluster.answer(host, "status", {"app": "shop"})["generation"] == last
+    assert release or len(shop.deployment.state.superseded) <= 2 * PLACEHOLDERS_KEPT
+    assert [row["generation"] for row in shop.history()] == list(range(last, last - HISTORY_MAX, -1))
+    assert "no longer kept" in shop.refusal("rollback", generation=5)
+    assert "no such generation" in shop.refusal("rollback", generation=last + 1)
+    assert shop.run("rollback", generation=last - 1)["to_generation"] == last - 1
 
 
 def test_the_images_of_three_earlier_versions_are_kept(shop):

@@ -29,7 +29,7 @@ class HistoryCommands:
         every, targets = history.generations(state), history.rollback_targets(state)
         rows = [
             {
-                "generation": len(every) - index,
+                "generation": state.number(generation),
                 "stamp": status_json.stamp(generation),
                 "current": not index,
                 "outcome": history.past_outcome(state, generation).value
@@ -81,16 +81,17 @@ class HistoryCommands:
 
 
 def _target(state: State, number: object, hint: str) -> Generation:
-    every = history.generations(state)[::-1]
     if number is None:
         target = default_target(state)
         if target is None:
             message = f"cannot roll back {state.name}: it has no earlier version that is kept and did not fail"
             raise CommandError(ErrorCode.NOT_FOUND, message, hint)
         return target
-    if type(number) is not int or not 1 <= number <= len(every):
+    assert state.effective is not None
+    if type(number) is not int or not 1 <= number <= state.number(state.effective):
         raise CommandError(ErrorCode.NOT_FOUND, f"no such generation of {state.name}: {number!r:.20}", hint)
-    if every[number - 1] not in (state.effective, *history.rollback_targets(state)):
+    kept = {state.number(generation): generation for generation in (*history.rollback_targets(state), state.effective)}
+    if number not in kept:
         message = f"cannot roll back {state.name}: the images and files of generation {number} are no longer kept"
         raise CommandError(ErrorCode.NOT_FOUND, message, f"deploy its Compose file again; {hint}")
-    return every[number - 1]
+    return kept[number]

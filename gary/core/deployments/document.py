@@ -25,6 +25,7 @@ network. The facts are decoded into a ``state.State``.
   groups/<node>/<group>                  see ``failover.records``; only by <node>
   backups/<node>, restores/<node>        see ``backup_records``; only by <node>
   history/<node>/<generation>            see ``history_records``; only by <node>
+  numbers/<node>/<instance>              see ``generation_numbers``; only by <node>
   endings/<node>/<slot>                  the slot's container has exited permanently; only by <node>
   runs/<node>/<slot>                     see ``run_records``; only by <node>
   trials/<node>/<slot>                   the status of the slot's update; only by <node>
@@ -77,6 +78,7 @@ from gary.core.deployments.document_entries import (
     MEMBERS,
     META,
     MOVES,
+    NUMBERS,
     OPERATORS,
     PROMISES,
     RANGES,
@@ -102,6 +104,7 @@ from gary.core.deployments.document_entries import (
     read,
     register,
 )
+from gary.core.deployments.generation_numbers import decode_numbering, encode_numbering
 from gary.core.deployments.history_records import HistoryRecord, decode_history, encode_history
 from gary.core.deployments.move_records import DataMove, MoveReply, decode_move, decode_reply, encode_move, encode_reply
 from gary.core.deployments.routing import decode_routing, encode_routing, valid_ports
@@ -216,6 +219,9 @@ class Draft:
     def record_history(self, record: HistoryRecord) -> None:
         assert record.generation.author == self._node
         self._writes[HISTORY, f"{self._node}/{record.generation}"] = _pack(encode_history(record))
+
+    def fix_numbers(self, instance: str, numbers: Mapping[Generation, int]) -> None:
+        self._writes[NUMBERS, f"{self._node}/{instance}"] = _pack(encode_numbering(numbers))
 
     def remove(self, instance: str, *, is_second_hand: bool = False) -> None:
         """Mark an instance of the deployment as removed.
@@ -486,6 +492,7 @@ class Document:
         state = State(
             specs={generation: spec for generation, spec in known.items() if spec is not None},
             superseded=frozenset(generation for generation, spec in known.items() if spec is None),
+            numberings=tuple(registers(NUMBERS, lambda key, raw: decode_numbering(key, _unpack(raw)))),
             homes=tuple(registers(HOMES, _home)),
             moves=tuple(registers(MOVES, _move)),
             sends=tuple(registers(SENDS, lambda key, raw: decode_move(key.partition("/")[0], _unpack(raw)))),

@@ -11,7 +11,7 @@ These facts of other nodes are copied, and it is safe to drop the rest:
 
 - Removals and failure records: always.
 - Specs: the latest of each instance, and those that a slot still runs or may be rolled back to. The others become
-  placeholders, so that generations keep their numbers.
+  placeholders, so that generations keep their numbers. Those before the latest record of numbers are dropped.
 - History records: those of the latest ``HISTORY_MAX`` generations.
 - Records of scheduled runs: those with the last runs of a job that still has a schedule.
 - Memberships, and all promises of nodes that have not left, including nodes that are down. So slots that are reserved
@@ -43,6 +43,7 @@ from gary.core.deployments.document_entries import (
     BREAKS,
     IMMUTABLE,
     MEMBERS,
+    NUMBERS,
     RUNS,
     SPECS,
     SUPERSEDED,
@@ -54,10 +55,13 @@ from gary.core.deployments.document_entries import (
 )
 from gary.core.deployments.history import HISTORY_MAX, rollback_targets
 from gary.core.deployments.scheduled_runs import lasting_records
-from gary.core.deployments.state import GONE, Role
+from gary.core.deployments.state import GONE, Role, State
 from gary.identity import Generation, NodeId, Slot, rendezvous
 
 CHANGES_PER_EPOCH = 1000
+CHANGES_PER_EPOCH_MIN = 250
+CHANGES_PER_PROMISE = 10
+"""A deployment with few promises is compacted sooner. That is cheap, and each change takes about 6 KB of memory."""
 SIZE_BYTES_PER_EPOCH = 1 << 20
 """How much obsolete data a document may contain before compaction. It is sent as one message of limited size."""
 ROLLBACK_SIZE_BYTES_MAX = 1 << 20
@@ -66,6 +70,11 @@ EPOCHS_AHEAD_MAX = 100_000
 """The most epochs that a member skips at once. This limits how far a malicious member can raise the number."""
 GONE_MAX = 256
 STEP_IN_MAX = 10
+
+
+def changes_allowed(state: State, changes_max: int) -> int:
+    """Return how many changes one epoch of a document with this ``state`` should have."""
+    return min(changes_max, max(CHANGES_PER_EPOCH_MIN, CHANGES_PER_PROMISE * len(state.promises)))
 
 
 def changes_until(epoch: int, node: NodeId, members: Sequence[NodeId], changes_per_epoch: int) -> int:
@@ -164,7 +173,9 @@ def _lasting(facts: Facts, document: Document) -> Facts:
     recent = set(map(str, sorted(every, key=lambda generation: generation.order)[-HISTORY_MAX:]))
     needed.update(str(earlier) for place, fact in facts.items() for earlier in rollback_targets_in(place, fact))
     unused_runs = set(document.state.runs).difference(lasting_records(document.state))
-    outdated = {key: document.facts[RUNS, key] for key in (f"{record.node}/{record.slot}" for record in unused_runs)}
+    replaced = (each for each in document.state.numberings if each != document.state.numbering(each.start.instance))
+    unused = [*((RUNS, f"{run.node}/{run.slot}") for run in unused_runs), *((NUMBERS, each.key) for each in replaced)]
+    outdated = {place: document.facts[place] for place in unused}
 
     def lasts(place: Place, fact: Fact) -> bool:
         match place[0]:
@@ -178,8 +189,10 @@ def _lasting(facts: Facts, document: Document) -> Facts:
                 return place[1] in promised or place[1] == NOBODY
             case "history":
                 return place[1].partition("/")[2] in recent
-            case "runs":
-                return outdated.get(place[1]) != fact
+            case "numbers" | "runs":
+                return outdated.get(place) != fact
+            case "specs":
+                return place[1] in needed or _is_counted(generation_in(place, fact), document.state)
             case "releases":
                 return place[1] in promised
         return True
@@ -189,6 +202,13 @@ def _lasting(facts: Facts, document: Document) -> Facts:
         for place, fact in facts.items()
         if lasts(place, fact)
     }
+
+
+def _is_counted(generation: Generation | None, state: State) -> bool:
+    """Whether the numbers of later generations depend on ``generation``."""
+    if generation is None or (fixed := state.numbering(generation.instance)) is None:
+        return True
+    return generation.order >= fixed.start.order
 
 
 def _is_own(place: Place, fact: Fact, node: NodeId) -> bool:

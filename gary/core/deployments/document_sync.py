@@ -14,6 +14,7 @@ from crdt import CorruptReplica, Exchange, ExchangeConfig, Outgoing
 from gary import formats
 from gary.core.deployments.document import Document, Draft
 from gary.core.deployments.document_compaction import (
+    changes_allowed,
     changes_until,
     facts_to_copy,
     has_too_much_obsolete_data,
@@ -560,7 +561,8 @@ class Replication:
         replica, node = self.document.replica, self._node.node
         if not self.is_synced or self._outbox or self.is_leaving or node not in members:
             return
-        limit = changes_until(self.document.epoch, node, members, self._node.settings.changes_per_epoch)
+        allowed = changes_allowed(self.state, self._node.settings.changes_per_epoch)
+        limit = changes_until(self.document.epoch, node, members, allowed)
         if replica.change_count >= limit or has_too_much_obsolete_data(self.document, members):
             self._node.counters["epochs_begun"] += 1
             self._enter(self._node.blank_document(), now)

@@ -18,6 +18,8 @@ from gary.spec.changes import Action
 HISTORY_SINCE: Final = 2
 """The first format whose readers pass on facts that they do not know."""
 HISTORY_MAX: Final = 20
+PLACEHOLDERS_KEPT: Final = 50
+"""How many generations without a spec stay in the document. They must cover ``HISTORY_MAX``."""
 ROLLBACKS_KEPT: Final = 3
 CHANGES_MAX: Final = 12
 DETAIL_LENGTH_MAX: Final = 200
@@ -30,10 +32,24 @@ def add_generation(
 ) -> None:
     """Add ``generation`` and its history record to ``draft``. Raises ``SpecError`` if the spec is too large."""
     draft.deploy(generation, spec, state.format)
-    if spec.services and state.format >= HISTORY_SINCE:
+    if state.format < HISTORY_SINCE:
+        return
+    _fix_numbers(draft, state, generation.instance)
+    if spec.services:
         ended = Outcome.UNKNOWN if state.effective is None else current_outcome(state, view)
         ended = Outcome.REPLACED if ended is Outcome.IN_PROGRESS else ended
         draft.record_history(HistoryRecord(generation, cause, summary(state.spec, spec), state.effective, ended))
+
+
+def _fix_numbers(draft: Draft, state: State, instance: str) -> None:
+    """Let the next compaction drop the oldest placeholders, once there are twice as many as are kept."""
+    fixed = state.numbering(instance)
+    own = (generation for generation in state.superseded if generation.instance == instance)
+    counted = [generation for generation in own if fixed is None or generation.order > fixed.start.order]
+    if len(counted) >= 2 * PLACEHOLDERS_KEPT:
+        start = sorted(counted, key=lambda generation: generation.order)[-PLACEHOLDERS_KEPT]
+        in_use = (each for each in state.specs if each.instance == instance and each.order < start.order)
+        draft.fix_numbers(instance, {generation: state.number(generation) for generation in (*in_use, start)})
 
 
 def summary(old: Spec | None, new: Spec) -> tuple[tuple[str, str, str], ...]:

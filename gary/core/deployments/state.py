@@ -26,6 +26,7 @@ from gary.core.deployments.addresses import (
 )
 from gary.core.deployments.backup_records import BackupRecord, RestoreRecord
 from gary.core.deployments.external_secret_values import origins
+from gary.core.deployments.generation_numbers import Numbering
 from gary.core.deployments.history_records import HistoryRecord
 from gary.core.deployments.move_records import DataMove, DataMoves, MoveReply
 from gary.core.deployments.run_records import RunRecord
@@ -242,6 +243,7 @@ class State:
     format: int = formats.FIRST
     void_lamport: int = 0
     """The highest claim number among invalidated promises. A new claim must be higher, so that it differs from them."""
+    numberings: tuple[Numbering, ...] = ()
 
     @cached_property
     def view_results(self) -> dict[object, tuple[object, object]]:
@@ -677,12 +679,19 @@ class State:
 
     def number(self, generation: Generation) -> int:
         """Return the generation number that users see: its position in the deployment's history, starting at 1."""
-        earlier = [
-            g
-            for g in {*self.specs, *self.superseded}
-            if g.instance == generation.instance and g.order <= generation.order
-        ]
-        return len(earlier)
+        known = (g for g in {*self.specs, *self.superseded} if g.instance == generation.instance)
+        earlier = [g for g in known if g.order <= generation.order]
+        fixed = self.numbering(generation.instance)
+        if fixed is None:
+            return len(earlier)
+        if generation.order < fixed.start.order:
+            return fixed.numbers.get(generation, len(earlier))
+        return fixed.numbers[fixed.start] + sum(g.order > fixed.start.order for g in earlier)
+
+    def numbering(self, instance: str) -> Numbering | None:
+        """Return the record from which the generations of ``instance`` are counted, if it has had that many."""
+        own = (numbering for numbering in self.numberings if numbering.start.instance == instance)
+        return max(own, key=lambda numbering: numbering.order, default=None)
 
     @cached_property
     def unheard(self) -> frozenset[NodeId]:

@@ -18,6 +18,7 @@ from gary.core.deployments.document_compaction import (
     GONE_MAX,
     SIZE_BYTES_PER_EPOCH,
     STEP_IN_MAX,
+    changes_allowed,
     changes_until,
     has_too_much_obsolete_data,
     is_reachable,
@@ -28,7 +29,7 @@ from gary.core.deployments.state import Promise, PromiseState, Role, TerminalSta
 from gary.identity import Generation, NodeId, rendezvous
 from gary.spec import Partition, fingerprint
 from tests.gary.epochs import begin, follow, hear, meet, write
-from tests.gary.facts import G1, G2, INSTANCE, NODES, A, B, C, Copy, D, promise, service, spec, view
+from tests.gary.facts import G1, G2, INSTANCE, NODES, A, B, C, Copy, D, promise, service, spec, state, view
 
 
 def deployment(*nodes: NodeId, **fields: Any) -> list[Copy]:
@@ -54,6 +55,11 @@ def test_members_have_staggered_change_limits_for_beginning_an_epoch() -> None:
     limits = [changes_until(4, node, NODES, 1000) for node in rendezvous("4", NODES)]
     assert limits == [8 + 1000 + 100 * rank for rank in range(8)]
     assert changes_until(4, A, [A], 1000) == 1001
+
+
+@pytest.mark.parametrize(("replicas", "changes"), [(1, 250), (50, 500), (500, 1000)])
+def test_a_small_deployment_keeps_a_shorter_history(replicas: int, changes: int) -> None:
+    assert changes_allowed(state(*(promise(A, f"web/{n + 1}") for n in range(replicas))), 1000) == changes
 
 
 def test_the_last_of_many_members_begins_an_epoch_at_twice_the_limit() -> None:
