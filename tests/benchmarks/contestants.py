@@ -6,7 +6,6 @@ import asyncio
 import json
 import time
 from collections.abc import Mapping, Sequence
-from pathlib import Path
 from typing import Any, Protocol
 
 import aiodocker
@@ -177,13 +176,3 @@ class Gary:
 
     def clear(self, cluster: Cluster) -> None:
         """Nothing to do: ``Cluster.reset`` removes everything."""
-
-
-def daemons(host: Host, contestant: Contestant) -> list[int]:
-    """Return the PIDs of the contestant's orchestration processes: Gary's agent, or the engine's daemons."""
-    if isinstance(contestant, Gary):
-        return [host.agent.pid]
-    return [pid for pid in host.machine.processes() if Path(f"/proc/{pid}/comm").read_text().strip() in _ENGINE_DAEMONS]
-
-
-_ENGINE_DAEMONS = ("dockerd", "containerd")

@@ -20,7 +20,7 @@ from tests.engines.engines import IMAGE, missing_for_engines
 from tests.engines.hosts import Host, cluster
 
 HOSTS = 2
-SAMPLES = 10
+SAMPLES = 20
 FIREWALL = "iptables-save; nft list ruleset; ip -all netns exec nft list ruleset"
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import time
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 from tests.benchmarks.measuring import children_cpu_s, cpu_s, proportional_mb, resident_mb
@@ -31,19 +31,27 @@ def programs(host: Host) -> Iterator[tuple[str, int]]:
                     yield ENGINE if name.startswith(("docker", "containerd")) else name, pid
 
 
-def idle_usage(hosts: Sequence[Host], duration_s: float) -> dict[tuple[str, str, str], float]:
-    """Return the mean per host, by program, measure and unit. CPU time includes child processes that have exited."""
+def used_cpu_s(pid: int) -> float:
+    """Return the CPU time of a process, including its children that have exited."""
+    return cpu_s(pid) + children_cpu_s(pid)
 
-    def used_s(pid: int) -> float:
-        return cpu_s(pid) + children_cpu_s(pid)
 
-    before = {pid: used_s(pid) for host in hosts for _, pid in programs(host)}
-    begin = time.monotonic()
-    time.sleep(duration_s)  # the measurement itself
-    passed_s, sums = time.monotonic() - begin, Counter()
+def _sums(hosts: Sequence[Host], measure: Callable[[int], float]) -> Counter[str]:
+    sums = Counter()
     for name, pid in sorted(each for host in hosts for each in programs(host)):
-        cpu = 100 * (used_s(pid) - before.get(pid, 0.0)) / passed_s
-        values = {("RSS", "MB"): resident_mb(pid), ("PSS", "MB"): proportional_mb(pid), ("CPU", "%"): cpu}
-        for program in (TOTAL, name):
-            sums.update({(program, *measure): value / len(hosts) for measure, value in values.items()})
-    return dict(sums)
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # It has just exited.
+            sums.update(dict.fromkeys((TOTAL, name), measure(pid)))
+    return sums
+
+
+def idle_usage(hosts: Sequence[Host], duration_s: float) -> dict[tuple[str, str, str], float]:
+    """Return the mean per host, by program, measure and unit."""
+    before, begin = _sums(hosts, used_cpu_s), time.monotonic()
+    time.sleep(duration_s)  # the measurement itself
+    after, passed_s = _sums(hosts, used_cpu_s), time.monotonic() - begin
+    measures = {
+        ("RSS", "MB"): _sums(hosts, resident_mb),
+        ("PSS", "MB"): _sums(hosts, proportional_mb),
+        ("CPU", "%"): {name: 100 * (used_s - before[name]) / passed_s for name, used_s in after.items()},
+    }
+    return {(name, *measure): sums[name] / len(hosts) for name in after for measure, sums in measures.items()}

@@ -26,14 +26,18 @@ def children_cpu_s(pid: int) -> float:
 def resident_mb(pid: int) -> float:
     """Return a process's resident memory, in units of 10^6 bytes."""
     found = re.search(r"VmRSS:\s+(\d+) kB", Path(f"/proc/{pid}/status").read_text())
-    assert found is not None
-    return int(found[1]) * 1024 / 1e6
+    return _megabytes(found)
 
 
 def proportional_mb(pid: int) -> float:
     """Return a process's PSS, which divides each shared page among its users, in units of 10^6 bytes."""
     found = re.search(r"^Pss:\s+(\d+) kB", Path(f"/proc/{pid}/smaps_rollup").read_text(), re.MULTILINE)
-    assert found is not None
+    return _megabytes(found)
+
+
+def _megabytes(found: re.Match[str] | None) -> float:
+    if found is None:
+        raise ProcessLookupError("the process has exited")
     return int(found[1]) * 1024 / 1e6
 
 

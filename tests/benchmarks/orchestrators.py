@@ -194,7 +194,8 @@ def measure_many(contestants: Sequence[Contestant], repeats: int, rest_s: float,
     """Measure the large case. Each trial gets new engines, which is faster than removing 200 containers."""
     values: dict[tuple[str, str, str], list[float | None]] = {}
     trials = [(ManyApplications.with_many, each) for each in contestants if isinstance(each, Gary | Swarm)]
-    trials += [(ManyApplications.with_few, each) for each in contestants if isinstance(each, Gary)]
+    for trial in (ManyApplications.with_few, ManyApplications.with_replicated):
+        trials += [(trial, each) for each in contestants if isinstance(each, Gary)]
     for trial, orchestrator in trials * repeats:
         with cluster(many_applications.HOSTS) as hosts:
             orchestrator.prepare(hosts)
