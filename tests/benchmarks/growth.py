@@ -2,14 +2,15 @@
 
     python -m tests.benchmarks.growth [--deploys 1000]
 
-Needs root and the prerequisites of the engine tests. Most deploys replace the container of one long-lived application.
-Every tenth instead creates an application with a new name, network and published port, which is removed at once.
+Needs root and the prerequisites of the engine tests. Each round has five deploys at once. Four replace the container of
+a long-lived application. The fifth creates an application with a new name, network and published port, and removes it.
 """
 
 from __future__ import annotations
 
 import argparse
 import sys
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -17,16 +18,26 @@ from tests.benchmarks.contestants import COMMAND
 from tests.benchmarks.idle_usage import ENGINE, programs
 from tests.benchmarks.measuring import resident_mb
 from tests.engines.engines import IMAGE, missing_for_engines
-from tests.engines.hosts import Host, cluster
+from tests.engines.hosts import Cluster, Host, cluster, in_parallel
 
 HOSTS = 2
 SAMPLES = 20
+PER_ROUND = 5
 FIREWALL = "iptables-save; nft list ruleset; ip -all netns exec nft list ruleset"
 
 
 def application(name: str, number: int, **more: object) -> dict[str, Any]:
     service = {"image": IMAGE, "command": COMMAND, "stop_signal": "SIGKILL", "environment": {"NUMBER": str(number)}}
     return {"name": name, "services": {"web": service | more}}
+
+
+def deploy(hosts: Cluster, number: int) -> None:
+    first = hosts.hosts[0]
+    if number % PER_ROUND:
+        hosts.deploy(first, application(f"shop{number % PER_ROUND}", number))
+    else:
+        hosts.deploy(first, application(f"preview{number}", number, ports=[f"{10_000 + number}:80"]))
+        first.agent.gary("remove", f"preview{number}")
 
 
 def usage(host: Host) -> dict[str, float]:
@@ -51,14 +62,10 @@ def main() -> int:
         print(f"cannot measure here: {reason}", file=sys.stderr)
         return 2
     with cluster(HOSTS) as hosts:
-        first, *_ = hosts.start_agents(HOSTS)
-        for number in range(1, deploys + 1):
-            if number % 10 == 5:
-                hosts.deploy(first, application(f"preview{number}", number, ports=[f"{10_000 + number}:80"]))
-                first.agent.gary("remove", f"preview{number}")
-            else:
-                hosts.deploy(first, application("shop", number))
-            if number % max(1, deploys // SAMPLES) == 0:
+        hosts.start_agents(HOSTS)
+        for number in range(PER_ROUND, deploys + 1, PER_ROUND):
+            in_parallel(partial(deploy, hosts), range(number - PER_ROUND + 1, number + 1))
+            if number % max(1, deploys // SAMPLES) < PER_ROUND:
                 for host in hosts.hosts:
                     figures = "; ".join(f"{name}: {round(value, 2):g}" for name, value in usage(host).items())
                     print(f"{number:5} {host.name}  {figures}", flush=True)
