@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 
 from gary.core.data_requests import DataOwner
-from gary.core.io_requests import IoRequest
+from gary.core.io_requests import DataIoRequest
 from gary.data.base import DataMount, FoundData
 from gary.data.snapshots import HeldSnapshot
 from gary.identity import DeploymentId
@@ -58,7 +58,7 @@ class Reading(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class ListSnapshots(IoRequest[tuple[Snapshot, ...]]):
+class ListSnapshots(DataIoRequest[tuple[Snapshot, ...]]):
     """Request to list Gary's snapshots. With ``may_create``, the repository is created if restic finds none."""
 
     access: Access
@@ -66,7 +66,7 @@ class ListSnapshots(IoRequest[tuple[Snapshot, ...]]):
 
 
 @dataclass(frozen=True, slots=True)
-class SaveData(IoRequest[Saved]):
+class SaveData(DataIoRequest[Saved]):
     """Request to save a volume, directory or file. ``path`` is its path in the snapshot, and ends with ``/data``.
 
     Unless services are stopped for it, it waits a while for a locked repository. Replicated data is read from
@@ -83,7 +83,7 @@ class SaveData(IoRequest[Saved]):
 
 
 @dataclass(frozen=True, slots=True)
-class SaveDump(IoRequest[Saved]):
+class SaveDump(DataIoRequest[Saved]):
     """Request to save the output of ``command`` in a container. It fails unless the command prints and succeeds."""
 
     access: Access
@@ -94,7 +94,7 @@ class SaveDump(IoRequest[Saved]):
 
 
 @dataclass(frozen=True, slots=True)
-class SaveContent(IoRequest[Saved]):
+class SaveContent(DataIoRequest[Saved]):
     """Request to save images and uploaded files. It fails unless the content store has all of them."""
 
     access: Access
@@ -103,14 +103,14 @@ class SaveContent(IoRequest[Saved]):
 
 
 @dataclass(frozen=True, slots=True)
-class SaveManifest(IoRequest[Saved]):
+class SaveManifest(DataIoRequest[Saved]):
     access: Access
     tags: tuple[str, ...]
     manifest: bytes = field(repr=False)
 
 
 @dataclass(frozen=True, slots=True)
-class ForgetSnapshots(IoRequest[None]):
+class ForgetSnapshots(DataIoRequest[None]):
     """Request to remove the snapshots with these full IDs, and the data that only they use."""
 
     access: Access
@@ -118,13 +118,13 @@ class ForgetSnapshots(IoRequest[None]):
 
 
 @dataclass(frozen=True, slots=True)
-class ReadManifest(IoRequest[bytes]):
+class ReadManifest(DataIoRequest[bytes]):
     access: Access
     snapshot: str
 
 
 @dataclass(frozen=True, slots=True)
-class RestoreContent(IoRequest[None]):
+class RestoreContent(DataIoRequest[None]):
     """Request to put ``contents`` into the content store, durably, from the snapshot of a ``SaveContent``."""
 
     access: Access
@@ -133,7 +133,7 @@ class RestoreContent(IoRequest[None]):
 
 
 @dataclass(frozen=True, slots=True)
-class RestoreData(IoRequest[None]):
+class RestoreData(DataIoRequest[None]):
     """Request to fill the staging area that a ``PrepareCopy`` with the job's ID has created, and to flush it to disk.
 
     ``sources`` has the snapshot of each mount, and the path in it.
@@ -144,7 +144,7 @@ class RestoreData(IoRequest[None]):
 
 
 @dataclass(frozen=True, slots=True)
-class LoadDump(IoRequest[None]):
+class LoadDump(DataIoRequest[None]):
     """Request to feed ``path`` in a snapshot to ``command`` in a container, which must read all of it and succeed."""
 
     access: Access
@@ -155,14 +155,14 @@ class LoadDump(IoRequest[None]):
 
 
 @dataclass(frozen=True, slots=True)
-class MeasureJob(IoRequest[int]):
+class MeasureJob(DataIoRequest[int]):
     """Request for the percentage that the job's running requests have done, or 0. It is quick and never fails."""
 
     job: str
 
 
 @dataclass(frozen=True, slots=True)
-class EndJob(IoRequest[None]):
+class EndJob(DataIoRequest[None]):
     """Request to make the job's running requests fail, and to delete its temporary files. It never fails."""
 
     job: str

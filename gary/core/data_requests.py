@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from gary.core.io_requests import IoRequest
+from gary.core.io_requests import DataIoRequest
 from gary.data.base import DataMount, FoundData
 from gary.data.snapshots import HeldSnapshot
 from gary.identity import DeploymentId, NodeId, Slot
@@ -29,7 +29,7 @@ class DataOwner:
 
 
 @dataclass(frozen=True, slots=True)
-class CheckDataHost(IoRequest[int]):
+class CheckDataHost(DataIoRequest[int]):
     """Request to check that this host can copy data. Returns the free bytes for volumes, less the host's reserve.
 
     It fails, and names the package, if a program is missing. It also fails if the engine does not share the agent's
@@ -38,12 +38,12 @@ class CheckDataHost(IoRequest[int]):
 
 
 @dataclass(frozen=True, slots=True)
-class CheckReplicationHost(IoRequest[tuple[str, ...]]):
+class CheckReplicationHost(DataIoRequest[tuple[str, ...]]):
     """Request for the reasons why this host cannot keep replicated data, such as missing packages. It never fails."""
 
 
 @dataclass(frozen=True, slots=True)
-class FindData(IoRequest[tuple[FoundData, ...]]):
+class FindData(DataIoRequest[tuple[FoundData, ...]]):
     """Request to find and measure ``mounts``, and the anonymous volumes of the owner's slots, sorted by mount.
 
     It fails if one of ``mounts`` is missing or cannot be copied, or if a running container of another slot, application
@@ -57,7 +57,7 @@ class FindData(IoRequest[tuple[FoundData, ...]]):
 
 
 @dataclass(frozen=True, slots=True)
-class OfferData(IoRequest[Ticket]):
+class OfferData(DataIoRequest[Ticket]):
     """Request for a ticket with which the target may read ``data``, and nothing else.
 
     With ``is_final``, it fails if the engine has any running container that uses the data. ``ticket_owner`` names the
@@ -72,7 +72,7 @@ class OfferData(IoRequest[Ticket]):
 
 
 @dataclass(frozen=True, slots=True)
-class PrepareCopy(IoRequest[None]):
+class PrepareCopy(DataIoRequest[None]):
     """Request to check that this host can take ``data``, and to create the staging area unless it exists.
 
     It fails if space is short, if the node's policy forbids a path, or if another path or external volume that the
@@ -89,7 +89,7 @@ class PrepareCopy(IoRequest[None]):
 
 
 @dataclass(frozen=True, slots=True)
-class CopyData(IoRequest[None]):
+class CopyData(DataIoRequest[None]):
     """Request to make the staging area equal to the source's data, including deletions, and to flush it to disk.
 
     With ``is_final``, the contents of all files are compared, and a file that vanishes is an error.
@@ -101,14 +101,14 @@ class CopyData(IoRequest[None]):
 
 
 @dataclass(frozen=True, slots=True)
-class CountCopied(IoRequest[int]):
+class CountCopied(DataIoRequest[int]):
     """Request for the bytes that the running ``CopyData`` has handled so far. It is quick and never fails."""
 
     copy: str
 
 
 @dataclass(frozen=True, slots=True)
-class SwitchToCopy(IoRequest[tuple[str, ...]]):
+class SwitchToCopy(DataIoRequest[tuple[str, ...]]):
     """Request to put the staged data where the services mount it, durably. It repeats the checks for existing data.
 
     Earlier copies are set aside. Returns their new volume names and paths.
@@ -118,7 +118,7 @@ class SwitchToCopy(IoRequest[tuple[str, ...]]):
 
 
 @dataclass(frozen=True, slots=True)
-class KeepCopies(IoRequest[None]):
+class KeepCopies(DataIoRequest[None]):
     """Request to end all copies except ``copies``: their tickets, running transfers and staging areas.
 
     Offering, switching and saving a volume also protect it from the engine's prune. That ends too, except for the

@@ -26,6 +26,12 @@ class IoRequest(Generic[T_co]):
     __slots__ = ()
 
 
+class DataIoRequest(IoRequest[T_co]):
+    """Base class of the requests about volume data, snapshots and backups. Their modules are loaded on first use."""
+
+    __slots__ = ()
+
+
 @dataclass(frozen=True, slots=True)
 class IoFailure:
     """The result of an IO request that failed, with the error in ``reason``."""

@@ -10,19 +10,19 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from gary.core.data_requests import DataOwner
-from gary.core.io_requests import IoRequest
+from gary.core.io_requests import DataIoRequest
 from gary.data.base import DataMount
 from gary.data.snapshots import ListedStore, PulledSnapshot, Store, StoreContents
 from gary.transfer.base import Source, Ticket
 
 
 @dataclass(frozen=True, slots=True)
-class ListStores(IoRequest[tuple[ListedStore, ...]]):
+class ListStores(DataIoRequest[tuple[ListedStore, ...]]):
     """Request to list all stores of this host, without mounting or changing any."""
 
 
 @dataclass(frozen=True, slots=True)
-class OpenStore(IoRequest[StoreContents]):
+class OpenStore(DataIoRequest[StoreContents]):
     """Request to create and mount the store if necessary, to grow it if it is getting full, and to list it.
 
     It fails, and names the cause, if this host cannot keep snapshots. The home node repeats it every few seconds, so it
@@ -33,7 +33,7 @@ class OpenStore(IoRequest[StoreContents]):
 
 
 @dataclass(frozen=True, slots=True)
-class ReserveSpace(IoRequest[StoreContents]):
+class ReserveSpace(DataIoRequest[StoreContents]):
     """Request to check, while the services still run, that ``ImportData`` can work, and to make room for it."""
 
     store: Store
@@ -42,7 +42,7 @@ class ReserveSpace(IoRequest[StoreContents]):
 
 
 @dataclass(frozen=True, slots=True)
-class ImportData(IoRequest[StoreContents]):
+class ImportData(DataIoRequest[StoreContents]):
     """Request to create the live data from this host's ordinary volumes and paths, and to set those aside.
 
     It covers ``mounts`` and the anonymous volumes of the owner's slots. A mount that this host lacks is left out. A
@@ -55,7 +55,7 @@ class ImportData(IoRequest[StoreContents]):
 
 
 @dataclass(frozen=True, slots=True)
-class ExportData(IoRequest[StoreContents]):
+class ExportData(DataIoRequest[StoreContents]):
     """Request to copy each mount of the live data to its ordinary volume or path. No container uses the data.
 
     What is there is set aside. The live data stays as it is. ``owner`` lacks the services that were removed.
@@ -66,7 +66,7 @@ class ExportData(IoRequest[StoreContents]):
 
 
 @dataclass(frozen=True, slots=True)
-class TakeSnapshot(IoRequest[StoreContents]):
+class TakeSnapshot(DataIoRequest[StoreContents]):
     """Request for a crash-consistent snapshot of the live data, unless one with this name exists.
 
     It fails if the snapshot would be incomplete.
@@ -78,7 +78,7 @@ class TakeSnapshot(IoRequest[StoreContents]):
 
 
 @dataclass(frozen=True, slots=True)
-class StartFromSnapshot(IoRequest[StoreContents]):
+class StartFromSnapshot(DataIoRequest[StoreContents]):
     """Request to replace the live data, if any, with a writable copy of a snapshot. No container uses the data."""
 
     store: Store
@@ -86,14 +86,14 @@ class StartFromSnapshot(IoRequest[StoreContents]):
 
 
 @dataclass(frozen=True, slots=True)
-class DiscardLiveData(IoRequest[StoreContents]):
+class DiscardLiveData(DataIoRequest[StoreContents]):
     """Request to delete the live data, of which the core has taken a snapshot. No container uses the data."""
 
     store: Store
 
 
 @dataclass(frozen=True, slots=True)
-class DeleteSnapshots(IoRequest[StoreContents]):
+class DeleteSnapshots(DataIoRequest[StoreContents]):
     """Request to delete snapshots. One that is being sent stays, and that is no failure."""
 
     store: Store
@@ -101,14 +101,14 @@ class DeleteSnapshots(IoRequest[StoreContents]):
 
 
 @dataclass(frozen=True, slots=True)
-class RemoveStore(IoRequest[None]):
+class RemoveStore(DataIoRequest[None]):
     """Request to remove a store and free its disk space. It fails if the store has snapshots or live data."""
 
     store: Store
 
 
 @dataclass(frozen=True, slots=True)
-class OfferSnapshot(IoRequest[Ticket]):
+class OfferSnapshot(DataIoRequest[Ticket]):
     """Request for a ticket with which a member may read the snapshot ``name``, and nothing else.
 
     ``parent``: a snapshot that both hosts have, so that only the differences are sent, or an empty string.
@@ -122,7 +122,7 @@ class OfferSnapshot(IoRequest[Ticket]):
 
 
 @dataclass(frozen=True, slots=True)
-class PullSnapshot(IoRequest[PulledSnapshot]):
+class PullSnapshot(DataIoRequest[PulledSnapshot]):
     """Request to receive the snapshot that ``source`` has offered. A failure leaves the store as it was.
 
     ``size_bytes``: the approximate space that it needs. The request fails within seconds if the source stops answering.

@@ -30,9 +30,7 @@ from gary.api.replies import Replies
 from gary.api.server import Api
 from gary.config import AgentConfig, advertised_address, content_ports, local_address, split_address
 from gary.core.agent import Agent, Settings
-from gary.core.backup_requests import BackupRequest
 from gary.core.boot import Boot, boot, refused
-from gary.core.data_requests import CheckReplicationHost, DataRequest
 from gary.core.effects import (
     Alarm,
     CreateContainer,
@@ -50,8 +48,7 @@ from gary.core.effects import (
     StopContainer,
     StopLogs,
 )
-from gary.core.io_requests import InstallCredentials, ServeSockets
-from gary.core.snapshot_requests import ListStores, SnapshotRequest
+from gary.core.io_requests import DataIoRequest, InstallCredentials, ServeSockets
 from gary.core.trust.keys import SEED_SIZE_BYTES, KeyPair
 from gary.core.trust.state import TrustState, found, founding_writes
 from gary.daemon.certificate_issuer import CertificateIssuer
@@ -501,9 +498,7 @@ class Daemon:
             self._content.credentials = effect.question.credentials
         if isinstance(effect.question, ContentRequest):
             answer = await self._content.answer(effect.question)
-        elif isinstance(
-            effect.question, DataRequest | BackupRequest | SnapshotRequest | ListStores | CheckReplicationHost
-        ):
+        elif isinstance(effect.question, DataIoRequest):
             answer = await self._data.answer(effect.question)
         elif isinstance(effect.question, FilesRequest):
             answer = await self._files.answer(effect.question, self._data.upload_paths)

@@ -8,17 +8,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from gary.config import AgentConfig
-from gary.core.backup_requests import BackupRequest
 from gary.core.data_requests import CheckReplicationHost, CountCopied, DataRequest, FindData, KeepCopies
 from gary.core.host_policy import Policy
-from gary.core.snapshot_requests import (
-    DiscardLiveData,
-    ExportData,
-    ImportData,
-    ListStores,
-    ReserveSpace,
-    SnapshotRequest,
-)
+from gary.core.io_requests import DataIoRequest
 from gary.daemon.content import HostContent
 from gary.daemon.mounts import Files
 from gary.runtime.base import ContainerRuntime, StartRequest
@@ -50,28 +42,34 @@ class HostData:
         self._live: LiveHost | None = None
         self._snapshots: SnapshotHost | None = None
 
-    async def answer(
-        self, request: DataRequest | BackupRequest | SnapshotRequest | ListStores | CheckReplicationHost
-    ) -> object:
+    async def answer(self, request: DataIoRequest[object]) -> object:
         """Execute a request about data, and return its result or an ``IoFailure`` for ``Agent.answered``."""
         if isinstance(request, CheckReplicationHost):
             return await asyncio.to_thread(_replication_problems)
-        if isinstance(request, BackupRequest):
-            return await self._backup_jobs().answer(request)
-        if isinstance(request, ReserveSpace | ImportData | ExportData):
-            return await self._live_host().answer(request)
+        if not isinstance(request, DataRequest):
+            return await self._answer_about_snapshot_or_backup(request)
         if isinstance(request, FindData) and request.snapshot is not None:
             return await self._live_host().find(request, request.snapshot)
-        if isinstance(request, SnapshotRequest | ListStores):
-            answer = await self.snapshots().answer(request)
-            if isinstance(request, DiscardLiveData):
-                await self._live_host().remove_helper_volumes()
-            return answer
         if self._host is None and isinstance(request, CountCopied):
             return 0
         if self._host is None and isinstance(request, KeepCopies) and not self._has_records():
             return None
         return await self.host().answer(request)
+
+    async def _answer_about_snapshot_or_backup(self, request: DataIoRequest[object]) -> object:
+        from gary.core import snapshot_requests as snapshots
+
+        if isinstance(request, snapshots.ReserveSpace | snapshots.ImportData | snapshots.ExportData):
+            return await self._live_host().answer(request)
+        if isinstance(request, snapshots.SnapshotRequest | snapshots.ListStores):
+            answer = await self.snapshots().answer(request)
+            if isinstance(request, snapshots.DiscardLiveData):
+                await self._live_host().remove_helper_volumes()
+            return answer
+        from gary.core.backup_requests import BackupRequest
+
+        assert isinstance(request, BackupRequest)
+        return await self._backup_jobs().answer(request)
 
     async def redirected(self, runtime: ContainerRuntime, request: StartRequest, *, runs: bool) -> StartRequest:
         """Return ``request`` with its replicated mounts, if any, in the live data. Raises ``RuntimeFailure``."""

@@ -9,10 +9,12 @@ from typing import Any
 from gary.core.backup_requests import Access, ForgetSnapshots, ListSnapshots, SaveContent, SaveManifest, Snapshot
 from gary.core.backups import catalog
 from gary.core.backups.catalog import BackupName, Manifest, Role
+from gary.core.backups.coverage import left_out
 from gary.core.backups.history import last_record, repository_hash
 from gary.core.backups.job import JobFailed, Steps
-from gary.core.backups.node_interface import POLL_S, BackupNode, Json, access_of, new_job, request
-from gary.core.backups.planning import coordinators, left_out, obstacle, slots_by_node
+from gary.core.backups.job_steps import access_of, new_job, request
+from gary.core.backups.node_interface import POLL_S, BackupNode, Json
+from gary.core.backups.planning import coordinators, obstacle, slots_by_node
 from gary.core.backups.slot_backup import SAVE_SLOTS
 from gary.core.content.artifacts import artifacts_of, contents_in, key_of
 from gary.core.content.io_requests import Fetch

@@ -9,14 +9,14 @@ from gary.core.backup_requests import Reading
 from gary.core.backups.job import JobFailed
 from gary.core.deployments.assignment import assignment_of, live_members
 from gary.core.deployments.cluster_view import ClusterView
-from gary.core.deployments.data_mounts import data_mounts, omitted_mounts, uses_mount
+from gary.core.deployments.data_mounts import data_mounts, uses_mount
 from gary.core.deployments.home_nodes import home_of
 from gary.core.deployments.restores import unfinished
 from gary.core.deployments.state import State
 from gary.data.base import DataKind, DataMount, FoundData
 from gary.data.snapshots import HeldSnapshot
 from gary.identity import NodeId, Slot, rendezvous, service_of
-from gary.spec import Backup, BackupMethod, BackupPart, Mode, PartKind, RuntimeName, sources
+from gary.spec import Backup, BackupMethod, BackupPart, Mode, PartKind
 from gary.spec.repositories import Repository, repository
 
 
@@ -151,29 +151,3 @@ def method_of(state: State, slot: Slot) -> BackupMethod:
 
 def _is_replicated(state: State, slot: Slot) -> bool:
     return state.wants(slot) and state.services[service_of(slot)].mode is Mode.REPLICATED
-
-
-def left_out(state: State) -> tuple[str, ...]:
-    """Return a sentence about each writable mount, leftover data and image that a backup does not contain."""
-    replicated = [name for name, service in state.services.items() if service.mode is Mode.REPLICATED]
-    omitted = omitted_mounts(state, (f"{name}/1" for name in replicated))
-    lines = [f"{mount.name} of {service_of(mount.slot)}: {mount.reason}" for mount in omitted]
-    for name, service in state.services.items():
-        if name not in replicated:
-            lines += [f"{source} of {name}: the service is global" for source in sources(service)]
-        if service.pin is None and service.runtime is RuntimeName.DOCKER:
-            lines.append(f"the image {service.image} of {name}: it is not pinned, so each host must find it by name")
-    lines += [
-        f"the data of {slot}: it is scaled down or removed" for slot in state.home_by_slot if not state.wants(slot)
-    ]
-    return tuple(lines)
-
-
-def stopping_services(state: State) -> list[str]:
-    """Return the services that a backup stops, apart from those that only have anonymous volumes."""
-    return [
-        name
-        for name, service in state.services.items()
-        if service.mode is Mode.REPLICATED and service.backup == BackupMethod() and data_mounts(state, (f"{name}/1",))
-        if service.replicate is None
-    ]

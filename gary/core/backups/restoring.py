@@ -9,7 +9,8 @@ from functools import partial
 from gary.core.backup_requests import LoadDump, RestoreData
 from gary.core.backups.catalog import path_of
 from gary.core.backups.job import Job, JobFailed, Steps
-from gary.core.backups.node_interface import STOP_POLL_S, BackupNode, access_of, new_job
+from gary.core.backups.job_steps import access_of, new_job
+from gary.core.backups.node_interface import STOP_POLL_S, BackupNode
 from gary.core.backups.planning import data_of, method_of, replaceable_data
 from gary.core.backups.replicated_data import are_settled, groups_with, import_restored
 from gary.core.data_requests import PrepareCopy, SwitchToCopy

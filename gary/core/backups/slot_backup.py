@@ -14,7 +14,8 @@ from gary.core.backup_requests import Access, Reading, SaveData, SaveDump
 from gary.core.backups.catalog import BackupName, Role, path_of
 from gary.core.backups.history import backup_of
 from gary.core.backups.job import JobFailed, Steps
-from gary.core.backups.node_interface import STOP_POLL_S, BackupNode, Json, access_of, new_job
+from gary.core.backups.job_steps import access_of, new_job
+from gary.core.backups.node_interface import STOP_POLL_S, BackupNode, Json
 from gary.core.backups.planning import PlannedPart, method_of, obstacle, plan_parts
 from gary.core.backups.replicated_data import groups_with, hold_snapshot
 from gary.core.data_requests import DataOwner, FindData

@@ -5,8 +5,8 @@ from __future__ import annotations
 import math
 from collections.abc import Callable
 
+from gary.core.backups.coverage import left_out, stopping_services
 from gary.core.backups.history import age_s, backup_of, due_at_s, is_overdue, last_record
-from gary.core.backups.planning import left_out, stopping_services
 from gary.core.commands.command import Json
 from gary.core.commands.node_names import listed
 from gary.core.deployments import restores

@@ -18,7 +18,8 @@ from gary.core.backups.catalog import CompleteBackup, Manifest
 from gary.core.backups.coordination import RUN_BACKUP, describe_part, saved_contents
 from gary.core.backups.history import backup_of
 from gary.core.backups.job import ID_SIZE_BYTES, Job, JobFailed, Steps
-from gary.core.backups.node_interface import POLL_S, request
+from gary.core.backups.job_steps import request
+from gary.core.backups.node_interface import POLL_S
 from gary.core.backups.planning import coordinator, repository_of
 from gary.core.commands.command import Command, Json
 from gary.core.commands.deployment_lookup import DeploymentLookup, command_recipients

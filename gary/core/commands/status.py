@@ -18,7 +18,7 @@ from gary.core.commands.replication.group_json import GroupJson
 from gary.core.commands.replication.survey import Survey, survey, survey_all, survey_for
 from gary.core.commands.scatter_gather import OnAnswers, gather
 from gary.core.commands.schedule_json import schedules
-from gary.core.commands.volumes import sizes_of
+from gary.core.commands.volume_names import sizes_of
 from gary.core.deployments.assignment import current_assignments, live_members
 from gary.core.deployments.deployment import Deployment
 from gary.errors import CommandError, ErrorCode

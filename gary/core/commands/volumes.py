@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.replication.stores import is_store_name, list_stores, remove_store
-from gary.core.deployments.deployment import Deployment
+from gary.core.commands.volume_names import names_of
 from gary.core.deployments.state import State
 from gary.core.io_requests import VolumesSeen
 from gary.errors import CommandError, ErrorCode
@@ -108,15 +108,3 @@ def slots_needing(state: State, node: NodeId, volume: Volume) -> list[Slot]:
         for slot, home in state.data_at(node).items()
         if state.home_by_slot[slot] == home and volume.name in names_of(home.sources, state.name)
     )
-
-
-def names_of(sources: Iterable[str], application: str) -> Mapping[str, str]:
-    """Map each possible Docker volume name (``SOURCE`` and ``APPLICATION_SOURCE``) to its mount source."""
-    return {name: source for source in sources for name in (source, f"{application}_{source}")}
-
-
-def sizes_of(deployment: Deployment, node: NodeId, sizes: Mapping[str, int]) -> dict[str, int]:
-    """Return the size in bytes of each volume that holds the deployment's data on ``node``, keyed by mount source."""
-    state = deployment.state
-    written = {source for home in state.data_at(node).values() for source in home.sources}
-    return {source: sizes[name] for name, source in names_of(sorted(written), state.name).items() if name in sizes}

@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import cached_property
+from typing import TYPE_CHECKING
 
 from gary.core.data_requests import KeepCopies
 from gary.core.deployments.deployment import Deployment
 from gary.core.moves.node_interface import MovingNode
-from gary.core.moves.planning import Planner
-from gary.core.moves.source import Sender
-from gary.core.moves.target import Receiver, record_started
 from gary.identity import DeploymentId, Slot
+
+if TYPE_CHECKING:
+    from gary.core.moves.planning import Planner
+    from gary.core.moves.source import Sender
+    from gary.core.moves.target import Receiver
 
 CLEANUP_RETRY_S = 30.0
 
@@ -29,8 +33,6 @@ class MoveManager:
     ) -> None:
         self._other_copies = other_copies
         self._other_slots = other_slots
-        self.planner = Planner(here)
-        self.sender = Sender(here)
         self._node = here
         self._receivers: dict[DeploymentId, Receiver] = {}
         self._touched: dict[DeploymentId, None] = {}
@@ -39,6 +41,18 @@ class MoveManager:
         self._held: Slots = frozenset()
         """The slots whose volumes stay protected from the engine's prune."""
         self._cleanup_error = ""
+
+    @cached_property
+    def planner(self) -> Planner:
+        from gary.core.moves.planning import Planner
+
+        return Planner(self._node)
+
+    @cached_property
+    def sender(self) -> Sender:
+        from gary.core.moves.source import Sender
+
+        return Sender(self._node)
 
     def start(self) -> None:
         """Remove the staging areas of moves that ended while the agent was down."""
@@ -73,13 +87,21 @@ class MoveManager:
             if deployment is None or deployment.state.is_removed:
                 self._receivers.pop(id, None)
             elif deployment.replication.is_synced and deployment.replication.is_synced_with_all:
-                self.sender.advance(deployment)
-                self._receive(deployment)
-                record_started(self._node, deployment)
+                self._advance(deployment)
         self._clean_up()
+
+    def _advance(self, deployment: Deployment) -> None:
+        if deployment.state.sends or deployment.id in self._receivers:  # An agent without moves never loads the steps.
+            from gary.core.moves.target import record_started
+
+            self.sender.advance(deployment)
+            self._receive(deployment)
+            record_started(self._node, deployment)
 
     def _receive(self, deployment: Deployment) -> None:
         """Advance the deployment's incoming moves, one at a time: two of them may have volumes of the same name."""
+        from gary.core.moves.target import Receiver
+
         here, current = self._node, self._receivers.get(deployment.id)
         if current is not None and current.deployment is deployment and current.advance():
             return

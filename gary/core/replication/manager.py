@@ -19,7 +19,6 @@ from gary.core.failover.records import SavedGroup, Stage, decode_report, decode_
 from gary.core.fence_requests import RemoveFence
 from gary.core.messages import GroupReport
 from gary.core.replication.node_interface import ReplicatingNode
-from gary.core.replication.store_removal import delete_store
 from gary.data.snapshots import ReplicatedMounts, Store
 from gary.identity import DeploymentId, NodeId, Slot
 
@@ -92,6 +91,8 @@ class ReplicationManager:
 
         ``done`` gets the reason for a failure, or an empty string. The terms stay, so that none is used twice.
         """
+        from gary.core.replication.store_removal import delete_store
+
         here, id = self._node, store.deployment
         assert id not in here.deployments
 

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
 from gary.core.failover.protocol import Position
-from gary.core.snapshot_requests import ImportData
 from gary.identity import NodeId
+
+if TYPE_CHECKING:
+    from gary.core.snapshot_requests import ImportData
 
 DATA_MISSING = "its replicated data is missing on this host"
 

@@ -23,9 +23,16 @@ REPOSITORY = Path(__file__).parents[3]
 UNUSED_COMMANDS = (
     *("backups", "container_streams", "doctor", "drain", "events", "history", "join", "leave", "logs", "moves"),
     *("one_offs", "placement_facts", "relays", "replication.promote", "replication.snapshots", "signed_commands"),
-    "stats",
+    *("stats", "volumes"),
 )
-UNUSED = {f"gary.core.commands.{name}" for name in UNUSED_COMMANDS}
+UNUSED_FEATURES = (
+    *("backup_requests", "backups.job", "backups.planning", "backups.work", "snapshot_requests", "replication.group"),
+    *("moves.planning", "moves.source", "moves.target"),
+)
+UNUSED = {
+    *(f"gary.core.commands.{name}" for name in UNUSED_COMMANDS),
+    *(f"gary.core.{name}" for name in UNUSED_FEATURES),
+}
 
 
 def _result_with_agent(code: str) -> Any:

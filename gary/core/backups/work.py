@@ -1,0 +1,144 @@
+"""Follow the backup schedule of one deployment, and start its backups and restores on this node."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+
+from gary.core.backups.catalog import BackupName
+from gary.core.backups.coordination import BackupRun
+from gary.core.backups.history import due_at_s, last_record
+from gary.core.backups.node_interface import EXITING, BackupNode, Json
+from gary.core.backups.planning import coordinator, obstacle
+from gary.core.backups.restoring import Restorer
+from gary.core.backups.slot_backup import SlotBackup
+from gary.core.deployments.assignment import current_assignments, is_believed_healthy
+from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.restores import restore_of
+from gary.errors import CommandError, ErrorCode
+from gary.spec import Backup
+from gary.spec.limits import BACKUP_ID
+
+
+class BackupWork:
+    """This node's current or last work for one deployment. ``is_exiting`` tells whether the agent is being stopped."""
+
+    def __init__(self, here: BackupNode, deployment: Deployment, is_exiting: Callable[[], bool]) -> None:
+        self._node = here
+        self._is_exiting = is_exiting
+        self.deployment = deployment
+        self.run: BackupRun | None = None
+        self.slots: SlotBackup | None = None
+        self.restorer: Restorer | None = None
+        self._seen_s = here.clock.wall_s()
+        """When this node first saw backup settings."""
+        self._tried_s = 0.0
+        """When its last backup ended."""
+        self._opened: Backup | None = None
+        """The settings with which it last tried to open the repository."""
+        self._timer: tuple[int, float] | None = None
+        """The ID of the schedule's timer, and its time."""
+
+    def drop(self) -> None:
+        self._set_timer(math.inf)
+        for task in (self.run, self.slots, self.restorer):
+            if task is not None and task.job is not None:
+                task.job.abort("the application or its backup settings were removed")
+
+    def advance(self, backup: Backup) -> None:
+        deployment = self.deployment
+        if self.slots is not None and self.slots.job.is_running:
+            self.slots.check()
+        restore = restore_of(deployment.state)
+        if self.restorer is not None and (restore is None or restore.id != self.restorer.restore):
+            if self.restorer.job is not None:
+                self.restorer.job.abort("a newer restore replaced it")
+            self.restorer = None
+        if self._node.is_expelled or not (
+            deployment.replication.is_synced and deployment.replication.is_synced_with_all
+        ):
+            return
+        if restore is not None:
+            self.restorer = self.restorer or Restorer(self._node, deployment, restore.id)
+            self.restorer.advance(backup)
+        if self.run is None or not self.run.job.is_running:
+            self._follow_schedule(backup)
+
+    def _follow_schedule(self, backup: Backup) -> None:
+        """Begin a backup if one is due. Open a new repository once the application runs, to show errors early."""
+        state, view, now_s = self.deployment.state, self.deployment.view(), self._node.clock.wall_s()
+        if coordinator(state, view) != self._node.node:
+            self._set_timer(math.inf)
+            return
+        last = last_record(state, backup)
+        due_s = due_at_s(backup, max(self._tried_s, self._seen_s if last is None else last.at_s), now_s)
+        self._set_timer(due_s if due_s > now_s else math.inf)
+        if obstacle(state):
+            return
+        if due_s <= now_s:
+            self._begin(backup, only_opens=False)
+        elif (last is None or not last.is_opened) and self._opened != backup and not backup.is_paused:
+            holders = (assignment.holder for assignment in current_assignments(state, view).values())
+            if all(holder is not None and is_believed_healthy(holder, view) for holder in holders):
+                self._begin(backup, only_opens=True)
+
+    def _set_timer(self, at_s: float) -> None:
+        clock = self._node.clock
+
+        def due(now: float) -> None:
+            self._timer = None
+            self._node.evaluate(self.deployment.id)
+
+        if self._timer is not None and self._timer[1] != at_s:
+            clock.forget(self._timer[0])
+            self._timer = None
+        if self._timer is None and at_s < math.inf:
+            self._timer = clock.after(max(0.01, at_s - clock.wall_s()), due), at_s
+
+    def _begin(self, backup: Backup, *, only_opens: bool) -> BackupRun:
+        def ended() -> None:
+            self._tried_s = self._node.clock.wall_s()
+            self._node.evaluate(self.deployment.id)
+
+        self._opened = backup
+        self.run = BackupRun(self._node, self.deployment, backup, self.save_slots, only_opens=only_opens)
+        self.run.start(ended)
+        return self.run
+
+    # Requests from members, including this node. Each is repeated until the work has ended.
+
+    def run_backup(self, backup: Backup, arguments: Json) -> Json:
+        """Report on the backup with the given ``id``. Without one, begin a backup unless one is running."""
+        run = self.run
+        if "id" in arguments:
+            if run is None or run.name.id != arguments["id"]:
+                raise CommandError(ErrorCode.NOT_FOUND, "the agent was restarted during the backup")
+        elif run is not None and run.job.is_running:
+            run.only_opens = False
+        else:
+            run = self._begin(backup, only_opens=False)
+        return run.report()
+
+    def save_slots(self, arguments: Json) -> Json:
+        """Report on this node's share of the backup ``id``. With ``slots``, begin it. With ``cancel``, abort it."""
+        if self.slots is None or self.slots.name.id != arguments.get("id"):
+            if self.slots is not None and self.slots.job.is_running:
+                raise CommandError(ErrorCode.CONFLICT, "another backup of the application is running")
+            self.slots = self._begin_slots(arguments)
+        if arguments.get("cancel") is True:
+            self.slots.job.abort("the backup has failed on another node")
+        return self.slots.report()
+
+    def _begin_slots(self, arguments: Json) -> SlotBackup:
+        if self._is_exiting():
+            raise CommandError(ErrorCode.CONFLICT, EXITING)
+        deployment = self.deployment
+        match arguments:
+            case {"id": str(id), "started_s": int(started_s), "slots": [*slots], "generation": generation} if (
+                BACKUP_ID.fullmatch(id) and all(isinstance(slot, str) for slot in slots)
+            ):
+                if generation != str(deployment.state.effective):
+                    raise CommandError(ErrorCode.CONFLICT, "the application was changed during the backup")
+                name = BackupName(id, deployment.name, deployment.id, started_s)
+                return SlotBackup(self._node, deployment, name, slots)
+        raise CommandError(ErrorCode.NOT_FOUND, "the agent was restarted during the backup")

@@ -1,0 +1,20 @@
+"""Match the names of Docker volumes with the mount sources of a deployment."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from gary.core.deployments.deployment import Deployment
+from gary.identity import NodeId
+
+
+def names_of(sources: Iterable[str], application: str) -> Mapping[str, str]:
+    """Map each possible Docker volume name (``SOURCE`` and ``APPLICATION_SOURCE``) to its mount source."""
+    return {name: source for source in sources for name in (source, f"{application}_{source}")}
+
+
+def sizes_of(deployment: Deployment, node: NodeId, sizes: Mapping[str, int]) -> dict[str, int]:
+    """Return the size in bytes of each volume that holds the deployment's data on ``node``, keyed by mount source."""
+    state = deployment.state
+    written = {source for home in state.data_at(node).values() for source in home.sources}
+    return {source: sizes[name] for name, source in names_of(sorted(written), state.name).items() if name in sizes}
