@@ -5,12 +5,28 @@ from __future__ import annotations
 import os
 from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import Any
+from typing import Annotated, Any
 
+import typer
 from typer.core import TyperCommand
 
 from gary.cli.exit_codes import BadInput
 from gary.printable import is_utf8
+
+Env = Annotated[
+    list[str] | None,
+    typer.Option("--env", "-e", metavar="NAME[=VALUE]", help="Set an environment variable. Repeatable."),
+]
+EnvFile = Annotated[
+    list[Path] | None, typer.Option(metavar="FILE", help="Read environment variables from a file. Repeatable.")
+]
+"""The flag has the parameter's name: ``--env-file`` in ``gary exec``, and ``--env-from-file`` in ``gary run``."""
+User = Annotated[
+    str | None, typer.Option("--user", "-u", metavar="USER[:GROUP]", help="Run as this user, by name or ID.")
+]
+Workdir = Annotated[
+    str | None, typer.Option("--workdir", "-w", metavar="DIR", help="Working directory in the container.")
+]
 
 
 class TakesCommand(TyperCommand):

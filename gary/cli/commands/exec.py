@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import Annotated
 
 import typer
 
-from gary.cli.container_commands import TakesCommand, check_text, environment
+from gary.cli.container_commands import Env, EnvFile, TakesCommand, User, Workdir, check_text, environment
 from gary.cli.exit_codes import BadInput, reports_errors
 from gary.cli.options import client, example
 
@@ -36,19 +35,10 @@ def execute(
         typer.Option("--no-tty", "--no-TTY", "-T", help="Pass standard input on without a terminal, as Compose does."),
     ] = False,
     detach: Annotated[bool, typer.Option("--detach", "-d", help="Start the command and do not wait for it.")] = False,
-    env: Annotated[
-        list[str] | None,
-        typer.Option("--env", "-e", metavar="NAME[=VALUE]", help="Set an environment variable. Repeatable."),
-    ] = None,
-    env_file: Annotated[
-        list[Path] | None, typer.Option(metavar="FILE", help="Read environment variables from a file. Repeatable.")
-    ] = None,
-    user: Annotated[
-        str | None, typer.Option("--user", "-u", metavar="USER[:GROUP]", help="Run as this user, by name or ID.")
-    ] = None,
-    workdir: Annotated[
-        str | None, typer.Option("--workdir", "-w", metavar="DIR", help="Working directory in the container.")
-    ] = None,
+    env: Env = None,
+    env_file: EnvFile = None,
+    user: User = None,
+    workdir: Workdir = None,
     privileged: Annotated[
         bool, typer.Option("--privileged", help="Give the command all capabilities, if the node allows that.")
     ] = False,

@@ -9,7 +9,7 @@ from typing import Annotated, Any
 
 import typer
 
-from gary.cli.container_commands import TakesCommand, check_text, environment
+from gary.cli.container_commands import Env, EnvFile, TakesCommand, User, Workdir, check_text, environment
 from gary.cli.exit_codes import BadInput, reports_errors
 from gary.cli.options import client, example, split_source
 
@@ -46,19 +46,10 @@ def run(
             show_default=False,
         ),
     ] = None,
-    env: Annotated[
-        list[str] | None,
-        typer.Option("--env", "-e", metavar="NAME[=VALUE]", help="Set an environment variable. Repeatable."),
-    ] = None,
-    env_from_file: Annotated[
-        list[Path] | None, typer.Option(metavar="FILE", help="Read environment variables from a file. Repeatable.")
-    ] = None,
-    user: Annotated[
-        str | None, typer.Option("--user", "-u", metavar="USER[:GROUP]", help="Run as this user, by name or ID.")
-    ] = None,
-    workdir: Annotated[
-        str | None, typer.Option("--workdir", "-w", metavar="DIR", help="Working directory in the container.")
-    ] = None,
+    env: Env = None,
+    env_from_file: EnvFile = None,
+    user: User = None,
+    workdir: Workdir = None,
     entrypoint: Annotated[
         str | None, typer.Option(metavar="COMMAND", help="Replace the entrypoint. '' clears it.")
     ] = None,
