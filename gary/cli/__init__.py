@@ -1,11 +1,18 @@
 """The ``gary`` command line: a thin client of this host's agent, which can also start the agent."""
 
+import atexit
+import gc
 import signal
 import sys
+
+OBJECTS_PER_COLLECTION = 100_000
+"""The garbage collector runs after this many new objects. Imports create fewer, and nearly all of them stay in use."""
 
 
 def main() -> None:
     """Run the command line in ``sys.argv`` and exit."""
+    gc.set_threshold(OBJECTS_PER_COLLECTION)
+    atexit.register(gc.freeze)  # Python would otherwise search all objects for garbage several times as it exits.
     has_default_handler = signal.getsignal(signal.SIGINT) is signal.default_int_handler
     if has_default_handler:
         signal.signal(signal.SIGINT, signal.SIG_DFL)  # Ctrl-C during imports needs no cleanup, and no traceback.
