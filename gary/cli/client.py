@@ -14,7 +14,6 @@ import socket
 import stat
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 from urllib.parse import quote, urlencode
@@ -181,6 +180,8 @@ def _parallel_map(function: Callable[[T], R], values: Sequence[T]) -> Iterable[R
     """Apply ``function`` to each value in a thread pool, and return the results in order."""
     if not values:
         return ()
+    from concurrent.futures import ThreadPoolExecutor  # Imported late, because it loads ``logging``.
+
     with ThreadPoolExecutor(SUMMARIES_AT_ONCE) as pool:
         return list(pool.map(function, values))
 

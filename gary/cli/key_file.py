@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import secrets
 import stat
 from collections.abc import Mapping
 from pathlib import Path
@@ -65,11 +64,11 @@ def load_key(file: Path) -> KeyPair:
 def _create_key(file: Path, size_bytes: int) -> None:
     """Write a new random key to ``file`` atomically. If several commands race, the first key wins."""
     file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-    temporary = file.with_name(f"{file.name}.{secrets.token_hex(8)}")
+    temporary = file.with_name(f"{file.name}.{os.urandom(8).hex()}")
     descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     try:
         with os.fdopen(descriptor, "w") as content:
-            content.write(secrets.token_hex(size_bytes) + "\n")
+            content.write(os.urandom(size_bytes).hex() + "\n")
             content.flush()
             os.fsync(content.fileno())
         try:

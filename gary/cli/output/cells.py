@@ -1,15 +1,10 @@
-"""Helpers that read fields of an agent's response and format them as table cells: states, counts, times and IDs."""
+"""Helpers that read fields of an agent's response and format them as plain text: counts, times and IDs."""
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterable, Mapping
 from datetime import datetime
 from typing import TYPE_CHECKING, Any
-
-from rich.console import RenderableType
-from rich.padding import Padding
-from rich.text import Text
 
 from gary.cli.terminal import displayed
 from gary.identity import index_of, is_node_id, slot_order
@@ -19,38 +14,6 @@ from gary.reasons import describe
 if TYPE_CHECKING:
     from gary.cli.client import Answer
 
-GOOD, PENDING, BAD, DIM = "green", "yellow", "red", "dim"
-_STYLES = {
-    "whole": GOOD,
-    "healthy": GOOD,
-    "completed": GOOD,
-    "alive": GOOD,
-    "open": GOOD,
-    "succeeded": GOOD,
-    "in progress": PENDING,
-    "stopped": DIM,
-    "replaced": DIM,
-    "kept": GOOD,
-    "converging": PENDING,
-    "starting": PENDING,
-    "running": PENDING,
-    "suspect": PENDING,
-    "held": PENDING,
-    "paused": PENDING,
-    "degraded": BAD,
-    "failing": BAD,
-    "failed": BAD,
-    "unkept": BAD,
-    "dead": BAD,
-    "down": BAD,
-    "not kept": BAD,
-    "withdrawn": DIM,
-    "left": DIM,
-    "ended": DIM,
-    "revoked": DIM,
-    "expelled": BAD,
-    "unknown": DIM,
-}
 _ID_SHOWN = 12
 
 
@@ -88,18 +51,6 @@ def reason_cell(value: object) -> str:
     return describe(cell(value))
 
 
-def styled_state(value: object) -> Text:
-    return Text(cell(value), _STYLES.get(cell(value), ""))
-
-
-def state_counts(states: Iterable[object]) -> Text:
-    """Count how often each state occurs, and return coloured text such as ``2 kept, 1 unknown``."""
-    counts = Counter(map(cell, states))
-    return Text(", ").join(
-        Text(f"{count} ").append_text(styled_state(state)) for state, count in sorted(counts.items())
-    )
-
-
 def ratio(part: object, total: object) -> str:
     return "" if part is None and total is None else f"{cell(part)}/{cell(total)}"
 
@@ -111,12 +62,6 @@ def healthy_ratio(count: object, row: Answer) -> str:
     return ratio(count, row.get("wanted")) + (f", {cell(row['exited'])} exited" if row.get("exited") else "")
 
 
-def node_label(node: Answer) -> Text:
-    return Text(
-        cell(node.get("name")) + (" (this node)" if node.get("self") else ""), "bold" if node.get("self") else ""
-    )
-
-
 def short_id(value: object) -> str:
     return cell(value)[:_ID_SHOWN]
 
@@ -124,7 +69,3 @@ def short_id(value: object) -> str:
 def local_time(value: object) -> str:
     """Format a Unix timestamp as local date and time. Return ``-`` if the value is not a number."""
     return datetime.fromtimestamp(value).strftime("%Y-%m-%d %H:%M:%S") if isinstance(value, int | float) else "-"
-
-
-def indented(line: str) -> RenderableType:
-    return Padding(Text(line), (0, 0, 0, 2), expand=False)

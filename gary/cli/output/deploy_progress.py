@@ -8,8 +8,9 @@ from typing import TYPE_CHECKING
 from rich.console import Group, RenderableType
 from rich.text import Text
 
-from gary.cli.output.cells import cell, indented, rows_of, state_counts, styled_state
+from gary.cli.output.cells import cell, rows_of
 from gary.cli.output.replica_table import ALIKE_SHOWN, displayed_slots, has_long_reason, problem_lines, slots_table
+from gary.cli.output.styles import indented, state_counts, styled_state
 from gary.core.commands.node_names import listed
 from gary.shell_commands import shell_command
 

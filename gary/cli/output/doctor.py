@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING
 from rich.console import RenderableType
 from rich.text import Text
 
-from gary.cli.output.cells import BAD, DIM, GOOD, PENDING, cell
+from gary.cli.output.cells import cell
+from gary.cli.output.styles import BAD, DIM, GOOD, PENDING
 from gary.cli.output.tables import TextTable
 
 if TYPE_CHECKING:

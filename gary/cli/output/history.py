@@ -6,8 +6,9 @@ from typing import TYPE_CHECKING
 
 from rich.console import RenderableType
 
-from gary.cli.output.cells import cell, local_time, rows_of, styled_state
+from gary.cli.output.cells import cell, local_time, rows_of
 from gary.cli.output.deploy_plan import change_lines
+from gary.cli.output.styles import styled_state
 from gary.cli.output.tables import TextTable
 
 if TYPE_CHECKING:

@@ -6,7 +6,8 @@ from typing import TYPE_CHECKING
 
 from rich.console import RenderableType
 
-from gary.cli.output.cells import as_strings, cell, local_time, rows_of, short_id, styled_state
+from gary.cli.output.cells import as_strings, cell, local_time, rows_of, short_id
+from gary.cli.output.styles import styled_state
 from gary.cli.output.tables import TextTable
 
 if TYPE_CHECKING:

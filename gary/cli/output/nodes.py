@@ -8,8 +8,9 @@ from typing import TYPE_CHECKING
 from rich.console import Group, RenderableType
 from rich.text import Text
 
-from gary.cli.output.cells import DIM, as_mapping, as_strings, cell, node_label, ratio, rows_of, short_id, styled_state
+from gary.cli.output.cells import as_mapping, as_strings, cell, ratio, rows_of, short_id
 from gary.cli.output.sizes import format_size
+from gary.cli.output.styles import DIM, node_label, styled_state
 from gary.cli.output.tables import TextTable
 from gary.core.commands.node_names import listed
 

@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING
 from rich.console import Group, RenderableType
 from rich.text import Text
 
-from gary.cli.output.cells import DIM, as_mapping, cell, in_slot_order, reason_cell, rows_of, short_id, styled_state
+from gary.cli.output.cells import as_mapping, cell, in_slot_order, reason_cell, rows_of, short_id
+from gary.cli.output.styles import DIM, styled_state
 from gary.cli.output.tables import TextTable
 from gary.core.commands.node_names import listed
 from gary.reasons import ReasonCode, code_of

@@ -9,9 +9,10 @@ from rich.padding import Padding
 from rich.text import Text
 
 from gary.cli.output.backups import age
-from gary.cli.output.cells import BAD, GOOD, PENDING, as_mapping, as_strings, cell, indented, local_time, rows_of
+from gary.cli.output.cells import as_mapping, as_strings, cell, local_time, rows_of
 from gary.cli.output.moves import slots_of
 from gary.cli.output.sizes import format_size
+from gary.cli.output.styles import BAD, GOOD, PENDING, indented
 from gary.cli.output.tables import TextTable
 from gary.shell_commands import shell_command
 

@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING
 from rich.console import RenderableType
 from rich.text import Text
 
-from gary.cli.output.cells import BAD, PENDING, cell, indented, local_time, reason_cell, rows_of, styled_state
+from gary.cli.output.cells import cell, local_time, reason_cell, rows_of
+from gary.cli.output.styles import BAD, PENDING, indented, styled_state
 from gary.cli.output.tables import TextTable
 
 if TYPE_CHECKING:

@@ -8,8 +8,9 @@ from typing import TYPE_CHECKING
 from rich.console import Group, RenderableType
 from rich.text import Text
 
-from gary.cli.output.cells import DIM, cell, in_slot_order, rows_of
+from gary.cli.output.cells import cell, in_slot_order, rows_of
 from gary.cli.output.sizes import format_size
+from gary.cli.output.styles import DIM
 from gary.cli.output.tables import TextTable
 from gary.core.commands.node_names import counted
 

@@ -9,19 +9,7 @@ from rich.text import Text
 
 from gary.cli import failed_container_logs, rolling_update_status
 from gary.cli.output.backups import status_lines
-from gary.cli.output.cells import (
-    BAD,
-    PENDING,
-    as_mapping,
-    as_strings,
-    cell,
-    healthy_ratio,
-    indented,
-    ratio,
-    rows_of,
-    short_id,
-    styled_state,
-)
+from gary.cli.output.cells import as_mapping, as_strings, cell, healthy_ratio, ratio, rows_of, short_id
 from gary.cli.output.images import images_table, replication_line, under_replicated
 from gary.cli.output.moves import slots_of, step_line
 from gary.cli.output.networks import application_networks_table, network_containers_table
@@ -29,6 +17,7 @@ from gary.cli.output.replica_table import problem_lines, slots_table, unlisted_c
 from gary.cli.output.replication import replication_section
 from gary.cli.output.schedules import schedule_parts
 from gary.cli.output.sizes import format_size
+from gary.cli.output.styles import BAD, PENDING, indented, styled_state
 from gary.cli.output.tables import TextTable
 from gary.shell_commands import shell_command
 

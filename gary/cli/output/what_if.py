@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from rich.console import Group, RenderableType
 from rich.text import Text
 
-from gary.cli.output.cells import BAD, DIM, GOOD, PENDING, indented
+from gary.cli.output.styles import BAD, DIM, GOOD, PENDING, indented
 from gary.cli.output.tables import TextTable
 from gary.cli.what_if import HEADINGS, detail
 from gary.core.commands.node_names import listed

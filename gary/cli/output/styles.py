@@ -1,0 +1,71 @@
+"""Table cells with colours or indentation. They are apart from ``cells``, because importing Rich is slow."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
+
+from rich.console import RenderableType
+from rich.padding import Padding
+from rich.text import Text
+
+from gary.cli.output.cells import cell
+
+if TYPE_CHECKING:
+    from gary.cli.client import Answer
+
+GOOD, PENDING, BAD, DIM = "green", "yellow", "red", "dim"
+_STYLES = {
+    "whole": GOOD,
+    "healthy": GOOD,
+    "completed": GOOD,
+    "alive": GOOD,
+    "open": GOOD,
+    "succeeded": GOOD,
+    "in progress": PENDING,
+    "stopped": DIM,
+    "replaced": DIM,
+    "kept": GOOD,
+    "converging": PENDING,
+    "starting": PENDING,
+    "running": PENDING,
+    "suspect": PENDING,
+    "held": PENDING,
+    "paused": PENDING,
+    "degraded": BAD,
+    "failing": BAD,
+    "failed": BAD,
+    "unkept": BAD,
+    "dead": BAD,
+    "down": BAD,
+    "not kept": BAD,
+    "withdrawn": DIM,
+    "left": DIM,
+    "ended": DIM,
+    "revoked": DIM,
+    "expelled": BAD,
+    "unknown": DIM,
+}
+
+
+def styled_state(value: object) -> Text:
+    return Text(cell(value), _STYLES.get(cell(value), ""))
+
+
+def state_counts(states: Iterable[object]) -> Text:
+    """Count how often each state occurs, and return coloured text such as ``2 kept, 1 unknown``."""
+    counts = Counter(map(cell, states))
+    return Text(", ").join(
+        Text(f"{count} ").append_text(styled_state(state)) for state, count in sorted(counts.items())
+    )
+
+
+def node_label(node: Answer) -> Text:
+    return Text(
+        cell(node.get("name")) + (" (this node)" if node.get("self") else ""), "bold" if node.get("self") else ""
+    )
+
+
+def indented(line: str) -> RenderableType:
+    return Padding(Text(line), (0, 0, 0, 2), expand=False)
