@@ -6,7 +6,6 @@ It uses only the standard library, so that commands start fast.
 from __future__ import annotations
 
 import contextlib
-import http.client
 import json
 import os
 import re
@@ -20,6 +19,7 @@ from urllib.parse import quote, urlencode
 
 from gary.api.routes import ROUTES
 from gary.cli.exit_codes import AgentUnreachable, BadInput
+from gary.cli.http_response import HttpResponse
 from gary.cli.key_file import load_key
 from gary.config import SHARED_SOCKET, SOCKET_NAME
 from gary.core.client.operator import Operator
@@ -113,37 +113,33 @@ class Client:
         if query := {name: value for name, value in parameters.items() if value is not None and value is not False}:
             url += "?" + urlencode({name: "1" if value is True else value for name, value in query.items()})
         body = {field.name: arguments[field.name] for field in route.body if arguments.get(field.name) is not None}
-        content = json.dumps(body).encode() if route.body else None
+        content = json.dumps(body).encode() if route.body else b""
         timeout_s = self._response_timeout_s or (None if route.streams else ANSWER_TIMEOUT_S)
         with self._request(route.method, url, content, timeout_s) as response:
             if route.streams:
-                yield from (_checked(_decoded(line)) for line in _lines(response))
+                yield from (_checked(_decoded(line)) for line in response.lines())
             else:
                 yield _checked(_decoded(response.read()))
 
     @contextlib.contextmanager
-    def _request(
-        self, method: str, url: str, content: bytes | None, timeout_s: float | None
-    ) -> Iterator[http.client.HTTPResponse]:
-        connection = UnixConnection(self.socket_path, timeout_s)
-        try:
-            connection.connect()
-        except OSError as error:
-            raise self._connect_error(error) from error
-        try:
-            connection.request(method, url, content, {"Content-Type": "application/json"} if content else {})
-            with connection.getresponse() as response:  # Closing the response closes the connection.
+    def _request(self, method: str, url: str, content: bytes, timeout_s: float | None) -> Iterator[HttpResponse]:
+        with contextlib.closing(UnixConnection(self.socket_path, timeout_s)) as connection:
+            try:
+                connection.connect()
+            except OSError as error:
+                raise self._connect_error(error) from error
+            try:
+                connection.request(method, url, content, {"Content-Type": "application/json"} if content else {})
+                response = connection.getresponse()
                 if response.status >= 400:
                     _checked(_decoded(response.read()))
                     raise CommandError(ErrorCode.INTERNAL, f"the agent returned HTTP status {response.status}")
                 yield response
-        except TimeoutError as error:
-            message = f"the agent did not respond within {timeout_s:g} s"
-            raise CommandError(ErrorCode.TIMEOUT, message, "check the agent's log") from error
-        except (ConnectionResetError, BrokenPipeError, http.client.HTTPException) as error:
-            raise self._closed_error() from error
-        finally:
-            connection.close()
+            except TimeoutError as error:
+                message = f"the agent did not respond within {timeout_s:g} s"
+                raise CommandError(ErrorCode.TIMEOUT, message, "check the agent's log") from error
+            except ConnectionError as error:
+                raise self._closed_error() from error
 
     def _connect_error(self, error: OSError) -> AgentUnreachable:
         return _unreachable(self._socket_path, error)
@@ -186,21 +182,36 @@ def _parallel_map(function: Callable[[T], R], values: Sequence[T]) -> Iterable[R
         return list(pool.map(function, values))
 
 
-class UnixConnection(http.client.HTTPConnection):
-    """An HTTP connection over the Unix socket at ``path``."""
+class UnixConnection:
+    """A connection to the Unix socket at ``path``, for one HTTP request. Its methods raise ``OSError``."""
 
     def __init__(self, path: Path, timeout_s: float | None) -> None:
-        super().__init__("localhost", timeout=timeout_s)
         self._path = path
+        self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+        self._socket.settimeout(timeout_s)
+        self._reader = self._socket.makefile("rb")
+        self._is_connected = False
 
     def connect(self) -> None:
-        self.sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-        self.sock.settimeout(self.timeout)
-        try:
-            self.sock.connect(str(self._path))
-        except OSError:
-            self.sock.close()
-            raise
+        self._socket.connect(str(self._path))
+        self._is_connected = True
+
+    def request(self, method: str, url: str, body: bytes = b"", headers: Mapping[str, str] | None = None) -> None:
+        """Connect if necessary, and send the request. ``url`` must be percent-encoded."""
+        if not self._is_connected:
+            self.connect()
+        fields = {"Host": "localhost", "Connection": "close", "Content-Length": len(body), **(headers or {})}
+        head = "".join(f"{name}: {value}\r\n" for name, value in fields.items())
+        self._socket.sendall(f"{method} {url} HTTP/1.1\r\n{head}\r\n".encode() + body)
+
+    def getresponse(self) -> HttpResponse:
+        """Wait for the response. Closing it closes the connection."""
+        self._socket.close()  # The reader keeps the file descriptor open.
+        return HttpResponse(self._reader)
+
+    def close(self) -> None:
+        self._reader.close()
+        self._socket.close()
 
 
 def _unreachable(path: Path, error: OSError) -> AgentUnreachable:
@@ -240,20 +251,6 @@ def _permission_denied(path: Path) -> AgentUnreachable:
     return AgentUnreachable(
         f"cannot connect to the agent: permission denied for {path}, which belongs to {owner}", hint
     )
-
-
-def _lines(response: http.client.HTTPResponse) -> Iterator[bytes]:
-    """Yield the lines of a streamed HTTP response as they arrive.
-
-    This uses ``read1``, which raises ``IncompleteRead`` for a truncated response. ``readline`` would treat it as
-    complete.
-    """
-    rest = b""
-    while piece := response.read1():
-        *lines, rest = (rest + piece).split(b"\n")
-        yield from lines
-    if rest:
-        yield rest
 
 
 def _decoded(text: bytes) -> Answer:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import http.client
 import os
 from collections.abc import Mapping
 from pathlib import Path
@@ -106,8 +105,8 @@ def _ping_docker(address: str) -> EngineFacts | None:
     try:
         connection.request("GET", "/_ping")
         connection.getresponse().close()
-    except (OSError, http.client.HTTPException) as error:
-        reason = os.strerror(error.errno) if isinstance(error, OSError) and error.errno else str(error)
+    except OSError as error:
+        reason = os.strerror(error.errno) if error.errno else str(error)
         return EngineFacts("docker", False, False, f"{path}: {reason.lower()}")
     else:
         return EngineFacts("docker", True, True)

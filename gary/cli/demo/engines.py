@@ -7,7 +7,6 @@ containers itself.
 from __future__ import annotations
 
 import asyncio
-import http.client
 import json
 from pathlib import Path
 from typing import Protocol
@@ -99,9 +98,8 @@ class DockerEngine:
             connection.request(method, self._prefix + path, headers={"Host": "docker"})
             response = connection.getresponse()
             return response.status, response.read()
-        except (OSError, http.client.HTTPException) as error:
-            reason = error.strerror if isinstance(error, OSError) else error
-            raise Unusable(f"cannot connect to Docker at {self._socket_path}: {reason}") from error
+        except OSError as error:
+            raise Unusable(f"cannot connect to Docker at {self._socket_path}: {error.strerror or error}") from error
         finally:
             connection.close()
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import http.client
 import threading
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -106,6 +105,6 @@ def _answers(path: Path, timeout_s: float) -> bool:
         try:
             connection.request("GET", "/v1/version")
             connection.getresponse().close()
-        except (ConnectionError, FileNotFoundError, http.client.HTTPException):
+        except (ConnectionError, FileNotFoundError):
             return False
     return True
