@@ -1,7 +1,5 @@
 """The root of the ``gary`` command line: its global options. ``command_table`` lists the subcommands."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Annotated

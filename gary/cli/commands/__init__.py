@@ -2,4 +2,6 @@
 
 ``gary demo`` is in ``gary.cli.demo``. Modules import what is slow to load inside the command, so that ``gary`` starts
 fast.
+
+These modules do not use ``from __future__ import annotations``: Typer would compile each annotation several times.
 """

@@ -3,8 +3,6 @@
 The agent runs for months. It is started with ``exec`` so that the modules that parse the flags do not stay in memory.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

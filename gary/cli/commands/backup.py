@@ -1,7 +1,5 @@
 """``gary backup``, ``gary backups`` and ``gary restore``: make, list and restore an application's backups."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """``gary completion``: tab completion for bash, zsh and fish. The scripts call ``gary complete`` on each Tab."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum

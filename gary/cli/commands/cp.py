@@ -1,7 +1,5 @@
 """``gary cp``: copy files between a replica's container and this machine."""
 
-from __future__ import annotations
-
 import os
 from typing import Annotated
 

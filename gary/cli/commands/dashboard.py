@@ -1,7 +1,5 @@
 """``gary dashboard``: serve a read-only web page about the cluster on this machine's loopback."""
 
-from __future__ import annotations
-
 import threading
 from typing import Annotated
 

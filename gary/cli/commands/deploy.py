@@ -1,7 +1,5 @@
 """``gary deploy``: deploy or update an application from its Compose files."""
 
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 from typing import Annotated

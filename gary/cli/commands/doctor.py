@@ -1,7 +1,5 @@
 """``gary doctor``: diagnose problems with this host, through its agent if one is running, or else locally."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from pathlib import Path
@@ -61,20 +59,20 @@ def _rows(answer: Answer) -> list[Mapping[str, object]]:
     return [row for row in rows if isinstance(row, dict)] if isinstance(rows, list) else []
 
 
-def _facts_with_agent(address: str) -> HostFacts:
+def _facts_with_agent(address: str) -> "HostFacts":
     from gary.core.commands.doctor.facts import HostFacts, SocketFacts
 
     return HostFacts(socket=SocketFacts(True, f"the agent responds at {address}"))
 
 
-def _remote_facts(error: AgentUnreachable) -> HostFacts:
+def _remote_facts(error: AgentUnreachable) -> "HostFacts":
     """Return what is known of another host without its agent. This machine's disk and engine say nothing about it."""
     from gary.core.commands.doctor.facts import HostFacts, SocketFacts
 
     return HostFacts(socket=SocketFacts(False, error.message, error.hint))
 
 
-def _facts_without_agent(error: AgentUnreachable, environment: Mapping[str, str]) -> HostFacts:
+def _facts_without_agent(error: AgentUnreachable, environment: Mapping[str, str]) -> "HostFacts":
     """Inspect the settings, disk and container engines that an agent would use if it were started without flags."""
     from gary.config import resolve
     from gary.core.commands.doctor.facts import HostFacts, SocketFacts
@@ -94,7 +92,7 @@ def _facts_without_agent(error: AgentUnreachable, environment: Mapping[str, str]
     return HostFacts(socket, settings=(), disk=disk, engines=tuple(engine for engine in engines if engine is not None))
 
 
-def _ping_docker(address: str) -> EngineFacts | None:
+def _ping_docker(address: str) -> "EngineFacts | None":
     """Check whether Docker responds at ``address``. Return None if the address is not a local Unix socket."""
     from gary.core.engines import EngineFacts
 

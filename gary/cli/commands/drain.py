@@ -1,20 +1,16 @@
 """``gary drain`` and ``gary undrain``: take a node out of service for maintenance, and put it back."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
 from gary.api.routes import DRAIN_TIMEOUT_S
+from gary.cli.client import Answer, Client
 from gary.cli.exit_codes import reports_errors
 from gary.cli.options import AsJson, MoveData, client, example
 from gary.cli.streamed_result import streamed_result
 from gary.cli.terminal import print_json, print_stderr, print_stdout
 from gary.shell_commands import shell_command
-
-if TYPE_CHECKING:
-    from gary.cli.client import Answer, Client
 
 OptionalNode = Annotated[
     str | None,

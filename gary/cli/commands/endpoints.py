@@ -1,7 +1,5 @@
 """``gary endpoints``: list an application's published ports and DNS names, or its replicas for Prometheus."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Annotated
 

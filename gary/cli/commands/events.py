@@ -1,7 +1,5 @@
 """``gary events``: print or follow the cluster's events."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import typer

@@ -1,7 +1,5 @@
 """``gary exec``: run a command in a replica's container, on any node."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import typer

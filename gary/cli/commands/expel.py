@@ -1,7 +1,5 @@
 """``gary expel``: remove a node from the cluster permanently."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import typer

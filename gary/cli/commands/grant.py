@@ -1,7 +1,5 @@
 """``gary grant``: grant or revoke another user's access to an application, or grant access to the cluster."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import typer

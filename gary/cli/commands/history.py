@@ -1,7 +1,5 @@
 """``gary history``: list an application's generations."""
 
-from __future__ import annotations
-
 import typer
 
 from gary.cli.exit_codes import reports_errors

@@ -1,7 +1,5 @@
 """``gary invite``: create, list and revoke the tokens with which nodes join the cluster."""
 
-from __future__ import annotations
-
 import datetime
 from typing import Annotated
 

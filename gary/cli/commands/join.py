@@ -1,7 +1,5 @@
 """``gary join``: read a join token and add this node to a cluster."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 from typing import Annotated

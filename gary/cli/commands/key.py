@@ -1,7 +1,5 @@
 """``gary key``: print the user's public operator key, or the credential for one application."""
 
-from __future__ import annotations
-
 import os
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """``gary leave``: drain this node's containers to other nodes, and leave the cluster."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import typer

@@ -1,17 +1,15 @@
 """``gary logs``: print or follow the logs of containers, or the last logs of failed containers."""
 
-from __future__ import annotations
-
 import itertools
 import math
 import time
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
 from gary.cli.application_names import application, applications_with_service, hint_if_service_name
-from gary.cli.client import Client
+from gary.cli.client import Answer, Client
 from gary.cli.exit_codes import BadInput, reports_errors
 from gary.cli.options import AsJson, Follow, client, example, split_source
 from gary.cli.terminal import print_container_output, print_json, print_stderr
@@ -19,9 +17,6 @@ from gary.cli.times import parse_time_s
 from gary.core.commands.node_names import listed
 from gary.errors import CommandError, ErrorCode
 from gary.shell_commands import shell_command
-
-if TYPE_CHECKING:
-    from gary.cli.client import Answer
 
 
 def add_to(app: typer.Typer) -> None:

@@ -1,18 +1,14 @@
 """``gary move``: move a replica and its data to another host."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
+from gary.cli.client import Client
 from gary.cli.exit_codes import BadInput, reports_errors
 from gary.cli.options import AsJson, Yes, client, example, split_service
 from gary.cli.terminal import confirm, print_json, print_stdout
 from gary.errors import CommandError, ErrorCode
-
-if TYPE_CHECKING:
-    from gary.cli.client import Client
 
 _FORCE_QUESTION = (
     "The target may already run the service. If it does, both hosts run it until they reach each other, and what it "

@@ -1,7 +1,5 @@
 """``gary network create``, ``ls`` and ``rm``: manage the networks that applications share."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import typer

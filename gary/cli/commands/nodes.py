@@ -1,7 +1,5 @@
 """``gary nodes``: list the nodes of the cluster. The table is in ``gary.cli.output.nodes``."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import typer

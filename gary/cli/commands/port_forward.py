@@ -1,7 +1,5 @@
 """``gary port-forward``: make TCP ports of a replica's container reachable on this machine's loopback."""
 
-from __future__ import annotations
-
 import re
 from contextlib import ExitStack
 from typing import Annotated

@@ -1,7 +1,5 @@
 """``gary promises``: show which node runs each replica, and how the other nodes see its health."""
 
-from __future__ import annotations
-
 import typer
 
 from gary.cli.application_names import query_application

@@ -1,7 +1,5 @@
 """``gary promote``: start a replicated service from a copy, after the host with its data is lost."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import typer

@@ -1,7 +1,5 @@
 """``gary ps``: list the deployed applications. The table is in ``gary.cli.output.ps``."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import typer

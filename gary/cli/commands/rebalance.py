@@ -1,22 +1,18 @@
 """``gary rebalance``: spread an application's stateless replicas over the nodes again."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
 from gary.api.routes import REBALANCE_TIMEOUT_S
 from gary.cli.application_names import applications
+from gary.cli.client import Answer, Client
 from gary.cli.deploy_steps import explain_ctrl_c
 from gary.cli.exit_codes import NotConverged, reports_errors
 from gary.cli.options import AsJson, client, example
 from gary.cli.streamed_result import streamed_result
 from gary.cli.terminal import print_stderr, print_stdout
 from gary.errors import CommandError
-
-if TYPE_CHECKING:
-    from gary.cli.client import Answer, Client
 
 
 def add_to(app: typer.Typer) -> None:

@@ -1,7 +1,5 @@
 """``gary release``: move a replica away from the host that has its data, for example after that host is lost."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import typer

@@ -1,20 +1,15 @@
 """``gary remove``: remove a deployment, and show progress while its containers stop."""
 
-from __future__ import annotations
-
 import time
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
-from gary.cli.client import Client
+from gary.cli.client import Answer, Client
 from gary.cli.exit_codes import reports_errors
 from gary.cli.options import App, AsJson, client, example
 from gary.cli.terminal import print_json, print_stderr, print_stdout, progress_message
 from gary.errors import CommandError, ErrorCode
-
-if TYPE_CHECKING:
-    from gary.cli.client import Answer
 
 WAIT_TIMEOUT_S = 300.0
 POLL_INTERVAL_S = 0.2

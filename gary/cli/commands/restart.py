@@ -1,7 +1,5 @@
 """``gary restart``: recreate the containers of an application or a service in a rolling restart."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import typer

@@ -1,11 +1,10 @@
 """``gary rollback``: deploy an earlier generation of an application again."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
+from gary.cli.client import Answer
 from gary.cli.deploy_steps import (
     INTERRUPTED_CHANGE,
     WAIT_TIMEOUT_S,
@@ -20,9 +19,6 @@ from gary.cli.exit_codes import reports_errors
 from gary.cli.options import App, AsJson, Yes, client, example
 from gary.cli.terminal import confirm, print_stderr, progress_message, wrapped
 from gary.shell_commands import shell_command
-
-if TYPE_CHECKING:
-    from gary.cli.client import Answer
 
 
 def add_to(app: typer.Typer) -> None:

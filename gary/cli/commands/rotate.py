@@ -1,7 +1,5 @@
 """``gary rotate``: replace the root key of the cluster's certificate authority (CA)."""
 
-from __future__ import annotations
-
 import datetime
 from typing import Annotated
 

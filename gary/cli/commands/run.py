@@ -1,7 +1,5 @@
 """``gary run``: run a command in a new container of a service, and remove the container afterwards."""
 
-from __future__ import annotations
-
 import os
 import shlex
 from pathlib import Path

@@ -1,7 +1,5 @@
 """``gary scale``: set the number of replicas of services."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import typer

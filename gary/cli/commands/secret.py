@@ -1,7 +1,5 @@
 """``gary secret set``, ``ls`` and ``rm``: manage the external secrets and configs that applications share."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Mapping, Sequence
 from typing import Annotated, Any

@@ -1,7 +1,5 @@
 """``gary simulate``: forward the arguments to the ``simulations`` package, which is loaded as an entry point."""
 
-from __future__ import annotations
-
 from importlib.metadata import entry_points
 from typing import Annotated
 

@@ -1,17 +1,13 @@
 """``gary snapshots``: list the snapshots of a replicated service, or remove a kept one."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
+from gary.cli.client import Client
 from gary.cli.exit_codes import reports_errors
 from gary.cli.options import AsJson, ReplicatedService, Yes, client, example, split_service
 from gary.cli.terminal import confirm, print_json, print_stderr, print_stdout, progress_message, show
-
-if TYPE_CHECKING:
-    from gary.cli.client import Client
 
 
 def add_to(app: typer.Typer) -> None:

@@ -1,26 +1,21 @@
 """``gary stats``: show the CPU and memory usage of replicas and hosts, live or once."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
 from gary.cli.application_names import hint_if_service_name, is_application
-from gary.cli.client import Client, brief_status
+from gary.cli.client import Answer, Client, brief_status
 from gary.cli.exit_codes import BadInput, reports_errors
 from gary.cli.options import AsJson, client, example, split_source
 from gary.cli.terminal import print_json, show
 from gary.core.commands.node_names import listed
 from gary.errors import CommandError, ErrorCode
 from gary.shell_commands import shell_command
-
-if TYPE_CHECKING:
-    from gary.cli.client import Answer
 
 APPLICATIONS_AT_ONCE = 32
 INTERVAL_S = 1.0

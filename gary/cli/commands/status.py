@@ -1,21 +1,16 @@
 """``gary status``: show an application's replicas and their health, once or with ``--watch``."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
 from gary.cli.application_names import application, hint_if_service_name
-from gary.cli.client import brief_status
+from gary.cli.client import Answer, brief_status
 from gary.cli.deploy_steps import warn_about_networks
 from gary.cli.exit_codes import reports_errors
 from gary.cli.options import AsJson, OptionalApp, client, example
 from gary.cli.terminal import print_json, print_stderr, show
 from gary.shell_commands import shell_command
-
-if TYPE_CHECKING:
-    from gary.cli.client import Answer
 
 
 def add_to(app: typer.Typer) -> None:

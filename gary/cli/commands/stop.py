@@ -1,14 +1,12 @@
 """``gary stop`` and ``gary start``: stop services and start them again with the same replica counts."""
 
-from __future__ import annotations
-
 import time
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
 from gary.cli.application_names import hint_if_service_name
-from gary.cli.client import brief_status
+from gary.cli.client import Answer, Client, brief_status
 from gary.cli.deploy_steps import (
     INTERRUPTED_CHANGE,
     WAIT_TIMEOUT_S,
@@ -22,9 +20,6 @@ from gary.cli.exit_codes import BadInput, NotConverged, reports_errors
 from gary.cli.options import AsJson, client, example, split_source
 from gary.cli.terminal import print_stderr, print_stdout, progress_message
 from gary.shell_commands import shell_command
-
-if TYPE_CHECKING:
-    from gary.cli.client import Answer, Client
 
 POLL_INTERVAL_S = 0.2
 Targets = Annotated[

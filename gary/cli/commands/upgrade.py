@@ -1,7 +1,5 @@
 """``gary upgrade``: show or finish the cluster's rolling upgrade to a new version of Gary."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import typer

@@ -1,7 +1,5 @@
 """``gary version``: print the versions of the CLI and the agent."""
 
-from __future__ import annotations
-
 import typer
 
 from gary.cli.exit_codes import AgentUnreachable, reports_errors

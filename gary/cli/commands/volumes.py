@@ -1,7 +1,5 @@
 """``gary volumes``: list or remove the volumes on this host."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import typer

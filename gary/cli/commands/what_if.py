@@ -1,7 +1,5 @@
 """``gary what-if``: predict what the loss of a host or a zone would do."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import typer
