@@ -28,6 +28,8 @@ if TYPE_CHECKING:
 
 # The default of --timeout is in deploy_steps, because this module is loaded only when a command waits.
 POLL_INTERVAL_S = 0.2
+FIRST_POLL_INTERVAL_S = 0.04
+"""Pauses grow from this to ``POLL_INTERVAL_S``, so a quick deploy ends soon and a slow one costs the agent little."""
 STALL_TIMEOUT_S = 15.0
 """A deploy counts as stuck when nothing has changed for this long and nothing is in progress.
 
@@ -36,6 +38,8 @@ This is longer than one round of finding nodes for replicas, and short enough fo
 AGENT_DOWN_TIMEOUT_S = 5.0
 """How long the CLI keeps polling an unreachable agent. A restarted agent responds within this time."""
 
+_PAUSE_SHARE = 0.03
+"""The length of a pause as a share of the time waited so far."""
 _PROBLEM_STATES = frozenset({"failing", "unkept", "held"})
 _SETTLED_STATES = _PROBLEM_STATES | {"healthy", "completed", "scheduled", "withdrawn"}
 
@@ -212,7 +216,7 @@ def wait_until_converged(
             is_agent_down = isinstance(answer, AgentUnreachable) and unchanged_s >= AGENT_DOWN_TIMEOUT_S
             if progress is not Progress.GOING_ON or is_agent_down:
                 break
-            sleep(POLL_INTERVAL_S)
+            sleep(min(max(FIRST_POLL_INTERVAL_S, (clock() - started) * _PAUSE_SHARE), POLL_INTERVAL_S))
     finally:
         view.close()
     if isinstance(answer, GaryError):
