@@ -610,6 +610,14 @@ def _wait(*answers: object, timeout_s: float = 60.0) -> Mapping[str, Any]:
     return wait_until_converged(client, "shop", "g1", timeout_s, clock=lambda: now[0], sleep=sleep)
 
 
+def test_a_deploy_polls_often_at_first_and_less_often_later() -> None:
+    pauses: list[float] = []
+    client: Any = _FakeClient(*[a_status("converging", a_slot("web/1", "starting"))] * 150, WHOLE)
+    wait_until_converged(client, "shop", "g1", 60.0, clock=lambda: sum(pauses), sleep=pauses.append)
+    assert pauses == sorted(pauses)
+    assert (pauses[0], pauses[-1]) == (0.04, 0.2)
+
+
 def test_a_convergence_failure_lists_every_reason() -> None:
     stuck = a_status(
         "degraded",
@@ -839,6 +847,28 @@ def test_a_command_imports_no_other_command_and_no_pydantic() -> None:
     assert {name for name in loaded if name.startswith(("gary.cli.commands.", "pydantic"))} == {
         "gary.cli.commands.version"
     }
+
+
+def test_the_most_used_commands_start_without_slow_parts_of_the_standard_library() -> None:
+    modules = (MODULES[name] for name in ("version", "ps", "status", "nodes", "logs", "exec", "deploy"))
+    assert not {"ssl", "email", "logging"} & loaded_by(f"import gary.cli.app, {', '.join(modules)}")
+
+
+def test_reading_a_compose_file_and_listing_changes_do_not_import_rich() -> None:
+    assert "rich" not in loaded_by("import gary.cli.compose_files, gary.cli.output.deploy_plan")
+
+
+def test_a_short_command_collects_no_garbage_from_its_start_to_its_exit() -> None:
+    program = """if True:
+        import atexit, gc
+        from gary.cli import main
+        gc.collect()
+        gc.callbacks.append(lambda *_: print("collected"))
+        atexit.register(lambda: print("frozen", gc.get_freeze_count() > 10_000, flush=True) or gc.callbacks.clear())
+        main()"""
+    command = [sys.executable, "-c", program, "--socket", "/absent", "version"]
+    result = subprocess.run(command, capture_output=True, text=True, cwd=REPOSITORY, timeout=30, check=True)
+    assert result.stdout == f"gary {__version__}\nfrozen True\n"
 
 
 def test_the_table_has_every_command_that_a_module_registers() -> None:
