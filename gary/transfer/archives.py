@@ -12,6 +12,7 @@ import gzip
 import hashlib
 import itertools
 import json
+import os
 import re
 import subprocess
 import tarfile
@@ -19,6 +20,7 @@ import zlib
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from pathlib import Path
 from typing import IO, Any, Final, Protocol, cast
 
 from gary.spec.pins import Origin, Pin, Variant
@@ -27,12 +29,15 @@ from gary.transfer.image_identity import digest_in, is_same_platform, platform_o
 CHUNK_BYTES: Final = 256 << 10
 DOCUMENT_BYTES_MAX: Final = 4 << 20
 _BLOCK_BYTES: Final = 512
-_DIGEST: Final = re.compile(r"sha256:[0-9a-f]{64}")
+DIGEST: Final = re.compile(r"sha256:[0-9a-f]{64}")
 _BY_DIGEST: Final = re.compile(r"(?:blobs/sha256/)?([0-9a-f]{64})(?:\.json|\.tar)?")
 _GZIP: Final = b"\x1f\x8b\x08"
 _ZSTD: Final = b"\x28\xb5\x2f\xfd"
 _SOURCE: Final = "containerd.io/distribution.source."
 _MANIFEST: Final = "application/vnd.oci.image.manifest.v1+json"
+_DOCKER_MANIFEST: Final = "application/vnd.docker.distribution.manifest.v2+json"
+_DOCKER_CONFIG: Final = "application/vnd.docker.container.image.v1+json"
+_DOCKER_LAYER: Final = "application/vnd.docker.image.rootfs.diff.tar"
 
 Document = Mapping[str, Any]
 """A parsed JSON object of the OCI image specification: a manifest, an index or a descriptor."""
@@ -123,10 +128,22 @@ def read_files(stream: Readable) -> Iterator[ArchiveFile]:
         if not named and not name.endswith("/layer.tar"):
             continue
         if file.head.startswith((_GZIP, _ZSTD)):
-            with contextlib.closing(_from_zstd(file) if file.head == _ZSTD else _from_gzip(file)) as chunks:
+            with contextlib.closing(_uncompressed(file)) as chunks:
                 yield ArchiveFile("", None, chunks)
         else:
             yield ArchiveFile(f"sha256:{named[1]}" if named else "", file.size_bytes, file.chunks())
+
+
+def read_blob(path: Path) -> Iterator[bytes]:
+    """Yield the uncompressed bytes of a file that holds one blob. Raises ``ArchiveError`` and ``OSError``."""
+    with path.open("rb") as file:
+        yield from _uncompressed(_File(file, os.fstat(file.fileno()).st_size))
+
+
+def _uncompressed(file: _File) -> Generator[bytes, None, None]:
+    if file.head == _ZSTD:
+        return _from_zstd(file)
+    return _from_gzip(file) if file.head.startswith(_GZIP) else file.chunks()
 
 
 def _from_gzip(file: _File) -> Generator[bytes, None, None]:
@@ -169,7 +186,7 @@ def layers_of(configuration: bytes) -> tuple[str, ...]:
 def _diff_ids(configuration: Document) -> tuple[str, ...]:
     contents = configuration.get("rootfs")
     layers = (contents.get("diff_ids") or []) if isinstance(contents, dict) else None
-    if not isinstance(layers, list) or not all(_DIGEST.fullmatch(str(layer)) for layer in layers):
+    if not isinstance(layers, list) or not all(DIGEST.fullmatch(str(layer)) for layer in layers):
         raise ArchiveError("the image config has no valid list of layers; build or pull the image again")
     return tuple(layers)
 
@@ -224,9 +241,29 @@ def summarize_archive(stream: Readable, id: str = "") -> ArchiveSummary:
     roots = [root for root in _listed(documents.get("index.json", {}), "manifests") if id in ("", root["digest"])]
     if len({root["digest"] for root in roots}) != 1:
         raise ArchiveError(f"the container engine exported a different image than {id[:19] or 'the requested one'}")
+    return _summarize(roots[0], documents)
+
+
+def summarize_blobs(root: Document, digests: Iterable[str], read: Callable[[str], bytes]) -> ArchiveSummary:
+    """Summarize the image with the descriptor ``root`` in a store that has the blobs ``digests``.
+
+    ``read`` returns an index, a manifest or a config. Raises ``ArchiveError``.
+    """
+    documents: dict[str, Document] = {digest: {} for digest in digests}
+    reached = [root["digest"]]
+    for digest in reached:
+        if digest in documents and not documents[digest]:
+            documents[digest] = document = _document(read(digest))
+            reached += [entry["digest"] for entry in _listed(document, "manifests")]
+            if isinstance(configuration := document.get("config"), dict):
+                reached.append(str(configuration.get("digest")))
+    return _summarize(root, documents)
+
+
+def _summarize(root: Document, documents: Mapping[str, Document]) -> ArchiveSummary:
     ids, incomplete = {}, []
     blobs: dict[str, Document] = {}
-    for manifest in _manifests(roots[0]["digest"], documents):
+    for manifest in _manifests(root["digest"], documents):
         layers, digest = _listed(manifest, "layers"), str(manifest["config"].get("digest"))
         configuration = documents.get(digest, {})
         if not configuration or any(layer["digest"] not in documents for layer in layers):
@@ -234,7 +271,7 @@ def summarize_archive(stream: Readable, id: str = "") -> ArchiveSummary:
         elif configuration.get("os") != "unknown" and len(diff_ids := _diff_ids(configuration)) == len(layers):
             ids[platform_of(configuration)] = digest
             blobs.update(zip(diff_ids, layers, strict=True))
-    notes = (roots[0].get("annotations") or {}).items()
+    notes = (root.get("annotations") or {}).items()
     hosts = {key.removeprefix(_SOURCE): str(paths) for key, paths in notes if key.startswith(_SOURCE)}
     sources = frozenset(f"{host}/{path}" for host, paths in hosts.items() for path in paths.split(","))
     return ArchiveSummary(ids, blobs, incomplete, sources)
@@ -281,15 +318,46 @@ def manifest_archive(configuration: Document, layers: Sequence[Document]) -> tup
     ``configuration`` and ``layers`` are OCI descriptors. The archive contains only a manifest.
     """
     manifest = json.dumps({"schemaVersion": 2, "mediaType": _MANIFEST, "config": configuration, "layers": layers})
-    hashed = hashlib.sha256(manifest.encode()).hexdigest()
-    listed = {"mediaType": _MANIFEST, "digest": f"sha256:{hashed}", "size": len(manifest)}
+    listed = _descriptor(_MANIFEST, manifest.encode())
+    return listed["digest"], _oci_ending(manifest, listed)
+
+
+def _descriptor(media_type: str, data: bytes) -> Document:
+    return {"mediaType": media_type, "digest": f"sha256:{hashlib.sha256(data).hexdigest()}", "size": len(data)}
+
+
+def _blob_name(descriptor: Document) -> str:
+    return f"blobs/sha256/{descriptor['digest'].removeprefix('sha256:')}"
+
+
+def _oci_ending(manifest: str, listed: Document) -> bytes:
+    """Return the end of an OCI archive: a manifest, and the index with its descriptor ``listed``."""
     files = {
         "oci-layout": json.dumps({"imageLayoutVersion": "1.0.0"}),
-        f"blobs/sha256/{hashed}": manifest,
+        _blob_name(listed): manifest,
         "index.json": json.dumps({"schemaVersion": 2, "manifests": [listed]}),
     }
     entries = (_entry(name, len(text), [text.encode()]) for name, text in files.items())
-    return f"sha256:{hashed}", b"".join(itertools.chain(*entries)) + bytes(2 * _BLOCK_BYTES)
+    return b"".join(itertools.chain(*entries)) + bytes(2 * _BLOCK_BYTES)
+
+
+def archive_on(base: Sequence[Document], name: str, configuration: bytes, layer: OpenLayer) -> Iterator[bytes]:
+    """Yield an archive of the image ``name`` for a containerd store that has the base layers described by ``base``.
+
+    The manifest is written as containerd writes it for ``archive``, so that both give the image the same ID.
+    """
+    layers, added = layers_of(configuration)[len(base) :], {}
+    for id in dict.fromkeys(layers):
+        size_bytes, chunks = layer(id)
+        added[id] = {"mediaType": _DOCKER_LAYER, "digest": id, "size": size_bytes}
+        yield from _entry(_blob_name(added[id]), size_bytes, chunks)
+    config = _descriptor(_DOCKER_CONFIG, configuration)
+    yield from _entry(_blob_name(config), len(configuration), [configuration])
+    described = [*base, *(added[id] for id in layers)]
+    fields = {"schemaVersion": 2, "mediaType": _DOCKER_MANIFEST, "config": config, "layers": described}
+    manifest = json.dumps(fields, separators=(",", ":"))
+    notes = {"io.containerd.image.name": name}
+    yield _oci_ending(manifest, {**_descriptor(_DOCKER_MANIFEST, manifest.encode()), "annotations": notes})
 
 
 def archive(name: str, configuration: bytes, layer: OpenLayer, present: int = 0) -> Iterator[bytes]:

@@ -12,15 +12,18 @@ import json
 import socket
 import ssl
 import threading
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 from urllib.parse import quote
 
 from gary.spec.pins import Pin
 from gary.transfer import api_versions, archives, image_identity
 from gary.transfer.base import Image
 from gary.transfer.engine_socket import dial
+
+if TYPE_CHECKING:
+    from gary.transfer.engine_files import EngineFiles
 
 REQUEST_S_MAX: Final = 30.0
 ARCHIVE_TIMEOUT_S: Final = 1800.0
@@ -264,7 +267,7 @@ class Engine(EngineApi):
             yield seen
         size = image_identity.variant_of(image).size_bytes
         if size and self._has_containerds_store:
-            # Only an export reveals the config digest, so export only the images whose size matches.
+            # It may take an export to learn the config digest, so try only the images whose size matches.
             ids = (entry["Id"] for entry in listed[:COMPARED_MAX])
             yield from (id for id in ids if (self.inspect(id) or {}).get("Size") == size)
 
@@ -301,14 +304,25 @@ class Engine(EngineApi):
         return self._save(self._require(image).inspected["Id"])
 
     @engine_errors()
+    def read_from_files(self, image: Image) -> Callable[[str], Iterator[bytes]] | None:
+        """Return a function that reads the image's config or a layer from the engine's files, by digest.
+
+        The bytes are unverified, and reading them raises ``ArchiveError``. Returns None for a remote engine or Podman.
+        """
+        if (files := self._files) is None:
+            return None
+        blobs = self._surveyed(self._require(image).inspected).blobs if self._has_containerds_store else None
+        return functools.partial(files.read, layers=self.layers(image), blobs=blobs)
+
+    @engine_errors()
     def present_layers(self, layers: Sequence[str]) -> int:
         """Return how many of these layers, counted from the base, the engine has and ``load`` can therefore skip.
 
-        ``layers`` are diff IDs. Only Docker's classic image store allows skipping, so other engines return 0.
+        ``layers`` are diff IDs. Podman does not allow skipping.
         """
-        if self._has_containerds_store or self._is_podman:
-            return 0
-        return max(self._shared_layers(layers).values(), default=0)
+        if self._has_containerds_store:
+            return len(self._blobs_for(layers, self._summary_from_files))
+        return 0 if self._is_podman else max(self._shared_layers(layers).values(), default=0)
 
     def _shared_layers(self, layers: Sequence[str]) -> dict[str, int]:
         """Map the ID of each recent image to the number of base layers that it shares with the diff IDs ``layers``."""
@@ -344,7 +358,7 @@ class Engine(EngineApi):
                 return None
             self._remove_if_untagged(probe)
             layers = image_identity.layers_in(probe)
-            blobs = self._blobs_for(layers)
+            blobs = self._blobs_for(layers, self._surveyed)
             if not blobs or len(layers) != len(manifest["layers"]):
                 return None
             copy = self._load_manifest(manifest["config"], [*blobs, *manifest["layers"][len(blobs) :]])
@@ -353,13 +367,15 @@ class Engine(EngineApi):
                 return None
             return copy
 
-    def _blobs_for(self, layers: Sequence[str]) -> list[archives.Document]:
+    @engine_errors()
+    def _blobs_for(
+        self, layers: Sequence[str], summarize: Callable[[Mapping[str, Any]], archives.ArchiveSummary | None]
+    ) -> list[archives.Document]:
         """Return OCI descriptors for as many base layers of ``layers`` (diff IDs) as one exportable image provides."""
         for id, count in sorted(self._shared_layers(layers).items(), key=lambda pair: -pair[1]):
-            if count and (inspected := self.inspect(id)) is not None:
-                blobs = self._surveyed(inspected).blobs
-                if all(layer in blobs for layer in layers[:count]):
-                    return [blobs[layer] for layer in layers[:count]]
+            summary = summarize(inspected) if count and (inspected := self.inspect(id)) else None
+            if summary is not None and all(layer in summary.blobs for layer in layers[:count]):
+                return [summary.blobs[layer] for layer in layers[:count]]
         return []
 
     def _load_manifest(
@@ -384,13 +400,25 @@ class Engine(EngineApi):
         """
         if image_identity.variant_of(image).id not in ("", f"sha256:{hashlib.sha256(configuration).hexdigest()}"):
             raise EngineError(f"cannot load image {image.name}: its config does not match the deployed image ID")
-        name = image_identity.own_name(image)
-        body = archives.archive(name, configuration, layer, present)
+        name, layers = image_identity.own_name(image), archives.layers_of(configuration)
+        if not present or not self._has_containerds_store:
+            self._load_archive(image, archives.archive(name, configuration, layer, present))
+            return
+        base = self._blobs_for(layers[:present], self._summary_from_files)
+        if len(base) == present:
+            self._load_archive(image, archives.archive_on(base, name, configuration, layer))
+            # The engine accepts an image whose base was removed meanwhile, but reports no diff IDs for it.
+            if self._layers_of(name) == layers:
+                return
+            self._request_json(f"/images/{name}", "DELETE")
+        raise EngineError(f"cannot load image {image.name}: its base layers were removed from the container engine")
+
+    def _load_archive(self, image: Image, body: Iterable[bytes]) -> None:
         with self._request("POST", "/images/load?quiet=1", ARCHIVE_TIMEOUT_S, body) as answer:
             lines = answer.read_all().splitlines()
         for line in lines:
             if b"Error unpacking image" in line:  # The containerd image store reports this and still keeps the tag.
-                self._request_json(f"/images/{name}", "DELETE")
+                self._request_json(f"/images/{image_identity.own_name(image)}", "DELETE")
             elif b'"errorDetail"' not in line and b'"error"' not in line:
                 continue
             raise EngineError(f"cannot load image {image.name} into the container engine: {_error_message(line)}")
@@ -411,16 +439,28 @@ class Engine(EngineApi):
     def _is_podman(self) -> bool:
         return any(part.get("Name") == "Podman Engine" for part in self._cached_get("/version").get("Components") or ())
 
+    @property
+    def _files(self) -> EngineFiles | None:
+        if not self._url.startswith("unix://") or self._is_podman:
+            return None
+        from gary.transfer.engine_files import EngineFiles
+
+        return EngineFiles(self._cached_get("/info"))
+
+    def _summary_from_files(self, inspected: Mapping[str, Any]) -> archives.ArchiveSummary | None:
+        return None if (files := self._files) is None else files.summarize(inspected)
+
     def _newest(self) -> list[Mapping[str, Any]]:
         """Return the engine's image list (``GET /images/json``), newest first."""
         return sorted(self._request_json("/images/json"), key=lambda entry: -entry.get("Created", 0))
 
+    @engine_errors()
     def _layers_of(self, id: str) -> tuple[str, ...]:
         inspected = self.inspect(id)
         return () if inspected is None else image_identity.layers_in(inspected)
 
     def _surveyed(self, inspected: Mapping[str, Any]) -> archives.ArchiveSummary:
-        """Export the inspected image to find its platforms and blobs. The result is cached."""
+        """Find the platforms and blobs of the inspected image. The result is cached."""
         with self._survey_lock:  # Several replicas request the same image at once; export it only once.
             summary = self._surveys(
                 inspected["Id"], str([inspected.get(key) for key in ("Metadata", "Size", "RootFS")])
@@ -430,10 +470,12 @@ class Engine(EngineApi):
         return summary
 
     def _survey(self, id: str, _changed: str) -> archives.ArchiveSummary:
-        """Export the image ``id`` and summarize the archive.
+        """Summarize the image ``id`` from the engine's files, or else from an export.
 
         ``_changed`` is only part of the cache key: more platforms or layers may be pulled under the same ID later.
         """
+        if summary := self._summary_from_files(self.inspect(id) or {}):
+            return summary
         try:
             with self._save(id) as stream:
                 return archives.summarize_archive(stream, id)

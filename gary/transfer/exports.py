@@ -1,12 +1,13 @@
-"""Export an image from the local container engine (``docker save``) into the blob store."""
+"""Export an image from the local container engine into the blob store: from its files, or with ``docker save``."""
 
 from __future__ import annotations
 
 import hashlib
 import os
 from collections.abc import Collection, Mapping
+from contextlib import suppress
 
-from gary.transfer.archives import ArchiveFile, read_files
+from gary.transfer.archives import ArchiveError, ArchiveFile, read_files
 from gary.transfer.base import Image
 from gary.transfer.blob_store import SHA256, key_of
 from gary.transfer.engine import Engine
@@ -29,7 +30,6 @@ def export(partials: PartialBlobs, engine: Engine, deployment: str, image: Image
         return {digest: key for digest, key in keys.items() if not store.adopt(deployment, key)}
 
     def read(sizes_skipped: Collection[int]) -> None:
-        partials.count("exports")
         with engine.export(image) as stream:
             for archive_file in read_files(stream):
                 if archive_file.digest or archive_file.size_bytes not in sizes_skipped:
@@ -37,6 +37,13 @@ def export(partials: PartialBlobs, engine: Engine, deployment: str, image: Image
                 if not missing():
                     return
 
+    if not (lacking := missing()):
+        return
+    partials.count("exports")
+    if read_blob := engine.read_from_files(image):
+        for digest, key in lacking.items():
+            with suppress(ArchiveError):  # The blob stays missing, and is taken from the archive below.
+                _store_unnamed_file(partials, deployment, ArchiveFile("", None, read_blob(digest)), {digest: key})
     # Older engines do not name layer files by digest. On the first pass, skip each file that has the same size as a
     # large stored layer, because it is probably that layer.
     sizes = {store.size_bytes(deployment, key) for key in keys.values() if store.adopt(deployment, key)}

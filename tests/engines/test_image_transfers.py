@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import json
+import time
 from pathlib import Path
 
 import pytest
@@ -11,7 +12,7 @@ import pytest
 from tests.engines.applications import application, slots
 from tests.engines.canaries import canary, files, found, memory, tapped, words_of
 from tests.engines.dockers import CLASSIC, INSTALLED
-from tests.engines.engines import ARCHITECTURE, IMAGE
+from tests.engines.engines import ARCHITECTURE, IMAGE, request
 from tests.engines.hosts import Cluster, Host, power_off
 from tests.engines.images import MB, fresh_image, images_running, own_tags
 from tests.engines.networked import Inside
@@ -151,6 +152,23 @@ def test_a_conflicting_tag_runs_one_image_despite_corruption_and_only_garys_imag
     assert not mine.is_at(second)
     tagged = [host.engine.ask("GET", f"/images/{NAME}/json")["RootFS"]["Layers"][-1] for host in both]
     assert tagged == [mine.top, theirs.top]
+
+
+@pytest.mark.old_docker
+def test_a_changed_layer_reaches_another_host_without_an_export_or_the_base_layers(hosts: Cluster) -> None:
+    first, second = both = hosts.start_agents(2)
+    image, since_s = fresh_image(2 * MB), time.time()
+    changed = fresh_image(1000, on=image.layers)
+    image.give_to(second, "base:1")
+    changed.give_to(first, NAME)
+    began = second.bytes_carried()
+    hosts.deploy(first, spread(2, resilience=1))
+    assert images_running(both) == [changed.top] * 2
+    assert second.bytes_carried() - began < MB
+    for host in both:
+        _, events = request(host.engine.socket, "GET", f"/events?since={since_s:.3f}&until={time.time():.3f}")
+        assert {"load", "save"} & {json.loads(line)["Action"] for line in events.splitlines()} == {"load"}
+    second.engine.remove_tag("base:1")
 
 
 def test_a_non_member_relays_a_built_image_without_seeing_its_contents(hosts: Cluster, tmp_path) -> None:

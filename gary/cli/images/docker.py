@@ -13,13 +13,13 @@ import subprocess
 from collections.abc import Collection, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from functools import cached_property
-from typing import IO, Final
+from typing import IO, Any, Final
 
 from gary.cli.terminal import print_stderr
 from gary.errors import CommandError, ErrorCode
 from gary.spec import Pin, Variant
 from gary.transfer import api_versions
-from gary.transfer.archives import ArchiveError, summarize_archive
+from gary.transfer.archives import ArchiveError, ArchiveSummary, summarize_archive
 from gary.transfer.image_identity import exact_name, id_in, pin_of
 
 ANSWER_TIMEOUT_S: Final = 15.0
@@ -68,6 +68,11 @@ class Docker:
             return dict(os.environ)
         return {"DOCKER_API_VERSION": version, **os.environ}
 
+    @cached_property
+    def _info(self) -> Mapping[str, Any]:
+        done = _run_docker("info", "--format", "{{json .}}", environment=self._environment)
+        return {} if done.returncode else dict(json.loads(done.stdout))
+
     def local_images(self, names: Collection[str]) -> dict[str, Pin]:
         """Return the IDs and platforms of those images in ``names`` that exist in the local Docker engine.
 
@@ -92,9 +97,7 @@ class Docker:
             if id := id_in(inspected):
                 pin: Pin | None = pin_of(name, inspected, id)
             else:
-                # With the containerd image store, only an export reveals the config digests.
-                with self._export(inspected["Id"]) as stream:
-                    pin = summarize_archive(stream, inspected["Id"]).pin(name, inspected)
+                pin = self._summarize(inspected).pin(name, inspected)
         except (ValueError, LookupError, ArchiveError) as error:
             message = f"cannot parse Docker's data for image {name}: {error}"
             raise CommandError(ErrorCode.UNAVAILABLE, message, "build or pull the image again") from error
@@ -106,6 +109,15 @@ class Docker:
             return None
         self._engine_ids.update((variant.id, inspected["Id"]) for variant in pin.variants)
         return pin
+
+    def _summarize(self, inspected: Mapping[str, Any]) -> ArchiveSummary:
+        """Find the config digests of an image in the containerd store, which ``docker inspect`` does not report."""
+        from gary.transfer.engine_files import EngineFiles
+
+        if summary := EngineFiles(self._info).summarize(inspected):
+            return summary
+        with self._export(inspected["Id"]) as stream:
+            return summarize_archive(stream, inspected["Id"])
 
     def is_known_as(self, variant: Variant, id: str) -> bool:
         """Whether ``id`` is the config digest or Docker's image ID of ``variant``, an image that ``look`` found."""

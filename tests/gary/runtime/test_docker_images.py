@@ -120,6 +120,7 @@ async def test_layers_that_docker_has_are_skipped_if_their_parent_layers_match(
     load(either, "web", layers_saying("base", "old", "top"))
     client, layers = Client(either.url), layers_saying("base", "new", "top")
     present = client.present_layers([digest_of(layer) for layer in layers])
+    # This process cannot reach containerd's socket, so it cannot tell which blobs that store has.
     assert present == (0 if isinstance(either, Podman) or either.docker.has_containerd_store else 1)
     client.load(local("web", layers), configuration_of(layers), opener(layers[present:]), present)
     with client.export(local("web", layers)) as stream:

@@ -69,6 +69,21 @@ def test_images_are_transferred_between_engines_and_no_layer_is_sent_twice(host:
     assert second.counters["received_bytes"] == sum(map(len, blobs))
 
 
+def test_an_image_whose_files_are_readable_is_not_saved(host: Hosts) -> None:
+    first, second = host(), host()
+    first.engine.built[WEB.image], first.engine.files = WEB, WEB.blobs
+    second.fetch(WEB.image, first.source(WEB.image), loads=True)
+    assert (second.engine.loaded, first.engine.saves) == ([WEB.image], 0)
+
+
+def test_a_layer_that_is_wrong_in_the_engines_files_is_taken_from_the_archive(host: Hosts) -> None:
+    first, second = host(), host()
+    first.engine.built[WEB.image], first.engine.files = WEB, WEB.blobs | {BASE_DIGEST: BASE[::-1]}
+    second.fetch(WEB.image, first.source(WEB.image), loads=True)
+    assert (second.engine.loaded, first.engine.saves) == ([WEB.image], 1)
+    assert first.files() == {digest[7:] for digest in WEB.blobs}
+
+
 def test_layers_that_the_engine_has_are_not_transferred(host: Hosts) -> None:
     first, second = host().holding(*WEB.blobs.values()), host()
     second.engine.present = 1

@@ -16,7 +16,7 @@ from typing import cast
 from gary.core.certificate_requests import CaCreated, CreateCa
 from gary.daemon.certificates import answer
 from gary.spec import Origin, Pin, Variant
-from gary.transfer.archives import OpenLayer, layers_of
+from gary.transfer.archives import ArchiveError, OpenLayer, layers_of
 from gary.transfer.base import CONTAINER_KEY, Blob, Content, Image, Source, StreamKind
 from gary.transfer.blob_store import Store, digest_of
 from gary.transfer.containers.channel import Channel
@@ -82,6 +82,8 @@ class FakeEngine:
         self.built: dict[Image, Built] = {}
         self.loaded: list[Image] = []
         self.names_layers = False
+        self.files: dict[str, bytes] = {}
+        self.saves = 0
         self.present = 0
         self.read_bytes = 0
 
@@ -95,7 +97,16 @@ class FakeEngine:
         return tuple(self.built[image].layers)
 
     def export(self, image: Image) -> io.BytesIO:
+        self.saves += 1
         return self.built[image].saved(names_layers=self.names_layers)
+
+    def read_from_files(self, image: Image) -> Callable[[str], Iterator[bytes]]:
+        def read(digest: str) -> Iterator[bytes]:
+            if digest not in self.files:
+                raise ArchiveError(f"{image.name} has no file for {digest}")
+            yield self.files[digest]
+
+        return read
 
     def present_layers(self, _layers: Sequence[str]) -> int:
         return self.present
