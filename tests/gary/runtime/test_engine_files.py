@@ -140,12 +140,16 @@ def test_an_image_loaded_without_its_base_layers_is_complete_and_has_the_usual_i
 @containerd_store
 def test_nothing_is_loaded_if_the_base_layers_are_removed_meanwhile(engine: Engine, client: LocalClient) -> None:
     old, layers = load(engine, "web", layers_saying("base", "old")), layers_saying("base", "new")
+    old_id = engine.ask("GET", f"/images/{own_name(old)}/json")["Id"]
+    # The container keeps the unpacked layers, so the engine can unpack the new image without their blobs.
+    container = engine.ask("POST", "/containers/create", {"Image": own_name(old), "Cmd": ["true"]})["Id"]
 
     def remove_base(digest: str) -> Any:
-        engine.remove_tag(own_name(old))
+        engine.ask("DELETE", f"/images/{old_id}?force=1")
         return opener(layers)(digest)
 
     for layer in (remove_base, opener(layers)):
-        with pytest.raises(EngineError):
+        with pytest.raises(EngineError, match="base layers were removed"):
             client.load(local("web", layers), configuration_of(layers), layer, 1)
         assert not client.has(local("web", layers))
+    engine.ask("DELETE", f"/containers/{container}")
