@@ -49,6 +49,7 @@ _COMPUTED_DEFAULTS = {
     "socket_owner": "the agent's user",
     "socket_group": "the agent's group",
     "content_port": "the port of `bind` plus 2, or else any free port",
+    "replication_dir": "`replication` in the state directory",
     "advertise": "the `bind` address, or the address of the default route",
 }
 

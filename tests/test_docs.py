@@ -376,3 +376,8 @@ def _running(command: list[str]) -> Iterator[tuple[IO[str], subprocess.Popen[str
         finally:
             deadline.cancel()
             process.kill()
+
+
+def test_every_code_block_is_closed() -> None:
+    fences = {page: re.findall(r"^ *```(\w*)", page.read_text(), re.MULTILINE) for page in PAGES}
+    assert [page for page, found in fences.items() if len(found) % 2 or any(found[1::2])] == []

@@ -164,8 +164,8 @@ def agent(
         typer.Option(
             metavar="PORT",
             help=(
-                "TCP port for image and file transfers between hosts. Default: the port of --bind plus 2, or "
-                "else any free port."
+                "TCP port for images, files, data and container streams between hosts. Default: the port of --bind "
+                "plus 2, or else any free port."
             ),
         ),
     ] = None,

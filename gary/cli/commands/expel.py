@@ -23,7 +23,7 @@ def expel(
     """Remove a node from the cluster permanently.
 
     All nodes reject its connections from then on, and its replicas are replaced on other nodes. The host can rejoin
-    only as a new node, with an empty state directory and a new token.
+    only as a new node, with a new token, after 'gary leave' there or with an empty state directory.
     """
     if not (yes or as_json):
         confirm(f"Remove {node} from the cluster permanently? It can rejoin only as a new node.")

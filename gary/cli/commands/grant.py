@@ -50,8 +50,8 @@ def grant(
         typer.Option(
             metavar="KEY",
             help=(
-                "Allow this key, as printed by 'gary key', to run 'gary expel' and 'gary rotate' through any node. "
-                "This cannot be revoked."
+                "Allow this key, as printed by 'gary key', to run 'gary drain', 'gary expel' and 'gary rotate' through "
+                "any node. This cannot be revoked."
             ),
         ),
     ] = None,

@@ -45,8 +45,8 @@ def status(
                  'gary promote' if the data is replicated
       withdrawn  the node has given up the replica
 
-    Jobs show 'running', 'completed' or 'failed'. A MEMBER is a node that stores the deployment: a 'runner' also runs
-    replicas, a 'witness' only stores a copy. HELD BY lists the nodes that have an image.
+    Jobs show 'scheduled', 'running', 'completed' or 'failed'. A MEMBER is a node that stores the deployment: a 'runner'
+    also runs replicas, a 'witness' only stores a copy. HELD BY lists the nodes that have an image.
 
     For replicated data, each copy is listed with its age and its traffic. It is late if it is missing or older than
     max_data_loss.

@@ -12,7 +12,7 @@ from gary.cli.output.cells import as_mapping, cell, in_slot_order, reason_cell, 
 from gary.cli.output.styles import DIM, styled_state
 from gary.cli.output.tables import TextTable
 from gary.core.commands.node_names import listed
-from gary.reasons import ReasonCode, code_of
+from gary.reasons import code_of
 
 if TYPE_CHECKING:
     from gary.cli.client import Answer
@@ -78,7 +78,7 @@ def problem_lines(answer: Answer) -> list[str]:
         missing = missing_by_slot.pop(cell(row.get("slot")), {})
         is_held_back = row.get("reason") and not row.get("current")
         if (
-            row.get("state") not in ("healthy", "completed", "withdrawn")
+            row.get("state") not in ("healthy", "completed", "scheduled", "withdrawn")
             or missing
             or is_held_back
             or has_long_reason(row)
@@ -123,14 +123,14 @@ def _displayed(slot: Answer) -> Answer:
     if slot.get("paused"):
         return {**slot, "state": "paused", "reason": ""}
     reason = reason_cell(slot.get("reason"))
-    if slot.get("job") == "completed" and reason_code(slot) == ReasonCode.COMPLETED:
+    if slot.get("job") in ("completed", "scheduled") and reason_code(slot) == slot["job"]:
         reason = reason.partition("; ")[2]  # The first part only repeats the state. Engine errors may follow.
     return {**slot, "state": slot.get("job") or slot.get("state"), "reason": reason}
 
 
 def _sort_key(slot: Answer) -> tuple[bool, bool]:
     """Return a key that sorts unhealthy replicas first, then outdated ones, then the rest."""
-    is_healthy = slot.get("state") in ("healthy", "completed")
+    is_healthy = slot.get("state") in ("healthy", "completed", "scheduled")
     return is_healthy, is_healthy and bool(slot.get("current"))
 
 

@@ -42,7 +42,7 @@ from gary.cli.output.log_prefixes import Prefixes
 from gary.cli.output.nodes import nodes_table
 from gary.cli.output.promises import promises_table
 from gary.cli.output.ps import ps_table
-from gary.cli.output.replica_table import problem_lines
+from gary.cli.output.replica_table import displayed_slots, problem_lines
 from gary.cli.output.status import status_page
 from gary.cli.output.tables import TextTable
 from gary.cli.reference import reference
@@ -637,6 +637,12 @@ def test_a_convergence_failure_lists_every_reason() -> None:
         "To see the container's logs, if it started: gary logs shop/web/1",
         "The application stays deployed. To follow it: gary status shop --watch",
     ]
+
+
+def test_a_job_that_waits_for_its_schedule_is_not_a_problem() -> None:
+    waiting = {**a_slot("report/1", "healthy", reason="scheduled"), "job": "scheduled"}
+    assert problem_lines(a_status("whole", waiting)) == []
+    assert displayed_slots(a_status("whole", waiting))[0]["reason"] == ""
 
 
 def test_a_reason_reported_by_both_the_slot_and_the_placement_is_printed_once() -> None:
