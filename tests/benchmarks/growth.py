@@ -10,12 +10,14 @@ from __future__ import annotations
 
 import argparse
 import sys
+import time
 from functools import partial
 from pathlib import Path
 from typing import Any
 
+from gary.daemon.daemon import TRIM_INTERVAL_S
 from tests.benchmarks.contestants import COMMAND
-from tests.benchmarks.idle_usage import ENGINE, programs
+from tests.benchmarks.idle_usage import AGENT, ENGINE, TOTAL, sum_by_program
 from tests.benchmarks.measuring import resident_mb
 from tests.engines.engines import IMAGE, missing_for_engines
 from tests.engines.hosts import Cluster, Host, cluster, in_parallel
@@ -41,12 +43,13 @@ def deploy(hosts: Cluster, number: int) -> None:
 
 
 def usage(host: Host) -> dict[str, float]:
-    pids = [pid for name, pid in programs(host) if name != ENGINE]
+    memory = sum_by_program([host], resident_mb)
+    descriptors = sum_by_program([host], lambda pid: len(list(Path(f"/proc/{pid}/fd").iterdir())))
     state = host.machine.run(["du", "--summarize", "--bytes", str(host.agent.directory)])
     return {
-        "agent, MB": resident_mb(host.agent.pid),
-        "with helpers, MB": sum(map(resident_mb, pids)),
-        "descriptors": sum(len(list(Path(f"/proc/{pid}/fd").iterdir())) for pid in pids),
+        "agent, MB": memory[AGENT],
+        "with helpers, MB": memory[TOTAL] - memory[ENGINE],
+        "descriptors": descriptors[TOTAL] - descriptors[ENGINE],
         "state, MB": int(state.split()[0]) / 1e6,
         "firewall lines": len(host.machine.run(["sh", "-ec", FIREWALL]).splitlines()),
         "links": len(host.machine.run(["ip", "-brief", "link"]).splitlines()),
@@ -66,6 +69,7 @@ def main() -> int:
         for number in range(PER_ROUND, deploys + 1, PER_ROUND):
             in_parallel(partial(deploy, hosts), range(number - PER_ROUND + 1, number + 1))
             if number % max(1, deploys // SAMPLES) < PER_ROUND:
+                time.sleep(TRIM_INTERVAL_S + 1)  # Measure the hosts at rest.
                 for host in hosts.hosts:
                     figures = "; ".join(f"{name}: {round(value, 2):g}" for name, value in usage(host).items())
                     print(f"{number:5} {host.name}  {figures}", flush=True)

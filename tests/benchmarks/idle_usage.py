@@ -36,7 +36,8 @@ def used_cpu_s(pid: int) -> float:
     return cpu_s(pid) + children_cpu_s(pid)
 
 
-def _sums(hosts: Sequence[Host], measure: Callable[[int], float]) -> Counter[str]:
+def sum_by_program(hosts: Sequence[Host], measure: Callable[[int], float]) -> Counter[str]:
+    """Return the sum of ``measure`` over the processes of each program, and the ``TOTAL``."""
     sums = Counter()
     for name, pid in sorted(each for host in hosts for each in programs(host)):
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # It has just exited.
@@ -46,12 +47,12 @@ def _sums(hosts: Sequence[Host], measure: Callable[[int], float]) -> Counter[str
 
 def idle_usage(hosts: Sequence[Host], duration_s: float) -> dict[tuple[str, str, str], float]:
     """Return the mean per host, by program, measure and unit."""
-    before, begin = _sums(hosts, used_cpu_s), time.monotonic()
+    before, begin = sum_by_program(hosts, used_cpu_s), time.monotonic()
     time.sleep(duration_s)  # the measurement itself
-    after, passed_s = _sums(hosts, used_cpu_s), time.monotonic() - begin
+    after, passed_s = sum_by_program(hosts, used_cpu_s), time.monotonic() - begin
     measures = {
-        ("RSS", "MB"): _sums(hosts, resident_mb),
-        ("PSS", "MB"): _sums(hosts, proportional_mb),
+        ("RSS", "MB"): sum_by_program(hosts, resident_mb),
+        ("PSS", "MB"): sum_by_program(hosts, proportional_mb),
         ("CPU", "%"): {name: 100 * (used_s - before[name]) / passed_s for name, used_s in after.items()},
     }
     return {(name, *measure): sums[name] / len(hosts) for name in after for measure, sums in measures.items()}
