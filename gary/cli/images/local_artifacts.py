@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Container, Sequence
 from functools import partial
+from typing import TYPE_CHECKING
 
 from gary.cli.client import Client, brief_status
-from gary.cli.images import build_contexts, build_plans, building
+from gary.cli.images import build_plans
 from gary.cli.images.docker import Docker
 from gary.cli.images.registry_credentials import read_credentials
 from gary.cli.images.upload import send
@@ -17,6 +18,9 @@ from gary.core.client.local_artifacts import LocalArtifacts
 from gary.errors import CommandError, ErrorCode
 from gary.spec import Origin, Pin, RuntimeName, Spec
 from gary.transfer.base import Blob
+
+if TYPE_CHECKING:
+    from gary.cli.images.building import Built
 
 
 def prepare_artifacts(
@@ -54,12 +58,14 @@ def prepare_artifacts(
     )
 
 
-def _run_builds(due: Sequence[Build], spec: Spec, agent: Client, docker: Docker, *, dry_run: bool) -> building.Built:
+def _run_builds(due: Sequence[Build], spec: Spec, agent: Client, docker: Docker, *, dry_run: bool) -> Built:
+    from gary.cli.images import build_contexts, build_platforms, building  # Most deploys build nothing.
+
     with progress_message("checking the build contexts"):
         build_contexts.check(due)
     building.check_tool(due, docker)
     nodes = agent.call("nodes").get("nodes", ())
-    wanted = {build: build_plans.platforms(build, spec, nodes) for build in due}
+    wanted = {build: build_platforms.platforms(build, spec, nodes) for build in due}
     if not dry_run:
         return building.build_all(wanted, spec, docker)
     for build, platforms in wanted.items():

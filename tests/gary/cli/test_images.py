@@ -12,7 +12,7 @@ import pytest
 from gary.cli.client import Client
 from gary.cli.deploy_wait import DeployWatch, Progress
 from gary.cli.exit_codes import BadInput, NotConverged
-from gary.cli.images import build_contexts, build_plans, building
+from gary.cli.images import build_contexts, build_plans, build_platforms, building
 from gary.cli.images.docker import Docker
 from gary.cli.images.registry_credentials import DEFAULT_REGISTRY, read_credentials
 from gary.cli.images.replication_wait import wait_for_copies
@@ -67,7 +67,7 @@ def test_an_image_is_built_for_the_platforms_of_eligible_nodes(service: str, wan
     states = {"amd64": "alive", "arm64": "alive", "s390x": "dead"}
     nodes = [{"name": name, "platform": f"linux/{name}", "status": status} for name, status in states.items()]
     found = application(f"web: {{{service}}}")
-    assert build_plans.platforms(found.builds[0], found.spec, nodes) == wanted
+    assert build_platforms.platforms(found.builds[0], found.spec, nodes) == wanted
 
 
 def test_the_build_context_limit_counts_only_files_that_are_not_ignored(
