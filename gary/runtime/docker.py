@@ -273,7 +273,7 @@ class DockerRuntime:
             await self._pulls.pull(service.image, service.platform)
         for attempt in range(START_ATTEMPTS):
             try:
-                container_id = await (self._create_from(found, request) if found else self._create_by_name(request))
+                container_id = await (self._create_from(found, request) if found else self._create(request))
             except DockerError as error:
                 if api.is_name_conflict_error(error.message):
                     present = await self._reuse_existing(request, runs=runs)
@@ -323,12 +323,6 @@ class DockerRuntime:
             await container.delete()
         return await self._create(replace(request, service=replace(request.service, image=id)), image.inspected)
 
-    async def _create_by_name(self, request: StartRequest) -> str:
-        name = quote(request.service.image, safe="/:@")
-        async with self._connection.engine(START_S_MAX) as docker:
-            image = await self._named_images.get(name, partial(docker.images.inspect, name))
-        return await self._create(request, image)
-
     async def _container_exists(self, name: str) -> bool:
         try:
             await self._inspect(name)
@@ -336,13 +330,16 @@ class DockerRuntime:
             return False
         return True
 
-    async def _create(self, request: StartRequest, image: Mapping[str, Any]) -> str:
-        """Create a container, and return its ID. ``image`` is the engine's description of its image."""
+    async def _create(self, request: StartRequest, image: Mapping[str, Any] | None = None) -> str:
+        """Create a container, and return its ID. ``image`` is its inspected image, if that is already known."""
         async with self._connection.engine(START_S_MAX) as docker:
             service, version = request.service, api.version_of(docker.api_version)
             body = api.configuration(request, version)  # Raises before any volume is created.
             if self._is_podman:
                 await self._check_paths(docker, service)
+            if image is None:
+                name = quote(service.image, safe="/:@")
+                image = await self._named_images.get(name, partial(docker.images.inspect, name))
             mounts = await self._ensure_volumes(docker, request, image)
             if not self._is_podman:
                 await self._check_binds(docker, service)
