@@ -57,6 +57,7 @@ check soak: export GARY_REQUIRE_ENGINES := 1
 check soak: export GARY_TEST_COMPOSE := $(abspath $(COMPOSE))
 check soak: export GARY_TEST_BACKUP_TOOLS := $(abspath $(BACKUP_TOOLS))
 check soak: export GARY_TEST_PROXY_TOOLS := $(abspath $(PROXY_TOOLS))
+soak: export PYTEST_TIMEOUT := 7200
 check: $(STAMP) $(COMPOSE) $(BACKUP_TOOLS) $(PROXY_TOOLS) ## Run everything that CI runs; needs root and the packages that .ci/run installs
 	@$(MAKE) --jobs=2 check-foreground check-background
 

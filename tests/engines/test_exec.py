@@ -21,6 +21,7 @@ import pytest
 from tests.engines.applications import application
 from tests.engines.hosts import Cluster, Host
 from tests.engines.streams import TIMEOUT_S, Terminal, User, read_until, recording
+from tests.interrupts import interrupt
 
 pytestmark = pytest.mark.engine
 
@@ -105,7 +106,7 @@ def test_a_terminal_passes_on_its_size_and_keys_and_is_restored(shop: Shop) -> N
         with shop.user.start("exec", "-it", "shop/web", "sh", "-c", "echo on; sleep 701", **terminal.options) as gary:
             terminal.expect(b"on")
             assert terminal.mode() != before
-            gary.terminate()
+            interrupt(gary, signal.SIGTERM)
             assert gary.wait(TIMEOUT_S) == 128 + signal.SIGTERM
         assert terminal.mode() == before
     shop.wait_until_gone("sleep 701")
@@ -114,7 +115,7 @@ def test_a_terminal_passes_on_its_size_and_keys_and_is_restored(shop: Shop) -> N
 def test_ctrl_c_reaches_the_command(shop: Shop) -> None:
     with shop.user.start("exec", "shop/web", "sh", "-c", "trap 'exit 9' INT; echo on; sleep 702") as gary:
         read_until(gary.stdout.fileno(), b"on")
-        gary.send_signal(signal.SIGINT)
+        interrupt(gary)
         assert gary.wait(TIMEOUT_S) == 9
 
 

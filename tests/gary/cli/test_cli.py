@@ -50,6 +50,7 @@ from gary.config import decode
 from gary.errors import CommandError, ErrorCode
 from tests.gary.agent_double import AgentDouble, PreparedCommands
 from tests.gary.cli.support import COMPOSE, DEPLOYED, SHOP, WHOLE, a_slot, a_status, gary
+from tests.interrupts import interrupt
 
 REPOSITORY = Path(__file__).parents[3]
 ANSWERS: dict[str, dict[str, object]] = {
@@ -733,8 +734,6 @@ def _spawn(*arguments: str, **environment: str) -> subprocess.Popen[str]:
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
         text=True,
-        # A test run that was started in the background may ignore SIGINT, and child processes would inherit that.
-        preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),
     )
 
 
@@ -744,7 +743,7 @@ def test_ctrl_c_stops_following_logs_silently(agent: AgentDouble, commands: Prep
     with _spawn("--socket", str(agent.socket_path), "logs", "shop", "-f") as process:
         assert process.stdout is not None
         assert process.stdout.readline() == "web/1 | one\n"
-        process.send_signal(signal.SIGINT)
+        interrupt(process)
         output, stderr = process.communicate(timeout=10)
     assert (process.returncode, output, stderr) == (130, "", "")
 
@@ -757,7 +756,7 @@ def test_ctrl_c_while_waiting_reports_that_the_deploy_continues(
         assert process.stderr is not None
         while process.stderr.readline() != "web/1 starting on node-a\n":
             assert process.poll() is None
-        process.send_signal(signal.SIGINT)
+        interrupt(process)
         _, stderr = process.communicate(timeout=10)
     assert process.returncode == 130
     check = f"check with: gary --socket {agent.socket_path} status shop"
@@ -771,7 +770,7 @@ def test_ctrl_c_before_the_deploy_response_reports_that_it_may_have_been_applied
     with _spawn("--socket", str(agent.socket_path), "deploy", str(compose_file)) as process:
         assert process.stderr is not None
         assert process.stderr.readline() == "deploying shop …\n"
-        process.send_signal(signal.SIGINT)
+        interrupt(process)
         _, stderr = process.communicate(timeout=10)
     assert process.returncode == 130
     check = f"check with: gary --socket {agent.socket_path} status shop"

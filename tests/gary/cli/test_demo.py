@@ -13,6 +13,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.interrupts import interrupt
+
 REPOSITORY = Path(__file__).parents[3]
 
 
@@ -31,8 +33,6 @@ def _demo(scratch: Path) -> subprocess.Popen[str]:
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
         text=True,
-        # A process that was started in the background inherits an ignored SIGINT.
-        preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),
     )
 
 
@@ -78,7 +78,7 @@ def test_an_interrupted_demo_leaves_nothing_behind(scratch: Path, stage: str, nu
         assert demo.stderr is not None
         while not demo.stderr.readline().startswith(stage):
             assert demo.poll() is None
-        demo.send_signal(number)
+        interrupt(demo, number)
         _, stderr = demo.communicate(timeout=60)
     assert demo.returncode == 130, stderr
     _assert_nothing_is_left_in(scratch)
