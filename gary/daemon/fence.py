@@ -12,19 +12,21 @@ import hashlib
 import json
 import re
 import secrets
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from ipaddress import AddressValueError, IPv4Address
 from pathlib import Path
 from typing import Final, assert_never
 
 from gary.core.fence_requests import ActivateLease, CloseFence, FenceRequest, PrepareLease, RemoveFence
-from gary.network.base import NetworkFailed, network_at
+from gary.network.base import NetworkFailed, Taken, network_at
 from gary.network.devices import taken
 from gary.network.system_tools import ip, run, table_removal
 
 TIMEOUT_MIN_S: Final = 0.1
 """The kernel rounds a timeout down to its clock's ticks, and an element with a timeout of 0 never expires."""
+GATHER_S: Final = 0.02
+"""How long a request waits for others. A run of ``nft`` costs about as much for one fence as for many."""
 _KEY_BITS: Final = 31
 _PLAIN_NAME: Final = re.compile(r"[\w.-]+", re.ASCII)
 """Device names that need no escaping in nftables."""
@@ -83,6 +85,23 @@ class _Timer:
     key: int
 
 
+@dataclass(slots=True, eq=False)
+class _Pending:
+    """A request for ``table``. ``error`` is None until it has been executed, and empty if it has succeeded."""
+
+    table: str
+    request: FenceRequest
+    error: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class _Devices:
+    """The routes of this host, and for each bridge port the ID of its private network or an empty string."""
+
+    routes: Sequence[Taken]
+    ports: Mapping[str, str]
+
+
 class Fences:
     """The fences of the agent with ``state_dir``, which distinguishes them from those of other agents on this host."""
 
@@ -92,23 +111,26 @@ class Fences:
         """The only timer of each table that may be activated. Earlier ones expire unused."""
         self._filters: dict[str, str] = {}
         """The last activated filter of each table. Every request writes it again, in case of a firewall flush."""
+        self._pending: list[_Pending] = []
         self._lock = asyncio.Lock()
 
     async def answer(self, request: FenceRequest) -> None:
-        """Execute a request. Raises ``NetworkFailed``, after which no lease is longer than before."""
-        table = self._prefix + _digest(request.fence.encode())
-        async with self._lock:
-            match request:
-                case PrepareLease(_, number, timeout_s):
-                    await self._prepare(table, number, timeout_s)
-                case ActivateLease(_, number, addresses):
-                    await self._activate(table, number, addresses)
-                case CloseFence():
-                    await self._close(table)
-                case RemoveFence():
-                    await self._remove(table)
-                case _:
-                    assert_never(request)
+        """Execute a request. Raises ``NetworkFailed``, after which no lease is longer than before.
+
+        Requests that arrive together share a transaction. The failure of one does not affect the others.
+        """
+        own = _Pending(self._prefix + _digest(request.fence.encode()), request)
+        self._pending.append(own)
+        try:
+            await asyncio.sleep(GATHER_S)
+            async with self._lock:
+                while own.error is None:
+                    oldest = {each.table: each for each in reversed(self._pending) if each.error is None}
+                    await self._execute(list(oldest.values()))
+        finally:
+            self._pending.remove(own)
+        if own.error:
+            raise NetworkFailed(own.error)
 
     async def remove_unused(self) -> None:
         """Remove the fences that have no running timer and whose bridges are gone. Raises ``NetworkFailed``."""
@@ -117,34 +139,60 @@ class Fences:
                 listed = json.loads(await run("nft", "-j", "list", "table", "bridge", table))["nftables"]
                 sets = {entry["set"]["name"]: entry["set"].get("elem", ()) for entry in listed if "set" in entry}
                 addresses = _parsed(sets.get("addresses", ()))
-                if not sets.get("timers") and not _networks_of(addresses, await ip(["route show"])):
-                    await self._remove(table)
+                if not sets.get("timers") and not _networks_of(addresses, (await _devices()).routes):
+                    await self._commit({table: RemoveFence(table)})
 
-    async def _prepare(self, table: str, number: int, timeout_s: float) -> None:
-        if timeout_s < TIMEOUT_MIN_S:
-            raise NetworkFailed(f"invalid lease timeout {timeout_s:g} s: must be at least {TIMEOUT_MIN_S:g} s")
-        self._prepared.pop(table, None)
-        key = secrets.randbits(_KEY_BITS)
-        await _write(self._filters.get(table, ""), _TIMER.format(table=table, key=key, timeout_ms=int(timeout_s * 1e3)))
-        self._prepared[table] = _Timer(number, key)
+    async def _execute(self, batch: Sequence[_Pending]) -> None:
+        try:
+            await self._commit({each.table: each.request for each in batch})
+        except NetworkFailed as failure:
+            if len(batch) == 1:
+                batch[0].error = str(failure)
+                return
+            for each in batch:
+                await self._execute([each])
+        else:
+            for each in batch:
+                each.error = ""
 
-    async def _activate(self, table: str, number: int, addresses: Sequence[str]) -> None:
+    async def _commit(self, requests: Mapping[str, FenceRequest]) -> None:
+        """Execute one request for each table, all in one transaction."""
+        commands: list[str] = []
+        timers: dict[str, _Timer] = {}
+        filters: dict[str, str] = {}
+        devices: _Devices | None = None
+        for table, request in requests.items():
+            rules = self._filters.get(table, "")
+            match request:
+                case PrepareLease(_, number, timeout_s):
+                    timers[table] = _Timer(number, secrets.randbits(_KEY_BITS))
+                    commands += rules, _timer(table, timers[table].key, timeout_s)
+                    self._prepared.pop(table, None)
+                case ActivateLease(_, number, addresses):
+                    lease = _LEASE.format(table=table, key=self._key(table, number))
+                    devices = devices or await _devices()
+                    filters[table] = _filter(table, _parsed(addresses), devices)
+                    commands += _CLEARING.format(table=table), filters[table], lease
+                case CloseFence():
+                    self._prepared.pop(table, None)
+                    if rules or table in await self._tables():
+                        commands += rules, f"flush set bridge {table} timers\n"
+                case RemoveFence():
+                    self._prepared.pop(table, None)
+                    commands.append(table_removal("bridge", table))
+                    filters[table] = ""
+                case _:
+                    assert_never(request)
+        if commands:
+            await run("nft", "-f", "-", stdin="".join(commands))
+        self._prepared |= timers
+        self._filters = {table: rules for table, rules in (self._filters | filters).items() if rules}
+
+    def _key(self, table: str, number: int) -> int:
         timer = self._prepared.get(table)
         if timer is None or timer.number != number:
             raise NetworkFailed(f"cannot activate lease {number}: its timer is unknown")
-        rules = await _filter(table, _parsed(addresses))
-        await _write(_CLEARING.format(table=table), rules, _LEASE.format(table=table, key=timer.key))
-        self._filters[table] = rules
-
-    async def _close(self, table: str) -> None:
-        self._prepared.pop(table, None)
-        if table in self._filters or table in await self._tables():
-            await _write(self._filters.get(table, ""), f"flush set bridge {table} timers\n")
-
-    async def _remove(self, table: str) -> None:
-        self._prepared.pop(table, None)
-        await _write(table_removal("bridge", table))
-        self._filters.pop(table, None)
+        return timer.key
 
     async def _tables(self) -> list[str]:
         """List this agent's tables, including those that it made before a restart."""
@@ -152,9 +200,10 @@ class Fences:
         return [name for name in names if name.startswith(self._prefix)]
 
 
-async def _write(*commands: str) -> None:
-    """Run nftables commands as one transaction."""
-    await run("nft", "-f", "-", stdin="".join(commands))
+def _timer(table: str, key: int, timeout_s: float) -> str:
+    if timeout_s < TIMEOUT_MIN_S:
+        raise NetworkFailed(f"invalid lease timeout {timeout_s:g} s: must be at least {TIMEOUT_MIN_S:g} s")
+    return _TIMER.format(table=table, key=key, timeout_ms=int(timeout_s * 1e3))
 
 
 def _digest(name: bytes) -> str:
@@ -168,18 +217,22 @@ def _parsed(addresses: Iterable[str]) -> list[IPv4Address]:
         raise NetworkFailed(f"invalid address in a fence: {error}") from error
 
 
-async def _filter(table: str, addresses: Sequence[IPv4Address]) -> str:
-    """Return the rules that make the traffic of ``addresses``, and all IPv6 on their bridges, depend on the lease.
-
-    They name the ports to leave out, because the engine adds a container's port only after the first lease.
-    """
+async def _devices() -> _Devices:
     routes, links = (await ip(["route show", "link show"])).splitlines()
-    own = _networks_of(addresses, routes)
     ports = {
         f'"{link["ifname"]}"': network_at(link["master"])
         for link in json.loads(links)
         if "master" in link and _PLAIN_NAME.fullmatch(link["ifname"])
     }
+    return _Devices(taken(routes), ports)
+
+
+def _filter(table: str, addresses: Sequence[IPv4Address], devices: _Devices) -> str:
+    """Return the rules that make the traffic of ``addresses``, and all IPv6 on their bridges, depend on the lease.
+
+    They name the ports to leave out, because the engine adds a container's port only after the first lease.
+    """
+    own, ports = _networks_of(addresses, devices.routes), devices.ports
     return _FILTER.format(
         table=table,
         addresses=_elements(str(address) for address in addresses),
@@ -193,7 +246,7 @@ def _elements(elements: Iterable[str]) -> str:
     return f"elements = {{ {listed} }};" if listed else ""
 
 
-def _networks_of(addresses: Sequence[IPv4Address], listed_routes: str) -> set[str]:
+def _networks_of(addresses: Sequence[IPv4Address], routes: Sequence[Taken]) -> set[str]:
     """Return the ids of the private networks that have a bridge on this host and contain any of ``addresses``."""
-    bridged = (route for route in taken(listed_routes) if route.network)
+    bridged = (route for route in routes if route.network)
     return {route.network for route in bridged if any(address in route.addresses for address in addresses)}

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from gary.core.failover.protocol import LEASE_S, RENEW_S
 from gary.core.failover.records import Kind, Report
 from gary.core.replication.group import Group
 from gary.spec.replication import Replicate
@@ -47,6 +48,33 @@ def test_a_lease_that_is_activated_late_ends_before_another_node_takes_over(monk
     assert world.cluster.run_until(lambda: any(host is not home for host in world.serving()), 15.0)
     assert fence.active not in timers
     assert home not in world.serving()
+
+
+def test_a_home_whose_fence_is_slower_than_the_renewal_interval_keeps_its_lease(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    world, home, _ = _settled()
+    monkeypatch.setattr(fence_workers, "NFT_S", 0.55 * RENEW_S)
+    assert not world.cluster.run_until(lambda: world.serving() != [home], 3 * LEASE_S)
+
+
+def test_a_home_whose_voters_are_slower_than_the_renewal_interval_keeps_its_lease() -> None:
+    world, home, voters = _settled()
+    for voter in voters:
+        voter.late_s = 1.5 * RENEW_S
+    assert not world.cluster.run_until(lambda: world.serving() != [home], 3 * LEASE_S)
+
+
+def test_the_groups_of_one_home_renew_their_leases_at_the_same_time() -> None:
+    world = Replicated()
+    for name in ("shop", "blog", "wiki", "chat"):  # More groups than hosts
+        assert world.cluster.deploy(world.cluster.hosts[0], replace(database(), name=name)).error is None
+        world.cluster.run(2.3)
+    world.cluster.run(20.0)
+
+    ends = [[fence.ends_s % RENEW_S for fence in host.fences.values()] for host in world.cluster.hosts]
+    assert sum(map(len, ends)) == 4
+    assert all(max(each) - min(each) < 0.01 for each in ends if each)
 
 
 def test_a_holder_that_was_cut_off_does_not_start_from_its_outdated_copy() -> None:

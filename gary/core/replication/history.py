@@ -24,7 +24,7 @@ def last_of_each_line(snapshots: Sequence[Snapshot]) -> list[Snapshot]:
         for snapshot in snapshots
         if not any(
             other is not snapshot and descends(other.position, other.ancestors, snapshot.position)
-            for other in snapshots
+            for other in reversed(snapshots)  # The newest descends from most, which ends the search.
         )
     ]
 

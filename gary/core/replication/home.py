@@ -13,7 +13,7 @@ from gary.core.deployments.replicated_groups import is_replicating, replica_with
 from gary.core.failover.protocol import RENEW_S, Position, Record, hand_over, revise, step_down
 from gary.core.failover.records import Kind, Stage, name_of
 from gary.core.replication.document_entry import publish
-from gary.core.replication.lease import Lease
+from gary.core.replication.lease import Lease, next_renewal_at
 from gary.core.replication.operations import DATA_MISSING, Handover, Restoration, RestoredImport, SnapshotHold
 from gary.core.replication.participant import Participant
 from gary.core.replication.recruiting import Recruiting
@@ -52,7 +52,7 @@ class Home:
         self._taken: deque[tuple[Position, float]] = deque()
         """The snapshots since the agent started that are younger than ``max_data_loss``, with their times."""
         self._open_by = group.now + OPEN_S_MAX
-        self._snapshot_at = self._checked_at = self._announced_at = -math.inf
+        self._snapshot_at = self._check_at = self._announced_at = -math.inf
 
     # What the containers may do
 
@@ -268,9 +268,9 @@ class Home:
     def _check_store(self) -> None:
         """Let the store grow in time, and notice when it fails."""
         group = self._group
-        is_due = group.store.contents is not None and group.is_due(self._checked_at + RENEW_S)
+        is_due = group.store.contents is not None and group.is_due(self._check_at)
         if is_due and group.store.is_ready_for(OpenStore):
-            self._checked_at = group.now
+            self._check_at = next_renewal_at(group.now)
             group.store.change(OpenStore(group.saved.store))
 
     # Operations

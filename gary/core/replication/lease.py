@@ -10,10 +10,17 @@ from gary.core.deployments.host_networks import attachments
 from gary.core.failover.protocol import LEASE_S, RENEW_S, Record, grant, holds_lease
 from gary.core.failover.records import Kind
 from gary.core.fence_requests import ActivateLease, CloseFence, FenceRequest, PrepareLease, RemoveFence
-from gary.core.replication.participant import Participant
+from gary.core.replication.participant import EARLY_S, Participant
 from gary.identity import NodeId, Slot
 
 RESEND_S = 0.5
+RENEWAL_S_MAX = LEASE_S / 2
+"""A renewal is replaced after this time. A lease must outlast its own renewal and the next one."""
+
+
+def next_renewal_at(now: float) -> float:
+    """Return the next multiple of ``RENEW_S``. A node's groups renew together, so that they share runs of ``nft``."""
+    return ((now + EARLY_S) // RENEW_S + 1) * RENEW_S
 
 
 @dataclass(slots=True)
@@ -37,7 +44,7 @@ class Lease:
         self.error = ""
         self._group = group
         self._needed_since = group.now
-        self._began_at = -math.inf
+        self._renew_at = -math.inf
         self._renewal: _Renewal | None = None
         self._is_busy = False
         self._is_closed = False
@@ -54,7 +61,7 @@ class Lease:
         return self._group.is_due(max(self.until, self._needed_since + LEASE_S))
 
     def begin(self) -> None:
-        self._needed_since, self._began_at, self._renewal = self._group.now, -math.inf, None
+        self._needed_since, self._renew_at, self._renewal = self._group.now, -math.inf, None
         self._may_be_left_over = True
 
     def addresses_of(self, slot: Slot) -> frozenset[str]:
@@ -76,11 +83,14 @@ class Lease:
         group, renewal = self._group, self._renewal
         if self._is_busy or not group.is_due(self._retry_at):
             return
-        if renewal is not None and group.is_durable and holds_lease(group.voter, renewal.record, renewal.grants):
+        if renewal is None:
+            if group.is_due(self._renew_at) or self._is_outdated():
+                self._prepare(before)
+        elif group.is_durable and holds_lease(group.voter, renewal.record, renewal.grants):
             self._activate(renewal)
-        elif group.is_due(self._began_at + RENEW_S) or (renewal is None and self._is_outdated()):
+        elif group.is_due(renewal.began_at + RENEWAL_S_MAX):
             self._prepare(before)
-        elif renewal is not None and group.is_due(renewal.sent_at + RESEND_S):
+        elif group.is_due(renewal.sent_at + RESEND_S):
             renewal.sent_at = group.now
             group.send(renewal.record.all_voters - renewal.grants, Kind.RENEW, renewal.number)
             group.wake(group.now + RESEND_S)
@@ -96,7 +106,7 @@ class Lease:
 
     def _prepare(self, before: Callable[[], None]) -> None:
         group, number = self._group, self._group.here.next_number()
-        self._renewal, self._began_at, self._is_closed = None, group.now, False
+        self._renewal, self._renew_at, self._is_closed = None, next_renewal_at(group.now), False
         began_at = group.now
 
         def prepared() -> None:

@@ -22,6 +22,9 @@ from gary.core.snapshot_requests import OpenStore, PullSnapshot, TakeSnapshot
 from gary.identity import NodeId, Slot
 from gary.spec import Service
 
+EARLY_S = 0.001
+"""A timer may fire this much too early."""
+
 
 class Participant:
     """This node in one group.
@@ -112,9 +115,9 @@ class Participant:
 
     def is_due(self, at: float) -> bool:
         """Whether the time ``at`` has come. If not, the group is advanced then."""
-        if self.now < at - 0.001:
+        if self.now < at - EARLY_S:
             self.wake(at)
-        return self.now >= at - 0.001
+        return self.now >= at - EARLY_S
 
     # Durable state and messages
 

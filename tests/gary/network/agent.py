@@ -1,7 +1,7 @@
 """A minimal agent that only manages its host's network. It reads one request per line and prints each result.
 
 A ``Wanted`` is applied. None returns the obstacles to having a network, and ``Taken`` the IP ranges in use. A pair is
-the name of another method, and its argument. Fence requests and ``ApplyNetwork`` go through the daemon's ``IoHandler``.
+the name of another method, and its argument. A list of IO requests goes through the daemon's ``IoHandler`` at once.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import sys
 from pathlib import Path
 from typing import Any, cast
 
-from gary.core.io_requests import IoFailure, IoRequest
+from gary.core.io_requests import IoFailure
 from gary.network.base import NetworkFailed, NetworkSettings, Taken
 from gary.network.linux import LinuxNetwork
 
@@ -40,10 +40,10 @@ async def main(settings: NetworkSettings) -> None:
                 result = await network.taken()
             elif isinstance(wanted, tuple):
                 result = await getattr(network, wanted[0])(wanted[1])
-            elif isinstance(wanted, IoRequest):
+            elif isinstance(wanted, list):
                 handler = handler or io_handler(settings, network)
-                answer = await handler.answer(wanted)
-                result = answer.reason if isinstance(answer, IoFailure) else ""
+                answers = await asyncio.gather(*map(handler.answer, wanted))
+                result = [answer.reason if isinstance(answer, IoFailure) else "" for answer in answers]
             elif wanted is None:
                 result = "; ".join(await network.obstacles())
             else:

@@ -15,7 +15,7 @@ import socket
 import subprocess
 import sys
 from base64 import b64decode, b64encode
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from ipaddress import IPv4Network
 from pathlib import Path
@@ -157,8 +157,11 @@ class Agent:
 
     def ask(self, request: IoRequest[None]) -> str:
         """Execute an IO request of the core and return the error message, or an empty string."""
-        failed = self._request(request)
-        assert isinstance(failed, str)
+        return self.ask_at_once([request])[0]
+
+    def ask_at_once(self, requests: Iterable[IoRequest[None]]) -> list[str]:
+        failed = self._request(list(requests))
+        assert isinstance(failed, list)
         return failed
 
     def taken(self) -> Sequence[Taken]:
@@ -175,7 +178,7 @@ class Agent:
         assert isinstance(response, dict), response
         return response
 
-    def _request(self, request: Wanted | IoRequest[None] | tuple[str, object] | type[Taken] | None) -> object:
+    def _request(self, request: Wanted | list[IoRequest[None]] | tuple[str, object] | type[Taken] | None) -> object:
         assert self._process is not None
         assert self._process.stdin is not None
         assert self._process.stdout is not None

@@ -160,6 +160,11 @@ class Pair:
     def tables(self) -> list[str]:
         return self.host.machine.run(["nft", "list", "tables", "bridge"]).splitlines()
 
+    def transactions(self) -> int:
+        """Return the number of nftables transactions so far, including one that this call makes."""
+        echo = self.host.machine.run(["nft", "--echo", "add table ip counting; delete table ip counting"])
+        return int(echo.partition("new generation ")[2].split()[0])
+
 
 @pytest.fixture
 def pair() -> Iterator[Pair]:
@@ -185,6 +190,29 @@ def test_only_the_activation_of_the_latest_timer_opens_a_closed_fence(pair: Pair
     assert agent.ask(ActivateLease("shop/db", 1003, (NEAR,))) == ""
     assert pair.is_open
     assert "invalid lease timeout" in agent.ask(PrepareLease("shop/db", 1004, 0.001))
+
+
+def test_requests_that_arrive_together_share_a_transaction_and_fail_separately(pair: Pair) -> None:
+    agent = pair.host.agent
+    fences = {f"app{n}/db": f"10.130.32.{n}" for n in range(20)} | {"shop/db": NEAR}
+    before = pair.transactions()
+    assert not any(agent.ask_at_once(PrepareLease(fence, 1, LONG_S) for fence in fences))
+    assert not any(agent.ask_at_once(ActivateLease(fence, 1, (address,)) for fence, address in fences.items()))
+    assert pair.transactions() - before == 3
+    assert len(pair.tables()) == len(fences)
+    assert pair.is_open
+
+    pair.host.machine.run(["nft", "delete", *pair.tables()[1].split()])
+    activations = [ActivateLease(fence, 1, (address,)) for fence, address in fences.items() if address != NEAR]
+    invalid, closed, *activated = agent.ask_at_once([PrepareLease("a/db", 2, 0), CloseFence("shop/db"), *activations])
+    assert "invalid lease timeout" in invalid
+    assert not closed
+    assert ["No such file" in error for error in activated if error] == [True]
+    assert pair.is_closed
+
+    in_order = [PrepareLease("shop/db", 3, LONG_S), ActivateLease("shop/db", 3, (NEAR,))]
+    assert agent.ask_at_once(in_order) == ["", ""]
+    assert pair.is_open
 
 
 @pytest.mark.soak
