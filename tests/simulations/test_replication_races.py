@@ -107,8 +107,9 @@ def test_with_heal_a_node_that_was_cut_off_first_listens_for_the_home():
     assert (world.serving(), writers(home)) == ([home], [home.name])
 
 
-def test_two_readers_on_a_former_home_do_not_keep_each_other_there():
-    world = Replicated()
+@pytest.mark.parametrize("seed", range(1, 5))
+def test_two_readers_on_a_former_home_neither_stay_there_nor_restart_those_on_the_new_home(seed):
+    world = Replicated(seed=seed)
     old = world.deploy(with_readers(database()))
     world.cluster.run(20.0)
     world.cluster.cut(old)

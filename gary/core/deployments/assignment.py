@@ -173,8 +173,7 @@ def reason_to_withdraw(state: State, view: ClusterView, own: Promise) -> Withdra
         replaced = own.yielding and own.node in rival.instead_of and not rival.yielding
         if replaced and (own.state is not PromiseState.HEALTHY or is_believed_healthy(rival, view)):
             return Withdrawal("handed over to another node", rival.node)
-        # Of two sidecars, the one next to the container whose network it uses stays, regardless of precedence.
-        is_first = state.precedence(rival) < state.precedence(own) and not follows_owner(state, own.slot)
+        is_first = _takes_precedence(state, rival, own)
         if is_first and not rival.yielding and is_believed_healthy(rival, view):
             return Withdrawal("the replica runs on another node", rival.node)
     if state.has_data(own.slot):
@@ -186,6 +185,16 @@ def reason_to_withdraw(state: State, view: ClusterView, own: Promise) -> Withdra
     # The data that the slot reads is written on another node, so the slot must not start here.
     writers = [node for node in sorted(places(state, view, own.slot)) if node in view.alive]
     return Withdrawal(DATA_ELSEWHERE, writers[0]) if writers and own.node not in writers else None
+
+
+def _takes_precedence(state: State, rival: Promise, own: Promise) -> bool:
+    """Whether ``rival`` wins the slot. A replica that uses another one's network or data wins next to that one."""
+    if follows_owner(state, own.slot):
+        return False
+    homes = recorded_home_nodes(state, own.slot)
+    if (rival.node in homes) != (own.node in homes):
+        return rival.node in homes
+    return state.precedence(rival) < state.precedence(own)
 
 
 def _partner_elsewhere(state: State, view: ClusterView, own: Promise) -> Withdrawal | None:

@@ -8,7 +8,7 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.deployments.assignment import Withdrawal, reason_not_to_start
+from gary.core.deployments.assignment import Withdrawal, reason_not_to_start, reason_to_withdraw
 from gary.core.deployments.home_nodes import (
     GUESSED_TURN,
     demoted_home,
@@ -117,6 +117,15 @@ def test_a_reader_starts_only_on_the_home_node_of_the_writer_even_if_that_is_dow
     )
     assert reason_not_to_start(known, view(), promise(D, "backup/1")) is None
     assert reason_not_to_start(replace(known, homes=()), view(), promise(A, "backup/1")) is None
+
+
+def test_of_two_readers_the_one_on_the_home_node_of_the_writer_stays() -> None:
+    reads = service("backup", mounts=(replace(DATA, read_only=True),))
+    services = {G1: spec(service("db", mounts=(DATA,), partition=Partition.HOLD), reads)}
+    away, at_home = promise(A, "backup/1", lamport=1), promise(B, "backup/1", lamport=2)
+    known = state(away, at_home, specs=services, homes=(home(B),), format=2)
+    assert reason_to_withdraw(known, view(B), at_home) is None
+    assert reason_to_withdraw(known, view(A), away) == Withdrawal("the replica runs on another node", B)
 
 
 def test_a_node_without_data_ranks_itself_after_the_nodes_with_data() -> None:
