@@ -304,3 +304,14 @@ def test_a_deposed_home_that_begins_a_group_again_continues_from_its_snapshot():
     )
     assert world.deploy(database(Partition.HOLD)) is old
     assert writers(old) == [old.name, old.name]
+
+
+def test_of_two_candidates_that_stand_at_the_same_time_one_wins_the_first_election():
+    world, old = with_copies()
+    others = [host for host in world.cluster.hosts if host is not old]
+    old.fails_transfers = True  # Each holder then regards the other as unable, and does not wait for it.
+    assert world.cluster.run_until(lambda: all(group_on(host).local.problem() for host in others), 20.0)
+    term = group_on(old).local.record.term
+    world.cluster.kill(old)
+    new = world.until_served(but=old)
+    assert group_on(new).local.record.term.number == term.number + 1

@@ -67,6 +67,11 @@ class Candidacy:
     def is_promoting(self) -> bool:
         return self.promotion is not None and not self.promotion.is_over
 
+    def outranks(self, rival: Election) -> bool:
+        """Whether this node refuses ``rival`` its vote. Two candidates that vote for each other both give up."""
+        own = self.election
+        return own is not None and own.term > rival.term and own.copy >= rival.copy and own.record == rival.record
+
     def voted(self) -> None:
         """Leave time to the candidate for which this node has just voted."""
         self.election, self._not_before = None, self._group.now + STAGGER_S

@@ -83,7 +83,7 @@ class Group:
             # A store that cannot be opened has no copy to offer. One that is still being opened may have a newer one.
             is_known = not local.saved.has_store or local.store.contents is not None or OpenStore in local.store.errors
             voter = vote(local.voter, election, local.store.newest, has_waited=local.now >= local.wait_until)
-            if voter is not None and is_known:
+            if voter is not None and is_known and not self.candidacy.outranks(election):
                 local.save_voter(voter)
                 self.candidacy.voted()
         if report.kind is Kind.QUERY and report.record.home == sender and len(local.record.all_voters) == 1:
