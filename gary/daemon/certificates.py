@@ -8,6 +8,7 @@ common name and the subject alternative names.
 
 from __future__ import annotations
 
+import os
 import sys
 from typing import TYPE_CHECKING, BinaryIO
 
@@ -195,4 +196,4 @@ def _pem(certificate: x509.Certificate) -> str:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    os._exit(main())  # All output is flushed, and the interpreter's own cleanup would take longer than a certificate.
