@@ -8,7 +8,8 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Final
 
-from gary.network.system_tools import run, table_removal
+from gary.network.firewall_tables import FirewallTables
+from gary.network.system_tools import table_removal
 
 _RULES: Final = """\
 table ip {table} {{
@@ -22,7 +23,7 @@ table ip {table} {{
 """
 
 
-async def guard(namespace: str, bridges: Collection[str]) -> None:
+async def guard(host: FirewallTables, namespace: str, bridges: Collection[str]) -> None:
     """Drop traffic that is routed into these bridges, except replies and traffic to published ports.
 
     With no bridges, remove the rules. ``namespace`` is the name of this agent's router. Raises ``NetworkFailed``.
@@ -30,4 +31,4 @@ async def guard(namespace: str, bridges: Collection[str]) -> None:
     drops = "; ".join(f'oifname "{name}" iifname != "{name}" drop' for name in sorted(bridges))
     table = f"{namespace}-guard"
     rules = _RULES.format(table=table, drops=drops) if bridges else ""
-    await run("nft", "-f", "-", stdin=table_removal("ip", table) + rules)
+    await host.load(f"ip {table}", table_removal("ip", table) + rules)

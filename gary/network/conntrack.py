@@ -8,7 +8,6 @@ connection must be reset; see ``end_connections``.
 from __future__ import annotations
 
 import errno
-import os
 import socket
 import struct
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -17,25 +16,16 @@ from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv4Network
 from typing import Final
 
-_NETLINK_NETFILTER: Final = 12
-_TIMEOUT_S: Final = 5.0
-_SIZE_BYTES: Final = 1 << 16
+from gary.network.netfilter import FAMILY, REQUEST_ALL, REQUEST_WITH_ACK, attributes, request
 
 # linux/netlink.h and linux/netfilter/nfnetlink_conntrack.h
-_HEADER: Final = struct.Struct("=IHHII")
-_ERROR: Final = 2
-_DONE: Final = 3
-_REQUEST_WITH_ACK: Final = 0x05
-_REQUEST_ALL: Final = 0x301
 _GET: Final = 0x0101
 _DELETE: Final = 0x0102
-_FAMILY: Final = struct.pack("!BBH", socket.AF_INET, 0, 0)
 _MARK: Final = 8
 _MARK_MASK: Final = 21
 _ORIGINAL: Final = 1
 _REPLY: Final = 2
 _NESTED: Final = 0x8000
-_KIND_MASK: Final = 0x3FFF
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,8 +50,8 @@ class Direction:
 def delete_flows(marks: Iterable[int]) -> None:
     """Delete the conntrack entries with these marks in the calling thread's network namespace. Raises ``OSError``."""
     for mark in marks:
-        body = _FAMILY + _number(_MARK, mark) + _number(_MARK_MASK, 0xFFFFFFFF)
-        for _ in _netlink_request(_DELETE, _REQUEST_WITH_ACK, body):
+        body = FAMILY + _number(_MARK, mark) + _number(_MARK_MASK, 0xFFFFFFFF)
+        for _ in request(_DELETE, REQUEST_WITH_ACK, body):
             raise OSError("unexpected response from the kernel to a conntrack delete request")
 
 
@@ -71,16 +61,16 @@ def delete_misdirected_flows(targets: Mapping[int, int], destination: IPv4Addres
     ``targets`` maps each host port to its correct port at ``destination``. Such a flow started before the rule existed,
     and would last for as long as its client keeps sending. Raises ``OSError``.
     """
-    for flow in list(_netlink_request(_GET, _REQUEST_ALL, _FAMILY)):
-        parts = _attributes(flow[len(_FAMILY) :])
+    for flow in list(request(_GET, REQUEST_ALL, FAMILY)):
+        parts = attributes(flow[len(FAMILY) :])
         original = _direction(parts[_ORIGINAL])
         if original.protocol != socket.IPPROTO_UDP or original.target_port not in targets:
             continue
         reply = _direction(parts[_REPLY])
         if (reply.source, reply.source_port) != (destination, targets[original.target_port]) and _is_local(original):
-            body = _FAMILY + struct.pack("=HH", 4 + len(parts[_ORIGINAL]), _ORIGINAL | _NESTED) + parts[_ORIGINAL]
+            body = FAMILY + struct.pack("=HH", 4 + len(parts[_ORIGINAL]), _ORIGINAL | _NESTED) + parts[_ORIGINAL]
             with suppress(FileNotFoundError):  # The entry has just expired.
-                list(_netlink_request(_DELETE, _REQUEST_WITH_ACK, body))
+                list(request(_DELETE, REQUEST_WITH_ACK, body))
 
 
 def _is_local(direction: Direction) -> bool:
@@ -114,14 +104,14 @@ def end_connections(gone: Sequence[IPv4Network]) -> None:
 
 def _flows() -> Iterator[tuple[Direction, Direction]]:
     """Yield the original and the reply direction of every IPv4 conntrack entry."""
-    for flow in _netlink_request(_GET, _REQUEST_ALL, _FAMILY):
-        parts = _attributes(flow[len(_FAMILY) :])
+    for flow in request(_GET, REQUEST_ALL, FAMILY):
+        parts = attributes(flow[len(FAMILY) :])
         yield _direction(parts[_ORIGINAL]), _direction(parts[_REPLY])
 
 
 def _direction(data: bytes) -> Direction:
-    parts = _attributes(data)
-    addresses, protocol = _attributes(parts[1]), _attributes(parts[2])
+    parts = attributes(data)
+    addresses, protocol = attributes(parts[1]), attributes(parts[2])
     return Direction(
         protocol=protocol[1][0],
         source=IPv4Address(addresses[1]),
@@ -141,32 +131,6 @@ def syn_packet(direction: Direction) -> bytes:
     checksum = ~(total + (total >> 16)) & 0xFFFF
     header = struct.pack("!BBHHHBBH", 0x45, 0, 40, 0, 0, 64, socket.IPPROTO_TCP, 0)  # the kernel adds its checksum
     return header + addresses + ports + rest[:-4] + struct.pack("!HH", checksum, 0)
-
-
-def _netlink_request(kind: int, flags: int, body: bytes) -> Iterator[bytes]:
-    """Send a netfilter netlink request, and yield the kernel's response messages until the last. Raises ``OSError``."""
-    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_NETFILTER) as kernel:
-        kernel.settimeout(_TIMEOUT_S)
-        kernel.send(_HEADER.pack(_HEADER.size + len(body), kind, flags, 0, 0) + body)
-        while True:
-            data = kernel.recv(_SIZE_BYTES)
-            while data:
-                size, message_type, _, _, _ = _HEADER.unpack_from(data)
-                message, data = data[_HEADER.size : size], data[size:]
-                if message_type == _ERROR and (failure := -struct.unpack_from("=i", message)[0]):
-                    raise OSError(failure, f"the conntrack request failed: {os.strerror(failure)}")
-                if message_type in (_ERROR, _DONE):
-                    return
-                yield message
-
-
-def _attributes(data: bytes) -> dict[int, bytes]:
-    found = {}
-    while data:
-        size, kind = struct.unpack_from("=HH", data)
-        found[kind & _KIND_MASK] = data[4:size]
-        data = data[(size + 3) & ~3 :]
-    return found
 
 
 def _number(kind: int, number: int) -> bytes:

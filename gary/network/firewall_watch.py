@@ -14,13 +14,13 @@ from contextlib import suppress
 from typing import Final
 
 from gary.network.forwarding import has_legacy_filter
+from gary.network.netfilter import NETLINK_NETFILTER
 from gary.syscalls import getsockopt
 
 _POLL_S: Final = 2.0
 _SIZE_BYTES: Final = 65536
 
 # linux/netlink.h, linux/netfilter/nfnetlink.h and linux/netfilter/nf_tables.h
-_NETLINK_NETFILTER: Final = 12
 _NFTABLES_GROUP: Final = 1 << 6
 _HEADER: Final = struct.Struct("=IH10xB")
 """A message's size and type, and the family of its table."""
@@ -39,7 +39,7 @@ class FirewallWatch:
 
     def __init__(self) -> None:
         self._changed = asyncio.Event()
-        self._socket = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK, _NETLINK_NETFILTER)
+        self._socket = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK, NETLINK_NETFILTER)
         self._socket.bind((0, _NFTABLES_GROUP))
         asyncio.get_running_loop().add_reader(self._socket, self._read)
         self._legacy = b""

@@ -12,7 +12,8 @@ import json
 import re
 from typing import Final
 
-from gary.network.system_tools import ip, run, table_removal
+from gary.network.firewall_tables import FirewallTables
+from gary.network.system_tools import ip, table_removal
 
 _DEVICE: Final = re.compile(r"[\w.@+-]+", re.ASCII)
 """Matches device names that are safe to put between quotes in an nftables rule."""
@@ -27,23 +28,24 @@ table netdev {table} {{
 }}
 """
 _CHAIN: Final = """\
-    chain device{number} {{
+    chain device{index} {{
         type filter hook ingress device "{device}" priority filter; policy accept;
         ip protocol udp ip length > {mtu} ip frag-off 0x4000 ip daddr {{ {addresses} }} goto large
     }}"""
+"""Older kernels drop a chain with its device. A recreated device has a new index, so its rules are loaded again."""
 
 
-async def allow_fragments(namespace: str, mtu: int) -> None:
+async def allow_fragments(host: FirewallTables, namespace: str, mtu: int) -> None:
     """Install rules that clear "don't fragment" on incoming UDP datagrams larger than the containers' ``mtu``.
 
     ``namespace`` is the name of this agent's router. Raises ``NetworkFailed``.
     """
-    await run("nft", "-f", "-", stdin=rules(namespace, mtu, await ip(["address"])))
+    await host.load(f"netdev {namespace}", rules(namespace, mtu, await ip(["address"])))
 
 
-async def remove_fragment_rules(namespace: str) -> None:
+async def remove_fragment_rules(host: FirewallTables, namespace: str) -> None:
     """Remove the nftables rules that ``allow_fragments`` installed. Raises ``NetworkFailed``."""
-    await run("nft", "-f", "-", stdin=table_removal("netdev", namespace))
+    await host.load(f"netdev {namespace}", table_removal("netdev", namespace))
 
 
 def rules(table: str, mtu: int, listed_addresses: str) -> str:
@@ -53,9 +55,10 @@ def rules(table: str, mtu: int, listed_addresses: str) -> str:
         for link in json.loads(listed_addresses)
     ]
     addresses = ", ".join(sorted({address for _, own in links for address in own}))
-    devices = [link["ifname"] for link, own in links if own and link["mtu"] > mtu and "LOOPBACK" not in link["flags"]]
+    devices = [link for link, own in links if own and link["mtu"] > mtu and "LOOPBACK" not in link["flags"]]
     chains = (
-        _CHAIN.format(number=number, device=device, mtu=mtu, addresses=addresses)
-        for number, device in enumerate(filter(_DEVICE.fullmatch, devices))
+        _CHAIN.format(index=link["ifindex"], device=link["ifname"], mtu=mtu, addresses=addresses)
+        for link in devices
+        if _DEVICE.fullmatch(link["ifname"])
     )
     return table_removal("netdev", table) + _RULES.format(table=table, chains="\n".join(chains))

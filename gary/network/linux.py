@@ -37,6 +37,7 @@ from gary.network.devices import (
 )
 from gary.network.dns.resolver import Table
 from gary.network.dns.supervisor import DnsSupervisor, table
+from gary.network.firewall_tables import FirewallTables
 from gary.network.fragments import allow_fragments, remove_fragment_rules
 from gary.network.ingress import HostIngress
 from gary.network.load_balancing_and_isolation import marked, marks, ruleset
@@ -80,6 +81,8 @@ class LinuxNetwork:
     def __init__(self, settings: NetworkSettings) -> None:
         self._settings = settings
         self._namespace = Namespace(settings.namespace)
+        self._host_tables = FirewallTables(None)
+        self._router_tables = FirewallTables(self._namespace)
         self._tunnel = Tunnel(settings, self._namespace)
         self._bridges = BridgeWatch(self._plug_in_soon)
         self._ingress = HostIngress(settings)
@@ -170,7 +173,7 @@ class LinuxNetwork:
         steps: Sequence[tuple[Callable[[], Awaitable[None]], object]] = (
             (self._set_firewall, plan.firewall),
             (self._guard_bridges, layout),
-            (partial(allow_fragments, self._namespace.name, self._settings.mtu), True),
+            (partial(allow_fragments, self._host_tables, self._namespace.name, self._settings.mtu), True),
             (self._update_dns, plan.names),
             (self._set_devices, layout),
             (self._set_peers, (layout, plan.valid.peers)),
@@ -194,6 +197,7 @@ class LinuxNetwork:
             if self._namespace_id:
                 await self._dns.stop()
             self._done.clear()
+            self._router_tables = FirewallTables(self._namespace)
             await self._namespace.create()
             self._namespace_id = self._namespace.identity
 
@@ -204,7 +208,7 @@ class LinuxNetwork:
         wanted = self._plan.valid
         if self._marks is None:
             self._marks = marks(await self._namespace.run("nft", "-j", "list", "maps"))
-        await self._namespace.run("nft", "-f", "-", stdin=self._plan.firewall)
+        await self._router_tables.load("router", self._plan.firewall)
         now = marked(wanted)
         if gone := self._marks - now:
             await self._namespace.inside(lambda: delete_flows(gone))
@@ -215,7 +219,8 @@ class LinuxNetwork:
         self._lost = lost
 
     async def _guard_bridges(self) -> None:
-        await guard(self._namespace.name, [bridge(network.id) for network in self._plan.valid.networks])
+        bridges = [bridge(network.id) for network in self._plan.valid.networks]
+        await guard(self._host_tables, self._namespace.name, bridges)
 
     async def _set_devices(self) -> None:
         wanted = self._plan.valid
@@ -274,8 +279,8 @@ class LinuxNetwork:
         self._bridges.close()
         await self._dns.stop()
         await self._ingress.take_down()
-        await guard(self._namespace.name, ())
-        await remove_fragment_rules(self._namespace.name)
+        await guard(self._host_tables, self._namespace.name, ())
+        await remove_fragment_rules(self._host_tables, self._namespace.name)
         if self._namespace.identity:
             await self._namespace.ip([f"link delete dev {name}" for name in sorted((await self._list_devices()).links)])
             await self._namespace.remove()

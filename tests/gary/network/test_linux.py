@@ -213,6 +213,28 @@ def test_a_flushed_firewall_is_repaired(pair: Pair) -> None:
         assert echoes(client, served)
 
 
+def test_a_repair_rewrites_no_rules_if_no_other_program_has_changed_any(pair: Pair) -> None:
+    host, listing = pair.hosts[0], ["nft", "--handle", "list", "ruleset"]  # A rewritten rule gets a new handle.
+    assert host.agent.apply(pair.wanted()) == ""
+    before = host.machine.run(listing), host.in_router(*listing)
+    assert host.agent.apply(pair.wanted()) == ""
+    assert (host.machine.run(listing), host.in_router(*listing)) == before
+
+
+@pytest.mark.parametrize("change", ["flush ruleset", "flush table ip gary-guard", "flush table netdev gary"])
+def test_a_repair_restores_the_hosts_rules_that_another_program_has_removed(pair: Pair, change: str) -> None:
+    host = pair.hosts[0]
+
+    def rules() -> list[str]:
+        return [host.machine.run(["nft", f"list table {table}"]) for table in ("ip gary-guard", "netdev gary")]
+
+    assert host.agent.apply(pair.wanted()) == ""
+    before = rules()
+    host.machine.run(["nft", change])
+    assert host.agent.apply(pair.wanted()) == ""
+    assert rules() == before
+
+
 @pytest.mark.parametrize("way", ["127.0.0.1", address(1)])
 def test_a_host_reaches_its_own_ports(pair: Pair, way: str) -> None:
     here, far = pair.hosts[0], pair.containers[1]

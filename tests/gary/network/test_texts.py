@@ -13,6 +13,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from gary.network import fragments
 from gary.network.base import (
     Client,
     Ingress,
@@ -255,3 +256,11 @@ async def test_a_port_that_another_program_has_is_an_obstacle() -> None:
         settings = NetworkSettings(bytes(32), other.getsockname()[1], namespace="gary-test-port")
         (obstacle,) = await Tunnel(settings, Namespace(settings.namespace)).obstacles()
     assert obstacle == f"UDP port {settings.port} is already in use: choose another network_port"
+
+
+def test_the_fragment_rules_change_when_a_device_is_recreated_so_that_they_are_loaded_again() -> None:
+    addresses = [{"family": "inet", "local": "192.0.2.1"}]
+    link = {"ifname": "tun0", "mtu": 1500, "flags": ["UP"], "addr_info": addresses}
+    first, second = (fragments.rules("gary", 1420, json.dumps([link | {"ifindex": index}])) for index in (7, 8))
+    assert '"tun0"' in first
+    assert first != second
