@@ -35,6 +35,7 @@ HOSTS = 5
 CONTAINERS = 20
 CONTESTANTS: dict[str, Callable[[], Contestant]] = {"raw": RawApi, "swarm": Swarm, "gary": Gary}
 DEPLOY_TIMEOUT_S = 60.0
+ATTEMPTS_MAX = 3
 TABLE_WIDTH = 140
 
 
@@ -122,18 +123,25 @@ class Benchmark:
             return None if end is None else end - begin
 
     def loss(self, contestant: Contestant, loss: Loss) -> float | None:
-        """Return the seconds until all containers run on the remaining hosts."""
-        with Trial(self._hosts, contestant), watching(self._hosts.hosts) as watch:
-            contestant.deploy(self._hosts, CONTAINERS, self._network)
-            if watch.wait_until(at_least(CONTAINERS, self._hosts.hosts), DEPLOY_TIMEOUT_S) is None:
-                return None
-            self._settle()
-            lost = loss.chosen(self._hosts, contestant)
-            left = [host for host in self._hosts.hosts if host not in lost]
-            begin = time.monotonic()
-            loss.lose(lost)
-            end = watch.wait_until(at_least(CONTAINERS, left), self._failover_timeout_s)
-            return None if end is None else end - begin
+        """Return the seconds until all containers run on the remaining hosts.
+
+        A trial is repeated if they already do, because the contestant has placed none on the hosts that would be lost.
+        """
+        for _ in range(ATTEMPTS_MAX):
+            with Trial(self._hosts, contestant), watching(self._hosts.hosts) as watch:
+                contestant.deploy(self._hosts, CONTAINERS, self._network)
+                if watch.wait_until(at_least(CONTAINERS, self._hosts.hosts), DEPLOY_TIMEOUT_S) is None:
+                    return None
+                self._settle()
+                lost = loss.chosen(self._hosts, contestant)
+                left = [host for host in self._hosts.hosts if host not in lost]
+                if watch.wait_until(at_least(CONTAINERS, left), 0) is None:
+                    begin = time.monotonic()
+                    loss.lose(lost)
+                    end = watch.wait_until(at_least(CONTAINERS, left), self._failover_timeout_s)
+                    return None if end is None else end - begin
+                self.console.print(f"{contestant.name}: {loss.work}: nothing to replace; repeating the trial")
+        raise RuntimeError(f"{contestant.name} had no container to replace in {ATTEMPTS_MAX} trials: {loss.work}")
 
     def rest(self, contestant: Contestant, duration_s: float) -> dict[tuple[str, str, str], float]:
         """Return the ``idle_usage`` of the hosts while they run the containers."""
