@@ -20,6 +20,7 @@ BACKUP_TOOLS := build/backup-tools/bin
 PROXY_TOOLS := build/proxy-tools/bin
 DOCKER := current
 ON_ENGINES := engine and not soak
+SOAK := $(addprefix soak-,properties simulations mutations seeds data hosts upgrades system classic old-docker pythons lowest)
 export PIP_DISABLE_PIP_VERSION_CHECK := 1
 # Otherwise every test process compiles all modules and tests again.
 unexport PYTHONDONTWRITEBYTECODE
@@ -29,10 +30,10 @@ PROFILE := fast
 
 MAKEFLAGS += --no-print-directory
 .DEFAULT_GOAL := help
-.PHONY: help package wheel env demo test quick check check-foreground check-background soak lint long engines simulations seeds compiled format docs lock clean
+.PHONY: help package wheel env demo test quick check check-foreground check-background soak $(SOAK) lint long engines simulations seeds compiled format docs lock clean
 
 help: ## List the targets
-	@sed -n 's/^\([a-z]*\):.*## \(.*\)/\1\t\2/p' $(MAKEFILE_LIST) | expand -t 13
+	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1\t\2/p' $(MAKEFILE_LIST) | expand -t 18
 
 package: ## Build the Debian package in dist/, with only the agent's dependencies
 	$(CHECK_PYTHON)
@@ -53,12 +54,13 @@ test: $(STAMP) ## Run the quick tests and one end-to-end test; needs no root and
 
 quick: lint test ## Run lint, type checks and the quick tests; use this before each commit
 
-check soak: export GARY_REQUIRE_ENGINES := 1
-check soak: export GARY_TEST_COMPOSE := $(abspath $(COMPOSE))
-check soak: export GARY_TEST_BACKUP_TOOLS := $(abspath $(BACKUP_TOOLS))
-check soak: export GARY_TEST_PROXY_TOOLS := $(abspath $(PROXY_TOOLS))
-soak: export PYTEST_TIMEOUT := 7200
-check: $(STAMP) $(COMPOSE) $(BACKUP_TOOLS) $(PROXY_TOOLS) ## Run everything that CI runs; needs root and the packages that .ci/run installs
+check $(SOAK): export GARY_REQUIRE_ENGINES := 1
+check $(SOAK): export GARY_TEST_COMPOSE := $(abspath $(COMPOSE))
+check $(SOAK): export GARY_TEST_BACKUP_TOOLS := $(abspath $(BACKUP_TOOLS))
+check $(SOAK): export GARY_TEST_PROXY_TOOLS := $(abspath $(PROXY_TOOLS))
+check $(SOAK): $(STAMP) $(COMPOSE) $(BACKUP_TOOLS) $(PROXY_TOOLS)
+
+check: ## Run everything that CI runs; needs root and the packages that .ci/run installs
 	@$(MAKE) --jobs=2 check-foreground check-background
 
 check-foreground:
@@ -71,13 +73,6 @@ check-foreground:
 # Simulations use virtual time, so they can run at idle CPU priority. Their output is printed when they finish.
 check-background:
 	@output=$$(chrt --idle 0 $(MAKE) simulations 2>&1); status=$$?; echo "$$output"; exit $$status
-
-soak: $(STAMP) $(COMPOSE) $(BACKUP_TOOLS) $(PROXY_TOOLS) ## Run the tests that are too slow for CI: repetitions, all versions, fresh seeds; takes hours, and also needs firewalld ufw dbus qemu-system-x86 kmod
-	$(MAKE) test PROFILE=gary
-	$(PYTEST) -m soak --numprocesses 2 $(ARGS)
-	$(MAKE) engines DOCKER=classic
-	$(MAKE) engines DOCKER=installed
-	$(MAKE) seeds FOR=30m
 
 lint: $(STAMP) ## Check formatting, lint rules and types
 	$(BIN)/ruff format --check .
@@ -94,8 +89,62 @@ simulations: compiled ## Run the long simulation tests and the first known seeds
 	$(PYTEST) -m "long and not soak" tests/simulations --numprocesses auto $(ARGS)
 	@$(MAKE) seeds KNOWN=8 FOR=0s
 
-seeds: $(STAMP) ## Simulate random faults: KNOWN fixed seeds, then new seeds for the duration FOR
-	$(BIN)/python -m simulations seeds --compiled --fixed $(KNOWN) --fresh $(FOR)
+seeds: $(STAMP) ## Simulate random faults: KNOWN fixed seeds, then new ones for the duration FOR; again with replication
+	$(BIN)/python -m simulations seeds --compiled --strict --fixed $(KNOWN) --fresh $(FOR)
+	$(BIN)/python -m simulations seeds --compiled --strict --fixed $(KNOWN) --fresh $(FOR) --replicated
+
+soak: ## Run all the parts below, which are too slow for CI; each takes at most 40 minutes
+	@$(MAKE) --keep-going --jobs=1 $(SOAK)
+
+# Each test with the marker soak belongs to exactly one part. If its path is not listed here, that is soak-hosts for a
+# test on engines, and soak-properties for any other.
+SOAK_SIMULATIONS := tests/simulations
+SOAK_MUTATIONS := tests/simulations/test_mutations.py
+SOAK_DATA := $(patsubst %,tests/engines/test_%.py,backups failover homes moving one_offs orders store_images) \
+	tests/gary/backup tests/gary/data tests/gary/runtime
+SOAK_UPGRADES := $(patsubst %,tests/engines/test_%.py,mixed_pythons upgrading volumes) tests/releases
+SOAK_SYSTEM := tests/installing/test_package.py tests/gary/network
+SOAK_PYTHONS := tests/installing/test_pythons.py
+SOAK_LOWEST := tests/installing/test_lowest_versions.py
+SOAK_UNLISTED := $(addprefix --ignore=,$(SOAK_SIMULATIONS) $(SOAK_DATA) $(SOAK_UPGRADES) $(SOAK_SYSTEM) $(SOAK_PYTHONS) $(SOAK_LOWEST))
+SOAK_PYTEST = $(PYTEST) --timeout 2400 --numprocesses 2 $(ARGS)
+
+soak-properties: ## Property tests with all their examples, and the model check of elections
+	$(SOAK_PYTEST) -m "hypothesis and not (engine or long or soak)"
+	$(SOAK_PYTEST) -m "soak and not engine" $(SOAK_UNLISTED)
+
+soak-simulations: ## Simulation tests with more seeds and larger clusters
+	$(SOAK_PYTEST) -m soak $(SOAK_SIMULATIONS) --ignore=$(SOAK_MUTATIONS)
+
+soak-mutations: ## Deliberate bugs, which the simulator's checkers must find
+	$(SOAK_PYTEST) -m soak $(SOAK_MUTATIONS)
+
+soak-seeds: ## Random faults with fixed and new seeds, with and without replication
+	@$(MAKE) seeds
+
+soak-data: ## Replication, moves and backups on real engines and file systems
+	$(SOAK_PYTEST) -m soak $(SOAK_DATA)
+
+soak-hosts: ## Failing hosts, networks, images, proxies and ssh on real engines
+	$(SOAK_PYTEST) -m "soak and engine" $(SOAK_UNLISTED)
+
+soak-upgrades: ## Upgrades from every release, and downgrades
+	$(SOAK_PYTEST) -m soak $(SOAK_UPGRADES)
+
+soak-system: ## The package on Debian 13, Debian's kernels, firewalld and ufw
+	$(SOAK_PYTEST) -m soak $(SOAK_SYSTEM)
+
+soak-classic: ## CI's engine tests with Docker's classic image store
+	@$(MAKE) engines DOCKER=classic
+
+soak-old-docker: ## CI's engine tests on Debian 12's Docker
+	@$(MAKE) engines DOCKER=installed ON_ENGINES="engine and not (soak or old_docker)"
+
+soak-pythons: ## The quick tests with the other supported versions of Python
+	$(SOAK_PYTEST) -m soak $(SOAK_PYTHONS)
+
+soak-lowest: ## The quick tests with the lowest library versions that pyproject.toml allows
+	$(SOAK_PYTEST) -m soak $(SOAK_LOWEST)
 
 compiled: $(STAMP) ## Compile the modules that simulations spend the most time in
 	@$(BIN)/python -m simulations seeds --compiled --fixed 0 --fresh 0s
