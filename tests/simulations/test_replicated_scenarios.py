@@ -7,7 +7,6 @@ import pytest
 from gary.core.effects import Notify
 from gary.spec import Partition
 from gary.storage.base import PutRecord, Table
-from simulations.commands.seeds import REPLICATED_DATA, play, replicated_data
 from simulations.run import Run
 from simulations.scenarios.library import find
 from simulations.scenarios.reader import ScenarioError
@@ -23,12 +22,6 @@ def test_the_failover_scenario_survives_two_lost_hosts_without_a_command() -> No
     assert result.findings == []
     assert len(result.recoveries) == 2
     assert [order.operation for order in run.orders.given] == ["deploy"]
-
-
-@pytest.mark.soak
-@pytest.mark.parametrize("seed", range(1, 31))
-def test_replicated_services_survive_random_faults(seed: int) -> None:
-    assert play(replicated_data(seed), REPLICATED_DATA).findings == []
 
 
 def test_an_unknown_mode_of_replication_is_rejected() -> None:

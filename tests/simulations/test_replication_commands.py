@@ -114,7 +114,7 @@ def test_a_held_service_is_promoted_only_by_force_and_its_lost_writes_are_kept_u
     assert it.group()["kept"] == []
 
 
-@pytest.mark.soak
+@pytest.mark.long
 def test_an_election_needs_no_force_and_waives_only_the_age_of_the_copy(it: Console) -> None:
     it.begin(Partition.FAILOVER)
     it.home.fails_transfers = True
@@ -127,7 +127,7 @@ def test_an_election_needs_no_force_and_waives_only_the_age_of_the_copy(it: Cons
 
 
 @pytest.mark.parametrize("is_home", [True, False])
-@pytest.mark.soak
+@pytest.mark.long
 def test_a_single_survivor_needs_force(it: Console, is_home: bool) -> None:
     holders = it.begin(Partition.FAILOVER)
     it.at = it.home if is_home else holders[0]
@@ -142,7 +142,7 @@ def test_a_single_survivor_needs_force(it: Console, is_home: bool) -> None:
     assert it.writers() == [it.home.name, it.at.name]
 
 
-@pytest.mark.soak
+@pytest.mark.long
 def test_an_expelled_home_is_not_taken_to_be_stopped(it: Console) -> None:
     it.begin(Partition.HOLD)
     it.cluster.cut(it.home)
@@ -152,7 +152,7 @@ def test_an_expelled_home_is_not_taken_to_be_stopped(it: Console) -> None:
     assert "may still be writing" in it.run("promote shop/web", 5)
 
 
-@pytest.mark.soak
+@pytest.mark.long
 def test_a_home_that_has_lost_its_data_is_replaced_without_force(it: Console) -> None:
     it.begin(Partition.HOLD)
     it.cluster.kill(it.home)
@@ -166,7 +166,7 @@ def test_a_home_that_has_lost_its_data_is_replaced_without_force(it: Console) ->
 # Moves
 
 
-@pytest.mark.parametrize("partition", [pytest.param(Partition.HOLD, marks=pytest.mark.soak), Partition.FAILOVER])
+@pytest.mark.parametrize("partition", [pytest.param(Partition.HOLD, marks=pytest.mark.long), Partition.FAILOVER])
 def test_a_move_prefers_a_holder_and_ends_when_the_service_runs_there(it: Console, partition: Partition) -> None:
     holders = it.begin(partition, 5, replace(OFTEN, copies=1))
     assert f"{holders[0].name} has a copy" in it.run("move shop/web --dry-run")
@@ -176,7 +176,7 @@ def test_a_move_prefers_a_holder_and_ends_when_the_service_runs_there(it: Consol
     assert not any(deployment.state.sends for deployment in it.at.agent.deployments.values())
 
 
-@pytest.mark.soak
+@pytest.mark.long
 def test_a_cancelled_move_leaves_the_service_on_its_home(it: Console) -> None:
     it.begin(Partition.HOLD, 4)
     (target,) = (host for host in it.cluster.hosts if host not in it.world.holders())
@@ -186,7 +186,7 @@ def test_a_cancelled_move_leaves_the_service_on_its_home(it: Console) -> None:
     it.run("move shop/web --cancel", 5)
 
 
-@pytest.mark.soak
+@pytest.mark.long
 def test_a_move_to_a_drained_node_is_refused(it: Console) -> None:
     it.begin(Partition.HOLD)
     it.run("drain")
@@ -194,7 +194,7 @@ def test_a_move_to_a_drained_node_is_refused(it: Console) -> None:
     assert it.at.name in it.run(f"move shop/web --to {it.at.name}", 5)
 
 
-@pytest.mark.soak
+@pytest.mark.long
 def test_the_home_leaves_with_move_data_and_its_copy_is_replaced(it: Console) -> None:
     it.begin(Partition.FAILOVER, 4, replace(OFTEN, copies=3))
     it.at = it.home
@@ -206,7 +206,7 @@ def test_the_home_leaves_with_move_data_and_its_copy_is_replaced(it: Console) ->
 # Copies and snapshots
 
 
-@pytest.mark.soak
+@pytest.mark.long
 def test_a_late_copy_shows_everywhere_until_it_recovers(it: Console) -> None:
     _, lost = it.begin(Partition.FAILOVER)
     assert [(copy["is_late"], copy["age_s"] <= 11) for copy in it.group()["copies"]] == [(False, True)] * 2
@@ -226,7 +226,7 @@ def test_a_late_copy_shows_everywhere_until_it_recovers(it: Console) -> None:
     assert "late" not in it.run("ps")
 
 
-@pytest.mark.soak
+@pytest.mark.long
 def test_status_says_why_there_are_too_few_copies(it: Console) -> None:
     it.world = Replicated()
     it.cluster = it.world.cluster
@@ -253,7 +253,7 @@ def test_a_restore_names_the_snapshot_that_keeps_the_state_before(it: Console) -
     assert it.world.serving() == [it.home]
 
 
-@pytest.mark.soak
+@pytest.mark.long
 def test_the_store_of_a_removed_application_is_deleted_on_request_and_the_next_deploy_starts_empty(it: Console) -> None:
     it.begin(Partition.FAILOVER)
     (store,) = it.json("volumes")["stores"]
@@ -272,7 +272,7 @@ def test_the_store_of_a_removed_application_is_deleted_on_request_and_the_next_d
     assert [run.host for run in live_data(host)] == [host.name]
 
 
-@pytest.mark.soak
+@pytest.mark.long
 def test_a_service_whose_replication_cannot_begin_says_why_and_is_not_moved_as_files(it: Console) -> None:
     it.world = Replicated()
     it.cluster = it.world.cluster
@@ -286,7 +286,7 @@ def test_a_service_whose_replication_cannot_begin_says_why_and_is_not_moved_as_f
     it.run("promote shop/web --force", 5)
 
 
-@pytest.mark.soak
+@pytest.mark.long
 def test_a_home_whose_engine_is_down_is_not_promoted_itself(it: Console) -> None:
     it.begin(Partition.HOLD)
     it.home.engine.go_down()
