@@ -44,12 +44,16 @@ PRESENT = Release(REPOSITORY, Path(sys.executable))
 
 
 def released(version: str) -> Release:
-    """Return a released version, with the libraries from its ``requirements.lock`` and no development tools.
+    """Return the released ``version``; see ``installed``."""
+    return installed(read(version)[0])
+
+
+def installed(commit: str) -> Release:
+    """Return Gary at ``commit``, with the libraries from its ``requirements.lock`` and no development tools.
 
     The first use installs it from the Git history, which takes half a minute. It is cached until ``make clean``. Raises
     ``ReleaseError``.
     """
-    commit, _ = read(version)
     directory = INSTALLED / commit
     once(directory, lambda: _install(commit, directory))
     return Release(directory, directory / ".venv" / "bin" / "python")

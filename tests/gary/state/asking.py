@@ -11,7 +11,7 @@ import sys
 from contextlib import closing
 from dataclasses import asdict
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from gary.core.agent import Agent, Settings
 from gary.core.boot import boot
@@ -19,15 +19,23 @@ from gary.core.deployments.state import State
 from gary.core.effects import Reply
 from gary.core.enrolment import Enrolment
 from gary.core.tombstones import Tombstones
-from gary.runtime.process_records import Records
+from gary.formats import READS
 from gary.spec import Spec, to_json
 from gary.storage.base import Table
 from gary.storage.sqlite import SqliteStorage
-from gary.transfer.blob_store import Store
 from gossip import PROFILES
+
+if TYPE_CHECKING or READS > 3:
+    from gary.runtime.process_records import Records
+    from gary.transfer.blob_store import Store
+else:  # The modules had other names in the commit that writes format 3.
+    from gary.content.store import Store
+    from gary.runtime.records import Records
 
 OPERATIONS = ("trust", "invitations", "ps")
 FACTS = ("homes", "moves", "endings", "trials", "rollbacks", "ranges", "subnets", "virtuals", "addresses", "guests")
+LATER_FACTS = ("backups", "groups", "runs")
+"""The facts that the writers of earlier formats lack."""
 ASKED_AT_S = 10.0
 """The agent's uptime when it is queried. In its first seconds an agent delays ``ps`` to wait for its peers."""
 
@@ -81,6 +89,7 @@ def answers(directory: Path, wall_s: float) -> dict[str, Any]:
 
 
 def _describe(state: State) -> dict[str, Any]:
+    kinds = [*FACTS, *(kind for kind in LATER_FACTS if hasattr(state, kind))]
     return {
         "specs": {str(generation): to_json(spec) for generation, spec in state.specs.items()},
         "superseded": sorted(map(str, state.superseded)),
@@ -92,7 +101,7 @@ def _describe(state: State) -> dict[str, Any]:
         "malformed": state.malformed,
         "format": state.format,
         "fingerprints": {f"{generation}/{name}": value for (generation, name), value in state.fingerprints.items()},
-        **{kind: json.loads(json.dumps([*map(asdict, getattr(state, kind))], default=str)) for kind in FACTS},
+        **{kind: json.loads(json.dumps([*map(asdict, getattr(state, kind))], default=str)) for kind in kinds},
     }
 
 

@@ -1,17 +1,17 @@
 """Records state directories of a release by running its agents: ``python -m tests.gary.state.making VERSION``.
 
-The agents run on this machine, on separate loopback ports, with the process runtime. Two more run on Docker engines,
+The agents run on this machine, on separate loopback ports, with the process runtime. Others run on Docker engines,
 which requires root. Their state directories are archived in the folder named after the release, together with the state
-that the release itself loads from them.
+that the release itself loads from them. In place of a version, give a key of ``UNRELEASED`` to record that format.
 """
 
 from __future__ import annotations
 
 import json
+import re
 import signal
 import subprocess
 import sys
-import tarfile
 import tempfile
 import time
 from contextlib import ExitStack
@@ -20,10 +20,12 @@ from pathlib import Path
 from gary.cli.demo.engines import ProcessEngine
 from gary.storage.sqlite import FILE_NAME
 from simulations.releases.archive import read
+from tests.engines.releases import installed
 from tests.gary.real_agents import REPOSITORY, RealAgent
+from tests.gary.state.diary import state_dir_with_diary
 from tests.gary.state.on_engines import state_dir_from_docker
+from tests.gary.state.recorded import HERE, UNRELEASED
 
-HERE = Path(__file__).parent
 CHANGES_PER_EPOCH = 40
 """A low limit, so that a document is soon compacted into its second epoch."""
 OPERATOR = "7" * 64
@@ -79,8 +81,10 @@ def unpack(commit: str, directory: Path) -> None:
     """Extract the source of ``commit`` into ``directory``, and lower its threshold for document compaction."""
     archive = subprocess.run(["git", "archive", commit], cwd=REPOSITORY, capture_output=True, check=True)
     subprocess.run(["tar", "--extract"], cwd=directory, input=archive.stdout, check=True)
-    lower = f"from gary.core.deployments import epochs\nepochs.CHANGES_PER_EPOCH = {CHANGES_PER_EPOCH}\n"
-    (directory / "sitecustomize.py").write_text(lower)
+    module, setting = directory / "gary/core/deployments/document_compaction.py", "CHANGES_PER_EPOCH = "
+    lowered, count = re.subn(rf"(?m)^{setting}\d+$", f"{setting}{CHANGES_PER_EPOCH}", module.read_text())
+    assert count == 1, f"{module} does not set the threshold"
+    module.write_text(lowered)
 
 
 def run_alone(agent: Agent) -> None:
@@ -125,27 +129,35 @@ def run_in_cluster(others: list[Agent], agent: Agent) -> None:
         agent.die()
 
 
+def archive(directory: Path, target: Path) -> None:
+    """Write ``directory`` to ``target.tar.xz``. A btrfs image is nearly all zeros, which become holes."""
+    options = ["--xz", "--sparse", "--sort=name", "--numeric-owner", "--mtime=@0"]
+    with tempfile.TemporaryDirectory() as copy:
+        subprocess.run(["cp", "--archive", "--sparse=always", f"{directory}/.", copy], check=True)
+        subprocess.run(["tar", "--create", *options, f"--file={target}.tar.xz", "."], cwd=copy, check=True)
+
+
 def pack(state_dir: Path, tree: Path, target: Path) -> None:
     """Archive ``state_dir`` as ``target.tar.xz``, and save what the release in ``tree`` loads as ``target.json``."""
-
-    def without_owner(file: tarfile.TarInfo) -> tarfile.TarInfo | None:
-        file.uid = file.gid = file.mtime = 0
-        file.uname = file.gname = ""
-        return file if file.isfile() or file.isdir() else None
-
-    with tarfile.open(target.with_suffix(".tar.xz"), "w:xz") as archive:
-        archive.add(state_dir, ".", filter=without_owner)
+    archive(state_dir, target)
     wall_s = int(time.time())
     command = [sys.executable, "-P", str(HERE / "asking.py"), str(state_dir), str(wall_s)]
-    result = subprocess.run(command, env={"PYTHONPATH": str(tree)}, capture_output=True, text=True, check=True)
-    answers = {"asked at": wall_s, **json.loads(result.stdout)}
+    output = subprocess.check_output(command, env={"PYTHONPATH": str(tree)}, text=True)
+    answers = {"asked at": wall_s, **json.loads(output)}
     target.with_suffix(".json").write_text(json.dumps(answers, indent=1, sort_keys=True) + "\n")
 
 
-def main(release: str) -> None:
-    """Record the state directories of ``release``. Raises ``AssertionError`` if an agent misbehaves."""
-    target = HERE / release
-    target.mkdir(exist_ok=True)
+def record_diary(commit: str, target: Path) -> None:
+    """Record a host whose application needs the newest format of ``commit``, and that application's backup."""
+    writer = installed(commit)
+    with state_dir_with_diary(writer) as (state_dir, repository):
+        pack(state_dir, writer.directory, target / "diary")
+        if repository.exists():
+            archive(repository, target / "repository")
+
+
+def record_clusters(release: str, target: Path) -> None:
+    """Record a single node, a member of a cluster, and a member with Docker."""
     with tempfile.TemporaryDirectory() as directory:
         tree = Path(directory) / "tree"
         tree.mkdir()
@@ -161,6 +173,17 @@ def main(release: str) -> None:
                 ProcessEngine().destroy("", agent.state_dir)
         with state_dir_from_docker(release) as state_dir:
             pack(state_dir, tree, target / "docker")
+
+
+def main(folder: str) -> None:
+    """Record the state directories in ``folder``. Raises ``AssertionError`` if an agent misbehaves."""
+    target = HERE / folder
+    target.mkdir(exist_ok=True)
+    if folder in UNRELEASED:
+        record_diary(UNRELEASED[folder], target)
+    else:
+        record_diary(read(folder)[0], target)
+        record_clusters(folder, target)
 
 
 if __name__ == "__main__":

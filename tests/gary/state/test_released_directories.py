@@ -1,4 +1,4 @@
-"""Checks that this version loads the same state from a release's state directory as that release did."""
+"""Checks that this version loads the same state from a recorded state directory as its writer did."""
 
 from __future__ import annotations
 
@@ -10,11 +10,13 @@ from typing import Any
 
 import pytest
 
+from gary import formats
 from simulations.releases.archive import releases
 from tests.archives import extract_all
 from tests.gary.state.asking import answers
+from tests.gary.state.recorded import FOLDERS, HERE, UNRELEASED, recorded_answers
 
-PACKED = sorted(Path(__file__).parent.glob("*/*.tar.xz"))
+PACKED = sorted(path.with_suffix(".tar.xz") for path in HERE.glob("*/*.json"))
 
 
 def differences(recorded: Any, now: Any, where: str = "") -> Iterator[str]:
@@ -29,14 +31,25 @@ def differences(recorded: Any, now: Any, where: str = "") -> Iterator[str]:
         yield f"{where} was {recorded!r} and is {now!r}"
 
 
-@pytest.mark.parametrize("packed", PACKED, ids=lambda path: f"{path.parent.name} {path.name.partition('.')[0]}")
-def test_a_state_directory_of_a_release_loads_completely(tmp_path: Path, packed: Path) -> None:
+def load(packed: Path, directory: Path) -> Any:
+    """Return the state that this version loads from the archive, at the time of its recording."""
     with tarfile.open(packed) as archive:
-        extract_all(archive, tmp_path)
-    recorded = json.loads(packed.with_suffix("").with_suffix(".json").read_text())
-    now = json.loads(json.dumps(answers(tmp_path, recorded.pop("asked at"))))
-    assert list(differences(recorded, now)) == []
+        extract_all(archive, directory)
+    wall_s = recorded_answers(packed)["asked at"]
+    return {"asked at": wall_s, **json.loads(json.dumps(answers(directory, wall_s)))}
+
+
+@pytest.mark.parametrize("packed", PACKED, ids=lambda path: f"{path.parent.name} {path.name.partition('.')[0]}")
+def test_a_recorded_state_directory_loads_completely(tmp_path: Path, packed: Path) -> None:
+    assert list(differences(recorded_answers(packed), load(packed, tmp_path))) == []
 
 
 def test_every_release_has_directories() -> None:
-    assert {path.parent.name for path in PACKED} == set(releases())
+    assert {path.parent.name for path in PACKED} == {*releases(), *UNRELEASED}
+
+
+@pytest.mark.parametrize("format", range(formats.FIRST, formats.READS + 1))
+def test_every_format_has_a_directory_with_a_document_in_that_format(tmp_path: Path, format: int) -> None:
+    states = (load(packed, tmp_path / packed.name) for packed in PACKED if packed.parent.name == FOLDERS.get(format))
+    found = ((state["needed"], document["format"]) for state in states for document in state["documents"].values())
+    assert (format, format) in found, "record one; see docs/internals/formats.md"
