@@ -13,12 +13,12 @@ from typing import Final
 INTRODUCED_IN: Final[Mapping[int, str]] = {
     1: "0.1",
     2: "0.2",
-    3: "0.3",
-    4: "0.7",
-    5: "0.8",
-    6: "0.11",
+    3: "0.14",
+    4: "0.14",
+    5: "0.14",
+    6: "0.14",
 }
-"""Maps each format number to the first Gary version that can read it."""
+"""Maps each format number to the first release that can read it."""
 
 FIRST: Final = min(INTRODUCED_IN)
 """The format of Gary 0.1, which does not announce a format number."""
@@ -40,10 +40,9 @@ it."""
 
 
 def last_version_without(format: int) -> str:
-    """Return the last Gary version that cannot read ``format``, for messages about outdated nodes."""
-    major, minor = INTRODUCED_IN[format].split(".")
-    return f"{major}.{int(minor) - 1}"
+    """Return the last release that cannot read ``format``, for messages about outdated nodes."""
+    return INTRODUCED_IN[min(each for each, since in INTRODUCED_IN.items() if since == INTRODUCED_IN[format]) - 1]
 
 
 OLDER: Final = last_version_without(READS)
-"""The Gary version of the previous format. A message about a specific feature uses ``last_version_without`` instead."""
+"""The last release with an older format. A message about a specific feature uses ``last_version_without`` instead."""

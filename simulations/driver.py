@@ -637,6 +637,6 @@ def _apply_network(network: MemoryNetwork, wanted: Wanted) -> IoFailure | None:
 def _feed(stream: int, chunk: LogChunk | None, agent: AnyAgent, now: float) -> list[Effect]:
     if chunk is None:
         return agent.logged(stream, None, now)
-    if chunk.at_ns:  # Agents before 0.11 never ask for times.
+    if chunk.at_ns:  # Agents before 0.14 never ask for times.
         return agent.logged(stream, (chunk.stream, chunk.data), now, chunk.at_ns)
     return agent.logged(stream, (chunk.stream, chunk.data), now)

@@ -67,7 +67,7 @@ def previous(
         if error.code is not ErrorCode.BAD_REQUEST:
             raise
         hint = (
-            "--previous needs Gary 0.3.0 or later on this node and the application's nodes; 'gary upgrade' lists "
+            "--previous needs Gary 0.14.0 or later on this node and the application's nodes; 'gary upgrade' lists "
             "the versions"
         )
         raise CommandError(error.code, f"cannot get the logs of failed containers: {error.message}", hint) from error

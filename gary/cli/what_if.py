@@ -80,7 +80,8 @@ def cluster_facts(call: Call) -> ClusterFacts:
             return call("placement", app=name)
         except CommandError as error:
             is_older = error.code in (ErrorCode.BAD_REQUEST, ErrorCode.NOT_FOUND)
-            return f"{name} is left out: {'it was removed, or its nodes need Gary 0.11' if is_older else error.message}"
+            why = "it was removed, or its nodes need Gary 0.14.0" if is_older else error.message
+            return f"{name} is left out: {why}"
 
     listing = call("ps")
     with ThreadPoolExecutor(SUMMARIES_AT_ONCE) as pool:

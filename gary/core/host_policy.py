@@ -111,7 +111,7 @@ class Policy:
 def declined_kinds(given: Collection[str]) -> tuple[str, ...]:
     """Return the sorted ``Policy.declines`` for the kinds that an operator has ``given``.
 
-    ``ALL`` is followed by every kind that this version knows, because agents before 0.7 do not know ``ALL``.
+    ``ALL`` is followed by every kind that this version knows, because agents before 0.14 do not know ``ALL``.
     """
     return tuple(sorted({*given, *(access.value for access in Access if ALL in given)}))
 

@@ -20,7 +20,7 @@ from gary.identity import DeploymentId
 
 MEMORY_STEP_BYTES = 256 * 1024 * 1024
 CPU_STEP = 0.5
-"""Gary 0.5 and earlier round their free CPUs down to a multiple of this."""
+"""Gary 0.2 and earlier round their free CPUs down to a multiple of this."""
 CPU_DIGITS = 6
 """Sums of CPUs are rounded to this many decimal places, which removes floating-point errors."""
 EXACT_CONTAINERS = 8
@@ -50,8 +50,8 @@ class Profile:
     - ``settled``: the newest data format to which, as far as the node knows, the cluster has finished upgrading.
     - ``keeps``: the deployments for which the node has volumes but no document.
     - ``tunnel_port``: the port through which other hosts reach its containers; 0 if it has no private networks.
-    - ``host_epoch``: see ``Boot``. Sent since Gary 0.4.
-    - ``is_drained``: an operator has drained the node, which is why ``room`` is not accepting. Sent since Gary 0.7.
+    - ``host_epoch``: see ``Boot``. Sent since Gary 0.14.
+    - ``is_drained``: an operator has drained the node, which is why ``room`` is not accepting. Sent since Gary 0.14.
 
     Gary 0.1 does not send ``reads``, ``settled``, ``keeps`` or ``tunnel_port``.
     """

@@ -276,7 +276,7 @@ def read_failures(records: Records) -> dict[tuple[DeploymentId, Slot], FailureFi
                 pairs = tuple(
                     (str(line[0]), str(line[1])) for line in lines if isinstance(line, list) and len(line) > 1
                 )
-                listed = more[0] if more and isinstance(more[0], list) else []  # Before 0.11, lines had no times.
+                listed = more[0] if more and isinstance(more[0], list) else []  # Formats 3 to 5 have no times.
                 times = tuple(at_ns for at_ns in listed if isinstance(at_ns, int))
                 found[deployment, slot] = run, generation, fingerprint, at_s, reason, check, pairs, times
     return found

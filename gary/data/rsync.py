@@ -62,7 +62,7 @@ class Comparison(StrEnum):
 
 
 class Speedup(StrEnum):
-    """An option that a pass uses only if both hosts agree on it. Gary 0.7 knows none."""
+    """An option that a pass uses only if both hosts agree on it."""
 
     ZSTD = "zstd"
     """Compression, which costs less CPU time than it saves in TLS for most databases."""

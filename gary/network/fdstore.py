@@ -1,4 +1,4 @@
-"""Takes the DNS sockets that Gary 0.2 and 0.3 left in systemd's file descriptor store.
+"""Takes the DNS sockets that Gary 0.2 left in systemd's file descriptor store.
 
 After an upgrade they still occupy port 53, and hold the queries that arrived during the restart. See sd_notify(3) and
 sd_listen_fds(3).

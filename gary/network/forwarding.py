@@ -27,7 +27,7 @@ class Forwarding:
     """The desired iptables forwarding rules of one agent.
 
     ``chain`` is the name of the agent's chain. ``matches`` are the packets to accept, in the syntax of ``iptables -S``.
-    ``router`` is the address for which Gary 0.2 and 0.3 put a rule at the top of ``FORWARD``. That old rule is removed.
+    ``router`` is the address for which Gary 0.2 put a rule at the top of ``FORWARD``. That old rule is removed.
     """
 
     chain: str

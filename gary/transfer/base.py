@@ -6,7 +6,6 @@ which node may download which content, and from where. The data itself never pas
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
@@ -80,6 +79,6 @@ class StreamKind(StrEnum):
 
 def check_has_streams(version: str, agent: str) -> None:
     """Raise ``CommandError`` if ``agent``, which runs this ``version`` of Gary, predates streams to containers."""
-    if re.match(r"0\.([0-9]|10)\.", version):
+    if version.startswith(("0.1.", "0.2.")):
         message = f"{agent} has Gary {version}, which cannot open streams to containers"
-        raise CommandError(ErrorCode.REFUSED, message, "install Gary 0.11 or later on that host; see 'gary upgrade'")
+        raise CommandError(ErrorCode.REFUSED, message, "install Gary 0.14.0 or later on that host; see 'gary upgrade'")

@@ -112,7 +112,7 @@ class DataCopies:
     def _send(self, connection: Connection, mount: OfferedMount, comparison: Comparison, request: Message) -> None:
         self._check_present(mount)
         with paths.opened(mount.path) as data:
-            speedups = rsync.agreed_speedups(data, comparison, _speedups_in(request))
+            speedups = rsync.agreed_speedups(data, comparison, string_list(request, "speedups"))
             negotiates = request.get("negotiates") is True
             with rsync.sending(data, comparison, negotiates=negotiates, speedups=speedups) as sender:
                 connection.send_message(speedups=sorted(speedups))
@@ -209,12 +209,8 @@ def _ask(connection: Connection, mount: str, comparison: Comparison, *, negotiat
     """Ask the server to send a mount. Return the speedups that it has accepted."""
     proposed = rsync.possible_speedups(comparison)
     connection.send_message(mount=mount, comparison=comparison, negotiates=negotiates, speedups=sorted(proposed))
-    accepted = _speedups_in(connection.receive_message())
+    accepted = string_list(connection.receive_message(), "speedups")
     return {speedup for speedup in proposed if speedup in accepted}
-
-
-def _speedups_in(message: Message) -> list[str]:
-    return string_list(message, "speedups") if "speedups" in message else []
 
 
 def _comparison(stage: StagedMount, *, is_final: bool) -> Comparison:

@@ -54,7 +54,7 @@ _MOVES_AFTER: Final = {
             ("gary.effects", "Renew"): ("gary.core.questions", "ShowCredentials"),
         },
     ),
-    "0.4.0": Moves(
+    "0.2.0": Moves(
         modules={
             "gary.core.abilities": "gary.core.capabilities",
             "gary.content": "gary.transfer",
@@ -68,7 +68,6 @@ _MOVES_AFTER: Final = {
             "gary.core.deployments.connections": "gary.core.deployments.host_networks",
             "gary.core.deployments.networks": "gary.core.deployments.address_claims",
             "gary.core.deployments.wiring": "gary.core.deployments.attachments",
-            "gary.core.failures": "gary.core.failure_logs",
             "gary.core.notary": "gary.core.certificate_requests",
             "gary.core.paths": "gary.core.path_search",
             "gary.core.policy": "gary.core.host_policy",

@@ -11,7 +11,6 @@ from gary.cli.deploy_wait import STALL_TIMEOUT_S, DeployWatch, Progress
 from gary.reasons import ReasonCode
 from gary.runtime.errors import RegistryTrouble
 from gossip import transport
-from simulations.releases.archive import releases
 from simulations.releases.release import release_of
 
 
@@ -47,14 +46,12 @@ def test_the_strings_that_transports_and_runtimes_report_never_change():
     ]
 
 
-def test_release_0_4_and_this_version_read_each_other_s_reasons():
-    assert "0.4.0" in releases()
-    module = release_of("0.4.0").module
+def test_release_0_2_and_this_version_read_each_other_s_reasons():
+    module = release_of("0.2.0").module
     reconciler = module("gary.core.deployments.reconciler")
-    for code in ("UNHEALTHY", "PAUSED", "COMPLETED"):
+    for code in ("UNHEALTHY", "COMPLETED"):
         assert reasons.code_of(getattr(reconciler, code)) is ReasonCode[code]
     assert reasons.code_of(module("gary.core.deployments.dependencies").STARTED) is ReasonCode.STARTED
-    assert reasons.exited(0) == reconciler.ENDED_CLEANLY
     assert reasons.not_updated("") == module("gary.core.deployments.keeper").NOT_UPDATED
 
 

@@ -116,10 +116,19 @@ def deployed(cluster: Cluster, host: Host, spec: Spec) -> Mapping[str, Any]:
     return cluster.operator(host).deploy({"spec": to_json(spec)}, artifacts)
 
 
-def cluster_of(count: int, seed: int, **options: Any) -> Cluster:
-    """Return a cluster of ``count`` joined agents that have seen their container engines and each other."""
+def cluster_of(count: int, seed: int, *, upgraded_from: str = "", **options: Any) -> Cluster:
+    """Return a cluster of ``count`` joined agents that have seen their container engines and each other.
+
+    ``upgraded_from`` is a release whose data format the cluster still uses, so that its hosts can be downgraded.
+    """
     cluster = Cluster(count, seed, **options)
+    founder = cluster.hosts[0]
+    founder.release = upgraded_from
     cluster.join_all()
+    if upgraded_from:
+        assert cluster.run_until(cluster.sees_all, 30.0)
+        founder.release = ""
+        cluster.restart(founder)
     assert cluster.run_until(cluster.sees_all, 30.0)
     cluster.run(1.5)
     return cluster

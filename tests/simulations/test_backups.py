@@ -439,12 +439,12 @@ def test_a_changed_external_secret_is_used_and_restarts_nothing() -> None:
 def test_only_an_application_with_backups_needs_the_new_format() -> None:
     cluster = Cluster(2, seed=1)
     for host in cluster.hosts:
-        host.release = "0.6.0"
+        host.release = "0.2.0"
     cluster.form()
     first, second = cluster.hosts
     change(cluster, first, "")
     refused = cluster.deploy(first, shop()).error
-    assert "cannot use x-gary.backup: not supported by Gary 0.6" in str(refused)
+    assert "cannot use x-gary.backup: not supported by Gary 0.2" in str(refused)
     change(cluster, second, "")
     cluster.answer(first, "finish")
     settled(cluster, app(2))

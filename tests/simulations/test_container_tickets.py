@@ -77,10 +77,10 @@ def test_expelling_a_member_revokes_the_tickets_that_it_has_seen() -> None:
 def test_a_replica_on_an_older_node_is_refused_with_its_version() -> None:
     cluster = Cluster(2, seed=1)
     new, old = cluster.hosts
-    old.release = "0.10.0"
+    old.release = "0.2.0"
     cluster.form()
     settled(cluster, app(1, constraints=(Constraint("node.hostname", True, old.name),)), new)
-    with pytest.raises(CommandError, match=rf"{old.name}, which runs web/1, has Gary 0\.10\.0"):
+    with pytest.raises(CommandError, match=rf"{old.name}, which runs web/1, has Gary 0\.2\.0"):
         list(cluster.operator(new).command("container_ticket", {"app": "shop", "slot": "web", "kind": "exec"}))
 
 

@@ -118,11 +118,11 @@ def test_a_dry_run_succeeds_while_the_host_with_the_data_is_down() -> None:
 def test_only_a_replicated_application_needs_the_new_format() -> None:
     cluster = Cluster(2, seed=1)
     for host in cluster.hosts:
-        host.release = "0.7.0"
+        host.release = "0.2.0"
     cluster.form()
     first, second = cluster.hosts
     change(cluster, first, "")
-    assert "x-gary.replicate: not supported by Gary 0.7" in str(cluster.deploy(first, database(HOLD)).error)
+    assert "x-gary.replicate: not supported by Gary 0.2" in str(cluster.deploy(first, database(HOLD)).error)
     change(cluster, second, "")
     cluster.answer(first, "finish")
     settled(cluster, database(HOLD, None))
@@ -134,7 +134,7 @@ def test_only_a_replicated_application_needs_the_new_format() -> None:
 def test_a_node_of_an_older_release_never_gets_a_replicated_application_and_is_no_voter() -> None:
     it = Replicated()
     first, _, older = it.cluster.hosts
-    replace_with_release(it.cluster, older, "0.7.0")
+    replace_with_release(it.cluster, older, "0.2.0")
     it.cluster.run(10.0)
     assert "only n0, n1 can take part" in str(it.cluster.deploy(first, database()).error)
     it.deploy(database(HOLD))

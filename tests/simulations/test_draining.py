@@ -259,17 +259,17 @@ def test_a_drain_survives_a_restart_of_the_drained_agent() -> None:
 def test_a_node_that_is_unknown_down_or_too_old_cannot_be_drained() -> None:
     cluster = Cluster(3, 1)
     first, old, down = cluster.hosts
-    old.release = "0.6.0"
+    old.release = "0.2.0"
     cluster.form()
     cluster.kill(down)
     cluster.run(15.0)
 
     assert error_of(cluster, first, "drain", node="n9").code is ErrorCode.NOT_FOUND
     assert error_of(cluster, first, "drain", node="n2").code is ErrorCode.UNAVAILABLE
-    assert error_of(cluster, first, "drain", node="n1").hint == "upgrade Gary on that node to 0.7 or later"
+    assert error_of(cluster, first, "drain", node="n1").hint == "upgrade Gary on that node to 0.14.0 or later"
 
 
-@pytest.mark.parametrize("release", ["0.1.0", "0.6.0"])
+@pytest.mark.parametrize("release", ["0.1.0", "0.2.0"])
 def test_older_agents_take_over_from_a_drained_node_and_give_it_nothing(release: str) -> None:
     cluster = Cluster(3, 1)
     first, second, new = cluster.hosts

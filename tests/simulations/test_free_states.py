@@ -105,7 +105,7 @@ def test_a_node_declines_when_an_older_gary_invites_it() -> None:
     assert per_host(cluster) == {"n0": 2}
 
 
-@pytest.mark.parametrize(("release", "capability"), [("0.1.0", "BPF"), ("0.6.0", "BPF"), ("0.6.0", "SYS_ADMIN")])
+@pytest.mark.parametrize(("release", "capability"), [("0.1.0", "BPF"), ("0.2.0", "BPF"), ("0.2.0", "SYS_ADMIN")])
 def test_a_node_that_declines_all_enforces_that_beside_an_older_gary(release: str, capability: str) -> None:
     cluster, image = Cluster(2, 1), app(1).services[0].image
     cluster.hosts[0].release = release

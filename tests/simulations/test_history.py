@@ -109,9 +109,9 @@ def test_compaction_keeps_three_versions_and_a_bounded_history(shop):
     assert sorted(map(after.state.number, after.state.specs)) == [20, 21, 22, 23]
 
 
-@pytest.mark.parametrize("release", ["", "0.11.0"])
+@pytest.mark.parametrize("release", ["", "0.2.0"])
 def test_old_generations_are_dropped_and_the_others_keep_their_numbers(release):
-    shop = Shop(changes_per_epoch=40)
+    shop = Shop(changes_per_epoch=40, upgraded_from=release)
     away = shop.cluster.hosts[2]
     away.release = release
     shop.cluster.restart(away)

@@ -172,7 +172,7 @@ def test_a_member_gets_no_more_logs_once_it_has_left_the_deployment() -> None:
     assert errors[0].message == "this node is no longer a member of the deployment"
 
 
-@pytest.mark.parametrize("release", ["0.1.0", "0.6.0"])
+@pytest.mark.parametrize("release", ["0.1.0", "0.2.0"])
 @pytest.mark.parametrize("cause", ["revoked", "relay", "server"])
 def test_a_stream_through_a_relay_of_an_older_release_ends_too(release: str, cause: str) -> None:
     scene = Scene(release)

@@ -16,7 +16,7 @@ from simulations.cluster import Cluster, reply_items
 from simulations.host import Host
 from tests.simulations.support import app, cluster_of, replace_with_release, settled
 
-OLD = "0.10.0"
+OLD = "0.2.0"
 
 
 def run(cluster: Cluster, host: Host, operation: str, **arguments: Any) -> list[Mapping[str, Any]]:
@@ -32,8 +32,8 @@ def write_lines(cluster: Cluster) -> None:
 
 
 def everywhere(count: int, old: int = 0) -> Cluster:
-    """Return a cluster with a global service, whose last ``old`` hosts run the previous release."""
-    cluster = cluster_of(count, seed=1)
+    """Return a cluster with a global service, whose last ``old`` hosts run an older release."""
+    cluster = cluster_of(count, seed=1, upgraded_from=OLD if old else "")
     for host in cluster.hosts[count - old :]:
         replace_with_release(cluster, host, OLD)
     assert cluster.run_until(cluster.sees_all, 30.0)
@@ -81,7 +81,8 @@ def test_a_member_with_an_older_release_is_reported_and_sends_no_unfiltered_line
         old.name: reason,
     }
     assert len(items) == 2
-    assert run(cluster, new, "logs", since=25.0, previous=True) == [{"node_name": old.name, "unavailable": reason}]
+    (previous,) = run(cluster, new, "logs", since=25.0, previous=True)
+    assert "does not save the output" in previous["unavailable"]
     assert len(run(cluster, new, "logs", timestamps=True)) == 6
     (usage,) = run(cluster, new, "stats")
     reasons = {new.name: None, old.name: f"the node runs Gary {OLD}, which has no stats"}
@@ -90,7 +91,7 @@ def test_a_member_with_an_older_release_is_reported_and_sends_no_unfiltered_line
 
 
 def test_a_filter_that_reaches_only_older_members_through_a_relay_is_an_error() -> None:
-    cluster = cluster_of(2, seed=1)
+    cluster = cluster_of(2, seed=1, upgraded_from=OLD)
     outsider, old = cluster.hosts
     replace_with_release(cluster, old, OLD)
     assert cluster.run_until(cluster.sees_all, 30.0)

@@ -183,7 +183,7 @@ def test_warnings_name_members_that_are_too_old_or_do_not_respond() -> None:
     assert sorted(
         line.removeprefix("warning: cannot get the logs of failed containers from ") for line in warnings
     ) == [
-        f"{old.name}: the node runs a Gary older than 0.3.0, which does not save the output of failed containers",
+        f"{old.name}: the node runs a Gary older than 0.14.0, which does not save the output of failed containers",
         f"{lost.name}: the node is not responding",
     ]
 
@@ -201,4 +201,4 @@ def test_an_older_member_does_not_return_the_current_output_instead() -> None:
     shop.at = new
     with pytest.raises(CommandError) as raised:
         failed_container_logs.previous(shop.stream("logs", previous=True), "shop", print)
-    assert "needs Gary 0.3.0" in raised.value.hint
+    assert "needs Gary 0.14.0" in raised.value.hint

@@ -171,10 +171,10 @@ def test_the_proxy_is_recreated_if_its_socket_was_lost():
     assert after.keys() <= set(proxy.listing.own)
 
 
-def test_a_cluster_with_the_previous_release_refuses_the_socket_and_keeps_sharing_a_network():
+def test_a_cluster_with_an_older_release_refuses_the_socket_and_keeps_sharing_a_network():
     proxy = Proxy()
     for host in proxy.cluster.hosts:
-        replace_with_release(proxy.cluster, host, "0.10.0")
+        replace_with_release(proxy.cluster, host, "0.2.0")
     proxy.cluster.hosts[0].release = ""
     proxy.cluster.restart(proxy.cluster.hosts[0])
     proxy.cluster.run(10.0)

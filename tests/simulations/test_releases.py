@@ -26,16 +26,12 @@ from tests.simulations.support import app, runs, settled
 pytestmark = pytest.mark.long
 
 REPOSITORY = Path(__file__).parents[2]
-IN_CHECK = {"0.1.0", "0.2.0", "0.6.0", "0.7.0", "0.10.0", releases()[-1]}
-"""The last release of each data format. ``make soak`` runs the slow tests with the others too."""
-each_release = pytest.mark.parametrize(
-    "version", [each if each in IN_CHECK else pytest.param(each, marks=pytest.mark.soak) for each in releases()]
-)
+each_release = pytest.mark.parametrize("version", releases())
 
 # Archived sources
 
 
-@pytest.mark.parametrize("version", releases())
+@each_release
 def test_the_sources_of_a_release_match_its_commit(version: str) -> None:
     commit, sources = read(version)
     lookup = subprocess.run(["git", "cat-file", "-e", commit], cwd=REPOSITORY, capture_output=True, check=False)

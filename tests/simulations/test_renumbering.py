@@ -108,7 +108,7 @@ def test_a_host_without_a_conflict_is_preferred_to_several_with_one() -> None:
 
 @pytest.mark.parametrize(
     "releases",
-    [("0.4.0", ""), *(pytest.param(more, marks=pytest.mark.soak) for more in ((), ("", "0.5.0"), ("0.3.0", "0.4.0")))],
+    [("0.2.0", ""), *(pytest.param(more, marks=pytest.mark.soak) for more in ((), ("", "0.2.0"), ("0.2.0", "0.2.0")))],
     ids=str,
 )
 def test_the_new_range_is_free_on_all_hosts_of_the_deployment(releases: Sequence[str]) -> None:

@@ -597,10 +597,10 @@ def test_frequent_runs_leave_the_document_and_the_containers_bounded(start: Worl
     assert (containers, len(world.ask("history")["generations"])) == ([ContainerState.EXITED], 1)
 
 
-def test_a_node_of_the_previous_release_never_gets_a_scheduled_job() -> None:
+def test_a_node_of_an_older_release_never_gets_a_scheduled_job() -> None:
     cluster = cluster_of(3, 1)
     old = cluster.hosts[2]
-    replace_with_release(cluster, old, "0.10.0")
+    replace_with_release(cluster, old, "0.2.0")
     cluster.run(5.0)
     settled(cluster, shop(replicas=3))
     assert old.agent is not None

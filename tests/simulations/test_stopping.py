@@ -154,7 +154,7 @@ def test_a_dependent_that_never_exits_delays_a_removal_only_for_the_grace_period
 
 def test_a_removal_waits_for_the_containers_of_a_member_that_runs_an_older_release() -> None:
     traffic = traffic_of(chain(), stop_s=STOP_S)
-    replace_with_release(traffic.cluster, traffic.cluster.hosts[2], max(releases()))
+    replace_with_release(traffic.cluster, traffic.cluster.hosts[2], releases()[-1])
     traffic.cluster.run(10.0)
     remove(traffic)
     assert traffic.cluster.run_until(lambda: is_gone(traffic), 3 * STOP_S + 3.0)

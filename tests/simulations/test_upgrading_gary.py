@@ -21,14 +21,11 @@ from simulations.host import Host
 from simulations.releases.archive import releases
 from simulations.releases.release import format_of
 from tests.simulations.support import Safely, app, runs
-from tests.simulations.test_releases import IN_CHECK
 
 pytestmark = pytest.mark.long
 
 OLD = "0.1.0"
-from_each_release = pytest.mark.parametrize(
-    "old", [each if each in IN_CHECK else pytest.param(each, marks=pytest.mark.soak) for each in releases()]
-)
+from_each_release = pytest.mark.parametrize("old", releases())
 from_each_earlier_format = pytest.mark.parametrize(
     "old", {format_of(old): old for old in releases() if format_of(old) < formats.READS}.values()
 )
@@ -208,18 +205,18 @@ def test_an_upgrade_can_be_finished_only_when_all_nodes_are_upgraded(old: str) -
 
 def test_a_node_on_an_older_version_of_the_same_format_is_listed_and_prevents_the_finish() -> None:
     cluster = Cluster(3, seed=1)
-    for host, version in zip(cluster.hosts, ("0.8.1", "0.8.1", "0.8.0"), strict=True):
+    for host, version in zip(cluster.hosts, ("0.15.0", "0.15.0", "0.14.0"), strict=True):
         host.version = version
     cluster.form()
     cluster.run(2.0)
     first = cluster.hosts[0]
     assert [node["is_upgraded"] for node in cluster.answer(first, "upgrade")["nodes"]] == [True, True, False]
-    assert "n2 runs Gary 0.8.0" in refusal(cluster, first, "finish", {})
+    assert "n2 runs Gary 0.14.0" in refusal(cluster, first, "finish", {})
 
 
 @pytest.mark.parametrize(
     ("versions", "upgraded"),
-    [(("0.10.0", "0.9.0"), [True, False]), (("0.4.0", "0.4.0.1"), [False, True]), (("0.4.0", "next"), [True, True])],
+    [(("0.14.0", "0.2.0"), [True, False]), (("0.2.0", "0.2.0.1"), [False, True]), (("0.2.0", "next"), [True, True])],
 )
 def test_versions_are_compared_by_their_numbers(versions: tuple[str, str], upgraded: list[bool]) -> None:
     cluster = Cluster(2, seed=1)

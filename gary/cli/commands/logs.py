@@ -80,7 +80,7 @@ def logs(
             hint="remove --follow or --previous",
         )
     window = _window(since, until)
-    # Agents before 0.11 reject the arguments for times, so they are sent only if they are used.
+    # Agents before 0.14 reject the arguments for times, so they are sent only if they are used.
     options = {"tail": tail, **window, **({"timestamps": True} if timestamps else {})}
     printer, name = _Printer(has_timestamps=timestamps, as_json=as_json), application(agent, source)
     try:
@@ -94,7 +94,7 @@ def logs(
         if error.code is not ErrorCode.BAD_REQUEST or not (window or timestamps):
             raise
         hint = (
-            "--since, --until and --timestamps need Gary 0.11.0 or later on this node and the application's nodes; "
+            "--since, --until and --timestamps need Gary 0.14.0 or later on this node and the application's nodes; "
             "'gary upgrade' lists the versions"
         )
         raise CommandError(error.code, error.message, hint) from error
@@ -131,7 +131,7 @@ class _Printer:
         slot = str(item.get("slot", ""))
         if self._has_timestamps and "timestamp" not in item and slot not in self._undated:
             self._undated.add(slot)
-            why = f"its runtime does not record them, or {item.get('node_name')} runs a Gary older than 0.11.0"
+            why = f"its runtime does not record them, or {item.get('node_name')} runs a Gary older than 0.14.0"
             print_stderr(f"warning: lines of {slot} have no timestamps: {why}")
         if self.as_json:
             print_json(item)

@@ -103,6 +103,6 @@ def _call(agent: Client, operation: str, **arguments: str) -> Answer:
         if error.code is not (ErrorCode.BAD_REQUEST if "app" in arguments else ErrorCode.NOT_FOUND):
             raise
         hint = (
-            "it needs Gary 0.11.0 or later on this node and the application's nodes; 'gary upgrade' lists the versions"
+            "it needs Gary 0.14.0 or later on this node and the application's nodes; 'gary upgrade' lists the versions"
         )
         raise CommandError(error.code, f"cannot get the usage: {error.message}", hint) from error

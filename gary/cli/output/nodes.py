@@ -68,7 +68,7 @@ def _labels(node: Answer) -> str:
 
 
 def _memory(reserved: object, total: object) -> str:
-    """Format memory such as ``0.25/7.75 GiB``. Gary 0.5 and earlier report only the total."""
+    """Format memory such as ``0.25/7.75 GiB``. Gary 0.2 and earlier report only the total."""
     if not isinstance(reserved, int) or not isinstance(total, int):
         return format_size(total)
     return "/".join(f"{round(size / _GIB, 2 if size < 10 * _GIB else 1):g}" for size in (reserved, total)) + " GiB"

@@ -111,7 +111,7 @@ def unlisted_counts(answer: Answer) -> dict[str, int]:
 
 
 def reason_code(slot: Answer) -> str:
-    """Return a replica's reason code. Agents before 0.5 send none, so it is then derived from ``reason``."""
+    """Return a replica's reason code. Agents before 0.14 send none, so it is then derived from ``reason``."""
     return str(slot.get("reason_code") or code_of(str(slot.get("reason") or "")))
 
 

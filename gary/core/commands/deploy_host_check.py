@@ -27,7 +27,7 @@ _PROBLEMS_MAX, _PROBLEM_LENGTH_MAX = 8, 200
 def add_host_warnings(here: CommandedNode, spec: Spec, answer: Json, done: Callable[[Json], None]) -> None:
     """Call ``done`` with the deploy's ``answer``, plus a warning for each problem of a host that may get its data.
 
-    A host that does not reply within a second, or runs Gary 0.8, is not mentioned.
+    A host that does not reply within a second is not mentioned.
     """
     nodes = _candidates(here, spec, answer["id"])
 

@@ -254,7 +254,7 @@ class _DrainWatch:
             self._here.clock.after(POLL_S, self.poll)
             return
         message = f"cannot {self._command.operation} {self._name}: {error.message}"
-        self._fail(CommandError(error.code, message, error.hint or "upgrade Gary on that node to 0.7 or later"))
+        self._fail(CommandError(error.code, message, error.hint or "upgrade Gary on that node to 0.14.0 or later"))
 
     def _time_out(self, now: float) -> None:
         message = f"{self._name} has not confirmed the {self._command.operation} in time"

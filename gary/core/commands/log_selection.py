@@ -14,7 +14,7 @@ from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, Slot, index_of, service_of
 from gary.runtime.base import LogWindow, format_timestamp
 
-FILTERS_SINCE = (0, 11)
+FILTERS_SINCE = (0, 14)
 LOCAL_FILTERED_LOGS, LOCAL_FILTERED_PREVIOUS_LOGS = "local_filtered_logs", "local_filtered_previous_logs"
 """The requests for logs with ``since`` or ``until``. An older node refuses them. In the requests that it does know, it
 would ignore these arguments and send all lines.

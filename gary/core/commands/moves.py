@@ -107,7 +107,7 @@ class MoveCommands:
             other = "promote" if slot in replicated_slots(deployment.state) else "release"
             hint = f"bring that host back; if it is lost for good, see 'gary {other} --help'"
             raise CommandError(ErrorCode.CONFLICT, f"cannot reach {name}, which has the data of {slot}", hint)
-        hint = f"check that {name} runs Gary 0.7 or later, and that the service is not scaled down"
+        hint = f"check that {name} runs Gary 0.14.0 or later, and that the service is not scaled down"
         request = Command(operation, arguments, command.responder)
         forward(here, deployment, source, request, self.begin if operation == _BEGIN else self.end, hint)
 

@@ -11,7 +11,6 @@ from gary.core.commands.command import Command, Json
 from gary.core.commands.log_selection import (
     LOCAL_FILTERED_PREVIOUS_LOGS,
     LogSelection,
-    cannot_filter,
     resolved_selection,
     selection_of,
 )
@@ -105,11 +104,11 @@ class PreviousLogs:
                 self._report_unavailable(
                     stream,
                     node,
-                    "the node runs a Gary older than 0.3.0, which does not save the output of failed containers",
+                    "the node runs a Gary older than 0.14.0, which does not save the output of failed containers",
                 )
             else:
                 body = {**selection.arguments(), "deployment": deployment.id}
-                missed = partial(self._report_failure, stream, node, selection)
+                missed = partial(self._report_failure, stream, node)
                 self._streams.feed(stream, node, operation, body, _item_from, missed)
         self._streams.close(stream)
 
@@ -123,8 +122,8 @@ class PreviousLogs:
                 self._streams.put(stream, {**item, "node_name": self._node.settings.name})
         return stream
 
-    def _report_failure(self, stream: AnswerStream, node: NodeId, selection: LogSelection, error: CommandError) -> None:
-        self._report_unavailable(stream, node, cannot_filter(self._node, node, selection, error) or _NOT_RESPONDING)
+    def _report_failure(self, stream: AnswerStream, node: NodeId, error: CommandError) -> None:
+        self._report_unavailable(stream, node, _NOT_RESPONDING)
 
     def _report_unavailable(self, stream: AnswerStream, node: NodeId, reason: str) -> None:
         self._streams.put(stream, {"node_name": self._node.cluster.display_name(node), "unavailable": reason})

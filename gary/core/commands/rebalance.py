@@ -167,7 +167,8 @@ class _Rebalance:
 
     def _request_failed(self, move: Relocation, error: CommandError) -> None:
         if error.code is ErrorCode.REFUSED:
-            self._give_up(move, f"{self._here.cluster.display_name(move.source)} refused; it may run a Gary before 0.7")
+            name = self._here.cluster.display_name(move.source)
+            self._give_up(move, f"{name} refused; it may run a Gary before 0.14.0")
         else:
             self._heard(
                 move, {"is_gone": error.code is ErrorCode.NOT_FOUND or move.source not in self._here.cluster.alive}

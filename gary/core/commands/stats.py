@@ -22,7 +22,7 @@ from gary.identity import DeploymentId, NodeId, Slot, service_of, slot_order
 from gary.runtime.base import Container, ContainerState
 
 LOCAL_STATS, LOCAL_HOST_STATS = "local_stats", "local_host_stats"
-STATS_SINCE = (0, 11)
+STATS_SINCE = (0, 14)
 ANSWER_WAIT_S = 8.0
 """Longer than a measurement can take, so that a slow engine is not mistaken for an unreachable node."""
 

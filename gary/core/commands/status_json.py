@@ -497,7 +497,7 @@ def data(state: State, names: Naming, reports: Mapping[NodeId, Json]) -> list[Js
 def refusals(slot: Slot, reports: Mapping[NodeId, Json], alive_count: int) -> dict[str, int]:
     """Return how many nodes declined to run the replica ``slot``, grouped by reason.
 
-    Two members may have different reasons for one node, so only the most complete report is used. Members up to 0.5
+    Two members may have different reasons for one node, so only the most complete report is used. Members up to 0.2
     also count nodes that are gone, so a report with more than ``alive_count`` nodes is outdated.
     """
     counts = (dict(member.get("declined", {}).get(slot, {})) for member in reports.values())

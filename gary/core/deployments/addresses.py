@@ -132,8 +132,8 @@ class SharedEndpoint:
 
     ``slot``: see ``shared_slot``. ``service`` and ``aliases``: its DNS names. ``has_virtual``: the service name
     resolves to a stable virtual IP address. ``application``: its application's name. ``host_name``: its hostname,
-    unless that is one of the aliases. ``boot_epoch``: that of its promise. Nodes before Gary 0.4 do not record these
-    three. ``is_proxy``: it has a cluster socket. ``routing``: recorded since 0.11, once the network has a proxy.
+    unless that is one of the aliases. ``boot_epoch``: that of its promise. Nodes with Gary 0.2 do not record these
+    three. ``is_proxy``: it has a cluster socket. ``routing``: recorded since 0.14, once the network has a proxy.
     """
 
     node: NodeId

@@ -44,7 +44,7 @@ class Replica:
 class NetworkService:
     """A service that is attached to one network, with its replicas. ``virtual``: its virtual IP address, if any.
 
-    ``application`` is empty for a service in a shared network that runs only on nodes older than Gary 0.4.
+    ``application`` is empty for a service in a shared network that runs only on nodes with Gary 0.2.
     """
 
     application: str

@@ -2,7 +2,7 @@
 
 A member withdraws its promise on a slot once the slot's container has exited. A container is stopped when no service
 that depends on it has an active promise. A promise counts only while its node is up and advertises the document. This
-also handles Gary 0.3 and older, which stop all containers at once, withdraw nothing and then drop the document.
+also handles Gary 0.2 and older, which stop all containers at once, withdraw nothing and then drop the document.
 """
 
 from __future__ import annotations

@@ -180,7 +180,7 @@ def _rendered_lines(renderable: RenderableType, width: int) -> list[str]:
 
 
 def _node(name: str, **more: object) -> dict[str, object]:
-    """Return a node as Gary 0.5 describes it, with the fields in ``more``."""
+    """Return a node as Gary 0.2 describes it, with the fields in ``more``."""
     capacity = {"containers": 3, "containers_max": 100, "cpus": 2.0, "memory_bytes": 8 << 30, "runtimes": ["docker"]}
     return (
         {"node": "a" * 32, "name": name, "address": "10.0.0.1:7946", "status": "alive", "accepting": True}

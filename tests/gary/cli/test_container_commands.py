@@ -70,6 +70,6 @@ def test_a_local_port_that_is_in_use_is_reported(tmp_path: Path) -> None:
 
 
 def test_an_agent_without_the_route_is_reported_as_too_old() -> None:
-    agent = Mock(call=Mock(side_effect=[CommandError(ErrorCode.NOT_FOUND, "no such API route"), {"version": "0.10.0"}]))
-    with pytest.raises(CommandError, match=r"the agent has Gary 0\.10\.0, which cannot open streams"):
+    agent = Mock(call=Mock(side_effect=[CommandError(ErrorCode.NOT_FOUND, "no such API route"), {"version": "0.2.0"}]))
+    with pytest.raises(CommandError, match=r"the agent has Gary 0\.2\.0, which cannot open streams"):
         request_target(agent, "shop/web", StreamKind.EXEC)

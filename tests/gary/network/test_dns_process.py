@@ -145,7 +145,7 @@ def test_an_upgrade_replaces_the_server_and_loses_no_query(site: Site, other_ins
 
 
 @pytest.mark.engine
-def test_an_upgrade_from_0_3_takes_the_sockets_from_systemd_with_the_queries_in_them(
+def test_an_upgrade_from_0_2_takes_the_sockets_from_systemd_with_the_queries_in_them(
     site: Site, tmp_path: Path
 ) -> None:
     agent, (server,) = site.host.agent, site.servers()
