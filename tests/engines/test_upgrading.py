@@ -3,15 +3,20 @@
 from __future__ import annotations
 
 import contextlib
+import copy
 import itertools
 import os
+import time
+import uuid
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 from gary import formats
+from gary.data.store_directory import INCOMING
 from gary.network.dns.process import PROCESS_NAME
 from simulations.releases.archive import releases
 from simulations.releases.release import format_of
@@ -20,16 +25,20 @@ from tests.engines.applications import application, slots
 from tests.engines.clients import Client, Counting, asking, web_page
 from tests.engines.engines import IMAGE, image_archive
 from tests.engines.hosts import TAKE_OVER_TIMEOUT_S, Cluster, Host, Placed, in_parallel
-from tests.engines.namespaces import address
+from tests.engines.namespaces import address, run
 from tests.engines.networked import Inside, answering, anywhere, reaches
 from tests.engines.releases import PRESENT, Release, released
-from tests.engines.requirement import require_programs
+from tests.engines.requirement import require_btrfs, require_other_clocks, require_programs
 from tests.engines.watch import watching
+from tests.gary.state import diary
+from tests.gary.state.recorded import FOLDERS, recorded_answers
+from tests.gary.state.recorded import HERE as RECORDED
 
 pytestmark = pytest.mark.engine
 
-*OLDER, NEWEST = releases()
 SETTLED_WITHIN_S = 20.0
+REPLICATED_WITHIN_S = 60.0
+FAILOVER = {"replicate": {"every": "5s", "max_data_loss": "2m"}, "partition": "failover"}
 
 SERVERS = "servers:1"
 SITE_PORT, DATABASE_PORT = 8080, 6379
@@ -85,14 +94,17 @@ def servers(engines: Cluster) -> str:
 
 
 @pytest.mark.usefixtures("servers")
-def test_the_newest_release_is_upgraded_with_all_its_features_in_use_and_no_request_fails(hosts: Cluster) -> None:
-    former = released(NEWEST)
-    everyone, shop = run_shop(hosts, former, 3)
+@pytest.mark.parametrize("version", releases()[1:])  # 0.1 has no networks, secrets or uploads.
+def test_a_release_is_upgraded_with_its_features_in_use_and_no_request_fails(hosts: Cluster, version: str) -> None:
+    former, is_replicated = released(version), format_of(version) >= formats.REPLICATION
+    everyone, shop = run_shop(hosts, former, 3, is_replicated=is_replicated)
     first, second, third = everyone
 
     def change(host: Host, release: Release) -> None:
         restart(host, release)
         eventually_settled(hosts, everyone, shop)
+        if is_replicated:
+            eventually_copied(hosts, everyone)
 
     with watching(everyone) as watch, client_traffic(shop, hosts.hosts[5]):
         change(first, PRESENT)
@@ -100,18 +112,56 @@ def test_the_newest_release_is_upgraded_with_all_its_features_in_use_and_no_requ
         change(first, former)
         change(second, PRESENT)
         deploy_blog(hosts, everyone, first, "from the old version")
-        assert f"h3 runs Gary {NEWEST}" in second.agent.run("upgrade", "--finish").talk
+        assert f"h3 runs Gary {version}" in second.agent.run("upgrade", "--finish").talk
         change(first, PRESENT)
         change(third, PRESENT)
-        finish_and_try_to_downgrade(hosts, everyone, NEWEST)
+        finish_and_try_to_downgrade(hosts, everyone, version)
         eventually_settled(hosts, everyone, shop)
         touched = [event for event in watch.history() if event.slot in SHOP_SLOTS]
         assert not touched, f"{touched}\n{hosts.report()}"
+    if is_replicated:
+        fail_over_without_loss(hosts, everyone)
+
+
+def test_the_replicated_data_the_schedule_and_the_backup_of_0_14_are_usable(hosts: Cluster) -> None:
+    require_btrfs()
+    require_other_clocks()
+    host, state = hosts.hosts[0], RECORDED / "0.14.0" / "diary.tar.xz"
+    recorded_s = recorded_answers(state)["asked at"]
+    with diary.mounted_disk(host) as disk:
+        extract(state, host.agent.directory)
+        extract(state.with_name("repository.tar.xz"), disk / diary.REPOSITORY)
+        diary.import_image(host)
+        # The job is overdue, even if this machine's clock is behind that of the recording.
+        host.agent.start(clock_ahead_s=max(0, recorded_s + 600 - time.time()))
+        assert diary.run_in_db(hosts, host, "cat", "/data/page") == diary.LATEST
+
+        (schedule,) = host.agent.ask("/v1/deployments/diary")["schedules"]
+        assert (schedule["schedule"], schedule["timezone"]) == (diary.SCHEDULE, diary.TIMEZONE)
+        assert min(diary.successful_runs(host)) <= recorded_s
+        hosts.eventually(lambda: max(diary.successful_runs(host)) > recorded_s, diary.TIMEOUT_S, "the job runs again")
+
+        (backup,) = host.agent.gary("backups", "diary")["backups"]
+        host.agent.gary("restore", "diary", "--backup", backup["id"])
+        assert diary.run_in_db(hosts, host, "cat", "/data/page") == diary.BACKED_UP
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("version", OLDER)
-def test_an_older_release_is_upgraded_in_one_step(hosts: Cluster, version: str) -> None:
+@pytest.mark.parametrize("format", range(formats.BACKUPS, formats.READS + 1))
+def test_a_backup_in_each_format_is_restored_on_a_new_cluster(hosts: Cluster, format: int) -> None:
+    require_btrfs()
+    with diary.mounted_disk(hosts.hosts[0]) as disk:
+        extract(RECORDED / FOLDERS[format] / "repository.tar.xz", disk / diary.REPOSITORY)
+        (secret := disk / "backup.env").write_text(diary.SECRET)
+        (host,) = hosts.start_agents(1)
+        repository = diary.DISK / diary.REPOSITORY
+        host.agent.gary("restore", "diary", "--repository", str(repository), "--secret-file", str(secret))
+        assert diary.run_in_db(hosts, host, "cat", "/data/page") == diary.BACKED_UP
+
+
+@pytest.mark.soak
+def test_an_upgrade_from_the_first_release_is_finished(hosts: Cluster) -> None:
+    version = releases()[0]
     former = released(version)
     with high_priority():
         everyone = hosts.start_agents(2, release=former)
@@ -178,6 +228,43 @@ def test_a_host_that_dies_during_an_upgrade_is_replaced_and_returns_upgraded(hos
             eventually_settled(hosts, everyone, [*spared, *moved])
 
 
+def extract(archive: Path, directory: Path) -> None:
+    """Extract ``archive`` with its owners and modes."""
+    directory.mkdir(exist_ok=True)
+    run(["tar", "--extract", f"--file={archive}", f"--directory={directory}"])
+
+
+def databases(among: Sequence[Host]) -> list[Inside]:
+    return [Inside(host, each.slot) for host in among for each in host.running() if each.slot == "database/1"]
+
+
+def eventually_copied(hosts: Cluster, everyone: Sequence[Host]) -> None:
+    """Add a file to the database's volume, and wait until every host has a complete snapshot with it."""
+    (database,), name = databases(everyone), uuid.uuid4().hex
+    database.run("touch", f"/data/{name}")
+
+    def has_copy(host: Host) -> bool:
+        stores = host.machine.outside(host.agent.directory / "replication")
+        return any(INCOMING not in path.parts for path in stores.glob(f"*/groups/*/snapshots/**/{name}"))
+
+    hosts.eventually(lambda: all(map(has_copy, everyone)), REPLICATED_WITHIN_S, "every host has the new file")
+
+
+def fail_over_without_loss(hosts: Cluster, everyone: Sequence[Host]) -> None:
+    """Power off the home of the idle database, and check that another host continues with the clients' count."""
+
+    def count_in(database: Inside) -> str:
+        return database.run("sh", "-c", "printf 'GET count\\r\\nQUIT\\r\\n' | nc 127.0.0.1 6379 | sed -n 2p").strip()
+
+    (old,) = databases(everyone)
+    count = count_in(old)
+    assert int(count) > 0
+    eventually_copied(hosts, everyone)
+    old.host.power_off()
+    (new,) = hosts.eventually(lambda: databases(everyone), REPLICATED_WITHIN_S, "a holder takes over")
+    hosts.eventually(lambda: count_in(new) == count, SETTLED_WITHIN_S, f"the count is {count}")
+
+
 def finish_and_try_to_downgrade(hosts: Cluster, everyone: Sequence[Host], version: str) -> None:
     """Finish the upgrade, and check that ``version`` starts on the last host only if it can read the data format.
 
@@ -186,15 +273,16 @@ def finish_and_try_to_downgrade(hosts: Cluster, everyone: Sequence[Host], versio
     assert everyone[0].agent.gary("upgrade", "--finish")["has_ended"]
     late = everyone[-1].agent
     hosts.eventually(lambda: late.ask("/v1/upgrade")["has_ended"], SETTLED_WITHIN_S, "the last node sees the finish")
-    late.stop()
     if format_of(version) < formats.READS:
+        late.stop()
         with pytest.raises(AgentError, match="nothing was changed: install the later version again"):
             late.start(release=released(version))
+        with high_priority():
+            late.start(release=PRESENT)
     else:
-        late.start(release=released(version))
-        late.stop()
-    with high_priority():
-        late.start(release=PRESENT)
+        restart(everyone[-1], released(version))
+        hosts.eventually(lambda: hosts.sees(everyone[-1], everyone), SETTLED_WITHIN_S, "the last node is back")
+        restart(everyone[-1], PRESENT)
 
 
 def deploy_blog(hosts: Cluster, everyone: Sequence[Host], deployer: Host, word: str) -> None:
@@ -226,11 +314,17 @@ def command(hosts: Cluster, host: Host, number: int) -> None:
         host.agent.gary("scale", "jobs", f"web={6 + number % 3}")
 
 
-def run_shop(hosts: Cluster, release: Release, count: int) -> tuple[list[Host], list[Placed]]:
+def run_shop(
+    hosts: Cluster, release: Release, count: int, *, is_replicated: bool = False
+) -> tuple[list[Host], list[Placed]]:
     """Start ``count`` agents and deploy the shop. Return the hosts and the shop's containers."""
     with high_priority():
         everyone = hosts.start_agents(count, release=release)
-    hosts.deploy(everyone[0], SHOP)
+    file = copy.deepcopy(SHOP)
+    if is_replicated:
+        require_btrfs()
+        file["services"]["database"]["x-gary"] = FAILOVER
+    hosts.deploy(everyone[0], file)
     shop = hosts.placed()
     assert sorted(each.slot for each in shop) == SHOP_SLOTS
     return everyone, shop
@@ -241,7 +335,8 @@ def restart(host: Host, release: Release) -> None:
     host.agent.stop()
     with high_priority():
         host.agent.start(release=release)
-    if release is not PRESENT:  # The manual's step for a downgrade while this version stays installed.
+    # The manual's step for a downgrade to a release without a DNS process, while this version stays installed.
+    if host.agent.ask("/v1/version")["version"] in ("0.1.0", "0.2.0"):
         for pid in host.machine.run(["sh", "-c", f"pgrep -x {PROCESS_NAME} || true"]).split():
             host.machine.run(["kill", pid])
 
