@@ -55,11 +55,15 @@ class Row:
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """An expected result, the measured value, and whether the expectation is met."""
+    """An expected result, the measured value, and whether the expectation is met.
+
+    ``is_measured`` is False if the trials gave nothing to compare. Such a claim neither holds nor is contradicted.
+    """
 
     claim: str
     found: str
     holds: bool
+    is_measured: bool = True
 
 
 def rows(results: Sequence[Result]) -> list[Row]:
@@ -71,22 +75,21 @@ def rows(results: Sequence[Result]) -> list[Row]:
 
 def verdicts(results: Sequence[Result]) -> list[Verdict]:
     """Compare the results with the findings of the Lifeguard paper, as far as the trials that ran allow."""
-    by_variant = {row.variant: row for row in rows(results)}
-    base, whole = by_variant[BASE], by_variant[FULL_LIFEGUARD]
+    repeated = {row.variant: row for row in rows([result for result in results if result[0].interval_s])}
+    once = {row.variant: row for row in rows([result for result in results if not result[0].interval_s])}
     found = [
-        _at_most("false positives with all of Lifeguard", whole, base, lambda row: row.false_positives, 0.05),
-        _at_most("false positives at healthy members", whole, base, lambda row: row.false_positives_at_healthy, 0.05),
-        _ordering(by_variant),
-        _at_most("messages", whole, base, lambda row: row.messages, 1.12),
+        _at_most("false positives with all of Lifeguard", repeated, lambda row: row.false_positives, 0.05),
+        _at_most("false positives at healthy members", repeated, lambda row: row.false_positives_at_healthy, 0.05),
+        _ordering(repeated),
+        _at_most("messages", repeated, lambda row: row.messages, 1.12),
+        _at_most("median time to the first detection", once, _median_detection, 1.05),
+        _at_most("median time until all know", once, _median_dissemination, 1.05),
     ]
-    if base.detection and whole.detection:
-        found.append(_at_most("median time to the first detection", whole, base, _median_detection, 1.05))
-        found.append(_at_most("median time until all know", whole, base, _median_dissemination, 1.05))
-    faster = by_variant.get("Lifeguard, alpha 4")
-    if faster and faster.dissemination:
-        found.append(_at_most("median time until all know, alpha 4", faster, base, _median_dissemination, 0.85))
-        if faster.messages:
-            found.append(_at_most("false positives, alpha 4", faster, base, lambda row: row.false_positives, 0.05))
+    faster = "Lifeguard, alpha 4"
+    if faster in once:
+        found.append(_at_most("median time until all know, alpha 4", once, _median_dissemination, 0.85, faster))
+    if faster in repeated:
+        found.append(_at_most("false positives, alpha 4", repeated, lambda row: row.false_positives, 0.05, faster))
     return found
 
 
@@ -171,7 +174,7 @@ def cost(results: Sequence[Result]) -> list[list[str]]:
 
 def verdicts_markdown(results: Sequence[Result]) -> str:
     """Return a Markdown table of the expected results and whether each was met."""
-    lines = [[verdict.claim, verdict.found, "yes" if verdict.holds else "**no**"] for verdict in verdicts(results)]
+    lines = [[verdict.claim, verdict.found, _met(verdict)] for verdict in verdicts(results)]
     return _markdown(("expected", "measured", "met"), lines)
 
 
@@ -262,28 +265,40 @@ def percentile(ordered: Sequence[float], percent: int) -> float:
 
 
 def _median_detection(row: Row) -> float:
-    assert row.detection is not None
-    return row.detection.p50_s
+    return row.detection.p50_s if row.detection else math.inf
 
 
 def _median_dissemination(row: Row) -> float:
-    assert row.dissemination is not None
-    return row.dissemination.p50_s
+    return row.dissemination.p50_s if row.dissemination else math.inf
 
 
-def _at_most(what: str, row: Row, base: Row, figure: Callable[[Row], float], share: float) -> Verdict:
-    ours, theirs = figure(row), figure(base)
-    return Verdict(f"{what}: at most {share:.0%} of SWIM's", _percent(ours, theirs), ours <= share * theirs)
+def _at_most(
+    what: str, by_variant: dict[str, Row], figure: Callable[[Row], float], share: float, variant: str = FULL_LIFEGUARD
+) -> Verdict:
+    claim = f"{what}: at most {share:.0%} of SWIM's"
+    if not by_variant.keys() >= {variant, BASE}:
+        return Verdict(claim, "no trials", holds=False, is_measured=False)
+    ours, theirs = figure(by_variant[variant]), figure(by_variant[BASE])
+    if math.isinf(theirs):
+        return Verdict(claim, "never with SWIM", holds=False, is_measured=False)
+    if ours == theirs == 0:
+        return Verdict(claim, "0 of 0", holds=False, is_measured=False)
+    return Verdict(claim, "never" if math.isinf(ours) else _percent(ours, theirs), ours <= share * theirs)
 
 
 def _ordering(by_variant: dict[str, Row]) -> Verdict:
+    claim = "false positives: LHA-Suspicion far below LHA-Probe, and LHA-Probe < Buddy System < SWIM"
     names = ("LHA-Suspicion", "LHA-Probe", "Buddy System", "SWIM")
-    suspicion, probe, buddy, plain = (by_variant[name].false_positives for name in names)
-    return Verdict(
-        "false positives: LHA-Suspicion far below LHA-Probe, and LHA-Probe < Buddy System < SWIM",
-        f"{suspicion}, {probe}, {buddy}, {plain}",
-        suspicion * 3 < probe < buddy < plain,
-    )
+    if not by_variant.keys() >= set(names):
+        return Verdict(claim, "no trials", holds=False, is_measured=False)
+    suspicion, probe, buddy, plain = counts = [by_variant[name].false_positives for name in names]
+    return Verdict(claim, ", ".join(map(str, counts)), suspicion * 3 < probe < buddy < plain, is_measured=any(counts))
+
+
+def _met(verdict: Verdict) -> str:
+    if not verdict.is_measured:
+        return "unknown"
+    return "yes" if verdict.holds else "**no**"
 
 
 def _percent(part: float, whole: float) -> str:

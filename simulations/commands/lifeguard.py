@@ -12,7 +12,7 @@ from rich.text import Text
 
 from gary.cli.terminal import print_document, print_stderr, show
 from simulations import lifeguard, outputs
-from simulations.lifeguard_report import from_json, plots, tables, to_json, verdicts
+from simulations.lifeguard_report import Verdict, from_json, plots, tables, to_json, verdicts
 from simulations.trials import run_all
 
 
@@ -55,6 +55,11 @@ def run(options: argparse.Namespace) -> int:
     show(*tables(results))
     found = verdicts(results)
     for verdict in found:
-        outcome = Text("holds") if verdict.holds else Text("fails", "red")
-        show(Text.assemble(outcome, f"  {verdict.claim}: {verdict.found}"))
-    return 0 if all(verdict.holds for verdict in found) else 1
+        show(Text.assemble(_outcome(verdict), f"  {verdict.claim}: {verdict.found}"))
+    return 0 if all(verdict.holds for verdict in found if verdict.is_measured) else 1
+
+
+def _outcome(verdict: Verdict) -> Text:
+    if not verdict.is_measured:
+        return Text("unknown", "yellow")
+    return Text("holds") if verdict.holds else Text("fails", "red")

@@ -10,8 +10,9 @@ from pathlib import Path
 
 import pytest
 
+from simulations import commands
 from simulations.lifeguard import GRIDS, VARIANTS, Outcome, Trial, run
-from simulations.lifeguard_report import from_json, percentile, plots, rows, to_json, verdicts
+from simulations.lifeguard_report import from_json, percentile, plots, rows, to_json, verdicts, verdicts_markdown
 from simulations.plots import lines
 
 INTERNALS = Path(__file__).parents[2] / "docs" / "internals"
@@ -21,7 +22,10 @@ FALSE_POSITIVES = {"SWIM": 1000, "LHA-Probe": 677, "LHA-Suspicion": 30, "Buddy S
 
 def paper_results() -> list[tuple[Trial, Outcome]]:
     repeated = [
-        (Trial(variant, 8, 16.0, 1.0, 1), replace(NOTHING, false_positives=count))
+        (
+            Trial(variant, 8, 16.0, 1.0, 1),
+            replace(NOTHING, false_positives=count, false_positives_at_healthy=count // 10),
+        )
         for variant, count in FALSE_POSITIVES.items()
     ]
     once = [
@@ -94,7 +98,7 @@ def test_the_results_of_the_paper_pass_all_criteria() -> None:
     ("variant", "change"),
     [
         ("Lifeguard", {"false_positives": 51}),
-        ("Lifeguard", {"false_positives_at_healthy": 1}),
+        ("Lifeguard", {"false_positives_at_healthy": 6}),
         ("Lifeguard", {"messages": 1121}),
         ("Buddy System", {"false_positives": 1001}),
         ("LHA-Suspicion", {"false_positives": 300}),
@@ -117,6 +121,52 @@ def test_slower_detection_fails_a_criterion() -> None:
         for trial, outcome in paper_results()
     ]
     assert [verdict.found for verdict in verdicts(results) if not verdict.holds] == ["106.0%"]
+
+
+@pytest.mark.parametrize(
+    ("variants", "change", "unmeasured", "failed"),
+    [
+        (VARIANTS, {"false_positives_at_healthy": 0}, 1, 0),
+        (VARIANTS, {"false_positives": 0}, 2, 0),
+        (VARIANTS, {"detection_s": (), "dissemination_s": ()}, 2, 0),
+        (["SWIM"], {"dissemination_s": ()}, 1, 0),
+        (["SWIM"], {"false_positives_at_healthy": 0}, 0, 1),
+        (["Lifeguard"], {"dissemination_s": ()}, 0, 1),
+        (["Lifeguard"], {"detection_s": (), "dissemination_s": ()}, 0, 2),
+    ],
+)
+def test_a_criterion_with_nothing_to_compare_is_not_met(
+    variants: list[str],
+    change: dict[str, object],
+    unmeasured: int,
+    failed: int,
+    tmp_path: Path,
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    results = [
+        (trial, replace(outcome, **change) if trial.variant in variants else outcome)
+        for trial, outcome in paper_results()
+    ]
+    expected = [len(verdicts(paper_results())) - unmeasured - failed, unmeasured, failed]
+    assert [verdicts_markdown(results).count(f"| {met} |\n") for met in ("yes", "unknown", "**no**")] == expected
+
+    (tmp_path / "results.json").write_text(to_json(results))
+    assert commands.run(["lifeguard", "--from", str(tmp_path / "results.json")]) == (1 if failed else 0)
+    output = capsys.readouterr().out
+    assert [output.count(f"\n{word}  ") for word in ("holds", "unknown", "fails")] == expected
+
+
+@pytest.mark.parametrize(
+    ("variant", "is_repeated", "unmeasured"),
+    [("Lifeguard", True, 3), ("Lifeguard", False, 2), ("LHA-Suspicion", True, 1)],
+)
+def test_a_criterion_whose_trials_did_not_run_is_not_met(variant: str, is_repeated: bool, unmeasured: int) -> None:
+    results = [
+        (trial, outcome)
+        for trial, outcome in paper_results()
+        if (trial.variant, bool(trial.interval_s)) != (variant, is_repeated)
+    ]
+    assert [verdict.is_measured for verdict in verdicts(results) if not verdict.holds] == [False] * unmeasured
 
 
 def test_latencies_come_from_single_anomalies_and_counts_from_repeated_ones() -> None:
