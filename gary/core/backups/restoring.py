@@ -27,6 +27,8 @@ from gary.spec import Backup, BackupPart, PartKind
 
 RETRY_S_MIN = 10.0
 RETRY_S_MAX = 600.0
+QUICK_S = 3.0
+"""An attempt that fails this soon, and before it has replaced any data, is cheap. It does not add to the backoff."""
 _INTERRUPTED = "the agent stopped during the load"
 
 
@@ -44,6 +46,8 @@ class Restorer:
         self._slots: tuple[Slot, ...] = ()
         self._retry_at = 0.0
         self._retry_s = RETRY_S_MIN
+        self._has_switched = False
+        self._last_error = ""
 
     def progress(self) -> dict[Slot, str]:
         return {} if self.job is None else dict.fromkeys(self._slots, self.job.progress())
@@ -114,14 +118,19 @@ class Restorer:
 
     def _place(self, backup: Backup, parts: Mapping[int, BackupPart], job: Job) -> Steps[None]:
         here, supervisor = self._node, self._deployment.slot_supervisor
+        began_at, self._has_switched = here.clock.now, False
         try:
             set_aside = yield from self._download_and_switch(job, backup, list(parts.values()))
         except JobFailed as error:
-            self._retry_at, self._retry_s = here.clock.now + self._retry_s, min(RETRY_S_MAX, 2 * self._retry_s)
+            self._retry_at = here.clock.now + self._retry_s
+            if self._has_switched or here.clock.now > began_at + QUICK_S:
+                self._retry_s = min(RETRY_S_MAX, 2 * self._retry_s)
             here.clock.after(self._retry_at - here.clock.now, lambda now: here.evaluate(self._deployment.id))
             if self._is_current and not self._record().failure:  # Each new reason would be a write to the document.
                 self._write(replace(self._record(), failure=str(error)[:REASON_LENGTH_MAX]))
-            self._tell(f"cannot restore the data of {', '.join(self._slots)}: {error}")
+            if (message := f"cannot restore the data of {', '.join(self._slots)}: {error}") != self._last_error:
+                self._last_error = message
+                self._tell(message)
             return
         # If the slots started before the record is on disk, a crash would replace what they wrote.
         supervisor.stopped_for_now = dict.fromkeys(self._slots, restores.RESTORING)
@@ -147,6 +156,7 @@ class Restorer:
         yield from job.ask(PrepareCopy(job.id, owner, data, replaceable_data(deployment.state, self._node.node, parts)))
         job.step = "restoring its data from a backup"
         yield from job.ask(RestoreData(access, {data_of(part).mount: (part.snapshot, path_of(part)) for part in parts}))
+        self._has_switched = True
         set_aside = yield from job.ask(SwitchToCopy(job.id))
         job.step = "moving its data into replicated storage"
         for group in groups_with(here, deployment, self._slots):

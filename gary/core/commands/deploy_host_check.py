@@ -13,13 +13,13 @@ from gary.core.commands.node_names import listed
 from gary.core.commands.scatter_gather import gather
 from gary.core.data_requests import CheckReplicationHost
 from gary.core.deployments.placement import is_suitable
+from gary.core.replication.node_interface import CHECK_REPLICATION
 from gary.errors import CommandError
 from gary.identity import DeploymentId, NodeId
 from gary.printable import printable
 from gary.spec import Spec
 from gary.spec.replication_faults import replicated_groups
 
-CHECK_REPLICATION: Final = "check_replication"
 ASKED_MAX: Final = 64
 _PROBLEMS_MAX, _PROBLEM_LENGTH_MAX = 8, 200
 

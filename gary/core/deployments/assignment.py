@@ -124,7 +124,8 @@ def assignment_of(state: State, view: ClusterView, slot: Slot) -> SlotAssignment
 def _may_try_another_node(state: State, slot: Slot) -> bool:
     """Whether a failing slot should be tried on another node. A service with host-specific needs may try all nodes."""
     service = state.service(slot)
-    return len(state.failed_at(slot)) < FAILED_NODES_MAX or (service is not None and is_choosy(service))
+    has_needs = service is not None and (is_choosy(service) or service.replicate is not None)
+    return len(state.failed_at(slot)) < FAILED_NODES_MAX or has_needs
 
 
 def _is_still_running(state: State, promise: Promise) -> bool:

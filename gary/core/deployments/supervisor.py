@@ -33,7 +33,7 @@ from gary.core.deployments.dependencies import awaited_before_start, is_start_aw
 from gary.core.deployments.document import REASON_LENGTH_MAX, Draft
 from gary.core.deployments.final_exits import record_terminal_status, reset_terminal_status
 from gary.core.deployments.handover import Handover
-from gary.core.deployments.home_nodes import HOMES_SINCE, demoted_home, recorded_home_nodes, uses_data
+from gary.core.deployments.home_nodes import HOMES_SINCE, demoted_home, home_of, recorded_home_nodes, uses_data
 from gary.core.deployments.home_records import record_home
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
@@ -67,6 +67,7 @@ from gary.core.deployments.reconciler import (
     promised_container,
 )
 from gary.core.deployments.renumbering import Renumbering
+from gary.core.deployments.replicated_groups import group_with
 from gary.core.deployments.restart_backoff import RestartState, failed, observe, settles_at_s
 from gary.core.deployments.restores import waiting_slots, while_restoring
 from gary.core.deployments.routing import valid_ports
@@ -460,6 +461,8 @@ class SlotSupervisor:
         else:
             stated = outcome(promise, container, self.restart_states.get(promise.slot, RestartState()), now)
         service = state.promised(promise)
+        if stated.state is PromiseState.FAILING and self._may_begin_again(state, view, promise, container):
+            stated = replace(stated, state=PromiseState.STARTING, yielding=False)
         if service is None or stated.state is PromiseState.FAILING:
             return stated
         needs_start = self._needs_start(state, promise, container)
@@ -487,6 +490,17 @@ class SlotSupervisor:
         return replace(
             stated, reason=frozen_text.STARTED if has_started and is_start_awaited(state, promise.slot) else ""
         )
+
+    def _may_begin_again(self, state: State, view: ClusterView, promise: Promise, container: Container | None) -> bool:
+        """Whether a failing replicated slot has got what its host lacked, and no other node has taken it.
+
+        Other slots recover by starting. This one needs a home first, and a promise that yields gets none.
+        """
+        is_created = container is not None and container.state is ContainerState.CREATED
+        has_failed = self.restart_states.get(promise.slot, RestartState()).failures > 0
+        if not is_created or has_failed or group_with(state, promise.slot) is None or home_of(state, promise.slot):
+            return False
+        return all(each.yielding for each in live_promises(state, view, promise.slot))
 
     def _missing(self, state: State, view: ClusterView, promise: Promise, service: Service) -> str:
         """Return the dependency or network that the container waits for before it can start; empty if there is none."""

@@ -118,6 +118,8 @@ class Group:
             self._learn(entry.record)
         if local.store.contents is None and self._needs_store():
             local.store.change(OpenStore(local.saved.store), lambda: local.save(replace(local.saved, has_store=True)))
+        elif local.store.contents is None:
+            local.store.forget_failure(OpenStore)  # Nothing retries it, so it would outlast a repair.
         if self._must_step_down():
             self.home.end_operations("another node has taken over")
             self._step_down()
@@ -324,7 +326,7 @@ class Group:
         if current is not None and not current.is_over and current.target == target:
             return current
         self._check_idle_home()
-        self.home.recruiting.declined.pop(target, None)
+        self.home.recruiting.declined.forget(target)
         self.home.handover = Handover(began_at=self.local.now, target=target)
         return self.home.handover
 

@@ -12,7 +12,8 @@ from gary.core.replication.node_interface import ReplicatingNode
 from gary.data.snapshots import StoreContents
 
 RETRY_S = 5.0
-RETRY_S_MAX = 60.0
+RETRY_S_MAX = 15.0
+"""Short enough that a repaired host is in use again within half a minute."""
 T = TypeVar("T")
 
 

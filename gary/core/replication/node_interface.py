@@ -9,6 +9,7 @@ from gary.core.moves.node_interface import MovingNode
 from gary.core.write_queue import After, WriteQueue
 from gary.storage.base import Write
 
+CHECK_REPLICATION = "check_replication"
 SNAPSHOT_TICKET = "snapshot_ticket"
 
 

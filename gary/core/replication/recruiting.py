@@ -9,6 +9,7 @@ from gary.core.deployments.data_moves import refusal_to_receive, services_of
 from gary.core.deployments.placement import is_suitable
 from gary.core.failover.protocol import Record, change_voters, revise
 from gary.core.replication.choices import OTHER_VOTERS, choose_holders, choose_voters
+from gary.core.replication.declined_nodes import DeclinedNodes
 from gary.core.replication.participant import Participant
 from gary.identity import NodeId, rendezvous
 from gary.spec import Partition
@@ -17,21 +18,17 @@ LOST_S = 60.0
 """A holder or voter is replaced after it has been down or failing this long."""
 UNABLE_S = 5.0
 """The same for a holder that reports a problem before it has any copy."""
-DECLINED_S = 60.0
-DECLINED_S_MAX = 600.0
-"""How long a node that could not keep a copy is not asked again. The time doubles with each failure."""
 CHECK_S = 10.0
 
 
 class Recruiting:
-    """``declined``: the nodes that could not keep a copy, with why and until when. ``witness``: see the entry."""
+    """``declined``: the nodes that could not keep a copy. ``witness``: see the entry."""
 
     def __init__(self, group: Participant) -> None:
-        self.declined: dict[NodeId, tuple[str, float]] = {}
+        self.declined = DeclinedNodes(group)
         self.witness = ""
         self._group = group
         self._failing_since: dict[NodeId, float] = {}
-        self._pauses_s: dict[NodeId, float] = {}
 
     def advance(self, leased: Record | None, target: NodeId) -> None:
         """Revise the record. ``leased``: that of the current lease, if any. ``target``: that of a move, if any."""
@@ -69,17 +66,14 @@ class Recruiting:
 
     def _holders(self, copies: int, lost: set[NodeId], target: NodeId) -> frozenset[NodeId]:
         group, record, cluster = self._group, self._group.record, self._group.here.cluster
-        self.declined = {node: why for node, why in self.declined.items() if group.now < why[1]}
-        self._pauses_s = {node: pause_s for node, pause_s in self._pauses_s.items() if node in cluster.alive}
         reports = {node: report for node in sorted(record.holders) if (report := group.report_of(node)) is not None}
         empty = {node for node, report in reports.items() if report.problem and report.newest is None}
         since = self._failing_since
         unable = {node for node in empty if node in since and group.is_due(since[node] + UNABLE_S)}
         for node in sorted(lost & reports.keys() | unable):
-            if reports[node].problem and node not in self.declined:
-                self._pauses_s[node] = min(DECLINED_S_MAX, max(DECLINED_S, 2 * self._pauses_s.get(node, 0.0)))
-                self.declined[node] = reports[node].problem, group.now + self._pauses_s[node]
-        current = record.holders - (empty & self.declined.keys()) - cluster.left - cluster.expelled
+            if reports[node].problem:
+                self.declined.add(node, reports[node].problem)
+        current = record.holders - (empty & self.declined.reasons.keys()) - cluster.left - cluster.expelled
         complete = {
             node
             for node, report in reports.items()
@@ -87,6 +81,7 @@ class Recruiting:
         }
         candidates = self._candidates() if len(current - lost) < copies else []
         if len(current - lost) < copies:
+            self.declined.poll()
             group.wake(group.now + CHECK_S)
         rooms = {node: cluster.room(node) for node in (group.here.node, *current, *candidates)}
         zones = {node: room.zone for node, room in rooms.items() if room is not None}
@@ -105,14 +100,10 @@ class Recruiting:
     def _candidates(self) -> list[NodeId]:
         """Return the nodes that could run the group. Those with copies of the application's other data come first."""
         group, state, cluster = self._group, self._group.state, self._group.here.cluster
-        services, found = services_of(state, group.slots).values(), {}
-        for node in (node for node in self._others() if node not in self.declined):
+        services, declined, found = services_of(state, group.slots).values(), self.declined.reasons, {}
+        for node in (node for node in self._others() if node not in declined):
             room = cluster.advertised(node)
-            if (
-                room
-                and node not in self.declined
-                and all(is_suitable(s, room, is_running_there=False) for s in services)
-            ):
+            if room and all(is_suitable(s, room, is_running_there=False) for s in services):
                 found[node] = bool(refusal_to_receive(state, group.slots, room))
         holding = {node for entry in state.group_entries.values() for node in entry.record.holders}
         return sorted(found, key=lambda node: (found[node], node not in holding, node not in state.holders))
@@ -145,5 +136,5 @@ class Recruiting:
         for node in sorted(holders - group.record.holders):
             group.tell(f"asked {group.name(node)} to keep a copy")
         for node in sorted(group.record.holders - holders):
-            reason = f": {self.declined[node][0]}" if node in self.declined else ""
+            reason = f": {self.declined.reasons[node]}" if node in self.declined.reasons else ""
             group.tell(f"{group.name(node)} no longer keeps a copy{reason}")

@@ -103,7 +103,9 @@ def _target(here: CommandedNode, group: Group, to: NodeId) -> NodeId:
 
     def rank(node: NodeId) -> tuple[bool, bool, bool]:
         report = local.report_of(node) if node in local.record.holders else None
-        is_unable = node in group.home.recruiting.declined or bool(report and (report.problem or report.obstacle))
+        is_unable = node in group.home.recruiting.declined.reasons or bool(
+            report and (report.problem or report.obstacle)
+        )
         return is_unable, report is None or report.newest is None, node not in local.record.all_voters
 
     if not free:

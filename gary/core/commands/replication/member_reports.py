@@ -153,7 +153,7 @@ def own_report(group: Group) -> MemberReport:
         ages_s={node: round(age_s) for node, age_s in group.late_copies.ages_s().items()},
         late=sorted(group.late_copies.holders),
         unplaced=group.late_copies.unplaced,
-        declined={node: reason for node, (reason, _) in group.home.recruiting.declined.items()} if is_home else {},
+        declined=group.home.recruiting.declined.reasons if is_home else {},
     )
 
 
