@@ -33,13 +33,6 @@ def file(text: str) -> Path:
     return path
 
 
-def page(text: str) -> Path:
-    """Parse a command-line argument as the path of an HTML report, and check that matplotlib is installed."""
-    if not can_draw():
-        raise ArgumentTypeError(NO_PLOTS)
-    return file(text)
-
-
 def plots(text: str) -> Path:
     """Parse a command-line argument as a writable directory for plots, and check that matplotlib is installed."""
     if not can_draw():

@@ -43,7 +43,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--record", type=outputs.file, metavar="FILE", help="write a trace file for 'gary simulate replay'"
     )
-    parser.add_argument("--report", type=outputs.page, metavar="FILE", help="write an HTML report with plots")
+    parser.add_argument("--report", type=outputs.file, metavar="FILE", help="write an HTML report with plots")
     parser.add_argument("--json", action="store_true", help="print the full result as JSON")
 
 
@@ -98,9 +98,10 @@ def run(options: argparse.Namespace) -> int:
         text = "\n".join([head.encode(), *(mark.encode() for mark in marks)])
         status = max(status, outputs.write("trace", options.record, text + "\n"))
     if options.report:
-        # Needs the optional matplotlib.
-        from simulations.report.page import page
+        from simulations.report.page import page  # Loading matplotlib takes a second.
 
+        if not outputs.can_draw():
+            print_stderr(f"the report has only tables: {outputs.NO_PLOTS}")
         status = max(status, outputs.write("report", options.report, page(result)))
     return status
 

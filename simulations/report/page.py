@@ -8,9 +8,12 @@ from html import escape
 from importlib.resources import files
 from typing import Final
 
-from simulations import plots
+from simulations.outputs import NO_PLOTS, can_draw
 from simulations.report.figures import figures, headline, marked_quantiles, times_to_recover
 from simulations.result import Promise, Result
+
+if can_draw():
+    from simulations import plots
 
 ROWS_MAX: Final = 60
 """The maximum number of slots in the placement chart."""
@@ -70,7 +73,9 @@ def _sections(result: Result) -> Iterator[str]:
     if result.findings:
         yield "<h2>Failed checks</h2>"
         yield table(("at", "check", "finding"), [(f"{f.at_s:.1f} s", f.check, f.said) for f in result.findings])
-    yield from _plots(result)
+    yield from (
+        _plots(result) if can_draw() else [f'<p class="pale">This report has only tables: {escape(NO_PLOTS)}</p>']
+    )
     if result.happenings:
         yield "<h2>Faults and commands</h2>"
         yield table(

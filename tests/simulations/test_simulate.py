@@ -34,7 +34,7 @@ from simulations.trace import Checkpoint, TraceError, TraceHeader, decode
 
 pytestmark = pytest.mark.long
 
-PLOT_OPTIONS = (("run", "--report"), ("growth", "--plots"), ("tradeoff", "--plots"), ("lifeguard", "--plots"))
+PLOT_OPTIONS = (("growth", "--plots"), ("tradeoff", "--plots"), ("lifeguard", "--plots"))
 SMALL = ("--nodes", "6", "--deployments", "1", "--for", "20s")
 TOML = """\
 for = "30s"
@@ -144,7 +144,10 @@ def test_without_matplotlib_commands_load_and_plot_options_are_rejected_before_t
     helps = [[command, "--help"] for command in COMMANDS]
     drawing = [[*words, str(tmp_path)] for words in PLOT_OPTIONS]
     sweep = ["sweep", *SMALL, "--into", str(tmp_path / "sweep"), "--workers", "1"]
-    *results, swept = without_plots(*helps, *drawing, sweep)
+    report = ["run", *SMALL, "--report", str(tmp_path / "run.html")]
+    *results, reported, swept = without_plots(*helps, *drawing, report, sweep)
+    assert (reported[0], "the report has only tables" in reported[2]) == (0, True)
+    assert "<h2>Checks</h2>" in (tmp_path / "run.html").read_text()
     assert {code for code, _, _ in results[: len(helps)]} == {0}
     for code, out, err in results[len(helps) :]:
         assert (code, out) == (2, "")
