@@ -9,6 +9,7 @@ import asyncio
 import json
 import os
 import re
+import tempfile
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
@@ -30,6 +31,7 @@ _INCOMPLETE, _NO_REPOSITORY, _LOCKED = 3, 10, 11
 """Exit codes. Before restic 0.17, only the message tells the last two apart from other errors."""
 _NOT_FOUND: Final = re.compile("no such file or directory|does not exist")
 _FILES: Final = {SSH_KEY: "key", SSH_HOSTS: "known_hosts", CERTIFICATE: "ca.pem"}
+_SSH_LOG: Final = "/ssh.log"
 _SSH_OPTIONS: Final = (
     *("BatchMode=yes", "IdentitiesOnly=yes", "StrictHostKeyChecking=yes", "UserKnownHostsFile=/scratch/known_hosts"),
     *("GlobalKnownHostsFile=/dev/null", "UpdateHostKeys=no", "ConnectTimeout=20", "ServerAliveInterval=30"),
@@ -165,6 +167,20 @@ class Restic:
         read: Feed | None = None,
         gives_up: bool = False,
     ) -> _Result:
+        if self._repository.backend is not Backend.SFTP:
+            return await self._execute(arguments, binds, write, read, gives_up)
+        # restic can exit before it has passed on why ssh failed, so ssh logs to a file.
+        with tempfile.NamedTemporaryFile(dir=self._work) as log:
+            with paths.opened(Path(log.name)) as descriptor:
+                binds = (*binds, Bind(descriptor, _SSH_LOG, is_writable=True))
+                result = await self._execute(arguments, binds, write, read, gives_up)
+            if result.status != _INCOMPLETE:
+                result.errors.extend(log.read(_ERRORS_BYTES_MAX).decode(errors="replace").splitlines()[-2:])
+        return result
+
+    async def _execute(
+        self, arguments: Sequence[str], binds: Sequence[Bind], write: Feed | None, read: Feed | None, gives_up: bool
+    ) -> _Result:
         pipe = asyncio.subprocess.PIPE
         with ExitStack() as opened:
             sandbox = self._sandbox(opened, binds)
@@ -235,7 +251,7 @@ class Restic:
     def _options(self) -> list[str]:
         if self._repository.backend is Backend.SFTP:
             user, host, port = ssh_destination(self._repository.address)
-            options = " ".join(f"-o {option}" for option in _SSH_OPTIONS)
+            options = " ".join((f"-E {_SSH_LOG}", *(f"-o {option}" for option in _SSH_OPTIONS)))
             return ["-o", f"sftp.command=ssh -F /dev/null -i /scratch/key {options} -l {user} -p {port} -s {host} sftp"]
         return ["--cacert", "/scratch/ca.pem"] if CERTIFICATE in dict(self._repository.variables) else []
 

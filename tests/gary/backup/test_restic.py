@@ -214,7 +214,8 @@ async def test_sftp_uses_only_the_key_and_the_known_hosts_of_the_secret(
             secret = f'{SECRET}SSH_PRIVATE_KEY="{(tmp_path / "user").read_text()}"\nSSH_KNOWN_HOSTS={known}'
             return replace(access(f"sftp://tester@127.0.0.1:{port}/shop", secret), job=name)
 
-        assert "Host key verification failed" in await here.refusal(ListSnapshots(trusting("user"), True))
+        for _ in range(10):  # restic passes on the message of ssh only if it wins a race.
+            assert "Host key verification failed" in await here.refusal(ListSnapshots(trusting("user"), True))
         await here.ask(ListSnapshots(trusting("server"), True))
         saved = await here.ask(await saving(here, trusting("server"), Reading.LIVE))
         (listed,) = await here.ask(ListSnapshots(trusting("server")))
