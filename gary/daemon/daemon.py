@@ -62,6 +62,7 @@ from gary.daemon.io_handler import IoHandler
 from gary.daemon.listings import Listings
 from gary.daemon.log_format import configure_logging, print_startup_error
 from gary.daemon.mounts import Files, FilesRequest
+from gary.daemon.network_requirements import wait_until_installed
 from gary.daemon.start_limiter import StartLimiter
 from gary.errors import GaryError, StorageFailed, error_in
 from gary.identity import NodeId
@@ -147,8 +148,10 @@ class Daemon:
         self._issuer = CertificateIssuer()
         self._network: HostNetwork | None = None
         self._api = Api(self, config.control, config.metrics_bind, host_of=self._host_of)
-        self._is_host_shutting_down = False
+        self._is_exiting = self._is_host_shutting_down = False
         self.finished = asyncio.Event()
+        self.needs_restart = False
+        """Whether ``finished`` was set because a new ``Daemon`` would support more on this host."""
 
     async def start(self) -> None:
         """Start the agent. When this returns, the agent serves peers and API clients."""
@@ -268,17 +271,27 @@ class Daemon:
         for obstacle in obstacles:
             _log.warning("containers on this host cannot reach containers on other hosts by name: %s", obstacle)
         self._network = None if obstacles else network
+        if obstacles:
+            self._spawn(self._restart_when_installed(network))
         return obstacles
+
+    async def _restart_when_installed(self, network: HostNetwork) -> None:
+        await wait_until_installed(network)
+        if not self._is_exiting and not self.finished.is_set():
+            _log.info("this host now supports private networks; restarting the agent to use them")
+            self.needs_restart = True
+            self.finished.set()
 
     async def hand_over(self) -> None:
         """Hand over the stateless replicas, because the host is shutting down. Setting ``finished`` ends the wait."""
-        self._is_host_shutting_down = True
+        self._is_exiting = self._is_host_shutting_down = True
         self.finished.clear()
         self._input(lambda agent, now: agent.shut_down(self._config.shutdown_timeout_s, now))
         await self.finished.wait()
 
     async def prepare_exit(self) -> None:
         """Start the replicas that a backup has stopped. Setting ``finished`` ends the wait."""
+        self._is_exiting = True
         self.finished.clear()
         self._input(lambda agent, now: agent.prepare_exit(now))
         await self.finished.wait()
@@ -668,7 +681,9 @@ def run(config: AgentConfig) -> int:
         print_startup_error(f"cannot use state directory {config.state_dir}: {error}", hint)
         return 1
     try:
-        return asyncio.run(_serve(config))
+        while asyncio.run(_serve(config)):
+            gc.unfreeze()
+        return 0
     except (GaryError, GossipError, NetworkFailed, RuntimeFailure) as error:
         print_startup_error(str(error))
         return 1
@@ -689,7 +704,8 @@ def _lock(state_dir: Path) -> Any:
     return lock
 
 
-async def _serve(config: AgentConfig) -> int:
+async def _serve(config: AgentConfig) -> bool:
+    """Run one ``Daemon``, and return whether another one should follow it."""
     loop = asyncio.get_running_loop()
     storage = SqliteStorage(config.state_dir)
     daemon = Daemon(config, storage, load_transport(config.transport))
@@ -709,10 +725,10 @@ async def _serve(config: AgentConfig) -> int:
     await daemon.finished.wait()
     if signal.SIGUSR1 in received:
         await daemon.hand_over()
-    elif received:
+    elif received or daemon.needs_restart:
         await daemon.prepare_exit()
     await daemon.close()
-    return 0
+    return daemon.needs_restart and not received
 
 
 def _boot_id() -> str:
