@@ -66,6 +66,6 @@ def suite(name: str) -> Iterator[Suite]:
 def debian_mirror() -> str:
     """Return the URL of this machine's Debian mirror."""
     query = ["apt-get", "indextargets", "--format", "$(REPO_URI)", "Created-By: Packages", "Label: Debian"]
-    mirrors = run(query).split()
+    mirrors = run(query, timeout_s=DOWNLOAD_TIMEOUT_S).split()
     assert mirrors, "apt has no Debian mirror: run 'apt-get update'"
     return mirrors[0]

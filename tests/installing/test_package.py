@@ -1,21 +1,18 @@
-"""Tests the Debian package from installation to removal, in one test because creating the system takes a minute."""
+"""Tests the Debian package from installation to removal, on a host without Docker."""
 
 from __future__ import annotations
 
-import tempfile
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
 from gary import __version__
-from tests.engines.requirement import require_debian
-from tests.installing.debian import HOST_SUITE, Debian, booted, bootstrap, fetch_for, make_package_in, run
+from tests.installing.booted_hosts import BootedHost, booted_hosts
+from tests.installing.debian import MASKED
 
-pytestmark = [pytest.mark.engine, pytest.mark.soak]
+pytestmark = [pytest.mark.engine, pytest.mark.booted, pytest.mark.timeout(2400)]
 
-REPOSITORY = Path(__file__).parents[2]
 SIZE_BYTES_MAX = 100_000_000
 INSTALL = "apt-get install -y --no-install-recommends --allow-downgrades"
 LATER = f"{__version__}.1"
@@ -29,33 +26,26 @@ services:
 """
 
 
-@pytest.fixture(params=[HOST_SUITE, "trixie"])
-def debian(request: pytest.FixtureRequest) -> Iterator[Debian]:
-    require_debian()
-    with tempfile.TemporaryDirectory(prefix="gary-debian-") as directory:
-        root = Path(directory) / "bare"
-        package = _built_on_this_host(root) if request.param == HOST_SUITE else _built_in_a_copy(root, request.param)
-        fetch_for(root, package)
-        with booted(root) as system:
-            yield system
+@pytest.fixture(scope="module")
+def debian(system: Path) -> Iterator[BootedHost]:
+    with booted_hosts(system, 1) as ((host,), _):
+        host.run("ip route delete default; cp gary_*.deb /gary.deb")
+        yield host
 
 
-def _built_on_this_host(root: Path) -> Path:
-    with ThreadPoolExecutor() as pool:
-        bootstrapping = pool.submit(bootstrap, root, HOST_SUITE)
-        run("make", "-C", REPOSITORY, "package", "PYTHON=/usr/bin/python3", f"DIST={root.parent}")
-        bootstrapping.result()
-    (package,) = root.parent.glob("*.deb")
-    return package
+def test_a_booted_host_cannot_change_the_machines_kernel(debian: BootedHost) -> None:
+    own = "-path /proc/sys/net -o -path /sys/fs/cgroup -o -path '/sys/devices/virtual/block/loop*'"
+    assert (
+        debian.run(f"find /proc/sys /sys -ignore_readdir_race '(' {own} ')' -prune -o -type f -writable -print") == ""
+    )
+    assert debian.run("find /dev -type b ! -name 'loop*'") == ""
+    for prefix in ("", "systemd-run --quiet --pipe"):
+        capabilities = set(debian.run(f"{prefix} setpriv --dump | grep 'bounding set'").split()[-1].split(","))
+        assert capabilities & {"net_admin", "sys_module", "sys_time", "sys_rawio"} == {"net_admin"}
+    assert set(debian.run(f"systemctl is-enabled {' '.join(MASKED)} || true").split()) == {"masked"}
 
 
-def _built_in_a_copy(root: Path, suite: str) -> Path:
-    bootstrap(root, suite)
-    run("cp", "--archive", root, root.with_name("builder"))
-    return make_package_in(root.with_name("builder"), REPOSITORY)
-
-
-def test_the_package_is_installed_upgraded_and_removed_on_a_bare_debian(debian: Debian) -> None:
+def test_the_package_is_installed_upgraded_and_removed_on_a_bare_debian(debian: BootedHost) -> None:
     _refuses_without_its_python(debian)
     _installs(debian)
     _retries_until_it_can_start(debian)
@@ -66,12 +56,12 @@ def test_the_package_is_installed_upgraded_and_removed_on_a_bare_debian(debian: 
     _purges_all_but_settings_and_state(debian)
 
 
-def _refuses_without_its_python(debian: Debian) -> None:
+def _refuses_without_its_python(debian: BootedHost) -> None:
     assert "make package" in debian.run("! dpkg --force-depends --install /gary.deb")
     assert not (debian.root / "usr/lib/gary").exists()
 
 
-def _installs(debian: Debian) -> None:
+def _installs(debian: BootedHost) -> None:
     debian.run(f"{INSTALL} /gary.deb")
     assert debian.run("systemctl is-enabled gary") == "enabled"
     assert debian.run("systemd-analyze verify gary.service") == ""
@@ -79,26 +69,26 @@ def _installs(debian: Debian) -> None:
     assert int(debian.run("du -sB1 /usr/lib/gary").split()[0]) < SIZE_BYTES_MAX
     debian.run("bash -ec '. /usr/share/bash-completion/completions/gary; complete -p gary'")
     debian.run("cd /usr/share; grep '^#compdef gary' zsh/vendor-completions/_gary; test -s fish/*/gary.fish")
-    debian.run("gary simulate --help")
+    debian.run("gary simulate --nodes 3 --deployments 1 --for 5s --report run.html; grep -q Checks run.html")
 
 
-def _retries_until_it_can_start(debian: Debian) -> None:
+def _retries_until_it_can_start(debian: BootedHost) -> None:
     """Without a default route, the agent has no address to advertise."""
     debian.until("test $(systemctl show --value -p NRestarts gary) -gt 0")
     (debian.root / "etc/gary/gary.toml").write_text(SETTINGS)
     debian.until("gary nodes")
 
 
-def _serves_its_group_only(debian: Debian) -> None:
+def _serves_its_group_only(debian: BootedHost) -> None:
     debian.run("useradd --create-home --groups gary member; useradd --create-home stranger")
     assert debian.run("stat -c '%U %G %a' /run/gary/agent.sock") == "root gary 660"
-    assert "/run/gary/agent.sock" in debian.run("! runuser -u stranger gary nodes")
+    assert "/run/gary/agent.sock" in debian.run("! env -C / runuser -u stranger gary nodes")
     debian.run(f"cat > /hello.yaml <<'END'{APPLICATION}END\nchmod a+r /hello.yaml")
-    debian.run("runuser -u member gary deploy /hello.yaml")
+    debian.run("env -C / runuser -u member gary deploy /hello.yaml")
     debian.until("test -s /tmp/started")
 
 
-def _shares_its_mounts_and_stops_before_they_are_unmounted(debian: Debian) -> None:
+def _shares_its_mounts_and_stops_before_they_are_unmounted(debian: BootedHost) -> None:
     """At shutdown, systemd stops units in the reverse order of ``After``."""
 
     def after(unit: str) -> set[str]:
@@ -115,7 +105,7 @@ def _shares_its_mounts_and_stops_before_they_are_unmounted(debian: Debian) -> No
     debian.run("umount /var/lib/gary/image")
 
 
-def _upgrades_without_restarting_containers(debian: Debian) -> None:
+def _upgrades_without_restarting_containers(debian: BootedHost) -> None:
     started = debian.run("cat /tmp/started")
     debian.run(f"""
         dpkg-deb --raw-extract /gary.deb /later
@@ -131,7 +121,7 @@ def _upgrades_without_restarting_containers(debian: Debian) -> None:
     debian.run(f"kill -0 {started}")
 
 
-def _downgrades_and_stays_disabled(debian: Debian) -> None:
+def _downgrades_and_stays_disabled(debian: BootedHost) -> None:
     debian.run("systemctl disable --now gary; touch /usr/local/bin/gary")
     assert "/usr/local/bin/gary hides the file from this package" in debian.run(f"{INSTALL} /gary.deb")
     assert debian.run("! systemctl is-enabled gary") == "disabled"
@@ -141,7 +131,7 @@ def _downgrades_and_stays_disabled(debian: Debian) -> None:
     assert debian.run("dpkg --verify gary") == ""
 
 
-def _purges_all_but_settings_and_state(debian: Debian) -> None:
+def _purges_all_but_settings_and_state(debian: BootedHost) -> None:
     assert "/var/lib/gary is kept" in debian.run("rm /usr/local/bin/gary; apt-get purge -y gary")
     debian.run("! systemctl is-active gary")
     assert debian.run("find /usr /etc/systemd -name '*gary*'") == ""

@@ -1,0 +1,181 @@
+"""Test hosts that boot Debian with their own systemd, on a switch that leads nowhere else.
+
+Each runs in systemd-nspawn inside a ``Machine``, so none outlives the test's process. They share this machine's kernel,
+loop devices and page cache. Of /proc/sys they can write only their own network's settings, and of /sys only their own
+cgroups and the loop devices' settings.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import time
+import uuid
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any, TypeVar
+
+from tests.engines.hosts import in_parallel
+from tests.engines.loop_devices import losing_writes
+from tests.engines.namespaces import NETWORK, Machine, Process, Switch, address, workspace
+from tests.installing.debian import CLEAN, attempt, run, write_files
+
+WAIT_S = 120.0
+CLIENT = 100
+"""The number of the machine outside the cluster."""
+_REBOOTS = 133
+"""The exit code of systemd-nspawn when the system asks for a reboot."""
+_BLOCK = Path("/sys/devices/virtual/block")
+T = TypeVar("T")
+
+
+class BootedHost:
+    """The host ``name``. ``root`` is its disk."""
+
+    def __init__(self, switch: Switch, directory: Path, number: int) -> None:
+        self.number = number
+        self.name = f"node-{number}"
+        self.root = directory / self.name
+        self._switch = switch
+        self._console = directory / f"{self.name}.log"
+        cgroups = run("findmnt", "--first-only", "--noheadings", "--types=cgroup2", "--output=TARGET")
+        self._cgroup = Path(cgroups, directory.name, self.name)
+        # With only cgroup v2, Docker uses the systemd driver, as on a real Debian. nspawn leaves locks in /run.
+        self._machine = Machine(f"mount --bind {cgroups} /sys/fs/cgroup; mount -t tmpfs run /run")
+        self._nspawn: Process | None = None
+        self._systemd_pid = 0
+
+    def __repr__(self) -> str:
+        return self.name
+
+    def copy_system(self, system: Path, hosts: int) -> None:
+        run("cp", "--archive", "--reflink=auto", system, self.root)
+        names = "".join(f"{address(number)} node-{number}\n" for number in range(1, hosts + 1))
+        interface = f"auto eth0\niface eth0 inet static\n address {address(self.number)}/24\n gateway {NETWORK}.254\n"
+        # Loop numbers belong to the whole machine, and no udev creates their nodes.
+        loops = "".join(f"b /dev/loop{number} 0600 - - - 7:{number}\n" for number in range(128))
+        settings = {
+            "etc/hostname": f"{self.name}\n",
+            "etc/machine-id": f"{uuid.uuid4().hex}\n",
+            "etc/hosts": f"127.0.0.1 localhost\n{names}",
+            "etc/network/interfaces": interface,
+            "etc/tmpfiles.d/loop.conf": f"c /dev/loop-control 0600 - - - 10:237\n{loops}",
+            "etc/systemd/system/rc-local.service.d/early.conf": "[Unit]\nBefore=network-online.target\n",
+        }
+        write_files(self.root, settings)
+        write_files(self.root, {"etc/rc.local": f"#!/bin/sh\nmount --rbind /dev/.block {_BLOCK}\n"}, 0o755)
+
+    @property
+    def is_on(self) -> bool:
+        return self._machine.is_on
+
+    def power_on(self) -> None:
+        """Boot, and wait until systemd has started all units."""
+        self._machine.power_on()
+        self._switch.plug_in(self._machine, self.number)
+        self._machine.run(["ip", "address", "flush", "dev", "eth0"])  # The system configures its own network.
+        self._cgroup.mkdir(parents=True)
+        environment = {"SYSTEMD_NSPAWN_UNIFIED_HIERARCHY": "1", "SYSTEMD_NSPAWN_API_VFS_WRITABLE": "network"}
+        in_cgroup = _in_cgroup(Path("/sys/fs/cgroup", *self._cgroup.parts[-2:]))
+        with self._console.open("ab") as console:
+            self._nspawn = self._machine.spawn([*in_cgroup, *self._boot_command()], console, environment)
+        self._systemd_pid = self.eventually(self._find_systemd, "systemd runs")
+        self.until("systemctl is-system-running --wait | grep -E 'running|degraded'")
+        self.run("systemctl status networking rc-local")
+
+    def _boot_command(self) -> list[str]:
+        other_devices = (device for device in _BLOCK.iterdir() if not device.name.startswith("loop"))
+        return [
+            *("systemd-nspawn", "--boot", f"--directory={self.root}", "--network-namespace-path=/proc/1/ns/net"),
+            *("--console=read-only", "--register=no", "--keep-unit", "--link-journal=no", "--resolv-conf=off"),
+            *("--timezone=off", "--capability=CAP_NET_ADMIN", "--system-call-filter=@keyring bpf"),
+            f"--bind={_BLOCK}:/dev/.block",
+            *(f"--bind-ro={device}:/dev/.block/{device.name}" for device in other_devices),
+        ]
+
+    def _find_systemd(self) -> int:
+        assert self._nspawn is not None
+        assert self._nspawn.exit_code is None, self.logs()
+        if not (self._cgroup / "payload/init.scope").exists():
+            return 0
+        return int(run("pgrep", "--parent", str(self._nspawn.pid), "--exact", "systemd"))
+
+    def power_off(self) -> None:
+        """Cut the power. Replicated data loses the writes that were not synced."""
+        if self._nspawn is None:
+            self._machine.power_off()
+            return
+        self._switch.cut(self.number)
+        with losing_writes(Path(f"/proc/{self._systemd_pid}/root/var/lib/gary/replication").glob("*/groups")):
+            self._machine.power_off()
+        self._nspawn.wait(WAIT_S)
+        self._nspawn, self._systemd_pid = None, 0
+        for directory, _, _ in os.walk(self._cgroup, topdown=False):
+            Path(directory).rmdir()
+
+    @contextlib.contextmanager
+    def rebooting(self) -> Iterator[None]:
+        """Run ``systemctl reboot``, and run the block between the shutdown and the boot."""
+        assert self._nspawn is not None
+        self.run("systemd-run --on-active=1 --timer-property=AccuracySec=1ms systemctl reboot")
+        assert self._nspawn.wait(WAIT_S) == _REBOOTS, self.logs()
+        self._systemd_pid = 0
+        self.power_off()
+        yield
+        self.power_on()
+
+    def write(self, name: str, content: str) -> None:
+        """Write a file in root's home directory."""
+        write_files(self.root / "root", {name: content})
+
+    def run(self, script: str) -> str:
+        """Run ``script`` as root in root's home directory, assert that it succeeds, and return its output."""
+        result = attempt(*self._shell(script))
+        assert result.returncode == 0, f"{self}: {script}: {result.stdout}\n{self.logs()}"
+        return result.stdout.strip()
+
+    def gary(self, arguments: str) -> Any:
+        return json.loads(self.run(f"gary {arguments} --json 2> /tmp/stderr || ! cat /tmp/stderr"))
+
+    def until(self, script: str, timeout_s: float = WAIT_S) -> None:
+        """Repeat ``script`` until it succeeds."""
+        self.eventually(lambda: attempt(*self._shell(script)).returncode == 0, script, timeout_s)
+
+    def eventually(self, condition: Callable[[], T], why: str, timeout_s: float = WAIT_S) -> T:
+        """Poll ``condition`` until its result is true, and return that result. A timeout reports this host's logs."""
+        deadline = time.monotonic() + timeout_s
+        while not (result := condition()):
+            assert time.monotonic() < deadline, f"{self}: timed out after {timeout_s:g} s: {why}\n{self.logs()}"
+            time.sleep(0.5)  # polling interval
+        return result
+
+    def logs(self) -> str:
+        if self._systemd_pid and (journal := attempt(*self._shell("journalctl -n 60 -u gary"))).returncode == 0:
+            return journal.stdout
+        return self._console.read_text(errors="replace")[-4000:]
+
+    def _shell(self, script: str) -> list[str]:
+        enter = ["nsenter", f"--target={self._systemd_pid}", "--all"]
+        enter += ["setpriv", "--bounding-set=-sys_module,-sys_time,-sys_rawio"]  # As for the system's own processes.
+        return [*_in_cgroup(self._cgroup / "payload/init.scope"), *enter, *CLEAN, "sh", "-ec", f"cd\n{script}"]
+
+
+def _in_cgroup(cgroup: Path) -> list[str]:
+    return ["sh", "-ec", 'echo 0 > "$0/cgroup.procs"; exec "$@"', str(cgroup)]
+
+
+@contextlib.contextmanager
+def booted_hosts(system: Path, count: int) -> Iterator[tuple[list[BootedHost], Machine]]:
+    """Boot ``count`` copies of ``system``. Yield them, and a machine for clients on the same switch."""
+    switch, client = Switch(), Machine()
+    with workspace() as directory, contextlib.ExitStack() as stack:
+        hosts = [BootedHost(switch, directory, number) for number in range(1, count + 1)]
+        for stop in (switch.stop, client.power_off, *(host.power_off for host in hosts)):
+            stack.callback(stop)
+        switch.start()
+        client.power_on()
+        switch.plug_in(client, CLIENT)
+        in_parallel(lambda host: host.copy_system(system, count), hosts)
+        in_parallel(BootedHost.power_on, hosts)
+        yield hosts, client

@@ -1,0 +1,13 @@
+"""The commands and settings that the README gives for real hosts, so that tests use exactly those."""
+
+import re
+
+import yaml
+
+from tests.engines.releases import REPOSITORY
+
+_TEXT = (REPOSITORY / "README.md").read_text()
+_FOR_HOSTS = re.search(r"On real hosts .*?```console\n(.*?)```", _TEXT, re.DOTALL)[1]
+
+*INSTALL, INVITE, JOIN, DEPLOY = (line.split("#")[1].strip() for line in _FOR_HOSTS.splitlines())
+FAILOVER = yaml.safe_load(re.search(r"two more lines.*?```yaml\n(.*?)```", _TEXT, re.DOTALL)[1])

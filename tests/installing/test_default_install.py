@@ -1,0 +1,214 @@
+"""Three hosts that were set up with only the README's commands support the README's features.
+
+The tests share the hosts. Each deploys its own application, and judges it by what a client outside the cluster gets.
+"""
+
+import contextlib
+import itertools
+import time
+
+import pytest
+import yaml
+
+from tests.engines.bank import IMAGE, POSTGRESQL, Session
+from tests.engines.clients import asking
+from tests.engines.engines import image_archive
+from tests.engines.hosts import in_parallel
+from tests.engines.outside import in_namespace
+from tests.engines.requirement import postgresql, require_btrfs
+from tests.installing import readme
+from tests.installing.booted_hosts import booted_hosts
+
+pytestmark = [pytest.mark.engine, pytest.mark.booted, pytest.mark.timeout(2400)]
+
+NOTICED_S = 30.0
+DATABASE = POSTGRESQL.service("data:/data")
+_numbers = itertools.count(1)
+
+
+class Shop:
+    """An application with the PostgreSQL service ``db``. ``commits``: the ID, time and run of each acknowledged row."""
+
+    def __init__(self, hosts, client):
+        self.name = f"shop{next(_numbers)}"
+        self.hosts = hosts
+        self.first = hosts[0]
+        self.commits = []
+        self._client = client
+        self._ids = itertools.count(1)
+
+    def write(self, services, top=None):
+        file = {"name": self.name, "services": services, "volumes": {"data": {}}, **(top or {})}
+        self.first.write("compose.yaml", yaml.safe_dump(file))
+
+    def deploy(self, services, top=None):
+        self.write(services, top)
+        self.first.run(readme.DEPLOY)
+        self.query("CREATE TABLE IF NOT EXISTS orders (id INTEGER);")
+
+    def _try(self, sql):
+        """Return the host that answers, the run of its container and the rows, or None."""
+        for host in (host for host in self.hosts if host.is_on):
+            with contextlib.suppress(OSError), contextlib.closing(Session(host, POSTGRESQL, 10.0)) as shell:
+                return host, shell.run, shell.execute(sql)
+        return None
+
+    def query(self, sql):
+        host = next(host for host in self.hosts if host.is_on)
+        return host.eventually(lambda: in_namespace(self._client.network, lambda: self._try(sql)), f"answer to {sql}")
+
+    def home(self):
+        return self.query("")[0]
+
+    def rows(self):
+        return set(map(int, self.query("SELECT id FROM orders;")[2]))
+
+    def under_load(self):
+        def insert():
+            if answer := self._try(f"INSERT INTO orders VALUES ({(id := next(self._ids))});"):
+                self.commits.append((id, time.monotonic(), answer[1]))
+
+        return asking(self._client, "orders", insert)
+
+    def wait_for_commits(self):
+        count = len(self.commits)
+        self.home().eventually(lambda: len(self.commits) > count + 5, "more commits")
+
+    def lost(self, step):
+        """Return the times of the acknowledged rows that are missing, and print figures."""
+        self.wait_for_commits()
+        commits, rows = list(self.commits), self.rows()
+        lost = [at for id, at, _ in commits if id not in rows]
+        pause_s = max(b[1] - a[1] for a, b in itertools.pairwise(commits))
+        print(f"{step}: lost {len(lost)} of {len(commits)} rows, longest pause {pause_s:.1f} s")
+        return lost
+
+    def wait_for_copies(self):
+        """Wait until all hosts vote, and both holders have a snapshot that was taken after this call."""
+        began_at = time.monotonic()
+
+        def are_copied():
+            passed_s = time.monotonic() - began_at
+            (group,) = self.first.gary(f"status {self.name}")["replication"]
+            new = [copy for copy in group["copies"] if copy["age_s"] is not None and copy["age_s"] + 1 < passed_s]
+            return (len(new), len(group["voters"]), group["problems"]) == (2, 3, [])
+
+        self.first.eventually(are_copied, "two new copies and three voters")
+
+
+@pytest.fixture(scope="module")
+def cluster(system):
+    require_btrfs()
+    with booted_hosts(system, 3) as (hosts, client):
+        in_parallel(lambda host: [host.run(f"yes | {command}") for command in readme.INSTALL], hosts)
+        in_parallel(lambda host: host.until("gary nodes"), hosts)
+        first, *others = hosts
+        for host in others:
+            first.run(readme.INVITE)
+            host.write("token", first.run("cat token"))
+            host.run(readme.JOIN)
+        (first.root / "root/image.tar").write_bytes(image_archive(*postgresql()))
+        first.run(f"docker import image.tar {IMAGE}")
+        yield hosts, client
+
+
+@pytest.fixture
+def shop(cluster):
+    shop = Shop(*cluster)
+    yield shop
+    for host in shop.hosts:
+        if not host.is_on:
+            host.power_on()
+    shop.first.until("test $(gary nodes | grep -cw alive) = 3")
+    shop.first.run(f"gary remove {shop.name}")
+
+
+def test_a_database_fails_over_with_two_lines_when_its_host_loses_power(shop):
+    shop.deploy({"db": DATABASE | readme.FAILOVER})
+    with shop.under_load():
+        shop.wait_for_commits()
+        copied_at = time.monotonic()
+        shop.wait_for_copies()
+        shop.home().power_off()
+        assert all(at > copied_at for at in shop.lost("power loss"))
+
+
+def test_an_upgrade_restarts_no_database_and_a_reboot_of_its_host_loses_no_write(shop):
+    shop.deploy({"db": DATABASE | readme.FAILOVER})
+    with shop.under_load():
+        shop.wait_for_copies()
+        home = shop.home()
+        home.run(f"{readme.INSTALL[-1]} --reinstall --yes")
+        home.until("gary nodes")
+        shop.wait_for_copies()
+        assert shop.lost("upgrade") == []
+        assert len({run for _, _, run in shop.commits}) == 1
+
+        with home.rebooting():
+            assert shop.lost("reboot") == []
+        home.until(f"gary status {shop.name}")
+        shop.wait_for_copies()
+        assert shop.lost("return") == []
+        assert len({run for _, _, run in shop.commits}) == 2
+
+
+def test_builds_schedules_moves_backups_and_ssh_need_no_other_package(shop):
+    first, name = shop.first, shop.name
+    first.write("report/Dockerfile", f"FROM {IMAGE}\nRUN echo built > /built\n")
+    first.write("backup.env", "RESTIC_PASSWORD=a long password\n")
+    report = {"build": "report", "command": ["true"], "x-gary": {"schedule": "@monthly", "timezone": "Europe/Berlin"}}
+    backup = {"repository": f"/srv/{name}", "secret": "backup"}
+    top = {"x-gary": {"backup": backup}, "secrets": {"backup": {"file": "backup.env"}}}
+    shop.deploy({"db": DATABASE, "report": report}, top)
+    assert "built" in first.run(f"gary run {name}/report -- sh -ec 'ping -c 1 db; cat /built'").split()
+
+    home = shop.query("INSERT INTO orders VALUES (1);")[0]
+    first.run(f"gary backup {name}")
+    first.run(f"gary exec {name}/db -- {POSTGRESQL.shell} -c 'INSERT INTO orders VALUES (2)'")
+    assert shop.rows() == {1, 2}
+    home.run(f"gary restore {name} --yes")
+    assert shop.rows() == {1}
+
+    target = next(host for host in shop.hosts[1:] if host is not home)
+    target.write(".ssh/authorized_keys", first.run("ssh-keygen -q -N '' -f .ssh/id_ed25519; cat .ssh/*.pub"))
+    first.run(f"ssh-keyscan {target} > .ssh/known_hosts; gary --host ssh://root@{target} move {name}/db --to {target}")
+    assert (shop.home(), shop.rows()) == (target, {1})
+
+
+@contextlib.contextmanager
+def without(package, hosts):
+    in_parallel(lambda host: host.run(f"dpkg --remove --force-depends {package}"), hosts)
+    try:
+        yield
+    finally:
+        in_parallel(lambda host: host.run(f"dpkg --install /var/cache/apt/archives/{package}_*.deb"), hosts)
+
+
+def test_replication_begins_once_a_missing_package_is_installed(shop):
+    status = f"gary status {shop.name} > status"
+    with without("btrfs-progs", shop.hosts):
+        shop.write({"db": DATABASE | readme.FAILOVER})
+        shop.first.run(f"{readme.DEPLOY} --detach")
+        in_parallel(lambda host: host.until(f"journalctl -u gary | grep '{shop.name}.*btrfs is not'"), shop.hosts)
+        shop.first.until(f"{status}; grep 'btrfs is not installed' status")
+    repaired_at = time.monotonic()
+    shop.first.until(f"{status}; ! grep 'not installed' status", NOTICED_S)
+    print(f"noticed after {time.monotonic() - repaired_at:.1f} s")
+    assert shop.query("SELECT 1;")[2] == ["1"]
+    shop.wait_for_copies()
+
+
+def test_private_networks_work_once_a_missing_package_is_installed(shop):
+    host = shop.hosts[-1]
+
+    def has_networks():
+        return all(node["private_networks"] for node in shop.first.gary("nodes")["nodes"])
+
+    with without("wireguard-tools", [host]):
+        host.run("systemctl restart gary")
+        host.eventually(lambda: not has_networks(), "it has no private networks")
+    host.eventually(has_networks, "it has private networks", NOTICED_S)
+    there, here = ({"deploy": {"placement": {"constraints": [f"node.hostname == {h}"]}}} for h in (host, shop.first))
+    web = {"image": IMAGE, "command": ["sleep", "1000"], "stop_signal": "SIGKILL"}
+    shop.deploy({"db": DATABASE | there, "web": web | here})
+    shop.first.until(f"gary exec {shop.name}/web -- ping -c 1 -W 2 db")
