@@ -19,8 +19,9 @@ COMPOSE := build/compose/bin/docker-compose
 BACKUP_TOOLS := build/backup-tools/bin
 PROXY_TOOLS := build/proxy-tools/bin
 DOCKER := current
-ON_ENGINES := engine and not soak
-SOAK := $(addprefix soak-,properties simulations mutations seeds data hosts upgrades system classic old-docker pythons lowest)
+ON_ENGINES := engine
+ENGINE_TESTS :=
+SOAK := $(addprefix soak-,properties simulations mutations seeds data moves hosts networks upgrades package kernels classic old-docker pythons lowest)
 export PIP_DISABLE_PIP_VERSION_CHECK := 1
 # Otherwise every test process compiles all modules and tests again.
 unexport PYTHONDONTWRITEBYTECODE
@@ -30,7 +31,7 @@ PROFILE := fast
 
 MAKEFLAGS += --no-print-directory
 .DEFAULT_GOAL := help
-.PHONY: help package wheel env demo test quick check check-foreground check-background soak $(SOAK) lint long engines simulations seeds compiled format docs lock clean
+.PHONY: help package wheel env demo test quick check check-foreground check-background soak $(SOAK) lint long engines booted simulations seeds compiled format docs lock clean
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1\t\2/p' $(MAKEFILE_LIST) | expand -t 18
@@ -68,7 +69,8 @@ check-foreground:
 	@$(MAKE) test
 	@$(MAKE) long
 	@$(MAKE) engines
-	@$(MAKE) engines DOCKER=installed ON_ENGINES="old_docker and not soak"
+	@$(MAKE) booted
+	@$(MAKE) engines DOCKER=installed ON_ENGINES=old_docker
 
 # Simulations use virtual time, so they can run at idle CPU priority. Their output is printed when they finish.
 check-background:
@@ -83,7 +85,10 @@ long: $(STAMP) ## Run the slower tests that need no container engine, such as th
 	$(PYTEST) -m "long and not (engine or soak)" --ignore tests/simulations --numprocesses auto $(ARGS)
 
 engines: $(STAMP) ## Run the tests on real container engines, with DOCKER=current, classic or installed; needs root
-	GARY_TEST_DOCKER=$(DOCKER) $(PYTEST) -m "$(ON_ENGINES)" --numprocesses 2 $(ARGS)
+	GARY_TEST_DOCKER=$(DOCKER) $(PYTEST) -m "$(ON_ENGINES) and not (booted or soak)" $(ENGINE_TESTS) --numprocesses 2 $(ARGS)
+
+booted: $(STAMP) ## Run the tests on hosts that boot Debian 12 and install the package; needs root
+	$(PYTEST) -m "booted and not soak" tests/installing $(ARGS)
 
 simulations: compiled ## Run the long simulation tests and the first known seeds
 	$(PYTEST) -m "long and not soak" tests/simulations --numprocesses auto $(ARGS)
@@ -96,17 +101,19 @@ seeds: $(STAMP) ## Simulate random faults: KNOWN fixed seeds, then new ones for 
 soak: ## Run all the parts below, which are too slow for CI; each takes at most 40 minutes
 	@$(MAKE) --keep-going --jobs=1 $(SOAK)
 
-# Each test with the marker soak belongs to exactly one part. If its path is not listed here, that is soak-hosts for a
-# test on engines, and soak-properties for any other.
+# Each test with the marker soak belongs to exactly one part. If its path is not listed here, that is soak-package
+# for a test on booted hosts, soak-hosts for another test on engines, and soak-properties for any other.
 SOAK_SIMULATIONS := tests/simulations
 SOAK_MUTATIONS := tests/simulations/test_mutations.py
-SOAK_DATA := $(patsubst %,tests/engines/test_%.py,backups failover homes moving one_offs orders store_images) \
-	tests/gary/backup tests/gary/data tests/gary/runtime
+SOAK_DATA := $(patsubst %,tests/engines/test_%.py,backups failover one_offs store_images) tests/gary/backup tests/gary/runtime
+SOAK_MOVES := $(patsubst %,tests/engines/test_%.py,homes moving orders)
+SOAK_NETWORKS := $(patsubst %,tests/engines/test_%.py,compose_parity networks networks_in_trouble proxies ssh)
 SOAK_UPGRADES := $(patsubst %,tests/engines/test_%.py,mixed_pythons upgrading volumes) tests/releases
-SOAK_SYSTEM := tests/installing/test_package.py tests/gary/network
+SOAK_KERNELS := tests/gary/data tests/gary/network
 SOAK_PYTHONS := tests/installing/test_pythons.py
 SOAK_LOWEST := tests/installing/test_lowest_versions.py
-SOAK_UNLISTED := $(addprefix --ignore=,$(SOAK_SIMULATIONS) $(SOAK_DATA) $(SOAK_UPGRADES) $(SOAK_SYSTEM) $(SOAK_PYTHONS) $(SOAK_LOWEST))
+SOAK_UNLISTED := $(addprefix --ignore=,$(SOAK_SIMULATIONS) $(SOAK_DATA) $(SOAK_MOVES) $(SOAK_NETWORKS) \
+	$(SOAK_UPGRADES) $(SOAK_KERNELS) $(SOAK_PYTHONS) $(SOAK_LOWEST))
 SOAK_PYTEST = $(PYTEST) --timeout 2400 --numprocesses 2 $(ARGS)
 
 soak-properties: ## Property tests with all their examples, and the model check of elections
@@ -122,23 +129,33 @@ soak-mutations: ## Deliberate bugs, which the simulator's checkers must find
 soak-seeds: ## Random faults with fixed and new seeds, with and without replication
 	@$(MAKE) seeds
 
-soak-data: ## Replication, moves and backups on real engines and file systems
+soak-data: ## Replication and backups on real engines
 	$(SOAK_PYTEST) -m soak $(SOAK_DATA)
 
-soak-hosts: ## Failing hosts, networks, images, proxies and ssh on real engines
-	$(SOAK_PYTEST) -m "soak and engine" $(SOAK_UNLISTED)
+soak-moves: ## Data that stays on its host or moves, and the tour's application, on real engines
+	$(SOAK_PYTEST) -m soak $(SOAK_MOVES)
+
+soak-hosts: ## Failing hosts and image transfers on real engines
+	$(SOAK_PYTEST) -m "soak and engine and not booted" $(SOAK_UNLISTED)
+
+soak-networks: ## Private networks, proxies and ssh on real engines
+	$(SOAK_PYTEST) -m soak $(SOAK_NETWORKS)
 
 soak-upgrades: ## Upgrades from every release, and downgrades
 	$(SOAK_PYTEST) -m soak $(SOAK_UPGRADES)
 
-soak-system: ## The package on Debian 13, Debian's kernels, firewalld and ufw
-	$(SOAK_PYTEST) -m soak $(SOAK_SYSTEM)
+soak-package: ## The tests of `make booted` on Debian 13
+	$(PYTEST) -m "booted and soak" tests/installing $(ARGS)
 
-soak-classic: ## CI's engine tests with Docker's classic image store
-	@$(MAKE) engines DOCKER=classic
+soak-kernels: ## Debian's kernels under QEMU, firewalld and ufw
+	$(SOAK_PYTEST) -m soak $(SOAK_KERNELS)
+
+soak-classic: ## CI's tests of the runtime and of images, with Docker's classic image store
+	@$(MAKE) engines DOCKER=classic \
+		ENGINE_TESTS="tests/gary/runtime $(patsubst %,tests/engines/test_%.py,backups building image_transfers)"
 
 soak-old-docker: ## CI's engine tests on Debian 12's Docker
-	@$(MAKE) engines DOCKER=installed ON_ENGINES="engine and not (soak or old_docker)"
+	@$(MAKE) engines DOCKER=installed ON_ENGINES="engine and not old_docker"
 
 soak-pythons: ## The quick tests with the other supported versions of Python
 	$(SOAK_PYTEST) -m soak $(SOAK_PYTHONS)

@@ -19,8 +19,8 @@ _failed = pytest.StashKey[bool]()
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Run the slow ``test_orders.py`` first, so that the other workers are not left idle at the end."""
-    items.sort(key=lambda item: item.path.name != "test_orders.py")
+    """Run the slowest modules first, so that the other workers are not left idle at the end."""
+    items.sort(key=lambda item: item.path.name not in ("test_failover.py", "test_orders.py", "test_upgrading.py"))
 
 
 @pytest.hookimpl(wrapper=True)

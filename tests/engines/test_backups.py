@@ -221,7 +221,6 @@ def test_a_restore_over_existing_data_keeps_it_and_old_backups_expire(
         assert b"gary_node_backups_failing 0" in other.agent.read("/metrics")
 
 
-@pytest.mark.soak
 def test_replicated_data_is_saved_without_a_stop_and_restored(hosts: Cluster, project: Path) -> None:
     require_btrfs()
     (home,) = everyone = hosts.start_agents(1)
@@ -247,7 +246,6 @@ def test_replicated_data_is_saved_without_a_stop_and_restored(hosts: Cluster, pr
     assert not (project / "files").exists()
 
 
-@pytest.mark.soak
 def test_a_repository_that_vanishes_during_the_stop_does_not_keep_the_service_down(
     hosts: Cluster, project: Path
 ) -> None:
@@ -270,7 +268,6 @@ def test_a_repository_that_vanishes_during_the_stop_does_not_keep_the_service_do
         assert home.agent.gary("backups", "shop")["backups"] == []
 
 
-@pytest.mark.soak
 def test_a_prune_and_a_stop_of_the_agent_during_the_final_pass_do_no_harm(hosts: Cluster, project: Path) -> None:
     (home,) = everyone = hosts.start_agents(1)
     home.engine.import_image(image_archive(), IMAGE)

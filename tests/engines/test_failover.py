@@ -14,6 +14,7 @@ from gary.core.failover.protocol import WAIT_S
 from tests.engines.bank import FAILOVER, MARIADB, MAX_DATA_LOSS_S, POSTGRESQL, SQLITE, TIMEOUT_S, Bank, bank
 from tests.engines.hosts import Cluster, Host, in_parallel
 from tests.engines.networked import Inside
+from tests.engines.test_upgrading import high_priority
 
 pytestmark = pytest.mark.engine
 
@@ -89,7 +90,8 @@ def restart_agent(app: Bank) -> None:
     home, runs = protected_home(app), app.runs()
     home.agent.stop()
     app.hosts.always(lambda: app.runs() == runs, 2, "no database is restarted")
-    home.agent.start()
+    with high_priority():  # It must be back before its lease ends.
+        home.agent.start()
     stays_undisturbed(app, runs, "restarted agent")
 
 
@@ -178,14 +180,6 @@ def full(host: Host, *patterns: str) -> Iterator[None]:
         filler.unlink()
 
 
-def test_a_database_serves_again_after_its_host_loses_power(hosts: Cluster) -> None:
-    with bank(hosts, SQLITE) as app:
-        app.deploy_together(FAILOVER)
-        with app.under_load():
-            app.wait_for_commits()
-            lose_power(app)
-
-
 @pytest.mark.soak
 def test_heal_starts_from_the_newest_copy_and_keeps_the_last_writes_of_the_old_home(hosts: Cluster) -> None:
     with bank(hosts, SQLITE) as app:
@@ -220,13 +214,17 @@ def test_heal_starts_from_the_newest_copy_and_keeps_the_last_writes_of_the_old_h
         assert Inside(app.home(), SQLITE.slot).run("cat", "/common/marker").strip() == "diverged"
 
 
-@pytest.mark.soak
-def test_busy_databases_survive_one_fault_after_another(hosts: Cluster) -> None:
+def test_busy_databases_survive_a_power_loss_a_partition_and_a_stopped_agent(hosts: Cluster) -> None:
     with busy_databases(hosts) as app:
         boot(lose_power(app))
         partition(app)
         restart_agent(app)
         stop_agent(app)
+
+
+@pytest.mark.soak
+def test_busy_databases_survive_interrupted_transfers_and_reboots(hosts: Cluster) -> None:
+    with busy_databases(hosts) as app:
         kill_during_transfers(app)
         reboot_all(app)
         reboot_in_order(app)

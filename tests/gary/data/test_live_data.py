@@ -28,7 +28,7 @@ from tests.gary.data.live import exporting, importing, live_path, removing_image
 from tests.gary.data.stores import STORE
 from tests.gary.transfer.workers import APP
 
-soak = pytest.mark.soak
+pytestmark = pytest.mark.long
 
 _ODD_FILES = r"""
 echo text > file; ln file link; ln -s nowhere symlink; truncate -s 50M sparse; touch "$(printf 'a\377')"
@@ -59,7 +59,6 @@ async def sources_at_start(host: Host, *group: DataMount, runs: bool = True) -> 
     return [Path(dict(mount.options).get("device", mount.source)) for mount in request.service.mounts]
 
 
-@soak
 async def test_data_survives_an_import_and_an_export_to_a_host_without_the_original(source: Host) -> None:
     directory, file = source.files / "project" / "data", write(source.files / "project" / "one.conf", "one")
     directory.mkdir()
@@ -86,7 +85,6 @@ async def test_data_survives_an_import_and_an_export_to_a_host_without_the_origi
     assert source.stages() == []
 
 
-@soak
 async def test_repeated_requests_never_replace_newer_data(source: Host) -> None:
     for name in (VOLUME.name, "b" * 64, "a" * 64):
         write(source.create_volume(name) / "file", "first")
@@ -109,7 +107,6 @@ async def test_repeated_requests_never_replace_newer_data(source: Host) -> None:
     assert exported.read_text() == "fourth"
 
 
-@soak
 async def test_restored_data_replaces_the_live_data_even_if_it_is_empty(source: Host) -> None:
     for name in (VOLUME.name, "a" * 64):
         write(source.create_volume(name) / "old", "old")
@@ -121,7 +118,6 @@ async def test_restored_data_replaces_the_live_data_even_if_it_is_empty(source: 
     assert [names_in(await live_path(source, mount)) for mount in (VOLUME, ANONYMOUS)] == [[], ["file"]]
 
 
-@soak
 @pytest.mark.parametrize("then", ["import", "start", "export"])
 async def test_a_kill_at_any_step_loses_nothing(source: Host, monkeypatch: pytest.MonkeyPatch, then: str) -> None:
     path, rename = source.files / "data", paths.rename
@@ -157,7 +153,6 @@ async def test_a_kill_at_any_step_loses_nothing(source: Host, monkeypatch: pytes
     assert step > 5
 
 
-@soak
 async def test_a_full_disk_changes_nothing(source: Host) -> None:
     with small_disk(source.config.stores_dir, 400), small_disk(source.files / "disk", 20) as disk:
         small, large = write(disk / "a" / "file", "a").parent, source.files / "large"
@@ -171,7 +166,6 @@ async def test_a_full_disk_changes_nothing(source: Host) -> None:
         assert not small.exists()
 
 
-@soak
 async def test_data_that_is_in_use_or_cannot_be_set_aside_is_refused(source: Host) -> None:
     write(source.create_volume(VOLUME.name) / "file", "text")
     source.docker.run("shop-db-1", VOLUME.name, labels=source.labels)
@@ -191,7 +185,6 @@ async def test_data_that_is_in_use_or_cannot_be_set_aside_is_refused(source: Hos
     assert "contains the replicated" in await source.refusal(ReserveSpace(STORE, source.owner, (inner,)))
 
 
-@soak
 async def test_an_export_obeys_the_policy(source: Host) -> None:
     path = write(source.files / "data" / "file", "text").parent
     await source.ask(importing(source, path_mount(path)))
@@ -200,7 +193,6 @@ async def test_an_export_obeys_the_policy(source: Host) -> None:
     assert not path.exists()
 
 
-@soak
 async def test_a_backup_finds_the_data_in_a_snapshot(source: Host) -> None:
     for name in (VOLUME.name, "a" * 64):
         write(source.create_volume(name) / "file", "then")

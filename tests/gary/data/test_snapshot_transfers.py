@@ -25,6 +25,8 @@ from tests.benchmarks.measuring import wait_until
 from tests.gary.data.hosts import described, shell
 from tests.gary.data.stores import STORE, StoreHost
 
+pytestmark = pytest.mark.long
+
 MB = 10**6
 
 
@@ -75,7 +77,6 @@ async def test_scattered_changes_are_read_ahead_and_arrive_intact(home: StoreHos
     assert (holder.directory.snapshot("2") / DATA / "base" / "table").read_bytes() == table.read_bytes()
 
 
-@pytest.mark.soak
 async def test_a_ticket_is_for_one_snapshot_and_a_wrong_parent_changes_nothing(
     home: StoreHost, holder: StoreHost
 ) -> None:
@@ -89,7 +90,6 @@ async def test_a_ticket_is_for_one_snapshot_and_a_wrong_parent_changes_nothing(
     await holder.pull(home, "2")
 
 
-@pytest.mark.soak
 async def test_a_snapshot_that_is_being_sent_stays(home: StoreHost) -> None:
     shell(await home.create_live(), "head -c 2M /dev/zero > file")
     await home.take("1")
@@ -98,7 +98,6 @@ async def test_a_snapshot_that_is_being_sent_stays(home: StoreHost) -> None:
     assert not (await home.ask(DeleteSnapshots(STORE, ("1",)))).snapshots
 
 
-@pytest.mark.soak
 async def test_holders_that_pull_at_once_get_exact_copies(home: StoreHost, holder: StoreHost, third: StoreHost) -> None:
     data = await home.create_live()
     for name in map(str, range(10)):
@@ -185,7 +184,6 @@ async def faulty(home: StoreHost, tmp_path: Path, monkeypatch: pytest.MonkeyPatc
     return home
 
 
-@pytest.mark.soak
 async def test_a_stream_can_only_create_the_named_snapshot(
     faulty: StoreHost, holder: StoreHost, tmp_path: Path
 ) -> None:
@@ -226,7 +224,6 @@ async def test_a_stream_can_only_create_the_named_snapshot(
     await holder.ask(await pull_from(f"cat {tmp_path}/stream", faulty, tmp_path))
 
 
-@pytest.mark.soak
 @pytest.mark.usefixtures("small_images")
 async def test_a_pull_makes_room_for_its_size_and_cannot_fill_the_image(home: StoreHost, holder: StoreHost) -> None:
     data = await home.create_live()
@@ -238,7 +235,6 @@ async def test_a_pull_makes_room_for_its_size_and_cannot_fill_the_image(home: St
     await holder.ask(await home.offer("1", size_bytes=taken.size_bytes))
 
 
-@pytest.mark.soak
 async def test_a_pull_waits_for_a_slow_source_but_not_for_a_silent_one(
     faulty: StoreHost, holder: StoreHost, tmp_path: Path
 ) -> None:

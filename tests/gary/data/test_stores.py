@@ -28,7 +28,7 @@ from tests.engines.requirement import require_btrfs
 from tests.gary.data.hosts import shell, small_disk
 from tests.gary.data.stores import STORE, StoreHost, store_host
 
-pytestmark = pytest.mark.usefixtures("small_images")
+pytestmark = [pytest.mark.long, pytest.mark.usefixtures("small_images")]
 
 
 @pytest.fixture
@@ -116,7 +116,6 @@ async def test_an_image_stays_allocated_and_private_and_grows_at_70_percent(home
     assert not (status.st_mode | image_of(home).parent.stat().st_mode) & 0o077
 
 
-@pytest.mark.soak
 async def test_sizes_follow_the_changes(home: StoreHost) -> None:
     data = await home.create_live()
     shell(data, "head -c 20M /dev/zero > table")
@@ -129,7 +128,6 @@ async def test_sizes_follow_the_changes(home: StoreHost) -> None:
     assert [snapshot.written_bytes // MIB for snapshot in (first, idle, changed, grown)] == [20, 20, 21, 31]
 
 
-@pytest.mark.soak
 async def test_an_image_grows_when_metadata_could_not(home: StoreHost) -> None:
     data = await home.create_live()
     shell(data, "for i in $(seq 230); do fallocate -l 1M $i || break; done; sync -f .; rm *[1-9]; sync -f .")
@@ -139,7 +137,6 @@ async def test_an_image_grows_when_metadata_could_not(home: StoreHost) -> None:
     assert btrfs.device(data).unallocated_bytes > 50 * MIB
 
 
-@pytest.mark.soak
 async def test_on_a_full_host_the_service_comes_first_and_deleted_snapshots_make_room(cramped: StoreHost) -> None:
     data = await cramped.create_live()
     shell(data, "head -c 100M /dev/zero > old")
@@ -158,7 +155,6 @@ async def test_on_a_full_host_the_service_comes_first_and_deleted_snapshots_make
         cramped.directory.make_room(200 * MIB)
 
 
-@pytest.mark.soak
 async def test_a_full_image_that_cannot_grow_is_unwritable_until_space_is_freed(cramped: StoreHost) -> None:
     data = await cramped.create_live()
     shell(data, "cat /dev/zero > filler || sync -f .")
@@ -167,7 +163,6 @@ async def test_a_full_image_that_cannot_grow_is_unwritable_until_space_is_freed(
     assert not (await cramped.ask(OpenStore(STORE))).write_error
 
 
-@pytest.mark.soak
 async def test_no_image_is_created_without_room(cramped: StoreHost) -> None:
     await cramped.restart(disk_free_mb=200)
     assert "lower the setting disk_free_mb" in await cramped.refusal(OpenStore(STORE))
@@ -175,7 +170,6 @@ async def test_no_image_is_created_without_room(cramped: StoreHost) -> None:
     assert not any(cramped.config.stores_dir.iterdir())
 
 
-@pytest.mark.soak
 async def test_a_read_only_image_is_reported_and_a_missing_one_is_empty(home: StoreHost) -> None:
     await home.create_live()
     await home.take("1")
@@ -188,7 +182,6 @@ async def test_a_read_only_image_is_reported_and_a_missing_one_is_empty(home: St
     assert (contents.has_live_data, contents.snapshots, contents.write_error) == (False, (), "")
 
 
-@pytest.mark.soak
 async def test_a_directory_on_btrfs_needs_no_image(home: StoreHost, holder: StoreHost) -> None:
     for host in (home, holder):
         await host.restart(replication_dir=await host.create_live() / "replicated")
@@ -203,7 +196,6 @@ async def test_a_directory_on_btrfs_needs_no_image(home: StoreHost, holder: Stor
     assert not image_of(home).exists()
 
 
-@pytest.mark.soak
 async def test_a_state_directory_on_btrfs_gets_an_image_that_is_written_in_place(home: StoreHost) -> None:
     disk = await home.create_live()
     home.directory.make_room(400 * MIB)

@@ -126,7 +126,7 @@ def run_in_guest(
 
 def _qemu(kernel: Path, shared: Path, ports: Ports | None) -> list[str]:
     return [
-        *("nice", "qemu-system-x86_64", "-accel", "tcg", "-cpu", "max", "-smp", "1", "-m", str(MEMORY_MB)),
+        *("qemu-system-x86_64", "-accel", "tcg", "-cpu", "max", "-smp", "1", "-m", str(MEMORY_MB)),
         *("-nodefaults", "-nic", "none", "-display", "none", "-serial", "stdio", "-no-reboot"),
         *("-kernel", str(kernel / "boot" / f"vmlinuz-{_release(kernel)}"), "-initrd", str(shared / "initramfs.cpio")),
         *("-append", "console=ttyS0 quiet panic=-1 mitigations=off"),

@@ -123,7 +123,7 @@ def every_path(stack: contextlib.ExitStack, place: Site, neighbour: Container) -
     }
 
 
-@pytest.mark.parametrize("bridge_filter", [1, pytest.param(0, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("bridge_filter", [1, 0])
 def test_renewals_keep_every_path_open_and_the_timeout_silences_them(bridge_filter: int) -> None:
     timeout_s = 2
     with site() as place, contextlib.ExitStack() as stack:
@@ -215,7 +215,6 @@ def test_requests_that_arrive_together_share_a_transaction_and_fail_separately(p
     assert pair.is_open
 
 
-@pytest.mark.soak
 def test_a_late_activation_does_not_restart_the_timer(pair: Pair) -> None:
     assert pair.host.agent.ask(PrepareLease("shop/db", 1, 0.2)) == ""
     time.sleep(0.2 + TICK_S)
@@ -225,7 +224,6 @@ def test_a_late_activation_does_not_restart_the_timer(pair: Pair) -> None:
     assert pair.is_open
 
 
-@pytest.mark.soak
 def test_a_lease_ends_on_time_across_an_agent_restart_and_network_repairs(pair: Pair) -> None:
     agent, wanted = pair.host.agent, Wanted((replace(network(SHOP, 1), ingress=WEB[:1]),))
     assert agent.apply(wanted) == ""
@@ -249,7 +247,6 @@ def test_a_lease_ends_on_time_across_an_agent_restart_and_network_repairs(pair: 
     assert pair.is_closed
 
 
-@pytest.mark.soak
 def test_after_a_flush_the_next_request_restores_the_fence_without_its_lease(pair: Pair) -> None:
     agent = pair.host.agent
     renew(agent, LONG_S)
@@ -262,7 +259,6 @@ def test_after_a_flush_the_next_request_restores_the_fence_without_its_lease(pai
     assert pair.is_open
 
 
-@pytest.mark.soak
 def test_other_agents_and_equal_addresses_on_other_bridges_are_unaffected(pair: Pair) -> None:
     host, foreign = pair.host, replace(network(SHOP, 1), id="foreign")
     host.ip("link add name gary-foreign type bridge", "link set gary-foreign up")
@@ -284,7 +280,6 @@ def test_other_agents_and_equal_addresses_on_other_bridges_are_unaffected(pair: 
     assert pair.is_open
 
 
-@pytest.mark.soak
 def test_a_node_without_networks_removes_a_fence_once_its_lease_and_its_bridge_are_gone(pair: Pair) -> None:
     agent = pair.host.agent
     renew(agent, LONG_S)
@@ -305,7 +300,6 @@ def firewall_watch(host: Host) -> FirewallWatch:
             setns(own.fileno(), 0)
 
 
-@pytest.mark.soak
 async def test_renewals_cause_no_repair_of_the_firewall(pair: Pair) -> None:
     with contextlib.closing(firewall_watch(pair.host)) as watch:
         renew(pair.host.agent, LONG_S)
@@ -331,7 +325,6 @@ def start_published(engine: Engine) -> Place:
     return Place(engine.proc / str(pid) / "ns/net", NEAR)
 
 
-@pytest.mark.soak
 def test_the_timeout_silences_an_engines_published_ports_and_outbound_traffic() -> None:
     with hosts(2) as (host, other), workspace() as directory, contextlib.ExitStack() as stack:
         engine = Engine(host.machine, directory / "engine", directory.name)
