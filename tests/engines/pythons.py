@@ -1,13 +1,20 @@
-"""Installs this checkout under other versions of Python, which micromamba downloads from conda-forge.
+"""Installs this checkout with other versions of Python or of its libraries.
 
-Those builds lack several functions of ``os`` (see ``gary/syscalls.py``), like other portable builds.
+micromamba downloads the Pythons from conda-forge. Those builds lack several functions of ``os`` (see
+``gary/syscalls.py``), like other portable builds.
 """
 
 from __future__ import annotations
 
 import hashlib
 import subprocess
+import sys
+import tomllib
 from pathlib import Path
+
+from packaging.requirements import Requirement
+from packaging.utils import canonicalize_name
+from packaging.version import Version
 
 from tests.engines.releases import INSTALL_TIMEOUT_S, REPOSITORY, Release, ReleaseError, once
 
@@ -16,6 +23,9 @@ INSTALLED = REPOSITORY / "build" / "pythons"
 
 _AGENT_LOCK = REPOSITORY / "requirements-agent.lock"
 _LOCK = REPOSITORY / "requirements.lock"
+_PROJECT = REPOSITORY / "pyproject.toml"
+_TEST_TOOLS = ("dnslib", "hypothesis", "pytest", "pytest-asyncio", "pytest-timeout", "selenium", "setuptools")
+_QUICK_TIMEOUT_S = 2400.0
 
 
 def with_python(version: str) -> Release:
@@ -53,8 +63,53 @@ def with_test_tools(version: str) -> Release:
     return Release(REPOSITORY, python)
 
 
+def lowest_versions() -> dict[str, Version]:
+    """Return the lowest version that ``pyproject.toml`` allows of each direct dependency, for the running Python."""
+    lowest = {}
+    for requirement in map(Requirement, tomllib.loads(_PROJECT.read_text())["project"]["dependencies"]):
+        bounds = [Version(bound.version) for bound in requirement.specifier if bound.operator in (">=", "==", "~=")]
+        assert bounds, f"{requirement} has no lower bound"
+        if requirement.marker is None or requirement.marker.evaluate():
+            lowest[canonicalize_name(requirement.name)] = max(bounds)
+    return lowest
+
+
+def with_lowest_versions() -> Release:
+    """Return this checkout with ``lowest_versions`` and the locked test tools. Raises ``ReleaseError``.
+
+    pip chooses the indirect dependencies, because the locked ones need not fit the lowest direct ones.
+    """
+    directory = _directory(f"lowest-{sys.implementation.cache_tag}")
+    python = directory / "bin" / "python"
+
+    def install() -> None:
+        tools = [word for word in _LOCK.read_text().split() if "==" in word and word.split("==")[0] in _TEST_TOOLS]
+        _run(sys.executable, "-m", "venv", directory)
+        _pip_install(python, *tools, *(f"{name}=={version}" for name, version in lowest_versions().items()))
+        _pip_install(python, "--no-deps", "--no-build-isolation", "--editable", REPOSITORY)
+
+    once(directory, install)
+    return Release(REPOSITORY, python)
+
+
+def run_module(release: Release, *arguments: str, timeout_s: float = INSTALL_TIMEOUT_S) -> str:
+    """Run ``python -m`` with ``arguments`` in ``release``, assert that it succeeds, and return its output."""
+    command = [str(release.python), "-m", *arguments]
+    done = subprocess.run(
+        command, cwd=release.directory, capture_output=True, text=True, timeout=timeout_s, check=False
+    )
+    assert done.returncode == 0, f"{' '.join(command)}\n{done.stdout}{done.stderr}"
+    return done.stdout
+
+
+def run_quick_tests(release: Release, *paths: str) -> None:
+    """Assert that the tests of ``make test`` pass in ``release``: those in ``paths``, or all."""
+    quick = "-m", "not (engine or long or soak)", "--hypothesis-profile", "fast"
+    run_module(release, "pytest", "--quiet", "--tb=short", *quick, *paths, timeout_s=_QUICK_TIMEOUT_S)
+
+
 def _directory(version: str) -> Path:
-    inputs = b"".join(file.read_bytes() for file in (_LOCK, _AGENT_LOCK, REPOSITORY / "pyproject.toml"))
+    inputs = b"".join(file.read_bytes() for file in (_LOCK, _AGENT_LOCK, _PROJECT))
     return INSTALLED / f"{version}-{hashlib.sha256(inputs).hexdigest()[:8]}"
 
 
