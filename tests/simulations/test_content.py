@@ -22,6 +22,8 @@ from simulations.host import Host
 from tests.simulations.support import Tap, app, cluster_of, growth, runs, settled
 from tests.simulations.test_doctor import verdicts
 
+pytestmark = pytest.mark.long
+
 ONE, TWO, THREE = (make_image("img", version=version) for version in (1, 2, 3))
 
 

@@ -17,6 +17,8 @@ from simulations.host import Host
 from simulations.operator_commands import CommandLog
 from tests.simulations.support import SEEDS, app, cluster_of, runs, settled
 
+pytestmark = pytest.mark.long
+
 seeds = pytest.mark.parametrize("seed", SEEDS)
 DATABASE = app(
     1, name="shop", mounts=(Mount(MountType.VOLUME, "data", "/data"),), partition=Partition.HOLD, image="database"

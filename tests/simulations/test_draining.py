@@ -28,6 +28,8 @@ from simulations.host import Host
 from tests.simulations.support import Safely, app, asked, cluster_of, is_whole, per_host, runs, settled
 from tests.simulations.traffic import traffic_of
 
+pytestmark = pytest.mark.long
+
 NAMED = Service("db", image="db", mounts=(Mount(MountType.VOLUME, "rows", "/rows"),), partition=Partition.HOLD)
 ANONYMOUS = Service("db", image="db", mounts=(Mount(MountType.VOLUME, "", "/rows"),))
 WEB = Service("web", image="img", replicas=3)

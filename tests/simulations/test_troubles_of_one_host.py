@@ -14,6 +14,8 @@ from simulations.cluster import Cluster
 from simulations.host import Host
 from tests.simulations.support import SEEDS, app, cluster_of, has_all, is_whole, per_host, runs, settled
 
+pytestmark = pytest.mark.long
+
 CHECK = Healthcheck(test=("CMD", "true"))
 YEAR_S = 365 * 86_400.0
 
@@ -52,7 +54,6 @@ def test_new_slots_temporarily_avoid_a_host_that_failed_to_get_the_image() -> No
     assert per_host(cluster)[unlucky.name] == 1
 
 
-@pytest.mark.long
 @seeds
 @pytest.mark.parametrize("failure", ["exits", "missing", "refused"])
 def test_a_container_that_cannot_run_tries_two_nodes_and_the_document_stops_growing(seed: int, failure: str) -> None:

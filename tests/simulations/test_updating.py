@@ -13,6 +13,8 @@ from simulations.cluster import Cluster
 from simulations.host import Host
 from tests.simulations.support import SEEDS, app, cluster_of, has_all, is_whole, per_host, runs, settled, wanted
 
+pytestmark = pytest.mark.long
+
 seeds = pytest.mark.parametrize("seed", SEEDS)
 CHECK = Healthcheck(test=("CMD", "true"))
 
