@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import contextlib
 import http.client
 import json
+import os
 import shutil
 import signal
 import subprocess
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -219,3 +221,14 @@ def _other_clock(ahead_s: float) -> dict[str, str]:
     library = fake_time_library()
     assert library is not None, "libfaketime is not installed"
     return {"LD_PRELOAD": str(library), "FAKETIME": f"+{ahead_s:g}s", "FAKETIME_DONT_FAKE_MONOTONIC": "1"}
+
+
+@contextlib.contextmanager
+def high_priority() -> Iterator[None]:
+    """Give processes started in this block real-time priority. Real hosts have their own CPUs, but these share two."""
+    policy, parameters = os.sched_getscheduler(0), os.sched_getparam(0)
+    os.sched_setscheduler(0, os.SCHED_RR, os.sched_param(os.sched_get_priority_min(os.SCHED_RR)))
+    try:
+        yield
+    finally:
+        os.sched_setscheduler(0, policy, parameters)

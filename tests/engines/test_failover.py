@@ -11,10 +11,10 @@ from collections.abc import Iterator
 import pytest
 
 from gary.core.failover.protocol import WAIT_S
+from tests.engines.agents import high_priority
 from tests.engines.bank import FAILOVER, MARIADB, MAX_DATA_LOSS_S, POSTGRESQL, SQLITE, TIMEOUT_S, Bank, bank
 from tests.engines.hosts import Cluster, Host, in_parallel
 from tests.engines.networked import Inside
-from tests.engines.test_upgrading import high_priority
 
 pytestmark = pytest.mark.engine
 

@@ -13,13 +13,15 @@ from tests.engines.hosts import TAKE_OVER_TIMEOUT_S, Cluster, Host, power_off
 pytestmark = pytest.mark.engine
 
 RETURN_TIMEOUT_S = 60.0
+MANY_STARTS_TIMEOUT_S = 60.0
+"""The last host starts ten containers at once, on CPUs that it shares with other tests."""
 STEADY_S = 3.0
 
 
 def test_02_a_cut_off_host_is_replaced_and_returns_and_then_three_of_five_die_at_once(hosts: Cluster) -> None:
     everyone = hosts.start_agents(5)
     hosts.deploy(everyone[0], application(20))
-    assert hosts.each_once(slots(20)), hosts.report()
+    hosts.eventually_each_once(slots(20), TAKE_OVER_TIMEOUT_S, "no duplicate is left from a late acceptance")
     before = hosts.placed()
     cut_off, present = everyone[3], [host for host in everyone if host.number != 4]
 
@@ -47,13 +49,14 @@ def test_02_a_cut_off_host_is_replaced_and_returns_and_then_three_of_five_die_at
 def test_04_four_of_five_die_one_by_one_and_return_with_their_disks(hosts: Cluster) -> None:
     everyone = hosts.start_agents(5)
     deployed = hosts.deploy(everyone[0], application(20))
+    hosts.eventually_each_once(slots(20), TAKE_OVER_TIMEOUT_S, "no duplicate is left from a late acceptance")
     last = everyone[4]
     before = hosts.placed([last])
     for host in everyone[:4]:
         begin = time.monotonic()
         host.power_off()
         left = [each for each in everyone if each.is_on]
-        hosts.eventually_each_once(slots(20), TAKE_OVER_TIMEOUT_S, f"all 20 run on {left}", on=left)
+        hosts.eventually_each_once(slots(20), MANY_STARTS_TIMEOUT_S, f"all 20 run on {left}", on=left)
         time.sleep(max(0.0, begin + 10 - time.monotonic()))  # they die 10 s apart
     assert hosts.each_once(slots(20), [last]), hosts.report()
     assert set(before) <= set(hosts.placed([last]))

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import copy
 import itertools
-import os
 import time
 import uuid
 from collections.abc import Iterator, Sequence
@@ -20,7 +19,7 @@ from gary.data.store_directory import INCOMING
 from gary.network.dns.process import PROCESS_NAME
 from simulations.releases.archive import releases
 from simulations.releases.release import format_of
-from tests.engines.agents import AgentError
+from tests.engines.agents import AgentError, high_priority
 from tests.engines.applications import application, slots
 from tests.engines.clients import Client, Counting, asking, web_page
 from tests.engines.engines import IMAGE, image_archive
@@ -339,17 +338,6 @@ def restart(host: Host, release: Release) -> None:
     if host.agent.ask("/v1/version")["version"] in ("0.1.0", "0.2.0"):
         for pid in host.machine.run(["sh", "-c", f"pgrep -x {PROCESS_NAME} || true"]).split():
             host.machine.run(["kill", pid])
-
-
-@contextlib.contextmanager
-def high_priority() -> Iterator[None]:
-    """Give processes started in this block real-time priority. Real hosts have their own CPUs, but these share two."""
-    policy, parameters = os.sched_getscheduler(0), os.sched_getparam(0)
-    os.sched_setscheduler(0, os.SCHED_RR, os.sched_param(os.sched_get_priority_min(os.SCHED_RR)))
-    try:
-        yield
-    finally:
-        os.sched_setscheduler(0, policy, parameters)
 
 
 def eventually_settled(hosts: Cluster, everyone: Sequence[Host], shop: Sequence[Placed]) -> None:
