@@ -107,7 +107,7 @@ class BootedHost:
             self._machine.power_off()
             return
         self._switch.cut(self.number)
-        with losing_writes(Path(f"/proc/{self._systemd_pid}/root/var/lib/gary/replication").glob("*/groups")):
+        with losing_writes(Path(f"/proc/{self._systemd_pid}/root").glob("var/lib/gary/replication/*/groups")):
             self._machine.power_off()
         self._nspawn.wait(WAIT_S)
         self._nspawn, self._systemd_pid = None, 0
