@@ -44,7 +44,8 @@ def load_nginx(hosts: list[Host], directory: Path) -> None:
     """
     (directory / "nginx.tar").write_bytes(image_archive("nginx"))
     changes = ("EXPOSE 80", "STOPSIGNAL SIGQUIT", f"CMD {json.dumps(['sh', '-c', _NGINX])}")
-    hosts[0].docker("import", *(f"--change={each}" for each in changes), str(directory / "nginx.tar"), "nginx")
+    hosts[0].docker("import", str(directory / "nginx.tar"), "nginx")  # Docker 20.10 cannot import with STOPSIGNAL.
+    hosts[0].docker("build", "--tag", "nginx", "-", stdin="\n".join(("FROM nginx", *changes)))
     hosts[0].docker("save", "--output", str(directory / "nginx.tar"), "nginx")
     in_parallel(lambda host: host.docker("load", "--input", str(directory / "nginx.tar")), hosts[1:])
 

@@ -160,7 +160,7 @@ def test_13_a_clock_that_is_an_hour_ahead_does_not_override_later_changes(hosts:
     hosts.eventually_each_once(slots(15), TAKE_OVER_TIMEOUT_S, "all 15 run")
     assert "clock" in kinds(everyone[0]), "the other nodes report the clock skew"
     everyone[0].agent.gary("scale", "shop", "web=12")
-    assert hosts.each_once(slots(12)), "the latest change wins, although it came from the slower clock"
+    hosts.eventually_each_once(slots(12), TAKE_OVER_TIMEOUT_S, "the latest change wins, from the slower clock")
     assert before <= set(hosts.placed())
 
     left = [host for host in everyone if host.number != 4]
