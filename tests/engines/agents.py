@@ -220,7 +220,9 @@ def _other_clock(ahead_s: float) -> dict[str, str]:
         return {}
     library = fake_time_library()
     assert library is not None, "libfaketime is not installed"
-    return {"LD_PRELOAD": str(library), "FAKETIME": f"+{ahead_s:g}s", "FAKETIME_DONT_FAKE_MONOTONIC": "1"}
+    # With libfaketime's "monotonic fix", timed waits return at once, and the agent's threads spin.
+    real_waits = {"FAKETIME_DONT_FAKE_MONOTONIC": "1", "FAKETIME_FORCE_MONOTONIC_FIX": "0"}
+    return {"LD_PRELOAD": str(library), "FAKETIME": f"+{ahead_s:g}s", **real_waits}
 
 
 @contextlib.contextmanager

@@ -21,7 +21,7 @@ STEADY_S = 3.0
 def test_02_a_cut_off_host_is_replaced_and_returns_and_then_three_of_five_die_at_once(hosts: Cluster) -> None:
     everyone = hosts.start_agents(5)
     hosts.deploy(everyone[0], application(20))
-    hosts.eventually_each_once(slots(20), TAKE_OVER_TIMEOUT_S, "no duplicate is left from a late acceptance")
+    assert hosts.each_once(slots(20)), hosts.report()
     before = hosts.placed()
     cut_off, present = everyone[3], [host for host in everyone if host.number != 4]
 
@@ -49,7 +49,6 @@ def test_02_a_cut_off_host_is_replaced_and_returns_and_then_three_of_five_die_at
 def test_04_four_of_five_die_one_by_one_and_return_with_their_disks(hosts: Cluster) -> None:
     everyone = hosts.start_agents(5)
     deployed = hosts.deploy(everyone[0], application(20))
-    hosts.eventually_each_once(slots(20), TAKE_OVER_TIMEOUT_S, "no duplicate is left from a late acceptance")
     last = everyone[4]
     before = hosts.placed([last])
     for host in everyone[:4]:

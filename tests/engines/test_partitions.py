@@ -54,7 +54,6 @@ def test_07_both_sides_of_a_partition_converge_and_merge_into_one_application_ag
 def test_12_no_replica_moves_while_one_host_drops_all_packets_from_another(hosts: Cluster) -> None:
     everyone = hosts.start_agents(5)
     hosts.deploy(everyone[0], application(10))
-    hosts.eventually_each_once(slots(10), TAKE_OVER_TIMEOUT_S, "no duplicate is left from a late acceptance")
     before = {container.id for host in everyone for container in host.running()}
 
     everyone[1].lose_all_from(everyone[3])

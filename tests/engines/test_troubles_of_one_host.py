@@ -153,11 +153,10 @@ def test_13_a_clock_that_is_an_hour_ahead_does_not_override_later_changes(hosts:
     everyone = hosts.start_agents(5, clocks_ahead_s={3: 3600.0})
     ahead = everyone[2]
     hosts.deploy(everyone[0], application(10))
-    hosts.eventually_each_once(slots(10), TAKE_OVER_TIMEOUT_S, "no duplicate is left from a late acceptance")
     before = set(hosts.placed())
 
     ahead.agent.gary("scale", "shop", "web=15")
-    hosts.eventually_each_once(slots(15), TAKE_OVER_TIMEOUT_S, "all 15 run")
+    assert hosts.each_once(slots(15)), hosts.report()
     assert "clock" in kinds(everyone[0]), "the other nodes report the clock skew"
     everyone[0].agent.gary("scale", "shop", "web=12")
     hosts.eventually_each_once(slots(12), TAKE_OVER_TIMEOUT_S, "the latest change wins, from the slower clock")

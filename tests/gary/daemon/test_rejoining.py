@@ -30,6 +30,7 @@ class AgentWithClock(RealAgent):
             "FAKETIME_TIMESTAMP_FILE": str(self.directory / "clock"),
             "FAKETIME_CACHE_DURATION": "1",
             "FAKETIME_DONT_FAKE_MONOTONIC": "1",
+            "FAKETIME_FORCE_MONOTONIC_FIX": "0",
         }
 
 
