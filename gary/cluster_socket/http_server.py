@@ -38,6 +38,7 @@ IDLE_S: Final = 60.0
 RECENT_S: Final = 10.0
 """Clients list, inspect and then subscribe in separate requests. A change within this time is not lost in between."""
 CHECK_CLIENT_S: Final = 5.0
+DISCARDED_BYTES_MAX: Final = 1 << 20
 
 
 class HttpServer:
@@ -156,6 +157,11 @@ class _Handler(BaseHTTPRequestHandler):
             self._refuse(403, "this socket is read-only (x-gary.docker_socket: cluster)")
         else:
             self._refuse(code, "invalid HTTP request")
+        # If the socket closed now, a client that is still sending would report a broken pipe instead of the refusal.
+        self.connection.shutdown(socket.SHUT_WR)
+        left = DISCARDED_BYTES_MAX
+        while left > 0 and (discarded := self.connection.recv(1 << 16)):
+            left -= len(discarded)
 
     def _refuse(self, status: int, message: str) -> None:
         if status != 404:

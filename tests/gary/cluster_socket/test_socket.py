@@ -144,6 +144,11 @@ def test_writes_and_other_reads_are_refused_and_counted(host):
     assert (host.agent.counters, host.names()) == ({"requests_refused": 8}, ["/shop-web-1"])
 
 
+def test_a_client_can_finish_sending_a_write_and_then_read_the_refusal(host):
+    host.serve(listing())
+    assert b"read-only" in host.send("/containers/create", "POST", bytes(900_000)).getresponse().read()
+
+
 def test_connections_over_the_limit_are_closed_and_counted(host):
     host.serve(listing())
     *_, last = (host.connect() for _ in range(CONNECTIONS_MAX + 1))
