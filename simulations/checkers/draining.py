@@ -105,11 +105,11 @@ def drained_hosts(cluster: Cluster) -> list[Host]:
 
 
 def _is_drained(host: Host) -> bool:
-    return isinstance(host.agent, Agent) and bool(host.storage.record(Table.NODE, "drained"))
+    return host.release not in ("0.1.0", "0.2.0") and bool(host.storage.record(Table.NODE, "drained"))
 
 
 def _must_drain(host: Host) -> bool:
-    return _is_drained(host) or (isinstance(host.agent, Agent) and host.agent.here.advertising.is_shutting_down)
+    return isinstance(host.agent, Agent) and (_is_drained(host) or host.agent.here.advertising.is_shutting_down)
 
 
 def _own_promises(host: Host) -> Iterator[tuple[_Key, State, Promise]]:
