@@ -35,8 +35,9 @@ class _Progress:
     """The progress of one service's update. All slots are in the order of the update.
 
     ``waiting``: the slots that a live node runs, and that are neither done nor failed. ``started``: those of them that
-    have moved to the new generation. ``positions``: for each slot, the number of waiting and of unassigned slots before
-    it, and of started slots up to and including it. ``end``: the position of a slot that the spec does not require.
+    have moved to the new generation, or do so at once. ``positions``: for each slot, the number of waiting and of
+    unassigned slots before it, and of started slots up to and including it. ``end``: the position of a slot that the
+    spec does not require.
     """
 
     failed: tuple[Slot, ...]
@@ -59,11 +60,16 @@ def _progress(state: State, view: ClusterView, name: str) -> _Progress:
         if not is_done(state, slot) and slot not in failed:
             live = live_promises(state, view, slot)
             waiting += [slot] if live else []
-            started += [slot] if any(map(state.is_current, live)) else []
+            started += [slot] if any(map(state.is_current, live)) or _is_first_start(live) else []
             unassigned += not live
         positions[slot] = *before, len(started)
     end = len(waiting), unassigned, len(started)
     return _Progress(tuple(failed), is_halted(state, view, service), tuple(waiting), tuple(started), positions, end)
+
+
+def _is_first_start(live: Collection[Promise]) -> bool:
+    """Whether a slot is down until its container starts, as when a deploy interrupts the previous update."""
+    return bool(live) and all(p.state is PromiseState.STARTING and not (p.once_healthy or p.yielding) for p in live)
 
 
 @cached_per_view

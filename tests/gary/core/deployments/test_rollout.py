@@ -209,6 +209,14 @@ def test_a_returning_slot_waits_for_a_later_slot_that_is_already_updating() -> N
     assert waits_for(updated(back, healthy, untouched, replicas=3, parallelism=1), view(), back) == ()
 
 
+def test_a_slot_waits_for_a_later_slot_that_the_previous_update_has_taken_down() -> None:
+    first = promise(NODES[0], "web/1")
+    later = promise(NODES[0], "web/2", state=STARTING, once_healthy=False)
+    assert waiting(updated(first, later, replicas=2, parallelism=1)) == ["web/1"]
+    assert waiting(updated(first, later, replicas=2, parallelism=2)) == []
+    assert waiting(updated(first, replace(later, yielding=True), replicas=2, parallelism=1)) == []
+
+
 # Obstacles that keep the old container running
 
 
