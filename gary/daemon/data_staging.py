@@ -57,6 +57,7 @@ class Staging:
         locator, before = await self._locate(), await asyncio.to_thread(self._records.get, request.copy)
         copy = await asyncio.to_thread(self._plan, locator, request, before)
         for stage in () if before is None else before.stages:
+            await asyncio.to_thread(self._records.forget_staged, copy, stage)
             if all(stage.directory != kept.directory for kept in copy.stages):
                 await stage.remove()
             elif stage.directory.name in locator.storage.volumes:
@@ -95,6 +96,7 @@ class Staging:
         """Delete a copy's staging areas and its record, if it has any."""
         if (copy := await asyncio.to_thread(self._records.get, id)) is not None:
             for stage in copy.stages:
+                await asyncio.to_thread(self._records.forget_staged, copy, stage)
                 await stage.remove()
                 await asyncio.to_thread(_repair_volume, stage)
             await asyncio.to_thread(self._records.drop, id)

@@ -140,7 +140,16 @@ class CopyRecords:
 
     def placed_by(self, copy: Copy, stage: Stage) -> str | None:
         """Return the ID of the deployment's copy that put the destination's present data there, or None."""
-        found = paths.status(stage.destination)
+        return self._recorded_id(copy, stage, stage.destination)
+
+    def forget_staged(self, copy: Copy, stage: Stage) -> None:
+        """Drop the record of data that is in its stage. Call this before deleting it, which frees its inode number."""
+        if self._recorded_id(copy, stage, stage.data) is not None:
+            self.forget(copy, stage)
+            paths.flush(self._placed)
+
+    def _recorded_id(self, copy: Copy, stage: Stage, data: Path) -> str | None:
+        found = paths.status(data)
         try:
             inode, _, id = self._placed_path(copy, stage).read_text(errors="replace").partition(" ")
         except FileNotFoundError:

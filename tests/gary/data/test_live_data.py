@@ -141,6 +141,9 @@ async def test_a_kill_at_any_step_loses_nothing(source: Host, monkeypatch: pytes
                 break
             except Killed:
                 await source.restart()
+        if then == "export":  # A record of data that never arrived could match the inode of a new, empty directory.
+            arrived = [root for root in (path, source.docker.path(VOLUME.name)) if (root / "file").exists()]
+            assert len(list(source.config.copies_dir.with_name("placed").glob("*"))) == len(arrived)
         if then == "start" and (await source.ask(OpenStore(STORE))).has_live_data:
             places = await sources_at_start(source, *mounts)
         else:
