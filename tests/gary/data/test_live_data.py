@@ -123,7 +123,8 @@ async def test_a_kill_at_any_step_loses_nothing(source: Host, monkeypatch: pytes
     path, rename = source.files / "data", paths.rename
     mounts, source.mounts = (path_mount(path), VOLUME), (bind(path), Mount(MountType.VOLUME, "data", "/db"))
     for step in itertools.count():
-        for root in (path, source.create_volume(VOLUME.name)):
+        roots = path, source.create_volume(VOLUME.name)
+        for root in roots:
             write(root / "file", str(step))
         if then == "export":
             await source.ask(importing(source, *mounts))
@@ -142,7 +143,7 @@ async def test_a_kill_at_any_step_loses_nothing(source: Host, monkeypatch: pytes
             except Killed:
                 await source.restart()
         if then == "export":  # A record of data that never arrived could match the inode of a new, empty directory.
-            arrived = [root for root in (path, source.docker.path(VOLUME.name)) if (root / "file").exists()]
+            arrived = [root for root in roots if (root / "file").exists()]
             assert len(list(source.config.copies_dir.with_name("placed").glob("*"))) == len(arrived)
         if then == "start" and (await source.ask(OpenStore(STORE))).has_live_data:
             places = await sources_at_start(source, *mounts)
