@@ -187,7 +187,7 @@ def test_an_output_path_that_becomes_unwritable_does_not_lose_the_result(
 ) -> None:
     report = tmp_path / "reports"
     report.mkdir()
-    monkeypatch.setattr(outputs, "page", lambda text: Path(text))
+    monkeypatch.setattr(outputs, "file", lambda text: Path(text))
     assert run([*SMALL, "--json", "--report", str(report), "--record", str(tmp_path / "run.trace")]) == 2
     out, err = capsys.readouterr()
     assert from_json(out).passed
