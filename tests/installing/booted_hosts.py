@@ -27,6 +27,15 @@ CLIENT = 100
 _REBOOTS = 133
 """The exit code of systemd-nspawn when the system asks for a reboot."""
 _BLOCK = Path("/sys/devices/virtual/block")
+_LOOP_SETTINGS = f"""\
+[Unit]
+DefaultDependencies=no
+Before=sysinit.target
+[Service]
+Type=oneshot
+RemainAfterExit=yes
+ExecStart=mount --rbind /dev/.block {_BLOCK}
+"""
 T = TypeVar("T")
 
 
@@ -61,10 +70,10 @@ class BootedHost:
             "etc/hosts": f"127.0.0.1 localhost\n{names}",
             "etc/network/interfaces": interface,
             "etc/tmpfiles.d/loop.conf": f"c /dev/loop-control 0600 - - - 10:237\n{loops}",
-            "etc/systemd/system/rc-local.service.d/early.conf": "[Unit]\nBefore=network-online.target\n",
+            "etc/systemd/system/loop-settings.service": _LOOP_SETTINGS,
+            "etc/systemd/system/sysinit.target.d/loop.conf": "[Unit]\nWants=loop-settings.service\n",
         }
         write_files(self.root, settings)
-        write_files(self.root, {"etc/rc.local": f"#!/bin/sh\nmount --rbind /dev/.block {_BLOCK}\n"}, 0o755)
 
     @property
     def is_on(self) -> bool:
@@ -82,7 +91,9 @@ class BootedHost:
             self._nspawn = self._machine.spawn([*in_cgroup, *self._boot_command()], console, environment)
         self._systemd_pid = self.eventually(self._find_systemd, "systemd runs")
         self.until("systemctl is-system-running --wait | grep -E 'running|degraded'")
-        self.run("systemctl status networking rc-local")
+        self.run("systemctl status networking loop-settings")
+        # systemd breaks a cycle by skipping any one of its units.
+        assert "ordering cycle" not in self._console.read_text(errors="replace"), self.logs()
 
     def _boot_command(self) -> list[str]:
         other_devices = (device for device in _BLOCK.iterdir() if not device.name.startswith("loop"))
