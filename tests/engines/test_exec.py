@@ -94,7 +94,8 @@ def test_a_terminal_passes_on_its_size_and_keys_and_is_restored(shop: Shop) -> N
         before = terminal.mode()
         with shop.user.start("exec", "shop/web", "-it", "--", "sh", **terminal.options) as gary:
             terminal.expect(b"# ")
-            terminal.type(b"while sleep 0.1; do stty size; done\r")
+            # As one job. The shell's own loop would continue if Ctrl-C reached a command that is just exiting.
+            terminal.type(b"sh -c 'while sleep 0.1; do stty size; done'\r")
             terminal.expect(b"31 101")
             terminal.resize(40, 120)
             terminal.expect(b"40 120")
