@@ -8,8 +8,8 @@ from crdt import Limits
 from crdt.changes import author_of
 from crdt.chunks import open_change
 from gary.core.deployments.state import Promise, PromiseState, State
-from gary.core.effects import Effect, StopContainer
-from gary.identity import DeploymentId, Generation, Slot
+from gary.core.effects import Effect, Event, Notify, StopContainer
+from gary.identity import Claim, DeploymentId, Generation, Slot
 from gary.runtime.base import Container, ContainerState
 from gary.storage.base import AppendChanges, PutSnapshot, Write
 from simulations.checkers.base import Checker
@@ -33,15 +33,20 @@ class JustifiedStops(Checker):
 
     name = "absence"
     about = "a container is stopped only if another node has promised to run its slot, or the slot is no longer wanted"
-    watches = (StopContainer,)
+    watches = (Notify, StopContainer)
 
     def __init__(self, disk_log: DiskRecords) -> None:
         super().__init__()
         self._disk_log = disk_log
         self._last_state: dict[tuple[str, DeploymentId, Slot], PromiseState | None] = {}
         self._unjustified: set[tuple[str, DeploymentId, Slot]] = set()
+        self._replaced: set[tuple[DeploymentId, Slot, Claim]] = set()
+        """The promises that were withdrawn while another was healthy. Its failure may reach the disk with that."""
 
     def performs(self, cluster: Cluster, host: Host, effect: Effect) -> None:
+        if isinstance(effect, Notify):
+            self._record_decision(host, effect.event)
+            return
         assert isinstance(effect, StopContainer)
         present = host.engine.present(cluster.clock.now)
         found = next((container for container in present if container.id == effect.container_id), None)
@@ -65,6 +70,15 @@ class JustifiedStops(Checker):
         elif own is not None and _is_promised_healthy(own.state, host, found, present):
             self.found(cluster, f"{host.name} stopped {slot} although it promises that the slot is healthy there")
 
+    def _record_decision(self, host: Host, event: Event) -> None:
+        if event.state != PromiseState.WITHDRAWN or host.agent is None:
+            return
+        for id, deployment in host.agent.deployments.items():
+            if deployment.state.name == event.deployment and (own := deployment.state.promise(host.node, event.slot)):
+                others = (other for other in active_promises(deployment.state, own.slot) if other.node != own.node)
+                if any(other.state is PromiseState.HEALTHY for other in others):
+                    self._replaced.add((id, own.slot, own.claim))
+
     def wrote(self, cluster: Cluster, host: Host, writes: Sequence[Write]) -> None:
         """Record the promises that a host withdraws without knowing of another node that runs the slot."""
         if host.agent is None:
@@ -82,7 +96,7 @@ class JustifiedStops(Checker):
         # An unwanted slot may be withdrawn. A slow disk may write that together with a generation that wants it again.
         is_wanted = is_expected(state.spec, promise.slot)
         was, self._last_state[key] = self._last_state.get(key), promise.state if is_wanted else None
-        if promise.state is not PromiseState.WITHDRAWN:
+        if promise.state is not PromiseState.WITHDRAWN or (id, promise.slot, promise.claim) in self._replaced:
             self._unjustified.discard(key)
         elif _is_unjustified_withdrawal(state, host, promise, was):
             self._unjustified.add(key)
@@ -91,6 +105,8 @@ class JustifiedStops(Checker):
         """Whether the host has an unjustified withdrawal that is not on its disk yet. A stop does not wait for that."""
         deployment = None if host.agent is None else host.agent.deployments.get(id)
         if deployment is None or (promise := deployment.state.promise(host.node, slot)) is None:
+            return False
+        if (id, slot, promise.claim) in self._replaced:
             return False
         return _is_unjustified_withdrawal(deployment.state, host, promise, self._last_state.get((host.name, id, slot)))
 
@@ -123,9 +139,10 @@ def _is_unjustified_withdrawal(state: State, host: Host, promise: Promise, was: 
 
 
 def _belongs_elsewhere(state: State, host: Host, slot: Slot) -> bool:
-    """Whether the slots that share data with ``slot`` run only on other hosts."""
+    """Whether the slots that share data with ``slot`` run only on other hosts, or were moved there."""
     others = [] if state.spec is None else colocated_slots(state.spec, slot)
     runners = {promise.node for other in others for promise in active_promises(state, other)}
+    runners = runners or {move_target(state, other) for other in others} - {""}
     return bool(runners) and host.node not in runners
 
 

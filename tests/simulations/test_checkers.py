@@ -9,15 +9,15 @@ from crdt import Replica
 from gary.core.deployments import assignment
 from gary.core.deployments.document import Document
 from gary.core.deployments.document_entries import MAPS
-from gary.core.deployments.state import PromiseState
-from gary.core.effects import Effect, Reply, StartContainer, StopContainer
+from gary.core.deployments.state import Move, PromiseState
+from gary.core.effects import Effect, Event, Notify, Reply, StartContainer, StopContainer
 from gary.core.messages import Snapshot, encode
 from gary.core.trust.state import TrustState
 from gary.errors import CommandError, ErrorCode
 from gary.identity import Slot
 from gary.runtime.base import Health, StartRequest
 from gary.runtime.memory import Behaviour
-from gary.spec import FailureAction, Service, Update, to_json
+from gary.spec import FailureAction, Mount, MountType, Partition, Service, Spec, Update, to_json
 from gary.storage.base import AppendChanges, DeleteRecord, DropDocument, PutRecord, PutSnapshot, Table
 from gossip import Advertisement, Claim, Incarnation, Lane, Member, Peer, Send, Status, Swim, messages
 from gossip.messages import Payload
@@ -265,7 +265,8 @@ def rewrite(cluster: Cluster, host: Host, slot: Slot, state: PromiseState) -> No
     ((id, stored),) = host.storage.load().documents.items()
     actor = bytes.fromhex(host.node) + b"\0" * 8
     document = Document(Replica.load(actor, MAPS, stored.snapshot, stored.changes), host.node)
-    promise = document.state.promise(host.node, slot) or document.state.promises_of(host.node)[0]
+    promise = document.state.promise(host.node, slot) or document.state.promises[0]
+    promise = replace(promise, node=host.node, claim=type(promise.claim)(promise.claim.lamport, host.node))
     draft = document.draft()
     draft.promise(replace(promise, slot=slot, state=state))
     document.commit(draft)
@@ -613,6 +614,46 @@ def test_withdrawing_and_stopping_a_slot_that_fails_on_all_other_nodes_is_detect
             safety.wrote(cluster, here, [PutSnapshot(id, here.storage.load().documents[id].snapshot)])
         safety.performs(cluster, here, StopContainer(1, "docker", container.id, 0.0))
         assert len([message for message in safety.violations if "without knowing of another node" in message]) == count
+
+
+def stop_findings(cluster, safety, host, slot, before):
+    """Write that ``host`` withdraws ``slot`` from the state ``before``, stop its container, and count the findings."""
+    for state in (before, PromiseState.WITHDRAWN):
+        rewrite(cluster, host, slot, state)
+        ((id, stored),) = host.storage.load().documents.items()
+        safety.wrote(cluster, host, [PutSnapshot(id, stored.snapshot)])
+    (container,) = (each for each in host.engine.present(cluster.clock.now) if each.labels.slot == slot)
+    safety.performs(cluster, host, StopContainer(1, "docker", container.id, 0.0))
+    return sum("without knowing of another node" in message for message in safety.violations)
+
+
+@pytest.mark.parametrize(("rival", "count"), [(PromiseState.HEALTHY, 0), (PromiseState.FAILING, 1)])
+def test_a_withdrawal_is_judged_by_what_the_host_knew_when_it_decided(rival, count):
+    cluster = settled(cluster_of(3, 1), app(3))
+    safety, here, there = Safely(), cluster.hosts[1], cluster.hosts[2]
+    slot = here.engine.present(cluster.clock.now)[0].labels.slot
+    rewrite(cluster, there, slot, rival)
+    cluster.restart(here)
+    safety.performs(cluster, here, Notify(Event(0.0, "promise", "", "shop", slot, "withdrawn")))
+    rewrite(cluster, there, slot, PromiseState.FAILING)
+    assert stop_findings(cluster, safety, here, slot, PromiseState.HEALTHY) == count
+
+
+@pytest.mark.parametrize(("is_moved", "count"), [(True, 0), (False, 1)])
+def test_a_starting_reader_may_stop_only_if_its_writer_was_moved_away(is_moved, count):
+    volume = Mount(MountType.VOLUME, "data", "/data")
+    reader = Service("reader", image="img", mounts=(replace(volume, read_only=True),))
+    cluster = settled(
+        cluster_of(2, 1), Spec("shop", (reader, *app(1, mounts=(volume,), partition=Partition.HOLD).services))
+    )
+    there, here = sorted(cluster.hosts, key=lambda host: len(host.engine.present(cluster.clock.now)))
+    ((id, deployment),) = here.agent.deployments.items()
+    draft = deployment.document.draft()
+    draft.move(Move("web/1", 1, (there if is_moved else here).node))
+    here.storage.write([AppendChanges(id, (deployment.document.commit(draft),))])
+    rewrite(cluster, here, "web/1", PromiseState.WITHDRAWN)
+    rewrite(cluster, there, "reader/1", PromiseState.FAILING)
+    assert stop_findings(cluster, Safely(), here, "reader/1", PromiseState.STARTING) == count
 
 
 def test_an_expulsion_by_an_already_expelled_node_has_no_effect() -> None:
