@@ -17,6 +17,7 @@ INTRODUCED_IN: Final[Mapping[int, str]] = {
     4: "0.14",
     5: "0.14",
     6: "0.14",
+    7: "0.15",
 }
 """Maps each format number to the first release that can read it."""
 
@@ -34,6 +35,10 @@ SCHEDULES: Final = 6
 """The first format that supports scheduled jobs, and a time zone for the schedule of backups."""
 PROXIES: Final = 6
 """The first format that supports ``x-gary.docker_socket`` and ``x-gary.routing_labels``."""
+DATA_SELECTION: Final = 7
+"""The first format that supports ``x-gary.include_data`` and ``x-gary.exclude_data``."""
+STORE_SIZE: Final = 7
+"""The first format that supports ``x-gary.replicate.size``."""
 AUTOMATIC: Final = 3
 """The highest format that every document gets once the cluster has settled on it. A later one needs a spec that uses
 it."""

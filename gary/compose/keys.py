@@ -171,6 +171,9 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
             "With `partition: failover`, an older copy does not take over automatically. It must be longer than "
             "`every`. Default: three times `every`."
         ),
+        "size": Supported(
+            "The space that the data can use at once, such as `50g`. Set it for a program that allocates large files."
+        ),
         "history": Supported("The disk space that older snapshots may use on each host. Default: `1g`."),
     },
     BACKUP: {
@@ -516,6 +519,14 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         "entries": Supported(
             "Constraints, written as in `placement`, that select the nodes that listen on the ports with `mode: "
             "ingress`. These nodes become members of the deployment. Default: all members listen."
+        ),
+        "include_data": Supported(
+            "Bind mounts that hold the service's own data although they look like the host's, each by its host path "
+            "or its path in the container."
+        ),
+        "exclude_data": Supported(
+            "Volumes and bind mounts that the service can do without on another host, each by its source or its path "
+            "in the container. They are not replicated."
         ),
         "share_data": Supported(
             "`true`: all replicas use the same volumes and directories, so they run on one node. By default, each "

@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from gary.compose import keys, values
 from gary.compose.backups import read_method
+from gary.compose.data_selection import with_data_selection
 from gary.compose.docker_socket import with_docker_socket
 from gary.compose.dotenv import read_dotenv
 from gary.compose.engine_keys import device_requests, engine_fields
@@ -132,6 +133,7 @@ def read_service(name: str, entry: Entry, service_context: ServiceContext) -> Se
     )
     service = _with_ports_for_network_mode(service, entries, service_context)
     service = with_docker_socket(service, entries, gary, problems, service_context.warn)
+    service = with_data_selection(service, gary, service_context.directory, problems)
     service = replace(service, backup=read_method(gary, service, problems))
     if service.schedule and "restart" not in entries and "restart_policy" not in deploy:
         service = replace(service, restart=RestartPolicy(RestartCondition.NONE))

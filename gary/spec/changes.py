@@ -150,6 +150,8 @@ _TITLES: Final[Mapping[str, str]] = {
     "mounts": "volumes",
     "docker_socket": "cluster socket",
     "routing_labels": "prefixes of routing labels",
+    "include_data": "included data",
+    "exclude_data": "excluded data",
     "network_mode": "network mode",
     "working_dir": "working directory",
     "healthcheck": "health check",

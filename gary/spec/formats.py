@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import Final
 
-from gary.formats import BACKUPS, FIRST, PROXIES, REPLICATION, SCHEDULES
+from gary.formats import BACKUPS, DATA_SELECTION, FIRST, PROXIES, REPLICATION, SCHEDULES, STORE_SIZE
 from gary.spec.model import Partition, PullPolicy, Service, Spec
 from gary.spec.readers import join
 from gary.spec.schedules import UTC_ZONE
@@ -69,6 +69,8 @@ _SINCE: Final[Mapping[str, tuple[int, str]]] = {
     "timezone": (SCHEDULES, "x-gary.timezone"),
     "docker_socket": (PROXIES, "x-gary.docker_socket"),
     "routing_labels": (PROXIES, "x-gary.routing_labels"),
+    "include_data": (DATA_SELECTION, "x-gary.include_data"),
+    "exclude_data": (DATA_SELECTION, "x-gary.exclude_data"),
 }
 """For each service field added after the first format: the format that introduced it, and its Compose key."""
 NEW_DIRECTORIES_SINCE: Final = 3
@@ -134,6 +136,8 @@ def _later(spec: Spec) -> Iterator[tuple[int, str]]:
                 yield since, join(path, key)
         if service.partition is Partition.FAILOVER:
             yield REPLICATION, join(path, "x-gary.partition")
+        if service.replicate is not None and service.replicate.size_bytes:
+            yield STORE_SIZE, join(path, "x-gary.replicate.size")
         yield from ((_PARTS_SINCE, join(path, key)) for key in _later_parts(service))
         yield from ((_UNREAD_IS_KEPT_SINCE, join(path, key)) for key, _ in service.unread)
     if spec.networks:

@@ -354,6 +354,8 @@ class Service:
     - ``schedule``: a cron expression in ``timezone``. If it is set, the containers run only at those times.
     - ``docker_socket``: the path in the container of a socket that lists the containers in the service's networks.
     - ``routing_labels``: further prefixes of the labels that such sockets show for this service.
+    - ``include_data``, ``exclude_data``: the targets of mounts that do, or do not, hold the service's data, whatever
+      their source suggests. Targets stay the same when a deploy relocates a relative bind mount.
     """
 
     name: str
@@ -447,6 +449,8 @@ class Service:
     timezone: TimeZone = UTC_ZONE
     docker_socket: str = ""
     routing_labels: tuple[str, ...] = ()
+    include_data: tuple[str, ...] = ()
+    exclude_data: tuple[str, ...] = ()
 
     @property
     def fixed_ports(self) -> tuple[Port, ...]:

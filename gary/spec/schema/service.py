@@ -220,6 +220,7 @@ _REPLICATE = instance_of(
             "every_s": SECONDS,
             "max_data_loss_s": SECONDS,
             "history_bytes": BYTES,
+            "size_bytes": BYTES,
         }
     ),
 )
@@ -335,5 +336,7 @@ SERVICE = Record(
         "timezone": TIME_ZONE,
         "docker_socket": matching(re.compile(r"/[^\0]{1,4095}"), "an absolute path"),
         "routing_labels": set_of(NON_EMPTY),
+        "include_data": set_of(WORD),
+        "exclude_data": set_of(WORD),
     }
 )

@@ -149,6 +149,8 @@ EVERYTHING = replace(
     timezone=TimeZone("Europe/Berlin", ((0, 3600), (1_585_443_600, 7200))),
     docker_socket="/var/run/docker.sock",
     routing_labels=("homepage.",),
+    include_data=("/kept",),
+    exclude_data=("/scratch",),
     pin=Pin(Origin.PRIVATE, (Variant("linux/amd64", "sha256:" + "a" * 64, 1024),), "sha256:" + "b" * 64),
     edition="0123456789ab",
     files=(File(FileKind.SECRET, "key", "/key", 1, 2, 0o400, Payload.of(b"\0\xff"), version="a"),),
