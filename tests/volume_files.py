@@ -1,0 +1,134 @@
+"""Small Compose files whose services only mount volumes, and Hypothesis strategies that edit them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, replace
+from typing import Any
+
+from hypothesis import strategies as st
+
+APP = "shop"
+SERVICES = ("web", "db", "media", "api")
+PATH = "path"
+VOLUMES = ("state", "uploads", PATH)
+"""Two named volumes and a host directory. Containers mount each at ``/mnt/NAME``."""
+MODES = ("failover", "off", "hold", "heal")
+"""``off`` means no replication. The others are values of ``partition``, with replication."""
+EVERY_S = 5
+
+
+@dataclass(frozen=True)
+class File:
+    """``services`` has each service's mounts, such as ``"state uploads:ro"``. ``exempt`` ones are not replicated."""
+
+    mode: str
+    services: Mapping[str, str]
+    exempt: tuple[str, ...] = ()
+
+    def __repr__(self) -> str:
+        return f"File({self.mode!r}, {self.services}{f', {self.exempt}' if self.exempt else ''})"
+
+    def mounts(self) -> list[tuple[str, str]]:
+        """Return all pairs of a service and one of its mounts."""
+        return [(service, mount) for service, mounts in self.services.items() for mount in mounts.split()]
+
+    def failing_over(self) -> set[str]:
+        """Return the volumes that may continue from a copy without an operator."""
+        covered = {volume_of(mount) for service, mount in self.mounts() if service not in self.exempt}
+        return covered if self.mode in ("failover", "heal") else set()
+
+    def with_mount(self, service: str, mount: str) -> File:
+        mounts = [*self.without_mount(service, mount).services[service].split(), mount]
+        return replace(self, services={**self.services, service: " ".join(sorted(mounts))})
+
+    def without_mount(self, service: str, mount: str) -> File:
+        mounts = (other for other in self.services.get(service, "").split() if volume_of(other) != volume_of(mount))
+        return replace(self, services={**self.services, service: " ".join(mounts)})
+
+    def compose(self, image: str, path: str) -> dict[str, Any]:
+        """Return the contents of the Compose file. ``path`` is the host directory."""
+        idle = {"image": image, "command": "sleep 100000", "stop_signal": "SIGKILL", "restart": "always"}
+        services: dict[str, Any] = {name: {**idle, "volumes": []} for name in self.services}
+        for name, mount in self.mounts():
+            services[name]["volumes"].append(f"{path if volume_of(mount) == PATH else volume_of(mount)}:/mnt/{mount}")
+            if name in self.exempt and mount in VOLUMES:
+                services[name]["x-gary"] = {"replicate": False, "partition": "hold"}
+        named = sorted({volume_of(mount) for _, mount in self.mounts()} - {PATH})
+        settings = {} if self.mode == "off" else {"replicate": {"every": f"{EVERY_S}s"}, "partition": self.mode}
+        return {"name": APP, "x-gary": settings, "services": services, "volumes": {name: {} for name in named}}
+
+
+def volume_of(mount: str) -> str:
+    return mount.removesuffix(":ro")
+
+
+def _move_mount(file: File) -> Iterator[File]:
+    for old, mount in file.mounts():
+        yield from (file.without_mount(old, mount).with_mount(new, mount) for new in SERVICES)
+
+
+def _add_writer(file: File) -> Iterator[File]:
+    return (file.with_mount(service, volume) for service in SERVICES for volume in VOLUMES)
+
+
+def _add_reader(file: File) -> Iterator[File]:
+    return (file.with_mount(service, f"{volume}:ro") for service in SERVICES for volume in VOLUMES)
+
+
+def _drop_mount(file: File) -> Iterator[File]:
+    return (file.without_mount(service, mount) for service, mount in file.mounts())
+
+
+def _remove_service(file: File) -> Iterator[File]:
+    for old in file.services:
+        yield replace(file, services={name: mounts for name, mounts in file.services.items() if name != old})
+
+
+def _rename_service(file: File) -> Iterator[File]:
+    """If the new name is taken, the two services swap names."""
+    for swap in ({old: new, new: old} for old in file.services for new in SERVICES):
+        yield replace(file, services={swap.get(name, name): mounts for name, mounts in file.services.items()})
+
+
+def _toggle_replication(file: File) -> Iterator[File]:
+    return (replace(file, mode=mode) for mode in MODES if "off" in (mode, file.mode))
+
+
+def _change_mode(file: File) -> Iterator[File]:
+    return (replace(file, mode=mode) for mode in MODES)
+
+
+def _toggle_exemption(file: File) -> Iterator[File]:
+    return (replace(file, exempt=tuple(sorted({*file.exempt} ^ {service}))) for service in file.services)
+
+
+_EDITS: tuple[Callable[[File], Iterator[File]], ...] = (
+    _move_mount,
+    _toggle_replication,
+    _add_writer,
+    _add_reader,
+    _drop_mount,
+    _remove_service,
+    _rename_service,
+    _change_mode,
+    _toggle_exemption,
+)
+
+
+@st.composite
+def first_files(draw: st.DrawFn) -> File:
+    """Draw a file in which each of two or three volumes has one writer."""
+    file = File(draw(st.sampled_from(MODES)), {})
+    for volume in draw(st.permutations(VOLUMES))[: draw(st.integers(2, 3))]:
+        file = file.with_mount(draw(st.sampled_from(SERVICES[:2])), volume)
+    return file
+
+
+@st.composite
+def edited(draw: st.DrawFn, file: File) -> File:
+    """Draw the result of up to three edits of ``file``."""
+    for _ in range(draw(st.sampled_from((1, 1, 2, 3)))):
+        results = [new for new in draw(st.sampled_from(_EDITS))(file) if new.services and new != file]
+        file = draw(st.sampled_from(results or [file]))
+    return file

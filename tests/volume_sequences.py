@@ -1,0 +1,471 @@
+"""Sequences of file edits, commands and host losses, and an oracle for the data in the volumes.
+
+This module imports nothing from Gary. It keeps writing numbered *marks* through every writable mount, and requires:
+
+1. Every running container sees every mark of the volumes that it mounts.
+2. A refused deploy changes nothing.
+3. With all hosts on, exactly the deployed services run, and their copies become current. The cluster is then *settled*.
+
+Replication is asynchronous, so the first rule has one exception. A mark may be missing if its host lost power before
+the cluster settled again, and either the file or a promotion allowed the volume to continue from a copy.
+
+One host is off at a time, unless all reboot together. A host that is alone cannot know what the others have written.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+from collections.abc import Callable, Collection, Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any, Protocol
+
+import hypothesis
+from hypothesis import strategies as st
+from hypothesis.stateful import RuleBasedStateMachine, initialize, rule, run_state_machine_as_test
+
+from tests.volume_files import VOLUMES, File, edited, first_files, volume_of
+
+HOSTS = ("h1", "h2", "h3")
+FAILOVER_S = 25
+SETTLE_TIMEOUT_S = 200
+POLL_S = 1.0
+RULES_PER_SEQUENCE = 6
+
+
+class Refused(Exception):
+    """A command has failed, and claims to have changed nothing."""
+
+
+class Unanswered(Exception):
+    """A command has timed out, so it may still take effect."""
+
+
+class MissingMarks(AssertionError):
+    """A container runs without data that must have survived."""
+
+
+@dataclass(frozen=True)
+class Container:
+    """A running container. ``marks``: what it sees in each mount, such as ``state`` or ``uploads:ro``."""
+
+    host: str
+    service: str
+    id: str
+    marks: Mapping[str, Collection[int]]
+
+
+class MarkedCluster(Protocol):
+    """The ``HOSTS``, with agents. Commands do not wait for their effect, and raise ``Refused`` or ``Unanswered``."""
+
+    def deploy(self, host: str, file: File) -> Mapping[str, Any]: ...
+
+    def command(self, host: str, name: str, service: str = "", to: str = "") -> Mapping[str, Any]:
+        """Run ``gary NAME`` for the application or one service, and return its JSON. A promotion is forced."""
+
+    def power_off(self, host: str) -> None: ...
+
+    def boot(self, host: str) -> None: ...
+
+    def now_s(self) -> float: ...
+
+    def sleep(self, seconds: float) -> None: ...
+
+    def containers(self) -> list[Container]: ...
+
+    def started(self) -> list[Container]:
+        """Return what containers saw when they started, for the starts since the last call."""
+
+    def write(self, container: Container, volume: str, mark: int) -> bool:
+        """Write a mark durably. Return False if the container has ended."""
+
+
+class Oracle:
+    """Remembers the marks. ``may_use_copy``: the volumes that could continue from a copy since the cluster settled."""
+
+    def __init__(self) -> None:
+        self.marks: dict[str, set[int]] = {volume: set() for volume in VOLUMES}
+        self.may_use_copy: set[str] = set()
+        self._recent: dict[int, str] = {}
+        self._at_risk: set[int] = set()
+
+    def wrote(self, host: str, volume: str, mark: int) -> None:
+        self.marks[volume].add(mark)
+        self._recent[mark] = host
+
+    def lost_power(self, host: str) -> None:
+        self._at_risk.update(mark for mark, writer in self._recent.items() if writer == host)
+
+    def check(self, container: Container) -> None:
+        for mount, seen in container.marks.items():
+            if missing := sorted(self._required(volume_of(mount)).difference(seen)):
+                found = f"old data (up to mark {max(seen)})" if seen else "no data"
+                lacks = f"it lacks {len(missing)} marks, from {missing[0]} to {missing[-1]}"
+                raise MissingMarks(f"{container.service} on {container.host} has {found} in {mount}: {lacks}")
+
+    def settled(self, containers: Collection[Container], may_use_copy: set[str]) -> None:
+        """Require the marks that ``containers`` see from now on, and forget those that were lost legitimately."""
+        seen = {mark for container in containers for marks in container.marks.values() for mark in marks}
+        self.marks = {volume: self._required(volume) | (marks & seen) for volume, marks in self.marks.items()}
+        self.may_use_copy, self._recent, self._at_risk = may_use_copy, {}, set()
+
+    def _required(self, volume: str) -> set[int]:
+        return self.marks[volume] - self._at_risk if volume in self.may_use_copy else self.marks[volume]
+
+
+class Sequence:
+    """Applies steps to a cluster and checks the rules. A failure lists the ``steps`` as Python code that replays them.
+
+    ``file`` is the one that was deployed last, and ``off`` the host that has no power, if any.
+    """
+
+    def __init__(self, cluster: MarkedCluster) -> None:
+        self.cluster = cluster
+        self.steps = [f"it = Sequence({cluster!r})"]
+        self.file = File("off", {})
+        self.off = ""
+        self.has_failed = False
+        self._oracle = Oracle()
+        self._numbers = itertools.count(1)
+        self._files: list[File] = []
+        self._generations: dict[int, File] = {}
+        self._stopped: set[str] = set()
+        self._booted: set[str] = set()
+        self._is_removed = False
+        self._is_certain = True
+        """Whether the answers so far determine what should run."""
+        self._is_settled = False
+
+    def host_of(self, service: str) -> str:
+        (host,) = (container.host for container in self.cluster.containers() if container.service == service)
+        return host
+
+    def deploy(self, host: str, file: File) -> bool:
+        """Return whether the deploy was accepted."""
+        before = self._container_ids() if self._is_settled else None
+        with self._step("deploy", host, file):
+            is_accepted = self._deploy(host, file)
+            if not is_accepted and self._is_certain and before is not None:
+                self._wait(2.0)
+                assert self._container_ids() == before, "a refused deploy has changed the containers"
+        return is_accepted
+
+    def remove(self, host: str) -> None:
+        with self._step("remove", host):
+            if self._change(host, "remove") is not None:
+                self._is_removed = True
+
+    def rollback(self, host: str) -> None:
+        with self._step("rollback", host):
+            self._oracle.may_use_copy.update(*(file.failing_over() for file in self._files))
+            self._change(host, "rollback")
+
+    def stop(self, host: str, service: str = "") -> None:
+        with self._step("stop", host, service):
+            if self._change(host, "stop", service) is not None:
+                self._stopped.update([service] if service else self.file.services)
+
+    def start(self, host: str) -> None:
+        with self._step("start", host):
+            if self._change(host, "start") is not None:
+                self._stopped.clear()
+
+    def move(self, host: str, service: str, to: str) -> None:
+        with self._step("move", host, service, to), contextlib.suppress(Refused, Unanswered), self._noting_errors():
+            self.cluster.command(host, "move", service, to)
+
+    def promote(self, host: str, service: str) -> None:
+        with self._step("promote", host, service), contextlib.suppress(Refused):
+            with contextlib.suppress(Unanswered), self._noting_errors():
+                self.cluster.command(host, "promote", service)
+            self._oracle.may_use_copy.update(VOLUMES)
+
+    def power_off(self, host: str) -> None:
+        with self._step("power_off", host):
+            assert not self.off
+            self._power_off(host)
+            self.off = host
+
+    def boot(self) -> None:
+        with self._step("boot"):
+            self._boot()
+
+    def reboot_all(self) -> None:
+        with self._step("reboot_all"):
+            for host in HOSTS:
+                if host != self.off:
+                    self._power_off(host)
+            for self.off in HOSTS:
+                self._boot()
+
+    def wait(self, seconds: float) -> None:
+        with self._step("wait", seconds):
+            self._wait(seconds)
+
+    def settle(self) -> None:
+        """Boot the host that is off, and wait until the services run and all marks so far are copied."""
+        with self._step("settle"):
+            self._converge()
+            if self._is_removed:
+                return
+            since_s = self.cluster.now_s()
+            self._until(lambda: self._is_copied(since_s) and self._runs(), "the copies are not current", writes=False)
+            self._oracle.settled(self.cluster.containers(), self.file.failing_over())
+            self._booted.clear()
+        self._is_settled = True
+
+    def finish(self) -> None:
+        """Require that the services run. Then mount the volumes that are not in use, to check their marks too."""
+        with self._step("finish"):
+            self._converge()
+            if self._is_removed or self._stopped:
+                self._redeploy()
+                self._converge()
+            mounted = {volume_of(mount) for _, mount in self.file.mounts()}
+            if unused := {f"check-{v}": v for v in VOLUMES if self._oracle.marks[v] and v not in mounted}:
+                file = File(self.file.mode, {**self.file.services, **unused}, self.file.exempt)
+                self._until(lambda: self._deploy(HOSTS[0], file), f"{file} is refused")
+                self._converge()
+
+    @contextlib.contextmanager
+    def _step(self, name: str, *arguments: object) -> Iterator[None]:
+        self.steps.append(f"it.{name}({', '.join(map(repr, arguments))})  # at {self.cluster.now_s():.1f} s")
+        self._is_settled = False
+        try:
+            yield
+            self._observe()
+        except Exception as error:
+            self.has_failed = True
+            error.add_note("\n    ".join([f"Failed at {self.cluster.now_s():.1f} s. To replay:", *self.steps]))
+            raise
+
+    @contextlib.contextmanager
+    def _noting_errors(self) -> Iterator[None]:
+        try:
+            yield
+        except (Refused, Unanswered) as error:
+            if (note := f"; {type(error).__name__}: {' '.join(str(error).split())}") not in self.steps[-1]:
+                self.steps[-1] += note
+            raise
+
+    def _deploy(self, host: str, file: File) -> bool:
+        try:
+            with self._noting_errors():
+                answer = self.cluster.deploy(host, file)
+        except Refused:
+            return False
+        except Unanswered:
+            answer = None
+        self._files.append(file)
+        self._oracle.may_use_copy |= file.failing_over()
+        self.file, self._stopped, self._is_removed = file, set(), False
+        self._is_certain = answer is not None
+        if answer is not None:
+            self._generations[answer["generation"]] = file
+        return answer is not None
+
+    def _change(self, host: str, name: str, service: str = "") -> Mapping[str, Any] | None:
+        """Run a command that changes the deployed version. A host that has just booted may apply it to an older one."""
+        try:
+            with self._noting_errors():
+                answer = self.cluster.command(host, name, service)
+        except (Refused, Unanswered) as error:
+            self._is_certain &= isinstance(error, Refused)
+            return None
+        self._is_certain &= host not in self._booted
+        if name == "rollback":
+            self._is_certain &= answer["to_generation"] in self._generations and not self._stopped
+            self.file = self._generations.get(answer["to_generation"], self.file)
+        if self._is_certain and name != "remove":
+            self._generations[answer["generation"]] = self.file
+        else:
+            self._generations.clear()
+        return answer
+
+    def _redeploy(self) -> None:
+        files = [self.file, *reversed(self._files)]
+        self._until(lambda: any(self._deploy(HOSTS[0], file) for file in files), "every earlier file is refused")
+
+    def _power_off(self, host: str) -> None:
+        self.cluster.power_off(host)
+        self._oracle.lost_power(host)
+
+    def _boot(self) -> None:
+        if self.off:
+            self.cluster.boot(self.off)
+            self._booted.add(self.off)
+            self.off = ""
+
+    def _converge(self) -> None:
+        self._boot()
+        if self._booted:
+            self._wait(3.0)
+        if not self._is_certain:
+            self._redeploy()
+        self._until(lambda: self._runs() and self._is_idle() and self._runs(), "the services do not run as deployed")
+
+    def _runs(self) -> bool:
+        services = {} if self._is_removed else self.file.services
+        wanted = [(name, sorted(mounts.split())) for name, mounts in services.items() if name not in self._stopped]
+        return sorted((each.service, sorted(each.marks)) for each in self.cluster.containers()) == sorted(wanted)
+
+    def _status(self) -> Mapping[str, Any] | None:
+        try:
+            return self.cluster.command(HOSTS[0], "status")
+        except (Refused, Unanswered):
+            return None
+
+    def _is_idle(self) -> bool:
+        """Whether Gary reports no unfinished work."""
+        if self._is_removed or (status := self._status()) is None:
+            return self._is_removed
+        steps = {operation["step"] for group in status.get("replication", ()) for operation in group["operations"]}
+        is_moving = status.get("moves") or steps & {"copying", "stopped", "running"}
+        return status["state"] in ("whole", "stopped") and not is_moving
+
+    def _is_copied(self, since_s: float) -> bool:
+        """Whether Gary claims that both other hosts have a copy from after ``since_s``. It rounds the ages."""
+        age_s = self.cluster.now_s() - since_s - 0.5
+        return (status := self._status()) is not None and all(
+            sum(copy["age_s"] is not None and copy["age_s"] < age_s for copy in group["copies"]) == len(HOSTS) - 1
+            for group in status.get("replication", ())
+            if group["is_replicated"] or group["mode"]
+        )
+
+    def _until(self, condition: Callable[[], bool], failure: str, *, writes: bool = True) -> None:
+        deadline_s = self.cluster.now_s() + SETTLE_TIMEOUT_S
+        while not condition():
+            if self.cluster.now_s() > deadline_s:
+                running = [(each.host, each.service, *each.marks) for each in self.cluster.containers()]
+                raise AssertionError(f"{failure}\ndeployed: {self.file}\nrunning: {running}\nstatus: {self._status()}")
+            self.cluster.sleep(POLL_S)
+            self._observe(writes=writes)
+        self._observe(writes=writes)
+
+    def _wait(self, seconds: float) -> None:
+        end_s = self.cluster.now_s() + seconds
+        while (left_s := end_s - self.cluster.now_s()) > 0.001:
+            self.cluster.sleep(min(POLL_S, left_s))
+            self._observe()
+
+    def _container_ids(self) -> set[str]:
+        return {container.id for container in self.cluster.containers()}
+
+    def _observe(self, *, writes: bool = True) -> None:
+        running = self.cluster.containers()
+        for container in (*self.cluster.started(), *running):
+            self._oracle.check(container)
+        for container, volume in itertools.product(running if writes else (), VOLUMES):
+            if volume in container.marks and self.cluster.write(container, volume, mark := next(self._numbers)):
+                self._oracle.wrote(container.host, volume, mark)
+
+
+class RandomSteps(RuleBasedStateMachine):
+    """Draws the steps of one sequence. The pause after a step is often too short for its work to finish."""
+
+    def __init__(self, begin: Callable[[int], Sequence]) -> None:
+        super().__init__()
+        self._begin = begin
+        self._is_begun = False
+
+    @initialize(data=st.data(), seed=st.integers(1, 99), file=first_files())
+    def first_deploy(self, data: st.DataObject, seed: int, file: File) -> None:
+        self._draw = data.draw
+        host, pause_s = self._one_of(*HOSTS), self._one_of(None, None, None, 0.3, 2)
+        self.it, self._is_begun = self._begin(seed), True
+        assert self.it.deploy(host, file), self.it.steps
+        self._pause(pause_s)
+
+    @rule()
+    def edit(self) -> None:
+        self.it.deploy(self._host(), self._draw(edited(self.it.file)))
+        self._pause()
+
+    @rule()
+    def edit_and_roll_back(self) -> None:
+        self.edit()
+        self.it.rollback(self._host())
+        self._pause()
+
+    @rule()
+    def remove_and_redeploy(self) -> None:
+        self.it.remove(self._host())
+        self._pause()
+        self._maybe(self.toggle_power)
+        self.edit()
+
+    @rule()
+    def stop_and_start(self) -> None:
+        self.it.stop(self._host(), self._one_of("", *self.it.file.services))
+        self._pause()
+        self._maybe(self.toggle_power, self.edit, self.move)
+        self.it.start(self._host())
+        self._pause()
+
+    @rule()
+    def move(self) -> None:
+        service = self._one_of(*self.it.file.services)
+        sources = [each.host for each in self.it.cluster.containers() if each.service == service][:1]
+        self.it.move(self._host(), service, self._one_of(*(host for host in HOSTS if host not in sources)))
+        self._pause()
+        self._maybe(self.edit)
+
+    @rule()
+    def lose_writer(self) -> None:
+        """Switch off a host that has data, for long enough that another one can take over."""
+        writers = [(each.host, each.service) for each in self.it.cluster.containers() if each.marks]
+        host, service = self._one_of(*sorted(writers) or itertools.product(HOSTS, self.it.file.services))
+        if not self.it.off:
+            self.it.power_off(host)
+        self.it.wait(FAILOVER_S if self.it.file.mode == "failover" else 8)
+        if self._one_of(False, True):
+            self.it.promote(self._host(), service)
+            self._pause()
+        self._maybe(self.remove_and_redeploy, self.edit)
+
+    @rule()
+    def toggle_power(self) -> None:
+        if self.it.off:
+            self.it.boot()
+        elif host := self._one_of(*HOSTS, ""):
+            self.it.power_off(host)
+        else:
+            self.it.reboot_all()
+        self._pause()
+
+    def teardown(self) -> None:
+        if self._is_begun and not self.it.has_failed:
+            self.it.finish()
+
+    def _one_of(self, *choices: Any) -> Any:
+        return self._draw(st.sampled_from(choices))
+
+    def _maybe(self, *steps: Callable[[], None]) -> None:
+        if index := self._draw(st.integers(0, len(steps))):
+            steps[index - 1]()
+
+    def _host(self) -> Any:
+        return self._one_of(*(host for host in HOSTS if host != self.it.off))
+
+    def _pause(self, *choices: float | None) -> None:
+        """Wait for one of ``choices`` seconds. None means until the cluster has settled."""
+        seconds = self._one_of(*choices or (8 if self.it.off else None, 0, 0.1, 0.4, 1, 4))
+        if seconds is None:
+            self.it.settle()
+        elif seconds:
+            self.it.wait(seconds)
+
+
+def search(begin: Callable[[int], Sequence], seed: int, count: int) -> None:
+    """Run ``count`` random sequences. ``begin`` gets a seed for the cluster, and returns an empty sequence."""
+    settings = hypothesis.settings(
+        max_examples=count,
+        stateful_step_count=RULES_PER_SEQUENCE,
+        phases=[hypothesis.Phase.generate],
+        suppress_health_check=list(hypothesis.HealthCheck),
+        verbosity=hypothesis.Verbosity.quiet,
+        report_multiple_bugs=False,
+        deadline=None,
+        database=None,
+    )
+    run_state_machine_as_test(hypothesis.seed(seed)(lambda: RandomSteps(begin)), settings=settings)
