@@ -59,6 +59,7 @@ from gary.identity import NodeId
 from gary.network.base import NetworkFailed, Wanted
 from gary.network.memory import MemoryNetwork
 from gary.runtime.base import Container, LogChunk, StartRequest
+from gary.runtime.docker_volumes import with_image_volumes
 from gary.runtime.errors import RuntimeFailure, StartRefused
 from gary.storage.base import Write
 from gossip import CancelTimer, Lane, Peer, Send, SetTimer, Timer
@@ -359,6 +360,9 @@ class Driver:
         image = self.transfer_service.image_for(host, request.service)
         if request.replicated is not None and host.data.live(request.replicated.store) is None:
             raise StartRefused("this host has no live data of the service")
+        if declared := self.transfer_service.registry.volumes.get(request.service.image):
+            mounts = with_image_volumes(request.service.mounts, {"Config": {"Volumes": declared}})
+            request = replace(request, service=replace(request.service, mounts=mounts))
         container = make(request, self._clock.now)
         host.data.requests.setdefault(container.id, request)
         if request.service.mounts:

@@ -12,6 +12,7 @@ from gary.core.effects import Reply
 from gary.core.host_policy import Policy
 from gary.identity import NodeId
 from gary.network.memory import MemoryNetwork
+from gary.runtime.base import StartRequest
 from gary.runtime.memory import MemoryEngine
 from gary.spec.platforms import platform
 from gary.storage.base import Write
@@ -21,7 +22,7 @@ from gossip.transport import Credentials
 from simulations.content.fences import Fence
 from simulations.content.files import Files
 from simulations.content.host_content import HostContent
-from simulations.content.host_data import HostData
+from simulations.content.host_data import HostData, replicated_keys
 from simulations.releases.agent import ReleasedAgent
 from simulations.timing import Timing
 
@@ -164,6 +165,18 @@ class Host:
             identity, last = before.get(key, (str(self.sockets_created), None))
             self.sockets[key] = identity, listing or last
         return {key: identity for key, (identity, _) in self.sockets.items()}
+
+    def imprints_for(self, request: StartRequest | None, path: str) -> dict[str, str]:
+        """Return the content hashes among which a container of ``request`` finds ``path``.
+
+        A replicated path that only the host has is imported first, as in ``LiveHost.redirected``.
+        """
+        live = self.data.live(request.replicated.store) if request and request.replicated else None
+        if request is None or live is None or path not in replicated_keys(request):
+            return self.files.own
+        if path in self.files.own and path not in live.imprints:
+            live.imprints[path] = self.files.own.pop(path)
+        return live.imprints
 
     def fenced_from_s(self, container_id: str) -> float:
         """Return the virtual time from which a fence drops the container's traffic, unless something changes."""

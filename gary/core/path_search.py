@@ -15,6 +15,10 @@ from gary.core.io_requests import IoRequest
 
 HIDDEN = "hidden"
 """Returned instead of a content hash if the host cannot tell whether the path exists."""
+NETWORK = "network"
+"""The path is on a network file system, or would be if it were created."""
+PROJECT = "project"
+"""The path is a directory with a Compose file."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,6 +42,11 @@ class Search(IoRequest[tuple[str, ...]]):
     salt: str
     sought: tuple[HashedPath, ...]
     policy: Policy
+
+
+@dataclass(frozen=True, slots=True)
+class SearchShared(Search):
+    """Request for signs that more than a service uses each path. A result is ``NETWORK``, ``PROJECT`` or empty."""
 
 
 def salted_hash(salt: str, text: str) -> str:

@@ -172,7 +172,7 @@ class DockerImages:
             pulled if variant.platform == image.platform and not variant.id else variant
             for variant in image.pin.variants
         )
-        return replace(image.pin, variants=tuple(variants))
+        return replace(image.pin, variants=tuple(variants), volumes=image_identity.volumes_in(found.inspected))
 
     async def _exportable_config_digest(self, found: FoundImage, image: Image) -> str:
         """Return the digest of the image's configuration, or an empty string if the engine cannot export the image.

@@ -24,6 +24,7 @@ from gary.runtime.docker_api import (
 )
 from gary.runtime.errors import StartRefused, VolumeMissing
 from gary.spec import Mount, MountType
+from gary.transfer.image_identity import volumes_in
 
 LABEL_APPLICATION: Final = "gary.application"
 LABEL_TARGET: Final = "gary.target"
@@ -47,8 +48,7 @@ def slot_filters(labels: Labels) -> dict[str, list[str]]:
 def with_image_volumes(mounts: Sequence[Mount], image: Entry) -> tuple[Mount, ...]:
     """Return a service's mounts, plus an anonymous volume for each ``VOLUME`` of the image that they do not cover."""
     taken = {normpath(mount.target) for mount in mounts}
-    declared = {normpath(target) for target in (image.get("Config") or {}).get("Volumes") or () if target[:1] == "/"}
-    return (*mounts, *(Mount(MountType.VOLUME, "", target) for target in sorted(declared - taken)))
+    return (*mounts, *(Mount(MountType.VOLUME, "", target) for target in volumes_in(image) if target not in taken))
 
 
 @dataclass(frozen=True, slots=True)

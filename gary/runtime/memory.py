@@ -249,13 +249,14 @@ class MemoryEngine:
         return record
 
     def _published(self, service: Service, now: float) -> tuple[PublishedPort, ...]:
-        taken = self.capacity(now).ports_in_use
+        others = [port for c in self._all(now) if c.state is ContainerState.RUNNING for port in c.ports]
         ports: list[PublishedPort] = []
         for port in service.ports:
+            rivals = (used.host_port for used in (*others, *ports) if used.protocol == port.protocol)
+            taken = self._capacity.ports_in_use.union(rivals)
             if port.host is not None and port.host in taken:
                 raise PortTaken(f"{port.host}/{port.protocol}")
             chosen = port.host if port.host is not None else next(self._free_ports(taken))
-            taken |= {chosen}
             ports.append(PublishedPort(port.container, port.protocol, port.host_ip or "0.0.0.0", chosen))
         return tuple(ports)
 

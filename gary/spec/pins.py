@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import hashlib
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final
 
@@ -38,11 +38,13 @@ class Pin:
     """The exact image that a tag resolved to at deploy time.
 
     ``variants`` is sorted by platform. ``digest`` is that of the registry's manifest or manifest list, if there is one.
+    ``volumes``: the paths that the image declares as volumes, if an engine has just reported them. No spec stores them.
     """
 
     origin: Origin
     variants: tuple[Variant, ...]
     digest: str = ""
+    volumes: tuple[str, ...] | None = field(default=None, compare=False, repr=False)
 
     @property
     def identity(self) -> str:

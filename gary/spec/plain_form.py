@@ -155,7 +155,7 @@ def _without_defaults(value: Any, prototype: Any, skip: set[str]) -> dict[str, A
 
 def plain_value(value: Any) -> Any:
     if type(value) in _PROTOTYPES:
-        return _without_defaults(value, _PROTOTYPES[type(value)], set())
+        return _without_defaults(value, _PROTOTYPES[type(value)], {"volumes"} if isinstance(value, Pin) else set())
     if isinstance(value, tuple):
         return [plain_value(item) for item in value]
     if isinstance(value, bytes):

@@ -24,7 +24,7 @@ from pathlib import Path
 from typing import IO, Any, Final, Protocol, cast
 
 from gary.spec.pins import Origin, Pin, Variant
-from gary.transfer.image_identity import digest_in, is_same_platform, platform_of, source_of
+from gary.transfer.image_identity import digest_in, is_same_platform, platform_of, source_of, volumes_in
 
 CHUNK_BYTES: Final = 256 << 10
 DOCUMENT_BYTES_MAX: Final = 4 << 20
@@ -229,7 +229,8 @@ class ArchiveSummary:
         is_of_registry = "@" in name or source_of(name) in self.sources
         digest, size = digest_in(name, inspected) if is_of_registry else "", int(inspected.get("Size") or 0)
         variants = tuple(Variant(platform, id, size) for platform, id in sorted(self.ids.items()))
-        return Pin(Origin.PRIVATE if digest else Origin.LOCAL, variants, digest) if variants else None
+        origin = Origin.PRIVATE if digest else Origin.LOCAL
+        return Pin(origin, variants, digest, volumes_in(inspected)) if variants else None
 
 
 def summarize_archive(stream: Readable, id: str = "") -> ArchiveSummary:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping
+from posixpath import normpath
 from typing import Any, Final
 
 from gary.spec.pins import Origin, Pin, Variant
@@ -181,4 +182,10 @@ def pin_of(name: str, inspected: Mapping[str, Any], id: str) -> Pin:
     """Return the ``Pin`` (image ID and registry digest) for ``name`` in an image store with one platform per tag."""
     digest = digest_in(name, inspected)
     variant = Variant(platform_of(inspected), id, int(inspected.get("Size") or 0))
-    return Pin(Origin.PRIVATE if digest else Origin.LOCAL, (variant,), digest)
+    return Pin(Origin.PRIVATE if digest else Origin.LOCAL, (variant,), digest, volumes_in(inspected))
+
+
+def volumes_in(inspected: Mapping[str, Any]) -> tuple[str, ...]:
+    """Return the paths of the image's ``VOLUME`` instructions, sorted."""
+    declared = (inspected.get("Config") or {}).get("Volumes") or ()
+    return tuple(sorted({normpath(target) for target in declared if target[:1] == "/"}))

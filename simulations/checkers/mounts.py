@@ -52,7 +52,7 @@ class Mounts(Checker):
         (id,) = (
             container.id for container in host.engine.present(self._cluster.clock.now) if container.name == request.name
         )
-        for what in self._flaws(host, service, host.files.mounted.get(id, ())):
+        for what in self._flaws(host, request, service, host.files.mounted.get(id, ())):
             self.found(self._cluster, f"{host.name} started {request.labels.slot} {what}")
 
     def _removed(self, host: Host, paths: set[str]) -> None:
@@ -69,7 +69,7 @@ class Mounts(Checker):
                         ),
                     )
 
-    def _flaws(self, host: Host, service: Service, mounts: tuple[Mount, ...]) -> Iterator[str]:
+    def _flaws(self, host: Host, request: StartRequest, service: Service, mounts: tuple[Mount, ...]) -> Iterator[str]:
         sources = {mount.target: mount.source for mount in mounts}
         wanted: dict[str, Payload | None] = {file.target: file.payload for file in service.files}
         wanted |= {mount.target: mount.payload for mount in service.mounts if mount.read_only and mount.payload}
@@ -80,7 +80,11 @@ class Mounts(Checker):
             elif laid.digest != payload.digest:
                 yield f"with the wrong version of {target}"
         for mount in service.mounts:
-            if mount.payload and not mount.read_only and sources.get(mount.target) not in host.files.own:
+            if (
+                mount.payload
+                and not mount.read_only
+                and sources.get(mount.target) not in host.imprints_for(request, mount.source)
+            ):
                 yield f"without {mount.target}"
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
@@ -33,16 +33,26 @@ class Files:
     - ``laid``: the files that Gary has prepared, by path.
     - ``own``: the content hash of each path that services write to.
     - ``mounted``: the mounts that each container was created with.
+    - ``network_mounts``: the mount points of network file systems.
     """
 
     laid: dict[str, PreparedFile] = field(default_factory=dict)
     own: dict[str, str] = field(default_factory=dict)
     mounted: dict[str, tuple[Mount, ...]] = field(default_factory=dict)
+    network_mounts: set[str] = field(default_factory=set)
 
     def prepare_mounts(
-        self, question: PrepareMounts, content_store: HostContent, *, has_room: bool
+        self,
+        question: PrepareMounts,
+        content_store: HostContent,
+        imprints_for: Callable[[str], dict[str, str]],
+        *,
+        has_room: bool,
     ) -> tuple[Mount, ...]:
-        """Prepare a service's secrets, configs and bind mounts, and return the mounts. Raises ``ContentFailed``."""
+        """Prepare a service's secrets, configs and bind mounts, and return the mounts. Raises ``ContentFailed``.
+
+        ``imprints_for`` returns the content hashes among which a path belongs: ``own``, or those of replicated data.
+        """
         id, service = question.deployment, question.service
 
         def copy(payload: Payload | None, to: str) -> None:
@@ -62,9 +72,12 @@ class Files:
 
         mounts = []
         for mount in service.mounts:
-            if has_initial_contents(service, mount) and self._needs_initial_contents(mount, question.seedable):
+            imprints = imprints_for(mount.source)
+            if has_initial_contents(service, mount) and self._needs_initial_contents(
+                mount, imprints, question.seedable
+            ):
                 copy(mount.payload, mount.source)
-                self.own[mount.source] = mount.imprint or EMPTY
+                imprints[mount.source] = mount.imprint or EMPTY
             source = (
                 prepare(mount.payload, ON_DISK, mount.target) if mount.read_only and mount.payload else mount.source
             )
@@ -78,9 +91,9 @@ class Files:
             mounts.append(Mount(MountType.BIND, source, file.target, read_only=True))
         return tuple(mounts)
 
-    def _needs_initial_contents(self, mount: Mount, seedable: Collection[str]) -> bool:
-        if mount.source in self.own:
-            return mount.imprint != self.own[mount.source] and self.own[mount.source] in mount.replaces
+    def _needs_initial_contents(self, mount: Mount, imprints: Mapping[str, str], seedable: Collection[str]) -> bool:
+        if mount.source in imprints:
+            return mount.imprint != imprints[mount.source] and imprints[mount.source] in mount.replaces
         if mount.source not in seedable or (mount.payload is None and mount.imprint == UNKNOWN):
             raise ContentFailed(f"{mount.source} is missing on this host")
         return True

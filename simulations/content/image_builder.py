@@ -14,13 +14,17 @@ from simulations.units import Bytes
 
 @dataclass(frozen=True, slots=True)
 class DeclaredImage:
-    """An image declared in a scenario. ``hosts`` lists the hosts that have it from the start."""
+    """An image declared in a scenario. ``hosts`` lists the hosts that have it from the start.
+
+    ``volumes``: the paths of its ``VOLUME`` instructions.
+    """
 
     name: str = "registry.example/app:1"
     origin: str = Origin.LOCAL.value
     size_bytes: Bytes = SIZE_BYTES
     platforms: tuple[str, ...] = (PLATFORM,)
     hosts: tuple[str, ...] = ()
+    volumes: tuple[str, ...] = ()
 
 
 class ImageBuilder:
@@ -43,7 +47,8 @@ class ImageBuilder:
         self._versions[name] += 1
         origin, version = Origin(image.origin), self._versions[name]
         pin = make_image(name, origin, version=version, size_bytes=image.size_bytes, platforms=image.platforms)
-        self.latest[name] = pin
+        self.latest[name] = replace(pin, volumes=image.volumes)
+        self._registry.volumes[name] = image.volumes
         if origin is not Origin.LOCAL:
             self._registry.push(name, pin)
 

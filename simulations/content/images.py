@@ -49,12 +49,16 @@ def variant_of(pin: Pin, platform: str) -> Variant | None:
 
 @dataclass(eq=False)
 class Registry:
-    """A simulated image registry. It refuses connections while ``is_down``, and times out while ``is_silent``."""
+    """A simulated image registry. It refuses connections while ``is_down``, and times out while ``is_silent``.
+
+    ``volumes``: the paths that each image declares as volumes, by its name, even if the registry does not have it.
+    """
 
     is_down: bool = False
     is_silent: bool = False
     bytes_per_s: float = 50e6
     tags: dict[str, Pin] = field(default_factory=dict)
+    volumes: dict[str, tuple[str, ...]] = field(default_factory=dict)
     _manifests: dict[str, Pin] = field(default_factory=dict)
 
     def push(self, name: str, pin: Pin) -> None:

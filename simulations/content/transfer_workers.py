@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Any, Final
 
 from gary.core.content.io_requests import (
@@ -28,7 +29,7 @@ from gary.core.content.io_requests import (
 )
 from gary.core.data_requests import KeepCopies
 from gary.core.io_requests import IoFailure, IoRequest
-from gary.core.path_search import Search, trail
+from gary.core.path_search import NETWORK, Search, SearchShared, trail
 from gary.identity import DeploymentId
 from gary.runtime.errors import ImageMissing, RuntimeFailure
 from gary.spec import Mount, Pin, Service
@@ -91,6 +92,7 @@ class TransferWorkers:
             GuardFiles: self._guard_files,
             KeepFiles: self._keep_files,
             Search: self._search,
+            SearchShared: self._search_shared,
             **DataCopies(clock, network, counters, self._engine).handlers,
             **self.backups.handlers,
             **self.stores.handlers,
@@ -186,7 +188,8 @@ class TransferWorkers:
 
     def _inspect_image(self, host: Host, question: InspectImage) -> Steps[Pin | None]:
         yield from self._engine(host)
-        return host.content_store.tags.get(question.name)
+        pin = host.content_store.tags.get(question.name)
+        return pin and replace(pin, volumes=self.registry.volumes.get(question.name, ()))
 
     def _query_registry(self, host: Host, question: QueryRegistry) -> Steps[Pin]:
         yield from self._reach_registry(host)
@@ -203,9 +206,8 @@ class TransferWorkers:
             self._require_disk_space(host)
             self._counters["images_pulled"] += 1
         host.content_store.bring(question.deployment, variant.id)
-        return replace(
-            image.pin, variants=tuple(variant if v.platform == image.platform else v for v in image.pin.variants)
-        )
+        variants = tuple(variant if v.platform == image.platform else v for v in image.pin.variants)
+        return replace(image.pin, variants=variants, volumes=self.registry.volumes.get(image.name, ()))
 
     # Blob stores
 
@@ -266,7 +268,8 @@ class TransferWorkers:
     def _prepare_mounts(self, host: Host, question: PrepareMounts) -> Steps[tuple[Mount, ...]]:
         yield ANSWER_S
         self._counters["files_laid"] += 1
-        return host.files.prepare_mounts(question, host.content_store, has_room=host.storage.failing is None)
+        paths = partial(host.imprints_for, question.replicated)
+        return host.files.prepare_mounts(question, host.content_store, paths, has_room=host.storage.failing is None)
 
     def _count_unpacked(self, host: Host, question: CountUnpacked) -> Steps[dict[str, int]]:
         """Report no unpacking progress, because simulated archives are unpacked in one step."""
@@ -288,6 +291,11 @@ class TransferWorkers:
         yield ANSWER_S
         found = {trail(question.salt, path): imprint for path, imprint in host.files.own.items()}
         return tuple(found.get(sought.trail, "") for sought in question.sought)
+
+    def _search_shared(self, host: Host, question: SearchShared) -> Steps[tuple[str, ...]]:
+        yield ANSWER_S
+        points = {trail(question.salt, path)[-1] for path in host.files.network_mounts}
+        return tuple("" if points.isdisjoint(sought.trail) else NETWORK for sought in question.sought)
 
     # Transfers
 
