@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Sequence
 
 from gary import formats
 from gary import spec as specs
@@ -56,7 +56,7 @@ class DataCommands:
     def _release(self, command: Command, deployment: Deployment, slot: Slot) -> None:
         here, state = self._node, deployment.state
         situation = deployment.situation()
-        if slot not in situation and slot not in state.home_by_slot:
+        if slot not in situation and slot not in state.home_by_slot and slot not in state.stopped_on:
             raise CommandError(ErrorCode.NOT_FOUND, f"no such slot {slot!r}", "'gary status' lists the slots")
         to = ""
         if command.arguments.get("to"):
@@ -145,6 +145,8 @@ def _describe_initial_contents(mount: Mount) -> str:
 
 def release(draft: Draft, state: State, slot: Slot, to: NodeId = "") -> None:
     """Record in ``draft`` that ``slot`` is no longer bound to the node with its data. Bind it to ``to``, if given."""
+    if slot in state.stopped_on:
+        draft.release(state.stopped_on[slot], slot)
     if state.format >= HOMES_SINCE and (state.has_data(slot) or slot in state.home_by_slot):
         draft.move(Move(slot, state.next_turn(slot), to))
         return
@@ -172,15 +174,18 @@ def slots_with_data_on(deployment: Deployment, node: NodeId) -> list[Slot]:
     ``node`` must be this node, which alone knows all its anonymous volumes.
     """
     state, anonymous = deployment.state, deployment.handover.anonymous
+    stopped = {slot for slot, host in state.stopped_on.items() if host == node}
     promised = {promise.slot for promise in state.promises_of(node)}
     stated = {slot for slot, home in state.home_by_slot.items() if home.node == node}
-    return sorted(slot for slot in promised | stated if home_of(state, slot) == node or slot in anonymous)
+    return sorted(stopped | {slot for slot in promised | stated if home_of(state, slot) == node or slot in anonymous})
 
 
-def check_no_data_left_behind(deployments: Iterable[Deployment], node: NodeId) -> None:
+def check_no_data_left_behind(deployments: Collection[Deployment], node: NodeId) -> None:
     """Raise ``CommandError`` if ``node``, which is about to leave the cluster, has the data of any service."""
     left = [f"{deployment.name}/{slot}" for deployment in deployments for slot in slots_with_data_on(deployment, node)]
     if left:
         message = f"cannot leave: the data of {listed(left)} would be left behind on this host"
         hint = "add --move-data to move it to other hosts, or --abandon-data to start the service EMPTY on another host"
+        if any(node in deployment.state.stopped_on.values() for deployment in deployments):
+            hint += "; anonymous volumes move only with a running replica, so use 'gary start' or 'gary scale' first"
         raise CommandError(ErrorCode.REFUSED, message, hint)

@@ -4,15 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 
-from gary.core.commands.command import Command, Json
+from gary.core.commands.command import Command
 from gary.core.commands.deployments import DeploymentCommands
 from gary.core.commands.node_names import listed
 from gary.core.commands.preconditions import check_is_application
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.state import State
 from gary.errors import CommandError, ErrorCode
-from gary.identity import service_of
-from gary.spec import Mode, Spec, SpecError, encode
+from gary.spec import Spec, SpecError, encode
 from gary.spec.stops import started, stopped
 
 
@@ -21,20 +19,15 @@ class StopCommands:
         self._deployments = deployments
 
     def stop(self, command: Command, deployment: Deployment) -> None:
-        names = _names(command, deployment)
-        self._change(command, deployment, stopped, names, {"warnings": _data_warnings(deployment.state, names)})
+        self._change(command, deployment, stopped)
 
     def start(self, command: Command, deployment: Deployment) -> None:
-        self._change(command, deployment, started, _names(command, deployment), {})
+        self._change(command, deployment, started)
 
     def _change(
-        self,
-        command: Command,
-        deployment: Deployment,
-        change: Callable[[Spec, Collection[str]], Spec],
-        names: Collection[str],
-        plan: Json,
+        self, command: Command, deployment: Deployment, change: Callable[[Spec, Collection[str]], Spec]
     ) -> None:
+        names = _names(command, deployment)
         assert deployment.state.spec is not None
         try:
             spec = change(deployment.state.spec, names)
@@ -43,7 +36,7 @@ class StopCommands:
             message = f"cannot {command.operation} {listed(sorted(names))}: {error}"
             hint = f"nothing was changed; {command.operation} these services together"
             raise CommandError(ErrorCode.CONFLICT, message, hint) from error
-        self._deployments.change(deployment, spec, command, plan)
+        self._deployments.change(deployment, spec, command, {})
 
 
 def _names(command: Command, deployment: Deployment) -> Collection[str]:
@@ -55,13 +48,3 @@ def _names(command: Command, deployment: Deployment) -> Collection[str]:
         message = f"no such service {min(unknown)!r:.80} in {state.name}"
         raise CommandError(ErrorCode.NOT_FOUND, message, f"available services: {listed(list(state.services))}")
     return names
-
-
-def _data_warnings(state: State, names: Collection[str]) -> list[str]:
-    promises = (promise for promises in state.active_promises.values() for promise in promises)
-    loose = {service_of(p.slot) for p in promises if p.has_anonymous_data and not state.has_data(p.slot)}
-    return [
-        f"{name} has only anonymous volumes, which stay behind if it starts on another host; use a named volume"
-        for name in sorted(loose.intersection(names))
-        if state.services[name].mode is Mode.REPLICATED
-    ]

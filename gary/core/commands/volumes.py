@@ -102,7 +102,8 @@ def slots_needing(state: State, node: NodeId, volume: Volume) -> list[Slot]:
         return []
     if volume.is_anonymous:
         slot = "" if volume.labels is None else volume.labels.slot
-        return [slot] if state.wants(slot) and any(p.slot == slot for p in state.promises_of(node)) else []
+        runs_here = state.wants(slot) and any(p.slot == slot for p in state.promises_of(node))
+        return [slot] if runs_here or state.stopped_on.get(slot) == node else []
     return sorted(
         slot
         for slot, home in state.data_at(node).items()

@@ -302,7 +302,7 @@ def witnesses_needed(state: State, view: ClusterView) -> tuple[Slot, ...]:
 
 def is_dispensable(state: State, view: ClusterView) -> bool:
     """Whether this node may leave the deployment: it runs no slot, has no other task, and enough members remain."""
-    entries = view.entry_nodes | state.data_moves.nodes | state.group_nodes
+    entries = view.entry_nodes | state.data_moves.nodes | state.group_nodes | {*state.stopped_on.values()}
     if state.runs_on(view.node) or view.node in entries:
         return False
     members = staying_members(state, view)

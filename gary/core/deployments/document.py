@@ -135,7 +135,7 @@ WRITES_PER_CHANGE = 512
 CHANGE_SIZE_BYTES = 256 * 1024
 DELETED_ENDPOINT = b""
 """The value that marks a container's entry in a shared network as deleted."""
-_ANONYMOUS_DATA, _RESERVED = "anonymous-data", "reserved"
+_ANONYMOUS_DATA, _RESERVED, _STOPPED = "anonymous-data", "reserved", "stopped"
 _EXPOSED = "exposed:"
 """The marks that may follow a promise's fixed fields, from format 2 on."""
 _DEPTH_MAX = 256
@@ -184,7 +184,7 @@ class Draft:
     def rewrite_own_facts(self, facts: Facts, slots: Container[Slot] = ()) -> None:
         """Invalidate this node's earlier promises, and rewrite its membership, active promises and IP addresses.
 
-        Withdrawn promises are rewritten only for ``slots``.
+        Withdrawn promises are rewritten only for ``slots`` and for stopped slots.
         """
         self.invalidate_promises()
         for place, fact in facts.items():
@@ -197,7 +197,7 @@ class Draft:
                     continue  # The address key of an old version of the service.
             promise = (PROMISES, f"{owner}/{slot_at(slot)}")
             promised = facts.get(promise) if place[0] in (ADDRESSES, PROMISES) else None
-            is_kept = promised is not None and (slot_at(slot) in slots or not is_withdrawn(promise, promised))
+            is_kept = promised is not None and (slot_at(slot) in slots or not is_finished(promise, promised))
             endpoint = facts.get((GUESTS, f"{owner}/{slot}")) if place[0] in (ADDRESSES, GUESTS) else None
             is_kept = is_kept or (endpoint is not None and endpoint.value != DELETED_ENDPOINT)
             is_member = place[0] == MEMBERS and role_in(place[1], fact.value) in (Role.MEMBER, Role.LEFT)
@@ -264,6 +264,7 @@ class Draft:
                 promise.reason[:REASON_LENGTH_MAX],
                 *([_ANONYMOUS_DATA] if promise.has_anonymous_data else ()),
                 *([_RESERVED] if promise.is_reserved else ()),
+                *([_STOPPED] if promise.is_stopped else ()),
                 *([_EXPOSED + ",".join(promise.exposed)] if promise.exposed else ()),
                 *(_unpack(promise.further) if promise.further else ()),
             ]
@@ -365,6 +366,9 @@ class Draft:
 
     def release(self, node: NodeId, slot: Slot) -> None:
         self._writes[RELEASES, f"{node}/{slot}"] = _pack(self._node)
+
+    def cancel_release(self, slot: Slot) -> None:
+        self._writes[RELEASES, f"{self._node}/{slot}"] = _pack(False)
 
     def grant(self, instance: str, key: bytes, watchword: bytes) -> None:
         """Allow the operator with public key ``key`` to manage the instance. It verifies members with ``watchword``."""
@@ -515,7 +519,7 @@ class Document:
             promises=tuple(sorted(promises, key=lambda p: (slot_order(p.slot), p.node))),
             verdicts=frozenset(registers(VERDICTS, _failure_record)),
             calling=dict(registers(CALLING, _calling)),
-            releases=frozenset(registers(RELEASES, _release)),
+            releases=frozenset((node, slot) for node, slot, is_valid in registers(RELEASES, _release) if is_valid),
             grants=dict(registers(OPERATORS, _grant)),
             malformed=malformed,
             format=format,
@@ -579,12 +583,13 @@ def _is_nowhere(place: Place, fact: Fact) -> bool:
         return False
 
 
-def is_withdrawn(place: Place, fact: Fact) -> bool:
-    """Whether the entry is a promise that its node has withdrawn."""
+def is_finished(place: Place, fact: Fact) -> bool:
+    """Whether the entry is a promise that its node has withdrawn, and that marks no stopped slot."""
     try:
-        return _promise(place[1], fact.value).state is PromiseState.WITHDRAWN
+        promise = _promise(place[1], fact.value)
     except _UNREADABLE:
         return False
+    return promise.state is PromiseState.WITHDRAWN and not promise.is_stopped
 
 
 def _pack(value: object) -> bytes:
@@ -637,7 +642,7 @@ def _promise(key: str, raw: bytes) -> Promise:
     node, _, slot = key.partition("/")
     lamport, generation, epoch, state, once_healthy, yielding, instead_of, reason, *later = _unpack(raw)
     exposed = next((field for field in later if isinstance(field, str) and field.startswith(_EXPOSED)), _EXPOSED)
-    further = [field for field in later if field not in (_ANONYMOUS_DATA, _RESERVED, exposed)]
+    further = [field for field in later if field not in (_ANONYMOUS_DATA, _RESERVED, _STOPPED, exposed)]
     if not isinstance(generation, str) or not isinstance(state, str):
         raise TypeError("invalid promise: the generation and the state must be strings")
     is_familiar = state in set(PromiseState)
@@ -657,6 +662,7 @@ def _promise(key: str, raw: bytes) -> Promise:
         further=_pack(further) if further else b"",
         has_anonymous_data=_ANONYMOUS_DATA in later,
         is_reserved=_RESERVED in later,
+        is_stopped=_STOPPED in later,
         exposed=valid_ports(exposed.removeprefix(_EXPOSED).split(",")),
     )
 
@@ -767,9 +773,9 @@ def _calling(key: str, raw: bytes) -> tuple[NodeId, NodeId]:
     return ("" if key == NOBODY else _node(key)), _node(_unpack(raw))
 
 
-def _release(key: str, raw: bytes) -> tuple[NodeId, Slot]:
+def _release(key: str, raw: bytes) -> tuple[NodeId, Slot, bool]:
     node, _, slot = key.partition("/")
-    return _node(node), _slot(slot)
+    return _node(node), _slot(slot), raw != _pack(False)
 
 
 def _grant(key: str, raw: bytes) -> tuple[tuple[str, bytes], Grant]:

@@ -35,7 +35,7 @@ from gary.core.deployments.document import (
     Document,
     Draft,
     generation_in,
-    is_withdrawn,
+    is_finished,
     role_in,
     rollback_targets_in,
 )
@@ -166,7 +166,7 @@ def _lasting(facts: Facts, document: Document) -> Facts:
             latest[generation.instance] = max(
                 generation, latest.get(generation.instance, generation), key=lambda other: other.order
             )
-        elif is_promised(place, fact) and not is_withdrawn(place, fact):
+        elif is_promised(place, fact) and not is_finished(place, fact):
             promised.update((place[1], _owner(place), str(generation)))
     needed = promised.union(map(str, latest.values()), _for_rollbacks(document))
     every = filter(None, (generation_in(place, fact) for place, fact in facts.items() if place[0] == SPECS))

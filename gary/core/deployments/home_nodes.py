@@ -99,8 +99,16 @@ def reserved_for(state: State, view: ClusterView, slot: Slot) -> frozenset[NodeI
 
 def places(state: State, view: ClusterView, slot: Slot) -> frozenset[NodeId]:
     """Return the only nodes, up or down, on which ``slot`` may start because of its data. Empty means any node."""
+    nodes = _places_of_data(state, view, slot)
+    if nodes or not state.stopped_on:
+        return nodes
+    stopped = sorted(state.stopped_on.keys() & {slot, *slots_on_same_host(state, slot)})
+    return frozenset(state.stopped_on[first] for first in stopped[:1])
+
+
+def _places_of_data(state: State, view: ClusterView, slot: Slot) -> frozenset[NodeId]:
     if not uses_data(state, slot):
-        # Anonymous volumes bind a slot to no node, except during a move, which a failover would disturb.
+        # Anonymous volumes bind a running slot to no node, except during a move, which a failover would disturb.
         node = state.data_moves.bound_to.get(slot)
         promises = () if node is None or (node, slot) in state.releases else state.active_promises.get(slot, ())
         return frozenset(promise.node for promise in promises if promise.node == node)

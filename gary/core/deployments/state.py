@@ -75,7 +75,7 @@ class Promise:
     yielding nodes that this promise replaces. ``further``: packed extra fields written by a newer Gary version.
     ``has_anonymous_data``: the slot has been healthy here with anonymous volumes. ``is_reserved``: because of such
     volumes, the slot waits for this node if it goes down. ``exposed``: the container's ports, if a proxy may need
-    them.
+    them. ``is_stopped``: the slot was stopped or scaled down, and its anonymous volumes are on this node.
     """
 
     node: NodeId
@@ -92,6 +92,7 @@ class Promise:
     has_anonymous_data: bool = False
     is_reserved: bool = False
     exposed: tuple[str, ...] = ()
+    is_stopped: bool = False
 
     @property
     def reason_code(self) -> ReasonCode:
@@ -322,6 +323,20 @@ class State:
             if promise.state is not PromiseState.WITHDRAWN:
                 found.setdefault(promise.slot, []).append(promise)
         return {slot: tuple(sorted(promises, key=self.precedence)) for slot, promises in found.items()}
+
+    @cached_property
+    def stopped_on(self) -> Mapping[Slot, NodeId]:
+        """The node with the anonymous volumes of each stopped slot, until a later promise or a release."""
+        return {
+            stopped.slot: stopped.node
+            for stopped in self.promises
+            if stopped.is_stopped and self.service(stopped.slot) and stopped.generation.instance not in self.removed
+            if not self.is_gone(stopped.node) and (stopped.node, stopped.slot) not in self.releases
+            if not any(
+                other.claim > stopped.claim and (other.is_stopped or other.state is not PromiseState.WITHDRAWN)
+                for other in self.by_slot[stopped.slot]
+            )
+        }
 
     def precedence(self, promise: Promise) -> tuple[bool, int, int, int, str]:
         """Return the sort key for competing promises on a slot: the node with the data wins, then
