@@ -144,10 +144,14 @@ class Agent:
         self._gossip.take(self.swim.pause(now))
         return self._finish()
 
-    def prepare_exit(self, now: float) -> list[Effect]:
-        """Start the replicas that a backup has stopped, so that they run without the agent. ``Exit`` follows."""
-        self.here.clock.now = now
-        self.here.backups.prepare_exit(lambda: self.here.emit([Exit()]))
+    def prepare_exit(self, now: float, handover_s: float = 0.0) -> list[Effect]:
+        """Start the replicas that a backup has stopped, and copy the latest replicated writes. ``Exit`` follows.
+
+        ``handover_s``: the time for handing over the groups that fail over, if the agent is known to stay down.
+        """
+        here = self.here
+        here.clock.now = now
+        here.backups.prepare_exit(lambda: here.replicator.prepare_exit(handover_s, lambda: here.emit([Exit()])))
         return self._finish()
 
     def shut_down(self, limit_s: float, now: float) -> list[Effect]:

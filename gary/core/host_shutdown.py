@@ -35,6 +35,7 @@ class HostShutdown:
 
     def begin(self) -> None:
         here = self._here
+        here.replicator.begin_exit()
         if here.cluster.is_isolated or here.clock.now >= self._until:
             here.emit([Exit()])
             return

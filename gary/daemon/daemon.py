@@ -289,11 +289,12 @@ class Daemon:
         self._input(lambda agent, now: agent.shut_down(self._config.shutdown_timeout_s, now))
         await self.finished.wait()
 
-    async def prepare_exit(self) -> None:
-        """Start the replicas that a backup has stopped. Setting ``finished`` ends the wait."""
+    async def prepare_exit(self, *, stays_down: bool = False) -> None:
+        """Prepare the services for a time without the agent. Setting ``finished`` ends the wait."""
+        handover_s = self._config.shutdown_timeout_s if stays_down else 0.0
         self._is_exiting = True
         self.finished.clear()
-        self._input(lambda agent, now: agent.prepare_exit(now))
+        self._input(lambda agent, now: agent.prepare_exit(now, handover_s))
         await self.finished.wait()
 
     async def close(self) -> None:
@@ -671,7 +672,8 @@ def run(config: AgentConfig) -> int:
     """Run an agent until it receives SIGTERM or SIGINT, or leaves its cluster. Return the exit code.
 
     SIGUSR1 announces that the host is shutting down. The agent then hands over its replicas before it exits, and
-    ignores the SIGTERM that a service manager sends meanwhile.
+    ignores the SIGTERM that a service manager sends meanwhile. SIGUSR2 announces that only the agent stays down, and
+    does the same for the replicated services that would fail over.
     """
     configure_logging(config.log_format, config.log_level)
     try:
@@ -712,11 +714,11 @@ async def _serve(config: AgentConfig) -> bool:
     received: set[signal.Signals] = set()
 
     def stop(number: signal.Signals) -> None:
-        if number is signal.SIGINT or signal.SIGUSR1 not in received:
+        if number is signal.SIGINT or received.isdisjoint((signal.SIGUSR1, signal.SIGUSR2)):
             daemon.finished.set()
         received.add(number)
 
-    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGUSR1):
+    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGUSR1, signal.SIGUSR2):
         loop.add_signal_handler(number, stop, number)
     await daemon.start()
     # Objects created during startup live as long as the process, so exclude them from garbage collection.
@@ -726,7 +728,7 @@ async def _serve(config: AgentConfig) -> bool:
     if signal.SIGUSR1 in received:
         await daemon.hand_over()
     elif received or daemon.needs_restart:
-        await daemon.prepare_exit()
+        await daemon.prepare_exit(stays_down=signal.SIGUSR2 in received)
     await daemon.close()
     return daemon.needs_restart and not received
 

@@ -59,6 +59,8 @@ def drain(
     staying += [f"  those of deployment {id[:8]}, to which you have no access" for id in result.get("withheld", ())]
     if staying:
         print_stdout("these stateful replicas stay there, and are down while the host is down:", *staying)
+    for warning in result.get("warnings", ()):
+        print_stderr(f"warning: {warning}")
 
 
 def drain_node(agent: Client, node: str | None, timeout_s: float, *, moves_data: bool, as_json: bool) -> Answer:

@@ -6,7 +6,7 @@ import typer
 
 from gary.cli.exit_codes import reports_errors
 from gary.cli.options import AsJson, Yes, client, example
-from gary.cli.terminal import confirm, print_json, print_stdout, progress_message
+from gary.cli.terminal import confirm, print_json, print_stderr, print_stdout, progress_message
 
 
 def add_to(app: typer.Typer) -> None:
@@ -33,3 +33,5 @@ def expel(
         print_json(answer)
     else:
         print_stdout(f"expelled {answer.get('name')} ({answer.get('expelled')})")
+        for warning in answer.get("warnings", ()):
+            print_stderr(f"warning: {warning}")

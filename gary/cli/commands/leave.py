@@ -29,7 +29,8 @@ def leave(
     abandon_data: Annotated[
         bool,
         typer.Option(
-            "--abandon-data", help="Leave even if services have data on this node. They start EMPTY on other nodes."
+            "--abandon-data",
+            help="Leave even if services have data on this node. Those without a copy start EMPTY on other nodes.",
         ),
     ] = False,
     move_data: MoveData = False,

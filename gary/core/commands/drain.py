@@ -17,6 +17,7 @@ from gary.core.commands.deployment_lookup import command_recipients
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import counted, find_node, listed
 from gary.core.commands.preconditions import check_not_expelled, is_peer
+from gary.core.commands.replication.node_removal import groups_without
 from gary.core.commands.status_json import validate_report
 from gary.core.commands.stuck_handovers import explain_stuck
 from gary.core.commands.trust import require_ca_key
@@ -44,6 +45,7 @@ _REPORT: Json = {
     "is_stranded": bool,
     "staying": [{"application": str, "slot": str}],
     "withheld": [str],
+    "warnings": [str],
     "detail": str,
 }
 
@@ -140,6 +142,10 @@ class DrainCommands:
             "staying": [_describe(local) for local in staying if may_see(local.deployment)],
             "withheld": sorted({local.deployment.id for local in staying if not may_see(local.deployment)}),
         }
+        stopped = (g for g in groups_without(here, here.node) if g.lacks_majority or (g.lacks_copy and not g.is_home))
+        hidden = "a replicated service of another application cannot run"
+        outages = sorted({group.outage if may_see(group.deployment) else hidden for group in stopped})
+        report["warnings"] = [f"while {here.settings.name} is down, {outage}" for outage in outages]
         named = [local for local in unfinished if may_see(local.deployment)]
         if not named or arguments.get("explain") is not True:
             done(report)
@@ -236,6 +242,8 @@ class _DrainWatch:
         result: Json = {"node": self._node, "name": self._name, "drained": self._is_drained}
         if not self._is_drained:
             return result
+        if warnings := report.get("warnings"):
+            result["warnings"] = warnings
         holders = command_recipients(self._here, [self._node])
         withheld = [{"deployment": id, "holders": holders} for id in report.get("withheld", ())]
         return {**result, "staying": report.get("staying", []), "withheld": withheld}

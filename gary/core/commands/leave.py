@@ -2,15 +2,26 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
+
 from gary.core.commands.command import Command
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import counted, listed
 from gary.core.commands.release_data import check_no_data_left_behind, release, slots_with_data_on
+from gary.core.commands.replication.node_removal import check_may_leave, groups_without
 from gary.core.commands.stuck_handovers import explain_stuck
+from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.state import Promise
+from gary.core.failover.records import Stage
+from gary.core.replication.operations import Handover
 from gary.core.rpc import Responder
 from gary.errors import CommandError, ErrorCode
+from gary.identity import NodeId, Slot
 from gary.shell_commands import shell_command
+
+if TYPE_CHECKING:
+    from gary.core.replication.group import Group
 
 LEAVE_WAIT_S = 120.0
 POLL_S = 0.25
@@ -22,6 +33,7 @@ class LeaveCommands:
     def __init__(self, here: CommandedNode) -> None:
         self._node = here
         self._leaving: Responder | None = None
+        self._handovers: dict[Group, Handover] = {}
 
     def leave(self, command: Command) -> None:
         here = self._node
@@ -61,6 +73,10 @@ class LeaveCommands:
                     {"message": f"the copy of {name} on this node will be replaced, if another node can keep it"}
                 )
 
+        for group in groups_without(here, here.node):
+            if group.warning and not (group.is_home and group.outage):
+                responder.item({"message": f"warning: {group.warning}"})
+
     def _set_leaving(self, responder: Responder | None) -> None:
         self._leaving = responder
         self._node.advertising.is_leaving = responder is not None
@@ -69,23 +85,47 @@ class LeaveCommands:
     def _release_data(self, command: Command) -> None:
         """Release the replicas whose data is on this node, so that they can start elsewhere.
 
-        Without ``--abandon-data``, raise ``CommandError`` instead if there are any such replicas.
+        A replicated group is handed over to a holder. Raises ``CommandError`` if there are such replicas without
+        ``--abandon-data``, or if a group needs this node.
         """
-        here = self._node
+        here, self._handovers = self._node, {}
         if not command.has_flag("abandon_data"):
             check_no_data_left_behind(here.deployments.values(), here.node)
+            check_may_leave(here, abandons_data=False)
             return
         self._check_still_home()
+        check_may_leave(here, abandons_data=True)
+        for group in here.replicator.all_groups():
+            if group.local.voter.is_home and group.local.spec is not None and (holder := _holder_for(group)):
+                failed = Handover(began_at=here.clock.now, error="its data is not ready on this node")
+                self._handovers[group] = group.hand_over(holder) if group.local.saved.stage is Stage.READY else failed
         for deployment in here.deployments.values():
-            draft = deployment.document.draft()
-            for slot in slots_with_data_on(deployment, here.node):
-                release(draft, deployment.state, slot)
-                if slot in deployment.handover.anonymous:
-                    draft.release(here.node, slot)
-                here.events.tell(
-                    "leave", "the replica's data is left behind on this host", deployment=deployment.name, slot=slot
-                )
-            deployment.write(draft, here.clock.now)
+            moving = {slot for g in self._handovers if g.local.deployment is deployment for slot in g.local.slots}
+            self._abandon(deployment, set(slots_with_data_on(deployment, here.node)) - moving)
+
+    def _abandon(self, deployment: Deployment, slots: Iterable[Slot], to: NodeId = "") -> None:
+        here, draft = self._node, deployment.document.draft()
+        for slot in sorted(slots):
+            release(draft, deployment.state, slot, to)
+            if slot in deployment.handover.anonymous:
+                draft.release(here.node, slot)
+            here.events.tell(
+                "leave", "the replica's data is left behind on this host", deployment=deployment.name, slot=slot
+            )
+        deployment.write(draft, here.clock.now)
+        here.evaluate(deployment.id)
+
+    def _abandon_failed_handovers(self, responder: Responder) -> None:
+        """Let the groups that cannot send their last writes continue from a holder's copy."""
+        for group, handover in list(self._handovers.items()):
+            local, error = group.local, handover.error or group.home.failure()
+            if error and local.voter.is_home and (holder := _holder_for(group)):
+                del self._handovers[group]
+                handover.end(error)
+                name = f"{local.deployment.name}/{local.saved.store.name}"
+                responder.item({"message": f"{name} continues from the last copy on {local.name(holder)}: {error}"})
+                slots = set(slots_with_data_on(local.deployment, self._node.node)).intersection(local.slots)
+                self._abandon(local.deployment, slots, holder)
 
     def _check_still_home(self) -> None:
         """Raise ``CommandError`` if another node may have taken over data that this node would abandon."""
@@ -97,7 +137,7 @@ class LeaveCommands:
                 name = f"{local.deployment.name}/{local.saved.store.name}"
                 message = f"cannot abandon the data of {name}: this node has no lease, so another one may serve it"
                 hint = shell_command(
-                    "wait until its voters are reachable; if they are lost, run: gary promote {}", name
+                    "wait until its voters are reachable; if they are lost, run: gary promote {} --force", name
                 )
                 raise CommandError(ErrorCode.REFUSED, message, hint)
 
@@ -114,6 +154,7 @@ class LeaveCommands:
         here = self._node
         if responder.is_cancelled or self._leaving is not responder:
             return
+        self._abandon_failed_handovers(responder)
         remaining = self._remaining_work()
         if not remaining:
             here.leave_cluster(lambda: responder.end({"left": True, "message": "left the cluster"}))
@@ -167,3 +208,11 @@ class LeaveCommands:
             self._set_leaving(None)
             message = f"{why}; this node stays in the cluster"
             responder.fail(CommandError(ErrorCode.TIMEOUT, message, f"{hint}; or use a longer --timeout"))
+
+
+def _holder_for(group: Group) -> NodeId:
+    """Return the best holder that is up, even if it is not ready to take over yet, or an empty string."""
+    local = group.local
+    up = {node: local.report_of(node) for node in sorted(local.record.holders) if node in local.here.cluster.alive}
+    usable = (node for node, report in up.items() if report is None or report.newest or not report.problem)
+    return group.home.best_holder() or next(usable, "")

@@ -7,6 +7,7 @@ from gary.core.commands.command import Command, Json
 from gary.core.commands.deployment_lookup import command_recipients
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import find_node, listed
+from gary.core.commands.replication.node_removal import groups_without
 from gary.core.trust import tokens
 from gary.core.trust.credentials import BadCredential, read_key
 from gary.core.trust.invitations import USES_MAX, ClusterInvitation, TooManyInvitations
@@ -128,7 +129,9 @@ class TrustCommands:
         if known:
             command.responder.end({"expelled": node, "name": known[0].name})
             return
-        done = {"expelled": node, "name": self._node.cluster.display_name(node)}
+        done: dict[str, object] = {"expelled": node, "name": self._node.cluster.display_name(node)}
+        if warnings := [group.warning for group in groups_without(self._node, node, command.operator) if group.warning]:
+            done["warnings"] = warnings
         self._node.trust.expel(node, command.operator, lambda: command.responder.end(done))
 
     def _find_node(self, wanted: str) -> NodeId:

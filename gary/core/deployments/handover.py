@@ -10,7 +10,7 @@ volumes, which only the engine knows. The node records them in its promise, so t
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Collection, Container
 from dataclasses import replace
 
 from gary.core.deployments.assignment import current_slots, live_promises
@@ -64,9 +64,14 @@ class Handover:
         self._requested_until: dict[Slot, float] = {}
         self._out_of_service: set[Slot] = set()
 
-    def observe(self, state: State, containers: Containers, now: float, wake_up: WakeUp) -> None:
-        """Update what is known about this node's slots from their containers, and end the requests that expired."""
-        written, self.anonymous, self._running_jobs = set[Slot](), set(), set()
+    def observe(
+        self, state: State, containers: Containers, uncopied: Collection[Slot], now: float, wake_up: WakeUp
+    ) -> None:
+        """Update what is known about this node's slots from their containers, and end the requests that expired.
+
+        ``uncopied``: the jobs that count as running until their results are copied.
+        """
+        written, self.anonymous, self._running_jobs = set[Slot](), set(), set(uncopied)
         for promise in state.promises_of(self._node.node):
             slot, present, service = promise.slot, containers.get(promise.slot, ()), state.promised(promise)
             is_mounted = any(container.anonymous_volumes for container in present)

@@ -28,7 +28,7 @@ from gary.core.retained_data import RetainedData
 from gary.core.upgrade import Upgrade
 from gary.data.snapshots import ReplicatedMounts
 from gary.identity import DeploymentId, Generation, NodeId, Slot
-from gary.runtime.base import Attachment, StartRequest
+from gary.runtime.base import Attachment, Container, StartRequest
 from gary.spec import Service
 
 
@@ -96,6 +96,18 @@ class MissingContent:
     is_local: bool = False
 
 
+@dataclass(frozen=True, slots=True)
+class UncopiedResult:
+    """The reason why a job that has exited with code 0 does not count as completed.
+
+    ``is_in_doubt``: its writes to replicated data may be lost. ``may_repeat``: that data is served again without them.
+    """
+
+    reason: str
+    is_in_doubt: bool = False
+    may_repeat: bool = False
+
+
 class ContentProvider(Protocol):
     """Fetches the images and files for this node's containers, and evaluates a deployment when their status changes."""
 
@@ -153,6 +165,12 @@ class Replicator(Protocol):
 
         ``addresses``: those of a one-off container that uses the slot's data, to ask about that container instead.
         """
+
+    def is_reclaiming(self, deployment: DeploymentId, slot: Slot) -> bool:
+        """Whether this node keeps the slot's data, although the document still places it on another node."""
+
+    def follow_job(self, container: Container) -> UncopiedResult | None:
+        """Return why a job's success does not count yet, if that is so. Call this from the start of its container."""
 
     def mounts(self, deployment: DeploymentId, state: State, slot: Slot) -> ReplicatedMounts | None:
         """Return the replicated data that a container of ``slot`` must use, if any."""

@@ -221,7 +221,9 @@ class OneOffs:
         return attached.applied_to(replace(request, replicated=next(filter(None, mounts), None)))
 
     def _observe(self, run: OneOff, container: Container | None) -> None:
-        if container is not None and container.state is ContainerState.EXITED:
+        if container is not None and (uncopied := self._node.replicator.follow_job(container)):
+            run.set(OneOffStage.ENDED if uncopied.is_in_doubt else run.stage, uncopied.reason)
+        elif container is not None and container.state is ContainerState.EXITED:
             run.container = container
             run.set(OneOffStage.EXITED)
         elif container is None and not self._node.engines.away():

@@ -88,6 +88,8 @@ class ScheduledSlots:
         if open_run(state, self._node.node, slot) is None:
             return False
         restart_state = self._restart_states.get(slot, RestartState())
+        if restart_state.completed and not restart_state.reason:
+            return True  # Its result is being copied.
         is_first = not restart_state.failures and not restart_state.completed
         promise = state.promise(self._node.node, slot)
         is_starting = is_first and promise is not None and promise.state is PromiseState.HEALTHY
@@ -120,12 +122,16 @@ class ScheduledSlots:
         is_held = promise is not None and promise.state is not PromiseState.WITHDRAWN
         if promise is not None and is_held and not is_scheduled(state, promise):
             return replace(interrupted, reason="the service no longer has a schedule")
+        started = (container for container in present if container.state is not ContainerState.CREATED)
+        uncopied = next(filter(None, map(self._node.replicator.follow_job, started)), None)
         if any(container.state is ContainerState.RUNNING for container in present):
             return None
         restart_state = self._restart_states.get(slot, RestartState())
         exited = next((container for container in present if container.state is ContainerState.EXITED), None)
         if exited is not None and not restart_state.restarts:  # The agent may have been down when it exited.
             now_s = min(now_s, run.started_s + max(0.0, exited.finished_at_s - exited.started_at_s))
+        if uncopied is not None:
+            return replace(interrupted, reason=uncopied.reason) if uncopied.is_in_doubt else None
         if exited is not None and exited.exit_code == 0:
             return replace(run, ended_s=now_s, result=RunResult.SUCCEEDED)
         if promise is None or not is_held:

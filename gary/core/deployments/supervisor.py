@@ -68,19 +68,19 @@ from gary.core.deployments.reconciler import (
 )
 from gary.core.deployments.renumbering import Renumbering
 from gary.core.deployments.replicated_groups import group_with
-from gary.core.deployments.restart_backoff import RestartState, failed, observe, settles_at_s
+from gary.core.deployments.restart_backoff import RestartState, failed, observe, reset, settles_at_s
 from gary.core.deployments.restores import waiting_slots, while_restoring
 from gary.core.deployments.routing import valid_ports
 from gary.core.deployments.scheduled_runs import is_scheduled
 from gary.core.deployments.scheduled_slots import ScheduledSlots
 from gary.core.deployments.state import Promise, PromiseState, State
 from gary.core.deployments.traffic_targets import serves
-from gary.core.deployments.updates.choose_settings import restart_policy
+from gary.core.deployments.updates.choose_settings import is_job, restart_policy
 from gary.core.deployments.updates.replacements import wanted_fingerprint
 from gary.core.deployments.updates.slot_updater import SlotUpdater, is_replacement, with_update_delay
 from gary.identity import Claim, DeploymentId, Generation, NodeId, Slot, is_one_off, service_of
 from gary.runtime.base import Container, ContainerState, Health
-from gary.spec import Service
+from gary.spec import RestartCondition, Service
 
 
 class SlotSupervisor:
@@ -110,6 +110,8 @@ class SlotSupervisor:
         self._schedules = ScheduledSlots(id, here, self._operations, self.restart_states)
         self._updater = SlotUpdater(id, here, self._operations, self.restart_states, self._schedules.is_running)
         self._outages = Outages(here, is_synced_with_all)
+        self._uncopied: dict[Slot, str] = {}
+        """The jobs that have succeeded and do not count as completed yet, with the reasons."""
         self.handover = Handover(here)
         self.one_offs = OneOffs(id, here)
 
@@ -277,6 +279,7 @@ class SlotSupervisor:
     def observe_containers(self, state: State, containers: Containers, now: float, wake_up: WakeUp) -> None:
         """Update the restart counters of this node's slots from their containers, and report failed containers."""
         own_slots, paused = set(), self.paused(state)
+        self._uncopied = {}
         for promise in state.promises_of(self._node.node):
             own_slots.add(promise.slot)
             policy = restart_policy(state, promise)
@@ -300,6 +303,8 @@ class SlotSupervisor:
                 self._operations.mark_stopped(container)
             known = self._outages.restart_state_after_shutdown(state, promise, known, container, policy)
             seen = observe(known, container, policy, now)
+            if state.groups and _is_unfinished_job(state, promise):
+                seen = self._follow_job(promise.slot, container, seen)
             if seen != restart_state:
                 self.restart_states[promise.slot] = seen
             if seen.running and settles_at_s(seen) > now:
@@ -308,7 +313,7 @@ class SlotSupervisor:
                 wake_up.by(seen.retry_at_s)
         for slot in [slot for slot in self.restart_states if slot not in own_slots]:
             del self.restart_states[slot]
-        self.handover.observe(state, containers, now, wake_up)
+        self.handover.observe(state, containers, self._uncopied, now, wake_up)
         self._operations.retain(own_slots)
         self._schedules.retain(own_slots)
         self._updater.retain(state, own_slots)
@@ -317,6 +322,19 @@ class SlotSupervisor:
         self._node.failures.observe(
             self._id, [failure for p in own for failure in self._failed_containers(state, p, containers)]
         )
+
+    def _follow_job(self, slot: Slot, container: Container | None, seen: RestartState) -> RestartState:
+        """Hold back a job's completion until its result is copied. Return a state that repeats it if that is lost."""
+        has_succeeded = seen.completed and not seen.reason
+        if container is None or container.state is ContainerState.CREATED:
+            return RestartState() if has_succeeded else seen  # It is judged again if the engine still has it.
+        uncopied = self._node.replicator.follow_job(container)
+        if uncopied is None or not has_succeeded:
+            return seen
+        if uncopied.may_repeat:
+            return reset(container)
+        self._uncopied[slot] = uncopied.reason[:REASON_LENGTH_MAX]
+        return seen
 
     def _failed_containers(
         self, state: State, promise: Promise, containers: Containers
@@ -370,7 +388,8 @@ class SlotSupervisor:
                 self._schedules.follow_schedule(state, view, promise, present, may_start, draft, wake_up)
             elif stated.state is not PromiseState.WITHDRAWN or self._is_removed(state, view, promise.slot):
                 restart_state = self.restart_states.get(promise.slot, RestartState())
-                record_terminal_status(state, promise, stated, restart_state, draft)
+                if promise.slot not in self._uncopied:
+                    record_terminal_status(state, promise, stated, restart_state, draft)
             self._updater.record_status(state, view, promise, stated, containers, draft, now, wake_up)
 
     def _may_begin_run(self, state: State, view: ClusterView, promise: Promise, stated: Promise) -> bool:
@@ -397,6 +416,8 @@ class SlotSupervisor:
             containers = by_slot(self._node.engines.living(self._id))
         container = promised_container(state, containers, promise)
         withdrawal = reason_to_withdraw(state, view, promise)
+        if withdrawal is not None and self._node.replicator.is_reclaiming(self._id, promise.slot):
+            return promise
         if withdrawal is not None and down_since is None and self._finishes_run(state, promise, withdrawal):
             withdrawal = None
         if withdrawal is None and down_since is None and self._needs_start(state, promise, container):
@@ -456,6 +477,8 @@ class SlotSupervisor:
         """Return ``promise`` updated from its container's state, or unchanged while an operation is in progress."""
         if promise.slot in self._operations.busy:
             return promise
+        if reason := self._uncopied.get(promise.slot):
+            return replace(promise, state=PromiseState.STARTING, yielding=False, reason=reason)
         if is_scheduled(state, promise):
             stated = self._schedules.outcome(state, promise, container, now)
         else:
@@ -688,6 +711,14 @@ class SlotSupervisor:
         if self._may_belong_elsewhere(state, slot) or self._missing(state, view, promise, service):
             return True
         return not self._operations.may_start(service, self._operations.attachments(state, slot, service))
+
+
+def _is_unfinished_job(state: State, promise: Promise) -> bool:
+    """Whether the promised container is meant to run once, and its end is not recorded yet."""
+    service = state.promised(promise)
+    if service is None or state.spec is None or service.schedule or state.terminal_status_of(promise) is not None:
+        return False
+    return is_job(state.spec, service) or service.restart.condition is RestartCondition.NONE
 
 
 def _with_exposed_ports(state: State, containers: Containers, promise: Promise) -> Promise:

@@ -40,6 +40,11 @@ class Term(NamedTuple):
     number: int = 0
     candidate: NodeId = ""
 
+    @property
+    def is_provisional(self) -> bool:
+        """Whether a node forced this term while it was cut off from all others. All other terms count from 1."""
+        return self.force > 0 and self.number == 0
+
 
 class Position(NamedTuple):
     """The place of a snapshot in the order of all copies of a group's data."""
@@ -100,6 +105,7 @@ class Voter:
     - ``grantee``: the last node to which it granted a lease.
     - ``live``: the term of its live data. It is None once the services are stopped and fenced, and all that they wrote
       is in a snapshot.
+    - ``was_down``: it shut down in an orderly way while the home was up, and has not heard from a home since.
     """
 
     node: NodeId
@@ -108,6 +114,7 @@ class Voter:
     grantee: NodeId = ""
     record: Record = Record()
     live: Term | None = None
+    was_down: bool = False
 
     @property
     def is_home(self) -> bool:
@@ -118,15 +125,25 @@ class Voter:
         """Whether it still has live data of a term that has ended."""
         return self.live is not None and not self.is_home
 
+    @property
+    def awaits_home(self) -> bool:
+        """Whether the home may have writes that it could not send because this node had shut down."""
+        return self.was_down and self.record.home != self.node and not self.record.successor
+
 
 @dataclass(frozen=True, slots=True)
 class Election:
-    """A candidacy for ``term``, with the candidate's record and its newest copy. ``votes`` does not include its own."""
+    """A candidacy for ``term``, with the candidate's record and its newest copy. ``votes`` does not include its own.
+
+    ``awaits_home``: as for the candidate's ``Voter``. ``accepts_loss``: an operator has asked for the election.
+    """
 
     term: Term
     record: Record
     copy: Position
     votes: frozenset[NodeId] = frozenset()
+    awaits_home: bool = False
+    accepts_loss: bool = False
 
 
 def learn(voter: Voter, record: Record) -> Voter:
@@ -134,6 +151,16 @@ def learn(voter: Voter, record: Record) -> Voter:
     if record.rank <= voter.record.rank:
         return voter
     return replace(voter, record=record, term=max(voter.term, record.term))
+
+
+def shut_down(voter: Voter) -> Voter:
+    """Note that the node stops in an orderly way, although the home may go on writing."""
+    return replace(voter, was_down=True)
+
+
+def hear(voter: Voter, sender: NodeId) -> Voter:
+    """Note a message from ``sender``, after learning its record."""
+    return replace(voter, was_down=False) if voter.was_down and sender == voter.record.home else voter
 
 
 # Leases
@@ -193,7 +220,7 @@ def stand(voter: Voter, heard: Term, newest: Position | None, *, accepts_loss: b
         return None
     known = (term for term in (voter.term, voter.attempt, heard) if term[:2] == record.term[:2])
     term = record.term._replace(number=1 + max(term.number for term in (record.term, *known)), candidate=voter.node)
-    return Election(term, record, copy)
+    return Election(term, record, copy, frozenset(), voter.awaits_home, accepts_loss)
 
 
 def vote(voter: Voter, election: Election, newest: Position | None, *, has_waited: bool) -> Voter | None:
@@ -207,6 +234,8 @@ def vote(voter: Voter, election: Election, newest: Position | None, *, has_waite
     if voter.live is not None and not (voter.is_home and candidate == voter.node):
         return None
     if copy is not None and election.copy < copy:
+        return None
+    if election.awaits_home and voter.awaits_home and candidate != voter.node and not election.accepts_loss:
         return None
     # The grantee votes only after it has closed its fence, so its lease is no obstacle then.
     is_released = (voter.grantee or voter.record.home) in {candidate, voter.node, *election.votes}
@@ -233,10 +262,21 @@ def win(
     return _as_home(voter, election.term, election.record.voters, ancestors)
 
 
-def force(voter: Voter, at_least: int, ancestors: tuple[Position, ...]) -> Voter:
+def force(voter: Voter, at_least: int, ancestors: tuple[Position, ...], *, is_provisional: bool = False) -> Voter:
     """Make the node the home and the only voter, without asking. ``at_least``: a lower bound for the force count."""
-    term = Term(max(at_least, voter.term.force + 1), voter.node, 1, voter.node)
+    term = Term(max(at_least, voter.term.force + 1), voter.node, 0 if is_provisional else 1, voter.node)
     return _as_home(voter, term, (frozenset({voter.node}),), ancestors)
+
+
+def may_overrule(voter: Voter, rival: Record) -> bool:
+    """Whether a home that has kept serving may force a term above that of ``rival``, instead of learning that record.
+
+    The rival must have taken over alone, and directly from this home's data: else it has another home's writes too.
+    """
+    own = voter.record
+    if not voter.is_home or rival.term <= own.term or own.term.is_provisional or not rival.term.is_provisional:
+        return False
+    return any(base.term in (own.term, *(end.term for end in own.ancestors)) for base in rival.ancestors[-1:])
 
 
 def _as_home(voter: Voter, term: Term, voters: tuple[frozenset[NodeId], ...], ancestors: tuple[Position, ...]) -> Voter:

@@ -7,13 +7,15 @@ import math
 from dataclasses import dataclass
 from enum import StrEnum
 
-from gary.core.failover.protocol import Election, Position, Record, Term, Voter
+from gary.core.failover.protocol import NO_TERM, Election, Position, Record, Term, Voter
 from gary.data.snapshots import Store, StoredSnapshot
 from gary.identity import DeploymentId, NodeId, Slot, is_node_id
 
 _NUMBER_MAX = 2**62
 _LIST_LENGTH_MAX = 1024
 PROBLEM_LENGTH_MAX = 500
+FLUSHES_SINCE = 7
+"""Nodes that read this format answer ``Kind.FLUSH``."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,7 +51,10 @@ class Stage(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class SavedGroup:
-    """This node's durable state for one group. ``is_fenced``: its containers may run only under a lease."""
+    """This node's durable state for one group. ``is_fenced``: its containers may run only under a lease.
+
+    ``job_terms``: the ``run_id`` of each job's container on this node, with the term in which it began.
+    """
 
     store: Store
     voter: Voter
@@ -58,6 +63,7 @@ class SavedGroup:
     start_from: Position | None = None
     is_fenced: bool = False
     has_store: bool = False
+    job_terms: tuple[tuple[str, Term], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,11 +87,14 @@ class Snapshot:
 
 
 class Kind(StrEnum):
-    """The purpose of a ``Report``. The first three are requests, which are answered with one of the last two."""
+    """The purpose of a ``Report``. The first four are requests, and the others are answers."""
 
     QUERY = "query"
     RENEW = "renew"
     ELECT = "elect"
+    FLUSH = "flush"
+    FLUSHED = "flushed"
+    LOST = "lost"
     GRANT = "grant"
     REPLY = "reply"
 
@@ -94,8 +103,8 @@ class Kind(StrEnum):
 class Report:
     """The only message of the protocol: the sender's state.
 
-    ``number`` identifies a renewal. ``newest``: its newest snapshot. ``problem``: why it cannot keep copies.
-    ``obstacle``: why it could not run the services now.
+    ``number`` identifies a request. ``newest``: its newest snapshot. ``problem``: why it cannot keep copies.
+    ``obstacle``: why it could not run the services now. ``since``: the term in which the job of a flush began.
     """
 
     kind: Kind
@@ -106,6 +115,7 @@ class Report:
     problem: str = ""
     obstacle: str = ""
     election: Election | None = None
+    since: Term = NO_TERM
 
 
 # Snapshots
@@ -175,8 +185,8 @@ def encode_saved(saved: SavedGroup) -> list[object]:
     voter, store = saved.voter, saved.store
     return [
         [store.application, store.name, saved.slots],
-        [voter.node, voter.term, voter.attempt, voter.grantee, encode_record(voter.record), voter.live],
-        [saved.stage, saved.start_from, saved.is_fenced, saved.has_store],
+        [voter.node, voter.term, voter.attempt, voter.grantee, encode_record(voter.record), voter.live, voter.was_down],
+        [saved.stage, saved.start_from, saved.is_fenced, saved.has_store, saved.job_terms],
     ]
 
 
@@ -184,30 +194,34 @@ def decode_saved(deployment: DeploymentId, group: str, fields: object) -> SavedG
     match fields:
         case [
             [str(application), str(name), slots, *_],
-            [str(node), term, attempt, grantee, record, live, *_],
-            [str(stage), start_from, bool(is_fenced), bool(has_store), *_],
+            [str(node), term, attempt, grantee, record, live, *flags],
+            [str(stage), start_from, bool(is_fenced), bool(has_store), *later],
             *_,
         ]:
             live_term = None if live is None else _term(live)
-            voter = Voter(node, _term(term), _term(attempt), _optional_node(grantee), decode_record(record), live_term)
+            promised = _term(term), _term(attempt), _optional_node(grantee)
+            voter = Voter(node, *promised, decode_record(record), live_term, flags[:1] == [True])
+            job_terms = tuple(map(_job_term, _list(later[0]))) if later else ()
             store, start = Store(deployment, application, group, name), _optional_position(start_from)
-            return SavedGroup(store, voter, _slots(slots), Stage(stage), start, is_fenced, has_store)
+            return SavedGroup(store, voter, _slots(slots), Stage(stage), start, is_fenced, has_store, job_terms)
     raise ValueError("invalid state of a replicated group")
 
 
 def encode_report(report: Report) -> list[object]:
-    election = report.election and [report.election.term, report.election.copy, sorted(report.election.votes)]
+    own, record = report.election, encode_record(report.record)
+    election = own and [own.term, own.copy, sorted(own.votes), own.awaits_home, own.accepts_loss]
     texts = report.problem[:PROBLEM_LENGTH_MAX], report.obstacle[:PROBLEM_LENGTH_MAX]
-    return [report.kind, report.number, report.term, encode_record(report.record), report.newest, *texts, election]
+    return [report.kind, report.number, report.term, record, report.newest, *texts, election, report.since]
 
 
 def decode_report(fields: object) -> Report:
     match fields:
-        case [str(kind), number, term, record, newest, str(problem), str(obstacle), election, *_]:
+        case [str(kind), number, term, record, newest, str(problem), str(obstacle), election, *later]:
             known = decode_record(record)
             texts = problem[:PROBLEM_LENGTH_MAX], obstacle[:PROBLEM_LENGTH_MAX]
-            copy = _optional_position(newest)
-            return Report(Kind(kind), _number(number), _term(term), known, copy, *texts, _election(election, known))
+            copy, candidacy = _optional_position(newest), _election(election, known)
+            since = _term(later[0]) if later else NO_TERM
+            return Report(Kind(kind), _number(number), _term(term), known, copy, *texts, candidacy, since)
     raise ValueError("invalid report about a replicated group")
 
 
@@ -222,9 +236,17 @@ def _election(fields: object, record: Record) -> Election | None:
     match fields:
         case None:
             return None
-        case [term, copy, votes, *_]:
-            return Election(_term(term), record, decode_position(copy), _nodes(votes))
+        case [term, copy, votes, *flags]:
+            awaits_home, accepts_loss = flags[:1] == [True], flags[1:2] == [True]
+            return Election(_term(term), record, decode_position(copy), _nodes(votes), awaits_home, accepts_loss)
     raise ValueError("invalid election")
+
+
+def _job_term(fields: object) -> tuple[str, Term]:
+    match fields:
+        case [str(run), term]:
+            return run, _term(term)
+    raise ValueError("invalid term of a job")
 
 
 def _term(fields: object) -> Term:

@@ -14,9 +14,12 @@ from gary.core.failover.protocol import (
     WAIT_S,
     Election,
     Position,
+    Record,
     Voter,
     copy_of,
     force,
+    may_overrule,
+    reaches_minimum,
     revise,
     stand,
     step_down,
@@ -30,6 +33,7 @@ from gary.core.replication.participant import Participant
 from gary.core.replication.transfers import Transfers
 from gary.core.snapshot_requests import PullSnapshot, ReserveSpace, StartFromSnapshot
 from gary.identity import NodeId, rendezvous
+from gary.runtime.base import ContainerState
 from gary.spec import Partition
 
 SURVEY_S = 1.0
@@ -62,6 +66,9 @@ class Candidacy:
         self._not_before = 0.0
         self._connected_at = -math.inf
         """When this node last ceased to be cut off from all others. It is infinite while it is cut off."""
+        self._alone_at = group.now
+        self._overruled = Record()
+        """The newest record above which this home has decided to force a term."""
 
     @property
     def is_promoting(self) -> bool:
@@ -71,6 +78,21 @@ class Candidacy:
         """Whether this node refuses ``rival`` its vote. Two candidates that vote for each other both give up."""
         own = self.election
         return own is not None and own.term > rival.term and own.copy >= rival.copy and own.record == rival.record
+
+    def overrules(self, rival: Record) -> bool:
+        """Decide whether this node stays the home, although a node that was cut off has healed with ``rival``.
+
+        It does if its services still run. After a boot it must also have heard from the group: otherwise the rival may
+        have been the only host that was up.
+        """
+        group = self._group
+        if not may_overrule(group.voter, rival):
+            return False
+        containers = group.deployment.slot_supervisor.containers()
+        is_running = any(c.state is ContainerState.RUNNING for slot in group.slots for c in containers.get(slot, ()))
+        if is_running and (group.was_confirmed or not group.has_booted) and rival.term > self._overruled.term:
+            self._overruled = rival
+        return rival.term <= self._overruled.term
 
     def voted(self) -> None:
         """Leave time to the candidate for which this node has just voted."""
@@ -86,6 +108,7 @@ class Candidacy:
         group, spec = self._group, self._group.spec
         is_cut_off = group.here.cluster.is_isolated and len(group.here.cluster.away()) > 1
         self._connected_at = math.inf if is_cut_off else min(self._connected_at, group.now)
+        self._alone_at = group.now if group.here.cluster.is_isolated else self._alone_at
         promotion = self.promotion if self.is_promoting else None
         if promotion is not None and spec is None:
             promotion.end("the service is no longer replicated")
@@ -94,7 +117,10 @@ class Candidacy:
             return
         if group.voter.is_home:
             self._due_since, self.waiting = None, ""
-            if group.highest_term() > group.record.term and len(group.record.all_voters) > 1 and not has_failed:
+            is_confirmed = group.record.term.is_provisional and group.now >= self._alone_at + ISOLATED_S
+            if is_confirmed or may_overrule(group.voter, self._overruled):
+                self._force()
+            elif group.highest_term() > group.record.term and len(group.record.all_voters) > 1 and not has_failed:
                 self._run_election(accepts_loss=False)
             else:
                 self.election = None
@@ -155,9 +181,18 @@ class Candidacy:
             self.election, self.waiting = None, f"{group.name(group.here.node)} cannot take over: {obstacle}"
         elif group.is_due(max(self._due_since + self._delay_s(), self._not_before)):
             if is_forced:
-                self._force()
+                self._force(is_provisional=self._is_cut_off_from_home())
             else:
                 self._run_election(accepts_loss=False)
+
+    def _is_cut_off_from_home(self) -> bool:
+        """Whether this node reaches no other one, and has no sign that the home or its agent has really gone."""
+        cluster, home = self._group.here.cluster, self._group.record.home
+        return (
+            cluster.is_isolated
+            and home not in cluster.left
+            and (cluster.is_silent(home) or home not in cluster.given_up)
+        )
 
     def _promote(self, promotion: Promotion) -> None:
         group = self._group
@@ -202,6 +237,8 @@ class Candidacy:
         group, election, newest = self._group, self.election, self._group.store.newest
         heard = max(group.highest_term(), group.voter.term)
         stands_with = group.record, copy_of(group.voter, newest)
+        if election and (election.awaits_home, election.accepts_loss) != (group.voter.awaits_home, accepts_loss):
+            election = None
         if election is None or (election.record, election.copy) != stands_with or heard > election.term:
             if election is not None and heard > election.term and not accepts_loss and not group.voter.is_home:
                 self.election, self._not_before = None, group.now + group.here.rng.uniform(0.5, 1.0) * STAGGER_S
@@ -215,7 +252,7 @@ class Candidacy:
                 return
             self._asked_at = -math.inf
             group.save_voter(replace(group.voter, attempt=election.term))
-        has_waited = group.is_due(group.wait_until)
+        has_waited = group.has_waited(election)
         won = win(group.voter, election, newest, self._ancestors(), has_waited=has_waited)
         if won is not None and self._is_store_settled():
             self._become_home(won, "won the election")
@@ -240,12 +277,14 @@ class Candidacy:
             return (*group.record.ancestors, *own[-1:])
         return (*base.ancestors, base.position) if (base := group.store.find(group.store.newest)) else ()
 
-    def _force(self) -> None:
+    def _force(self, *, is_provisional: bool = False) -> None:
         group = self._group
         if group.store.newest is None and group.voter.live is None:
             self._wait("no reachable node has a copy")
         elif self._is_store_settled():
-            self._become_home(force(group.voter, self._force_count(), self._ancestors()), "took over without a vote")
+            count = max(self._force_count(), self._overruled.term.force + 1)
+            voter = force(group.voter, count, self._ancestors(), is_provisional=is_provisional)
+            self._become_home(voter, "took over without a vote")
 
     def _force_count(self) -> int:
         """Return a count above those of earlier deploys too, whose records the document may no longer have."""
@@ -260,6 +299,10 @@ class Candidacy:
             age_s = max(0.0, group.here.clock.wall_s() - base.taken_s)
             group.tell(f"{how}; starting from a snapshot that is {age_s:.0f} s old")
             saved = replace(saved, stage=Stage.STARTING, start_from=base.position)
+            is_handed_over = group.record.successor and reaches_minimum(group.record, base.position)
+            group.continued_terms = {group.record.term} if is_handed_over else set()
+        else:
+            group.continued_terms.add(saved.voter.live)
         if saved.voter.live is None or self._lease.has_expired:
             self._lease.begin()
         is_fenced = saved.is_fenced or len(voter.record.all_voters) > 1

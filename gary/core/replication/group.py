@@ -16,11 +16,24 @@ from gary.core.deployments.home_nodes import home_of
 from gary.core.deployments.node_interface import MissingContent
 from gary.core.deployments.replicated_groups import belongs_elsewhere, is_replicating
 from gary.core.deployments.restores import unfinished
-from gary.core.failover.protocol import RENEW_S, WAIT_S, Position, Record, Term, grant, learn, step_down, vote
+from gary.core.failover.protocol import (
+    RENEW_S,
+    WAIT_S,
+    Position,
+    Record,
+    Term,
+    grant,
+    hear,
+    learn,
+    shut_down,
+    step_down,
+    vote,
+)
 from gary.core.failover.records import Kind, Report, SavedGroup, Snapshot, Stage
 from gary.core.replication.candidacy import Candidacy
 from gary.core.replication.history import kept_snapshots, surplus
 from gary.core.replication.home import Home
+from gary.core.replication.job_results import JobResults
 from gary.core.replication.late_copies import LateCopies
 from gary.core.replication.lease import Lease
 from gary.core.replication.node_interface import ReplicatingNode
@@ -61,6 +74,7 @@ class Group:
         self.transfers = Transfers(self.local)
         self.home = Home(self.local, self.lease, self.transfers)
         self.candidacy = Candidacy(self.local, self.lease, self.transfers)
+        self.job_results = JobResults(self.local, self.home)
         self.late_copies = LateCopies(self.local)
         self._thinned: tuple[tuple[str, ...], float] = (), 0.0
         self._reminded_at = -math.inf
@@ -72,17 +86,23 @@ class Group:
         local, election = self.local, report.election
         local.reports[sender] = report, local.now
         self._learn(report.record)
+        local.was_confirmed |= report.record.home == local.here.node
+        if not local.is_exiting and (informed := hear(local.voter, sender)) != local.voter:
+            local.wait_until = max(local.wait_until, local.now + WAIT_S)  # The home needs time to ask for a lease.
+            local.save_voter(informed)
+        self.job_results.received(sender, report)
         answer = Kind.REPLY
         if report.kind is Kind.RENEW and report.record.home == sender:
             if (voter := grant(local.voter, report.record.term)) is not None:
-                local.wait_until, answer = local.now + WAIT_S, Kind.GRANT
+                local.wait_until = local.grants_end_at = local.now + WAIT_S
+                answer = Kind.GRANT
                 local.save_voter(voter)
         elif report.kind is Kind.GRANT:
             self.lease.granted(sender, report.number)
         elif report.kind is Kind.ELECT and election is not None and election.term.candidate == sender:
             # A store that cannot be opened has no copy to offer. One that is still being opened may have a newer one.
             is_known = not local.saved.has_store or local.store.contents is not None or OpenStore in local.store.errors
-            voter = vote(local.voter, election, local.store.newest, has_waited=local.now >= local.wait_until)
+            voter = vote(local.voter, election, local.store.newest, has_waited=local.has_waited(election))
             if voter is not None and is_known and not self.candidacy.outranks(election):
                 local.save_voter(voter)
                 self.candidacy.voted()
@@ -95,6 +115,8 @@ class Group:
 
     def _learn(self, record: Record) -> None:
         local, was_voter = self.local, self.local.here.node in self.local.record.all_voters
+        if self.candidacy.overrules(record):
+            return
         voter = learn(local.voter, record)
         if local.here.node in local.record.holders ^ voter.record.holders:
             for kind in (OpenStore, PullSnapshot):  # Otherwise the home would drop it each time that it asks again.
@@ -135,9 +157,11 @@ class Group:
                 self.candidacy.advance()
             elif may_begin:
                 self.candidacy.found()
+        self.home.check_holds()
         if local.store.contents is not None and local.is_durable:
             self._thin()
         self.late_copies.advance()
+        self.job_results.advance()
 
     def _is_holder(self) -> bool:
         local, record = self.local, self.local.record
@@ -298,6 +322,18 @@ class Group:
         return None if is_covered else MissingContent(self.lease.error or "waiting for a lease from its voters")
 
     @property
+    def is_reclaiming(self) -> bool:
+        """Whether this home is about to undo the claim of a node that healed while it was cut off."""
+        local = self.local
+        claimant = home_of(local.state, local.saved.store.name)
+        if not local.voter.is_home or claimant == local.here.node or self._must_step_down():
+            return False
+        claims = (e.record for e in local.state.groups if e.group == local.id and e.record.home == claimant)
+        return any(
+            r.term.is_provisional and (r.term < local.record.term or self.candidacy.overrules(r)) for r in claims
+        )
+
+    @property
     def is_home_outdated(self) -> bool:
         """Whether the document still places a former group on this node, although another node has its data now."""
         local, state = self.local, self.local.state
@@ -361,20 +397,29 @@ class Group:
         self.local.wake(self.local.now)
         return self.candidacy.promotion
 
+    def begin_exit(self) -> None:
+        """Take over nothing from now on, and store that this voter may miss the home's next writes."""
+        local, cluster = self.local, self.local.here.cluster
+        local.is_exiting = True
+        is_home_up = local.record.home in cluster.alive or local.record.home in cluster.awaited
+        if is_home_up and len(local.record.all_voters) > 1:
+            local.save_voter(shut_down(local.voter))
+        local.wake(local.now)
+
     def shut_down(self) -> None:
-        """Stop the services and send a final snapshot, because the host is shutting down."""
+        """Stop the services and send a final snapshot, because the host or its agent is shutting down."""
         local = self.local
         if local.voter.is_home and local.saved.stage is Stage.READY:
-            self.home.end_operations("the host is shutting down")
+            self.home.end_operations("the host or its agent is shutting down")
             self.home.handover = Handover(began_at=local.now, is_shutdown=True, stopping_since=local.now)
             local.wake(local.now)
 
     @property
     def is_shutting_down(self) -> bool:
-        """Whether the final snapshot is still to be sent, or the successor has not answered yet."""
+        """Whether the final snapshot is still to be sent, the successor has not answered, or a write is pending."""
         local, handover = self.local, self.home.handover
         if handover is None or not handover.is_shutdown:
-            return False
+            return not local.is_durable and not local.here.write_queue.failure
         is_pending = local.record.home == local.here.node and local.record.successor in local.here.cluster.alive
         return not handover.is_over or is_pending or not local.is_durable
 

@@ -8,11 +8,12 @@ from dataclasses import replace
 
 from gary.core.deployments.data_mounts import data_mounts
 from gary.core.deployments.data_moves import STOPPED_FOR_MOVE, services_of
-from gary.core.deployments.outages import ENGINE_FAILOVER_S
+from gary.core.deployments.outages import ENGINE_FAILOVER_S, ENGINE_NOTICE_S
 from gary.core.deployments.replicated_groups import is_replicating, replica_with_same_paths
 from gary.core.failover.protocol import RENEW_S, Position, Record, hand_over, revise, step_down
 from gary.core.failover.records import Kind, Stage, name_of
 from gary.core.replication.document_entry import publish
+from gary.core.replication.flushes import Flush
 from gary.core.replication.lease import Lease, next_renewal_at
 from gary.core.replication.operations import DATA_MISSING, Handover, Restoration, RestoredImport, SnapshotHold
 from gary.core.replication.participant import Participant
@@ -35,6 +36,8 @@ PASSES_MAX = 4
 OPEN_S_MAX = 10.0
 STOPPED_S_MAX = 60.0
 """How long a move may keep the services stopped, in addition to their ``stop_grace_period``."""
+LAST_WRITES_S = 60.0
+"""How long a home without an engine postpones the election until a holder has its last writes."""
 
 
 class Home:
@@ -51,6 +54,8 @@ class Home:
         self._transfers = transfers
         self._taken: deque[tuple[Position, float]] = deque()
         """The snapshots since the agent started that are younger than ``max_data_loss``, with their times."""
+        self._last_writes: Flush | None = None
+        self._stopped_and_fenced = False, False
         self._open_by = group.now + OPEN_S_MAX
         self._snapshot_at = self._check_at = self._announced_at = -math.inf
 
@@ -73,7 +78,7 @@ class Home:
             return errors.get(StartFromSnapshot) or "stopped until its data is ready to start from a snapshot"
         handover = self.handover
         if handover is not None and handover.is_shutdown:
-            return "stopped because the host is shutting down"
+            return "stopped because the host or its agent is shutting down"
         if handover is not None and not handover.is_over and handover.stopping_since is not None:
             return STOPPED_FOR_MOVE
         if group.saved.is_fenced and self._lease.has_expired:
@@ -91,10 +96,13 @@ class Home:
             return DATA_MISSING
         if group.saved.stage is Stage.STARTING and group.store.find(group.saved.start_from) is None:
             return DATA_MISSING
-        away_since = group.engine_away_since()
-        if away_since is not None and group.is_due(away_since + ENGINE_FAILOVER_S):
+        if self._is_engine_down(ENGINE_FAILOVER_S):
             return "the container engine is down"
         return contents.write_error
+
+    def _is_engine_down(self, for_s: float) -> bool:
+        away_since = self._group.engine_away_since()
+        return away_since is not None and self._group.is_due(away_since + for_s)
 
     @property
     def is_operating(self) -> bool:
@@ -121,6 +129,7 @@ class Home:
         group, handover = self._group, self.handover
         is_stopped = handover and not (handover.is_over or handover.is_shutdown or handover.stopping_since is None)
         group.only_puller = handover.target if handover and is_stopped else ""
+        self._flush_last_writes()
         self._keep_lease(is_candidate=is_candidate)
         if group.deployment.replication.is_synced and group.is_durable and not is_candidate:
             if is_replicating(group.state, group.id) or group.deployment.replication.is_synced_with_all:
@@ -132,7 +141,7 @@ class Home:
             self._check_store()
 
     def end_operations(self, error: str) -> None:
-        waiting = (hold for hold in self.holds if hold.position is None)
+        waiting = (hold for hold in self.holds if hold.position is None or isinstance(hold, Flush))
         for operation in (self.handover, self.restoration, self.restored_import, *waiting):
             if operation is not None and not operation.is_over:
                 operation.end(error)
@@ -148,6 +157,11 @@ class Home:
             lease.remove_leftover()
         elif is_alone and not is_wanted and group.durable.voter.record.all_voters == {group.here.node}:
             lease.remove()
+        elif self._is_engine_down(ENGINE_FAILOVER_S):
+            lease.close()  # Containers can outlive their engine, and only the fence can stop their clients then.
+            flush = self._last_writes
+            if flush is not None and not flush.is_over and not group.is_due(flush.began_at + LAST_WRITES_S):
+                lease.postpone_elections()
         elif not self.failure() and not group.here.is_expelled and not self._is_store_overdue():
             lease.renew(lambda: None if is_candidate else self._raise_minimum())
 
@@ -217,10 +231,44 @@ class Home:
 
     # Snapshots
 
+    def flush(self, patience_s: float) -> Flush:
+        """Begin to copy all writes so far to a holder."""
+        now = self._group.now
+        flush = Flush(began_at=now, patience_s=patience_s, possible_at=now)
+        self.holds.append(flush)
+        self._group.wake(now)
+        return flush
+
+    def check_holds(self) -> None:
+        """Drop the holds that have ended, and report the flushes that have failed."""
+        group = self._group
+        for flush in (hold for hold in self.holds if isinstance(hold, Flush)):
+            if not flush.is_over and group.voter.is_home:
+                flush.check(group)
+            elif not flush.is_over:
+                flush.end("this node is no longer the home")
+            if flush.error and group.voter.is_home:
+                group.tell(f"cannot copy the latest writes: {flush.error}")
+        self.holds = [hold for hold in self.holds if not hold.is_over]
+
+    def _flush_last_writes(self) -> None:
+        """Flush when a failure has stopped the writers, and again when the fence has made that certain."""
+        group, lease = self._group, self._lease
+        if self._is_engine_down(ENGINE_NOTICE_S):
+            living = group.here.engines.living(group.deployment.id)
+            has_stopped = all(container.labels.slot not in group.slots for container in living)
+        else:
+            has_stopped = group.saved.is_fenced and lease.has_expired and group.has_stopped()
+        before, self._stopped_and_fenced = (
+            self._stopped_and_fenced,
+            (has_stopped, group.saved.is_fenced and lease.is_closed),
+        )
+        if self._stopped_and_fenced != before and any(self._stopped_and_fenced):
+            self._last_writes = self.flush(LAST_WRITES_S)
+
     def _take_due_snapshot(self) -> None:
         group, spec, contents = self._group, self._group.spec, self._group.store.contents
-        self.holds = [hold for hold in self.holds if not hold.is_over]
-        waiting = [hold for hold in self.holds if hold.position is None]
+        waiting = [hold for hold in self.holds if hold.position is None and not hold.is_over]
         handover = self.handover
         is_final = handover and handover.stopping_since is not None and (handover.is_shutdown or not handover.is_over)
         if spec is None or contents is None or is_final:
@@ -325,7 +373,7 @@ class Home:
     def _hand_over(self, handover: Handover) -> None:
         group = self._group
         if handover.is_shutdown:
-            handover.target = self._successor()
+            handover.target = self.successor()
         if error := self._reason_to_give_up(handover):
             handover.end(error)
             group.tell(f"cannot hand over: {error}")
@@ -338,12 +386,14 @@ class Home:
         else:
             self._finish(handover, handover.awaited)
 
-    def _successor(self) -> NodeId:
+    def successor(self) -> NodeId:
         """Return the holder that should take over at a shutdown, or an empty string."""
-        group, spec = self._group, self._group.spec
-        if spec is None or spec.mode is Partition.HOLD:
-            return ""
-        able = {}
+        spec = self._group.spec
+        return "" if spec is None or spec.mode is Partition.HOLD else self.best_holder()
+
+    def best_holder(self) -> NodeId:
+        """Return the holder that is best able to take over now, or an empty string."""
+        group, able = self._group, {}
         for node in sorted(group.record.holders):
             report, room = group.report_of(node), group.here.cluster.advertised(node)
             if report and report.newest and not (report.problem or report.obstacle) and self._may_succeed(node):

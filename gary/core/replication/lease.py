@@ -60,6 +60,10 @@ class Lease:
         """Whether there is no lease, and there was time to get one since the agent started or became the home."""
         return self._group.is_due(max(self.until, self._needed_since + LEASE_S))
 
+    @property
+    def is_closed(self) -> bool:
+        return self._is_closed
+
     def begin(self) -> None:
         self._needed_since, self._renew_at, self._renewal = self._group.now, -math.inf, None
         self._may_be_left_over = True
@@ -127,7 +131,7 @@ class Lease:
         self._ask(ActivateLease(self._group.id, renewal.number, tuple(sorted(addresses))), activated)
 
     def close(self) -> None:
-        """Cut off the containers at once, because another node is the home."""
+        """Cut off the containers at once, because another node is the home or must become it."""
 
         def closed() -> None:
             self._is_closed = True
@@ -135,6 +139,14 @@ class Lease:
         self._renewal, self.until = None, -math.inf
         if not self._is_closed and not self._is_busy and self._group.is_due(self._retry_at):
             self._ask(CloseFence(self._group.id), closed)
+
+    def postpone_elections(self) -> None:
+        """Restart the voters' waits, by asking for grants that activate nothing."""
+        group = self._group
+        if group.is_due(self._renew_at):
+            self._renew_at = next_renewal_at(group.now)
+            group.send(group.record.all_voters, Kind.RENEW)
+            group.wake(self._renew_at)
 
     def remove(self) -> None:
         """Remove the fence, because no container runs or no other node can win an election."""

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from gary.core import stored_records
 from gary.core.deployments.data_mounts import data_mounts
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.node_interface import MissingContent
+from gary.core.deployments.node_interface import MissingContent, UncopiedResult
 from gary.core.deployments.replicated_groups import group_with, replicated_groups
 from gary.core.deployments.state import State
 from gary.core.failover.protocol import Voter, step_down
@@ -21,6 +21,7 @@ from gary.core.messages import GroupReport
 from gary.core.replication.node_interface import ReplicatingNode
 from gary.data.snapshots import ReplicatedMounts, Store
 from gary.identity import DeploymentId, NodeId, Slot
+from gary.runtime.base import Container
 
 if TYPE_CHECKING:
     from gary.core.replication.group import Group
@@ -155,6 +156,20 @@ class ReplicationManager:
             return
         group.received(sender, report)
 
+    def begin_exit(self) -> None:
+        for group in self.all_groups():
+            group.begin_exit()
+
+    def prepare_exit(self, handover_s: float, ready: Callable[[], None]) -> None:
+        """Call ``ready`` once the holders have the latest writes, or that has failed. See ``Agent.prepare_exit``."""
+        self.begin_exit()
+        if groups := list(self.all_groups()):
+            from gary.core.replication.agent_exit import prepare_exit
+
+            prepare_exit(groups, self._node.clock, handover_s, ready)
+        else:
+            ready()
+
     def shut_down(self) -> None:
         for group in self.all_groups():
             group.shut_down()
@@ -168,6 +183,13 @@ class ReplicationManager:
     def reasons_to_stop(self, deployment: DeploymentId) -> dict[Slot, str]:
         groups = self.groups(deployment).values()
         return {slot: reason for group in groups if (reason := group.reason_to_stop()) for slot in group.local.slots}
+
+    def is_reclaiming(self, deployment: DeploymentId, slot: Slot) -> bool:
+        return any(slot in group.local.slots and group.is_reclaiming for group in self.groups(deployment).values())
+
+    def follow_job(self, container: Container) -> UncopiedResult | None:
+        results = [group.job_results.follow(container) for group in self.groups(container.labels.deployment).values()]
+        return min(filter(None, results), key=lambda result: result.may_repeat, default=None)
 
     def lack(
         self, deployment: DeploymentId, state: State, slot: Slot, addresses: frozenset[str] | None = None

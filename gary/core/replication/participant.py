@@ -12,7 +12,7 @@ from gary.core.deployments.data_moves import services_of
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.replicated_groups import GroupSpec, replicated_groups
 from gary.core.deployments.state import State
-from gary.core.failover.protocol import BOOT_WAIT_S, WAIT_S, Election, Position, Record, Term, Voter
+from gary.core.failover.protocol import BOOT_WAIT_S, NO_TERM, WAIT_S, Election, Position, Record, Term, Voter
 from gary.core.failover.records import Kind, Report, SavedGroup, Snapshot, encode_report, encode_saved, note_of
 from gary.core.messages import GroupReport
 from gary.core.moves.node_interface import owner_of
@@ -32,7 +32,10 @@ class Participant:
     - ``saved``: its state, which may not be on disk yet. ``durable``: what is.
     - ``reports``: each peer's last report, with the time at which it arrived.
     - ``only_puller``: the target of a move that has stopped the services. Other transfers would prolong the downtime.
-    - ``wait_until``: when it may vote for a node other than its last grantee.
+    - ``wait_until``: when it may vote for a node other than its last grantee. ``grants_end_at``: the same, without
+      the longer wait after a boot.
+    - ``continued_terms``: earlier terms of which its live data is known to have every write.
+    - ``is_exiting``: the agent is about to exit. ``was_confirmed``: a peer has named it as the home since it started.
     """
 
     def __init__(
@@ -43,8 +46,11 @@ class Participant:
         self.saved = self.durable = saved
         self.store = LocalStore(here, self.wake, self.tell, lambda: self.record.term)
         self.reports: dict[NodeId, tuple[Report, float]] = {}
-        has_booted = here.advertising.host_epoch == here.boot_epoch and saved.voter.record != Record()
-        self.wait_until = here.clock.now + (BOOT_WAIT_S if has_booted else WAIT_S)
+        self.has_booted = here.advertising.host_epoch == here.boot_epoch and saved.voter.record != Record()
+        self.wait_until = here.clock.now + (BOOT_WAIT_S if self.has_booted else WAIT_S)
+        self.grants_end_at = here.clock.now + WAIT_S
+        self.continued_terms: set[Term] = set()
+        self.is_exiting = self.was_confirmed = False
         self.only_puller: NodeId = ""
         self._look_soon = look_soon
         self._unwritten = 0
@@ -119,6 +125,10 @@ class Participant:
             self.wake(at)
         return self.now >= at - EARLY_S
 
+    def has_waited(self, election: Election) -> bool:
+        """Whether this voter's wait is over. An operator need not wait for a home that may be booting."""
+        return self.is_due(self.wait_until) or (election.accepts_loss and self.is_due(self.grants_end_at))
+
     # Durable state and messages
 
     def save(self, saved: SavedGroup) -> None:
@@ -137,12 +147,21 @@ class Participant:
     def save_voter(self, voter: Voter) -> None:
         self.save(replace(self.saved, voter=voter))
 
-    def send(self, nodes: Iterable[NodeId], kind: Kind, number: int = 0, election: Election | None = None) -> None:
+    def send(
+        self,
+        nodes: Iterable[NodeId],
+        kind: Kind,
+        number: int = 0,
+        election: Election | None = None,
+        since: Term = NO_TERM,
+    ) -> None:
         """Send this node's present state to the members among ``nodes``, once it is on disk."""
         if self.is_dropped:
             return
         voter, newest = self.voter, self.store.newest
-        report = Report(kind, number, voter.term, voter.record, newest, self.problem(), self.obstacle(), election)
+        report = Report(
+            kind, number, voter.term, voter.record, newest, self.problem(), self.obstacle(), election, since
+        )
         for node in sorted(nodes):
             if node != self.here.node and node in self.state.holders:
                 may_pull = not voter.is_home or self.only_puller in ("", node)
@@ -174,7 +193,13 @@ class Participant:
     def obstacle(self) -> str:
         """Return why this node could not start the services now, or an empty string."""
         here = self.here
-        if here.advertising.is_shutting_down or here.advertising.is_leaving or here.is_expelled or self.is_dropped:
+        if (
+            self.is_exiting
+            or here.advertising.is_shutting_down
+            or here.advertising.is_leaving
+            or here.is_expelled
+            or self.is_dropped
+        ):
             return "it is shutting down or leaving the cluster"
         if self.engine_away_since() is not None:
             return "its container engine is down"

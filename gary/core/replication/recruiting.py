@@ -129,6 +129,8 @@ class Recruiting:
             self.witness = next((node for node in self._others() if node not in (*usable, *coming, *lost)), "")
         if coming:
             return current | {group.here.node}
+        if len(usable) < OTHER_VOTERS and not self.witness and not current.isdisjoint(group.here.cluster.left):
+            return frozenset({group.here.node})  # Two voters cannot fail over, and the loss of either stops the group.
         return choose_voters(group.here.node, current, usable, record.holders, target)
 
     def _report(self, holders: frozenset[NodeId]) -> None:

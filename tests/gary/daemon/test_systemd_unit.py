@@ -12,14 +12,23 @@ import pytest
 from gary.config import AgentConfig
 
 UNIT = Path(__file__).parents[3] / "docs" / "operating" / "gary.service"
-SETTINGS = dict(line.split("=", 1) for line in UNIT.read_text().splitlines() if "=" in line and line[0] != "#")
+LINES = UNIT.read_text().replace("\\\n", " ").splitlines()
+SETTINGS = dict(line.split("=", 1) for line in LINES if "=" in line and line[0] != "#")
 
 
-@pytest.mark.parametrize(("system", "expected"), [("stopping", signal.SIGUSR1), ("degraded", signal.SIGTERM)])
-def test_the_agent_is_told_to_hand_over_only_while_the_system_is_stopping(
-    system: str, expected: signal.Signals, tmp_path: Path
+@pytest.mark.parametrize(
+    ("system", "job", "expected"),
+    [
+        ("stopping", "stop", signal.SIGUSR1),
+        ("degraded", "stop", signal.SIGUSR2),
+        ("degraded", "restart", signal.SIGTERM),
+    ],
+)
+def test_the_agent_is_told_whether_the_host_stops_or_it_stays_down_or_it_restarts(
+    system: str, job: str, expected: signal.Signals, tmp_path: Path
 ) -> None:
-    (tmp_path / "systemctl").write_text(f"#!/bin/sh\necho {system}\nexit 1\n")
+    answer = f'[ "$1" = list-jobs ] && echo 7 gary.service {job} running || echo {system}'
+    (tmp_path / "systemctl").write_text(f"#!/bin/sh\n{answer}\nexit 1\n")
     (tmp_path / "systemctl").chmod(0o755)
     command = shlex.split(SETTINGS["ExecStop"].removeprefix("-").replace("$$", "$"))
     with subprocess.Popen(["sleep", "60"]) as agent:

@@ -98,6 +98,8 @@ class GroupJson:
             is_full = survey.record.holders.issuperset(node for node in self._alive if node != home)
             other = "no other node is up" if is_full else "no other node that accepts replicas could run the service"
             found.append(f"{placed} of {wanted} copies: {'; '.join(reasons) or other}")
+        if survey.spec.mode is Partition.FAILOVER and len(survey.record.all_voters) == 1 and len(self._alive) < 3:
+            found.append("it cannot fail over until the cluster has three nodes")
         return found
 
     def waiting(self, survey: Survey) -> tuple[str, str]:
@@ -110,11 +112,11 @@ class GroupJson:
             return "taking_over", obstacle or f"{self.names(record.successor)} is taking over"
         name = self.names(record.successor or record.home)
         cause = f"{name} is unreachable" if home is None else f"{name} cannot serve the data: {home.failure}"
+        if not copies:
+            return "no_copy", f"{cause}, and no reachable node has a copy"
         if len(record.all_voters) > 1 and not record.has_majority(survey.reports.keys()):
             absent = listed(sorted(map(self.names, record.all_voters - survey.reports.keys())))
             return "no_majority", f"the voters have no majority without {absent}"
-        if not copies:
-            return "no_copy", f"{cause}, and no reachable node has a copy"
         if len(record.all_voters) == 1 and (spec.mode is not Partition.HEAL or home is not None):
             return "held", cause
         if len(record.all_voters) > 1 and copies[0][1].position.term < record.term:
@@ -122,6 +124,9 @@ class GroupJson:
         if len(record.all_voters) > 1 and not reaches_minimum(record, copies[0][1].position):
             limit = f"max_data_loss ({spec.settings.max_data_loss_s:g} s)"
             return "copy_too_old", f"{cause}, and no reachable copy is within {limit}"
+        voters = [report for node, report in survey.reports.items() if node in record.all_voters]
+        if len(voters) > 1 and all(report.awaits_home for report in voters):
+            return "voters_were_down", f"{cause}, and may have newer writes: the other voters were shut down before it"
         obstacles = [report.waiting for report in survey.reports.values() if report.waiting]
         return "taking_over", f"{cause}; {next(iter(obstacles), 'another node is about to take over')}"
 

@@ -61,7 +61,7 @@ class MemberReport:
       ``lacks_only_lease``: it could serve if it had a lease.
     - ``is_running``: it is the home, and the services are healthy. ``failing``: why one of them fails.
     - ``errors``: those of its store. ``obstacle``: why it could not run the services.
-    - ``waiting``: why it does not take over.
+    - ``waiting``: why it does not take over. ``awaits_home``: see ``Voter``.
     - ``ages_s``, ``late``, ``unplaced`` and ``declined``: what the home knows about the copies.
     """
 
@@ -77,6 +77,7 @@ class MemberReport:
     errors: list[str] = field(default_factory=list)
     obstacle: str = ""
     waiting: str = ""
+    awaits_home: bool = False
     pulled_bytes: int = 0
     ages_s: dict[NodeId, int] = field(default_factory=dict)
     late: list[NodeId] = field(default_factory=list)
@@ -100,7 +101,7 @@ _REPORT: Json = {
     "record": object,
     "snapshots": [{"position": object, "taken_s": float, "size_bytes": int, "kept_for": str}],
     "operations": [_PROGRESS],
-    **dict.fromkeys(("is_home", "is_data_missing", "lacks_only_lease", "is_running"), bool),
+    **dict.fromkeys(("is_home", "is_data_missing", "lacks_only_lease", "is_running", "awaits_home"), bool),
     **dict.fromkeys(("failure", "failing", "obstacle", "waiting"), str),
     **dict.fromkeys(("pulled_bytes", "unplaced"), int),
     "errors": [str],
@@ -149,6 +150,7 @@ def own_report(group: Group) -> MemberReport:
         errors=list(dict.fromkeys(filter(None, (local.problem(), *local.store.errors.values())))),
         obstacle=local.obstacle(),
         waiting=group.candidacy.waiting,
+        awaits_home=local.voter.awaits_home,
         pulled_bytes=group.transfers.last_bytes,
         ages_s={node: round(age_s) for node, age_s in group.late_copies.ages_s().items()},
         late=sorted(group.late_copies.holders),

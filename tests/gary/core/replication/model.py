@@ -35,6 +35,8 @@ class Budget(NamedTuple):
     handovers: int = 0
     forces: int = 0
     snapshots: int = 0
+    shutdowns: int = 0
+    lone_heals: int = 0
 
 
 @dataclass(frozen=True)
@@ -88,7 +90,11 @@ class Node(NamedTuple):
 
 
 class State(NamedTuple):
-    """``records``, ``requests`` and ``snapshots`` are all that ever existed. ``minimum``: the highest with a lease."""
+    """``records``, ``requests`` and ``snapshots`` are all that ever existed. ``minimum``: the highest with a lease.
+
+    ``unaware``: the nodes that have shut down, and not heard from a home since. ``lone``: the terms that nodes forced
+    while they were cut off, each with the term of the data that it began with.
+    """
 
     nodes: tuple[Node, ...]
     budget: Budget
@@ -96,6 +102,8 @@ class State(NamedTuple):
     requests: frozenset[Election] = frozenset()
     snapshots: frozenset[Position] = frozenset()
     minimum: Position = Position()
+    unaware: frozenset[str] = frozenset()
+    lone: frozenset[tuple[Term, Term]] = frozenset()
 
     def update(self, index: int, **fields: Any) -> State:
         node = self.nodes[index]._replace(**fields)
@@ -186,6 +194,14 @@ class Explorer:
         if node.voter.live is not None:
             stopped = self._stop(state, index)
             yield f"{name} steps down", stopped.update(index, voter=self._rules.step_down(node.voter))
+        # Votes from before a shutdown stay valid, so the rule concerns only the elections that begin after it.
+        if state.budget.shutdowns and name not in state.unaware and not any(each.election for each in state.nodes):
+            down = self._store(state.spend("shutdowns"), index, self._rules.shut_down(node.voter))
+            yield f"{name} shuts down and returns", down._replace(unaware=state.unaware | {name})
+        for sender in self._names.replace(name, "") if name in state.unaware else ():
+            heard = self._store(state, index, self._rules.hear(node.voter, sender))
+            unaware = state.unaware - {name} if sender == node.voter.record.home else state.unaware
+            yield f"{name} hears from {sender}", heard._replace(unaware=unaware)
 
     def _restart(self, state: State, index: int) -> State:
         """The kernel keeps the active timer. The new wait outlasts the earlier one, so ``waiting`` stays true."""
@@ -215,7 +231,19 @@ class Explorer:
 
     def _learn(self, state: State, index: int, record: Record) -> State:
         known = state.nodes[index].voter
+        if self._model.budget.lone_heals and self._overrules(state, index, record):
+            voter = self._rules.force(known, record.term.force + 1, self._ancestors(state.nodes[index]))
+            return self._become_home(state, index, voter)
         return state if known.record is record else self._store(state, index, self._rules.learn(known, record))
+
+    def _overrules(self, state: State, index: int, rival: Record) -> bool:
+        node, bases = state.nodes[index], dict(state.lone)
+        is_challenged = node.voter.is_home and node.voter.live not in bases and rival.term > node.voter.record.term
+        must_stay = is_challenged and bases.get(rival.term) in {position.term for position in node.history}
+        stays: bool = self._rules.may_overrule(node.voter, rival)
+        _require(stays or not must_stay, "a lone node deposes the home")
+        _require(must_stay or not stays, "a replaced home returns")
+        return stays
 
     def _store(self, state: State, index: int, voter: Voter | None) -> State:
         return state if voter is None or voter == state.nodes[index].voter else state.update(index, voter=voter)
@@ -338,6 +366,10 @@ class Explorer:
         node, name = state.nodes[index], self._names[index]
         if state.budget.forces:
             yield f"{name} is forced", self._force(state.spend("forces"), index)
+        if state.budget.lone_heals and node.snapshot and node.voter.live is None:
+            voter = self._rules.force(node.voter, 0, self._ancestors(node), is_provisional=True)
+            alone = state.spend("lone_heals")._replace(lone=state.lone | {(voter.term, node.snapshot.position.term)})
+            yield f"{name} heals alone", self._become_home(alone, index, voter)
         for heard in sorted({each.voter.term for each in state.nodes}) if state.budget.elections else ():
             election = self._rules.stand(node.voter, heard, self._newest(node), accepts_loss=self._model.accepts_loss)
             if election:
@@ -387,6 +419,10 @@ class Explorer:
         )
         if voter is None:
             return None
+        assert node.election is not None
+        record, electors = node.voter.record, node.election.votes | {voter.node}
+        is_informed = record.home in electors or bool(record.successor) or not electors <= state.unaware
+        _require(is_informed or self._model.accepts_loss, "voters that were down replace the home")
         if node.snapshot and node.voter.live is None:
             _require(node.snapshot.position >= node.newest_voted, "a voter had a newer copy")
             is_bound = voter.term > state.minimum.term and voter.term[:2] == state.minimum.term[:2]
@@ -472,13 +508,18 @@ class Explorer:
         if newest < Position(record.term, record.minimum):
             return "waits"
         homes = [voter for voter in voters if voter.is_home]
-        return (
-            "serves" if any(self._can_take_over(voter, tuple(voters), newest) for voter in homes or voters) else "stuck"
-        )
+        if record.home in names:
+            voters = [voter if voter.node == record.home else rules.hear(voter, record.home) for voter in voters]
+        needs_operator = record.home not in names and not record.successor and all(each.was_down for each in voters)
+        if any(
+            self._can_take_over(voter, tuple(voters), newest, is_promoted=needs_operator) for voter in homes or voters
+        ):
+            return "waits" if needs_operator else "serves"
+        return "stuck"
 
-    def _takes_over(self, candidate: Voter, voters: tuple[Voter, ...], newest: Position) -> bool:
+    def _takes_over(self, candidate: Voter, voters: tuple[Voter, ...], newest: Position, *, is_promoted: bool) -> bool:
         rules = self._rules
-        election = rules.stand(candidate, max(voter.term for voter in voters), newest)
+        election = rules.stand(candidate, max(voter.term for voter in voters), newest, accepts_loss=is_promoted)
         if election is None:
             return False
         others = [rules.vote(each, election, newest, has_waited=True) or each for each in voters if each != candidate]

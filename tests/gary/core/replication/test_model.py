@@ -25,6 +25,10 @@ SHRINKING_AND_HANDOVER = Model(Budget(elections=1, changes=1, handovers=1), want
 ONE_VOTER = Model(Budget(elections=1, handovers=1), voters="A", has_data=True)
 FORCE_AND_ELECTION = Model(Budget(elections=1, forces=1))
 TWO_FORCES = Model(Budget(forces=2), nodes="AB", voters="A", has_data=True)
+SHUTDOWNS = Model(Budget(elections=1, shutdowns=2))
+SHUTDOWNS_AND_HANDOVER = Model(Budget(elections=1, shutdowns=2, handovers=1), has_timers=False)
+LONE_HEALS = Model(Budget(lone_heals=2), nodes="AB", voters="A", has_data=True)
+LONE_HEAL_AND_FORCE = Model(Budget(lone_heals=1, forces=1), nodes="AB", voters="A", has_data=True)
 
 MODELS = {
     "leases": (LEASES, 1169),
@@ -40,6 +44,10 @@ MODELS = {
     "one voter": (ONE_VOTER, 2284),
     "force and an election": (FORCE_AND_ELECTION, 9445),
     "two forces": (TWO_FORCES, 4774),
+    "shutdowns": (SHUTDOWNS, 1),
+    "shutdowns and a handover": (SHUTDOWNS_AND_HANDOVER, 2),
+    "lone heals": (LONE_HEALS, 3),
+    "a lone heal and a force": (LONE_HEAL_AND_FORCE, 4),
 }
 """With their numbers of states, as in the docs. A changed number can mean that a step has become impossible."""
 QUICK_MODELS = {"leases", "late messages", "one voter"}
@@ -50,6 +58,9 @@ TWICE = "a term or version is used twice"
 BELOW = "a start below the minimum"
 STUCK = "nobody serves"
 LINEAGE = "a wrong lineage"
+UNAWARE = "voters that were down replace the home"
+DEPOSED = "a lone node deposes the home"
+RETURNS = "a replaced home returns"
 
 
 class Mutation(NamedTuple):
@@ -137,7 +148,23 @@ MUTATIONS = {
     ),
     "a handover keeps the minimum": Mutation("minimum=final, ", "", ONE_VOTER, BELOW),
     "force does not count": Mutation("voter.term.force + 1", "1", TWO_FORCES, TWICE),
-    "force does not name the node": Mutation("+ 1), voter.node, 1,", '+ 1), "", 1,', TWO_FORCES, TWO_HOMES),
+    "force does not name the node": Mutation("+ 1), voter.node,", '+ 1), "",', TWO_FORCES, TWO_HOMES),
+    "a shutdown is not stored": Mutation("was_down=True", "was_down=False", SHUTDOWNS, UNAWARE),
+    "a shutdown affects no vote": Mutation("election.awaits_home and voter.awaits_home", "False", SHUTDOWNS, UNAWARE),
+    "any message makes up for a shutdown": Mutation(" and sender == voter.record.home", "", SHUTDOWNS, UNAWARE),
+    "one shutdown prevents elections": Mutation(
+        "election.awaits_home and voter.awaits_home", "(election.awaits_home or voter.awaits_home)", SHUTDOWNS, STUCK
+    ),
+    "shutdowns prevent a promotion": Mutation(" and not election.accepts_loss", "", SHUTDOWNS, STUCK),
+    "shutdowns prevent a handover": Mutation(" and not self.record.successor", "", SHUTDOWNS_AND_HANDOVER, STUCK),
+    "a lone heal is an ordinary force": Mutation("0 if is_provisional else 1", "1", LONE_HEALS, DEPOSED),
+    "a home overrules more than lone heals": Mutation(
+        " or not rival.term.is_provisional", "", LONE_HEAL_AND_FORCE, RETURNS
+    ),
+    "a lone heal overrules another": Mutation(" or own.term.is_provisional", "", LONE_HEALS, RETURNS),
+    "a home overrules a lone heal from later data": Mutation(
+        "rival.ancestors[-1:]", "rival.ancestors", LONE_HEAL_AND_FORCE, RETURNS
+    ),
     "lineage ignores where a term ended": Mutation(" and earlier.sequence <= end.sequence", "", COPIES, LINEAGE),
     "lineage follows the order of copies": Mutation(
         "earlier.term == end.term and earlier.sequence <= end.sequence", "earlier <= end", COPIES, LINEAGE

@@ -24,23 +24,31 @@ POSITIONS = st.lists(POSITION, max_size=2).map(tuple)
 VOTERS = st.lists(NODES, max_size=2).map(tuple)
 RECORD = st.builds(Record, TERM, NUMBER, VOTERS, NUMBER, NODES, POSITIONS, NODE | st.just(""), st.booleans())
 TEXT = st.sampled_from(["", "no space", "ü\n"])
-REPORT = st.builds(Report, st.sampled_from(Kind), NUMBER, TERM, RECORD, st.none() | POSITION, TEXT, TEXT)
+REPORT = st.builds(Report, st.sampled_from(Kind), NUMBER, TERM, RECORD, st.none() | POSITION, TEXT, TEXT, since=TERM)
 
 
 def _as_json(fields: object) -> Any:
     return json.loads(json.dumps(fields))
 
 
-@given(REPORT, TERM, POSITION, NODES)
-def test_a_report_survives_encoding(report: Report, term: Term, copy: Position, votes: frozenset[str]) -> None:
-    for each in (report, replace(report, election=Election(term, report.record, copy, votes))):
+@given(REPORT, TERM, POSITION, NODES, st.tuples(st.booleans(), st.booleans()))
+def test_a_report_survives_encoding(
+    report: Report, term: Term, copy: Position, votes: frozenset[str], flags: tuple[bool, bool]
+) -> None:
+    for each in (report, replace(report, election=Election(term, report.record, copy, votes, *flags))):
         assert records.decode_report(_as_json(records.encode_report(each))) == each
 
 
-@given(st.builds(Voter, NODE, TERM, TERM, NODE, RECORD, st.none() | TERM), st.sampled_from(Stage), st.booleans())
+@given(
+    st.builds(Voter, NODE, TERM, TERM, NODE, RECORD, st.none() | TERM, st.booleans()),
+    st.sampled_from(Stage),
+    st.booleans(),
+)
 def test_a_voter_remembers_everything_after_a_restart(voter: Voter, stage: Stage, is_fenced: bool) -> None:
     store = Store("deployment", "shop", "group", "db/1")
-    saved = SavedGroup(store, voter, ("db/1",), stage, Position(voter.term, 3), is_fenced, not is_fenced)
+    saved = SavedGroup(
+        store, voter, ("db/1",), stage, Position(voter.term, 3), is_fenced, not is_fenced, (("run", voter.term),)
+    )
 
     assert records.decode_saved("deployment", "group", _as_json(records.encode_saved(saved))) == saved
 

@@ -1,0 +1,80 @@
+"""Say what the replicated groups lose when a node leaves, is expelled or goes down after a drain. No IO."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from gary.core.commands.node_interface import CommandedNode
+from gary.core.commands.node_names import listed
+from gary.errors import CommandError, ErrorCode
+from gary.identity import NodeId
+from gary.shell_commands import shell_command
+from gary.spec import Partition
+
+if TYPE_CHECKING:
+    from gary.core.replication.participant import Participant
+
+
+class GroupWithout:
+    """One group as it would be without ``node``, given the nodes that are up now."""
+
+    def __init__(self, group: Participant, node: NodeId) -> None:
+        record, alive = group.record, group.here.cluster.alive
+        up = {each for each in record.nodes if each in alive and each != node}
+        is_elected = len(record.all_voters) > 1
+        self.deployment = group.deployment
+        self.name = f"{group.deployment.name}/{group.saved.store.name}"
+        self.absent_voters = sorted(map(group.name, record.all_voters - up - {node}))
+        self.is_home = node == record.home
+        self.has_home = record.home in up
+        self.lacks_majority = is_elected and node in record.all_voters and not record.has_majority(up)
+        self.lacks_copy = node in (record.home, *record.holders) and up.isdisjoint((record.home, *record.holders))
+        self.is_held = self.is_home and not is_elected and not (group.spec and group.spec.mode is Partition.HEAL)
+        self.lacks_third_node = is_elected and node in record.all_voters and len(alive) - (node in alive) < 3
+
+    @property
+    def outage(self) -> str:
+        """Why the group would not run, or an empty string."""
+        if self.lacks_copy:
+            return f"{self.name} cannot run: there is no reachable copy of its data"
+        if self.lacks_majority:
+            absent = f" without {listed(self.absent_voters)}" if self.absent_voters else ""
+            return f"{self.name} cannot run: its voters have no majority{absent}"
+        return f"{self.name} cannot run: it does not fail over" if self.is_held else ""
+
+    @property
+    def warning(self) -> str:
+        """What the permanent loss of the node means for the group, and the remedy; empty if nothing changes."""
+        if self.lacks_copy:
+            return f"{self.outage}; bring back a host that has one, or restore a backup"
+        if self.outage:
+            return f"{self.outage}; to start it, run: {shell_command('gary promote {} --force', self.name)}"
+        return f"{self.name} cannot fail over until the cluster has three nodes" if self.lacks_third_node else ""
+
+
+def groups_without(here: CommandedNode, node: NodeId, operator: object = None) -> Iterator[GroupWithout]:
+    """Yield this node's groups in which ``node`` has a part, except those that ``operator`` has no access to."""
+    for local in (group.local for group in here.replicator.all_groups()):
+        is_active = local.spec is not None and not local.record.is_ended and not local.state.is_removed
+        if is_active and node in local.record.nodes and (not operator or operator in local.state.operators):
+            yield GroupWithout(local, node)
+
+
+def check_may_leave(here: CommandedNode, *, abandons_data: bool) -> None:
+    """Raise ``CommandError`` if a group could not run without this node."""
+    for group in groups_without(here, here.node):
+        if group.lacks_copy and (abandons_data or group.is_home):
+            continue  # ``--abandon-data`` decides about a home's own data.
+        if not (group.lacks_copy or group.lacks_majority):
+            continue
+        if not (group.has_home or group.is_home):
+            promote = shell_command("gary promote {} --force", group.name)
+            hint = f"bring back its home; if that is lost, run: {promote}"
+        elif lost := [
+            name for name in group.absent_voters if name in map(here.cluster.display_name, here.cluster.away())
+        ]:
+            hint = f"bring back {lost[0]}; if it is lost, run: {shell_command('gary expel {}', lost[0])}"
+        else:
+            hint = "its voters are being changed; try again in a few seconds"
+        raise CommandError(ErrorCode.REFUSED, f"cannot leave: without this node, {group.outage}", hint)

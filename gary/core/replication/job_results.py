@@ -1,0 +1,161 @@
+"""Find out whether what a job may have written to a group's data is on a holder.
+
+A job on any node can write to the group over the network. Its node stores the group's term when it first sees the job
+run. After the job has succeeded, the node asks the home to flush. The home answers ``LOST`` if its data may lack
+writes of that term.
+"""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass, replace
+
+from gary.core.deployments.node_interface import UncopiedResult
+from gary.core.deployments.replicated_groups import is_replicating
+from gary.core.deployments.restart_backoff import run_id
+from gary.core.deployments.state import PromiseState
+from gary.core.failover.protocol import Term
+from gary.core.failover.records import FLUSHES_SINCE, Kind, Report
+from gary.core.replication.flushes import Flush
+from gary.core.replication.home import Home
+from gary.core.replication.participant import Participant
+from gary.identity import NodeId, Slot
+from gary.reasons import ReasonCode
+from gary.runtime.base import Container, ContainerState
+
+RESEND_S = 1.0
+SILENCE_S = 20.0
+"""After this time without a message, the job's node doubts the result, and the home forgets the request."""
+PATIENCE_S = 30.0
+"""How long a job waits while no holder can take a copy. A home that is cut off loses its lease before that."""
+
+
+@dataclass(slots=True)
+class _Request:
+    """The request for one run. ``answer`` is ``REPLY`` until the home has decided."""
+
+    number: int
+    since: Term
+    heard_at: float
+    sent_at: float = -math.inf
+    answer: Kind = Kind.REPLY
+
+
+class JobResults:
+    """Asks about this node's jobs, and answers for all jobs while this node is the home."""
+
+    def __init__(self, group: Participant, home: Home) -> None:
+        self._group = group
+        self._home = home
+        self._requests: dict[str, _Request] = {}
+        self._flushes: dict[tuple[NodeId, int], tuple[Flush, float]] = {}
+        """The flush for each request, and when the request was last repeated."""
+
+    def received(self, sender: NodeId, report: Report) -> None:
+        if report.kind is Kind.FLUSH:
+            self._serve(sender, report.number, report.since)
+        elif report.kind in (Kind.REPLY, Kind.FLUSHED, Kind.LOST) and report.record.term == self._group.record.term:
+            self._heard(report.number, report.kind)
+
+    def advance(self) -> None:
+        group = self._group
+        self._forget_removed_runs()
+        for request in self._requests.values() if self._is_replicated() else ():
+            if request.answer is Kind.REPLY and group.is_due(request.sent_at + RESEND_S):
+                self._ask(request)
+        for key, (flush, asked_at) in list(self._flushes.items()):
+            if flush.is_over:
+                del self._flushes[key]
+                if not flush.error or self._is_serving():
+                    self._answer(*key, Kind.FLUSHED)
+            elif group.is_due(asked_at + SILENCE_S):
+                del self._flushes[key]
+                flush.end()
+
+    # The job's node
+
+    def follow(self, container: Container) -> UncopiedResult | None:
+        """See ``Replicator.follow_job``."""
+        group, run, cluster = self._group, run_id(container), self._group.here.cluster
+        if not self._is_replicated():
+            return None
+        since = dict(group.saved.job_terms).get(run)
+        if since is None and (group.record.home in cluster.alive or group.record.home in cluster.awaited):
+            since = group.record.term
+            group.save(replace(group.saved, job_terms=(*group.saved.job_terms, (run, since))))
+        if since is None or container.state is not ContainerState.EXITED or container.exit_code != 0:
+            return None
+        if run not in self._requests:
+            self._requests[run] = _Request(group.here.rng.getrandbits(60), since, group.now)
+        request, name = self._requests[run], group.saved.store.name
+        if request.answer is Kind.FLUSHED:
+            return None
+        if request.answer is Kind.LOST:
+            reason = f"its writes to {name} may be lost, because another node has taken over"
+            return UncopiedResult(reason, is_in_doubt=True, may_repeat=self._has_restarted(container.labels.slot))
+        if group.now >= request.heard_at + SILENCE_S:
+            return UncopiedResult(f"its writes to {name} may be lost, because {name} is down", is_in_doubt=True)
+        return UncopiedResult(f"finished; copying the data of {name}")
+
+    def _is_replicated(self) -> bool:
+        return self._group.spec is not None and is_replicating(self._group.state, self._group.id)
+
+    def _has_restarted(self, job: Slot) -> bool:
+        """Whether the group's services run on the new home, except those that wait for another slot such as ``job``."""
+        group = self._group
+        promises = (p for p in group.state.promises_of(group.record.home) if p.slot in group.slots and p.slot != job)
+        starting = (p for p in promises if p.state is PromiseState.STARTING)
+        is_published = group.state.group_entries[group.id].record.term == group.record.term
+        return is_published and all(p.reason_code is ReasonCode.WAITING_FOR_SLOT for p in starting)
+
+    def _ask(self, request: _Request) -> None:
+        group, home = self._group, self._group.record.home
+        request.sent_at = group.now
+        if home == group.here.node:
+            self._serve(home, request.number, request.since)
+        elif 0 < group.here.cluster.reads(home) < FLUSHES_SINCE:
+            request.answer = Kind.FLUSHED if request.since == group.record.term else Kind.LOST
+        elif home in group.here.cluster.alive:
+            group.send({home}, Kind.FLUSH, request.number, since=request.since)
+        group.wake(group.now + RESEND_S)
+        group.here.evaluate(group.deployment.id)
+
+    def _heard(self, number: int, answer: Kind) -> None:
+        for request in self._requests.values():
+            if request.number == number and request.answer is Kind.REPLY:
+                request.answer, request.heard_at = answer, self._group.now
+                self._group.here.evaluate(self._group.deployment.id)
+
+    def _forget_removed_runs(self) -> None:
+        group = self._group
+        if group.saved.job_terms and group.engine_away_since() is None:
+            runs = set(map(run_id, group.here.engines.containers(group.deployment.id)))
+            self._requests = {run: request for run, request in self._requests.items() if run in runs}
+            group.save(replace(group.saved, job_terms=tuple(each for each in group.saved.job_terms if each[0] in runs)))
+
+    # The home
+
+    def _serve(self, node: NodeId, number: int, since: Term) -> None:
+        group = self._group
+        if not self._is_serving():
+            return
+        if since != group.record.term and since not in group.continued_terms:
+            self._answer(node, number, Kind.LOST)
+            return
+        known = self._flushes.get((node, number))
+        flush = self._home.flush(PATIENCE_S) if known is None else known[0]
+        if known is None and group.store.contents is not None and group.store.contents.is_short_of_space:
+            flush.end("there is no space for a snapshot")
+        self._flushes[node, number] = flush, group.now
+        self._answer(node, number, Kind.REPLY)
+
+    def _is_serving(self) -> bool:
+        """Whether this node is the home, and no other node is about to take over."""
+        group, home = self._group, self._home
+        return group.voter.is_home and not home.reason_to_stop() and not (home.failure() and group.saved.is_fenced)
+
+    def _answer(self, node: NodeId, number: int, answer: Kind) -> None:
+        if node == self._group.here.node:
+            self._heard(number, answer)
+        else:
+            self._group.send({node}, answer, number)

@@ -1,0 +1,93 @@
+"""A planned command never silently removes a replicated group's ability to serve, and its hints work."""
+
+from __future__ import annotations
+
+import pytest
+
+from gary.spec import Partition
+from tests.simulations.test_last_writes import assert_takeover_without_loss, settled, status_of
+from tests.simulations.test_replication import group_on, writers
+
+pytestmark = pytest.mark.long
+
+
+def output(world, host, operation, **arguments):
+    number = world.cluster.post(host, operation, arguments)
+    replies = host.replies[number]
+    world.cluster.run(20.0)
+    return str(replies)
+
+
+def with_a_voter_down(count=3):
+    world, home, others = settled(count)
+    down, voter = (host for host in others if host.node in group_on(home).local.record.all_voters)
+    world.cluster.kill(down)
+    world.cluster.run(15.0)
+    return world, home, voter, down
+
+
+def test_a_service_keeps_running_when_both_other_voters_leave():
+    world, home, (first, second) = settled()
+    started = world.cluster.started()
+    assert "shop/web/1 cannot fail over" in output(world, first, "leave")
+    assert "left the cluster" in output(world, second, "leave")
+    assert not world.cluster.run_until(lambda: world.serving() != [home], 40.0)
+    assert world.cluster.started() == started
+    assert any("cannot fail over" in problem for problem in status_of(world, home)["problems"])
+
+
+@pytest.mark.parametrize("count", [3, 4])
+def test_the_last_other_voter_may_leave_only_after_the_lost_one_is_expelled(count):
+    world, home, voter, down = with_a_voter_down(count)
+    assert f"gary expel {down.name}" in str(world.cluster.command(voter, "leave", {}).error)
+    output(world, voter, "expel", node=down.name)
+    assert "left the cluster" in output(world, voter, "leave")
+    assert not world.cluster.run_until(lambda: world.serving() != [home], 40.0)
+
+
+def test_a_home_does_not_leave_its_service_to_a_minority():
+    world, home, _, _ = with_a_voter_down()
+    assert "no majority" in str(world.cluster.command(home, "leave", {"abandon_data": True}).error)
+    assert not world.cluster.run_until(lambda: world.serving() != [home], 20.0)
+
+
+def test_the_last_reachable_copy_leaves_only_if_it_is_abandoned():
+    world, home, others = settled(4, Partition.HOLD)
+    down, last = (host for host in others if host in world.holders())
+    world.cluster.kill(home)
+    world.cluster.kill(down)
+    world.cluster.run(20.0)
+    assert "no reachable copy" in str(world.cluster.command(last, "leave", {}).error)
+    assert "left the cluster" in output(world, last, "leave", abandon_data=True)
+
+
+def test_a_drain_warns_if_the_host_is_needed_for_a_majority():
+    world, home, voter, down = with_a_voter_down()
+    (warning,) = world.cluster.answer(home, "drain", {"node": voter.name})["warnings"]
+    assert "shop/web/1 cannot run" in warning
+    world.cluster.start(down)
+    world.cluster.run(15.0)
+    assert "warnings" not in world.cluster.answer(home, "drain", {"node": voter.name})
+
+
+def test_an_expulsion_names_the_service_that_it_stops_and_how_to_start_it():
+    world, home, voter, _ = with_a_voter_down()
+    assert "gary promote shop/web/1 --force" in output(world, home, "expel", node=voter.name)
+    world.cluster.answer(home, "promote", {"app": "shop", "slot": "web/1", "force": True})
+    assert world.until_served(20.0) is home
+
+
+@pytest.mark.parametrize("partition", list(Partition))
+def test_a_home_that_abandons_its_data_hands_over_to_a_holder(partition):
+    world, home, _ = settled(6, partition)
+    world.cluster.post(home, "leave", {"abandon_data": True})
+    assert_takeover_without_loss(world, home, 20.0)
+    assert world.cluster.run_until(lambda: home.agent is None, 30.0)
+
+
+def test_abandoned_data_continues_from_a_copy_if_the_handover_fails():
+    world, home, _ = settled(6, Partition.HOLD)
+    world.cluster.post(home, "leave", {"abandon_data": True})
+    assert world.cluster.run_until(lambda: group_on(home).home.handover, 1.0, 0.001)
+    group_on(home).home.handover.end("no space left on device")
+    assert writers(world.until_served(30.0, but=home))[0] == home.name
