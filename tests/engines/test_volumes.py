@@ -16,7 +16,7 @@ pytestmark = pytest.mark.engine
 REPLACED_WITHIN_S = 30.0
 
 
-def test_a_slot_keeps_its_anonymous_volume_after_an_update_a_failed_check_and_a_power_loss(hosts: Cluster) -> None:
+def test_a_slot_keeps_its_anonymous_volume_after_an_update_a_failed_check_a_power_loss_and_a_stop(hosts: Cluster) -> None:
     [host] = hosts.start_agents(1)
     hosts.deploy(host, diary(version=1))
     book = directory(host, "/diary")
@@ -33,9 +33,13 @@ def test_a_slot_keeps_its_anonymous_volume_after_an_update_a_failed_check_and_a_
     host.agent.start()
     hosts.eventually(lambda: written(book) == "1 2 2 2", REPLACED_WITHIN_S, "the volume is reused after a reboot")
 
+    host.agent.gary("stop", "shop")
+    assert "has the data of replica shop/web/1" in host.agent.run("volumes", "--remove", book.parent.name, "--yes").talk
+    host.agent.gary("start", "shop")
+
     host.agent.gary("remove", "shop")
     hosts.eventually(lambda: hosts.count([host]) == 0, REPLACED_WITHIN_S, "the application is removed")
-    assert written(book) == "1 2 2 2"
+    assert written(book) == "1 2 2 2 2"
 
 
 @pytest.mark.soak

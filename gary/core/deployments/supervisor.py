@@ -74,6 +74,7 @@ from gary.core.deployments.routing import valid_ports
 from gary.core.deployments.scheduled_runs import is_scheduled
 from gary.core.deployments.scheduled_slots import ScheduledSlots
 from gary.core.deployments.state import Promise, PromiseState, State
+from gary.core.deployments.stopped_slots import clear_old_marks, mark_if_stopped
 from gary.core.deployments.traffic_targets import serves
 from gary.core.deployments.updates.choose_settings import is_job, restart_policy
 from gary.core.deployments.updates.replacements import wanted_fingerprint
@@ -218,6 +219,7 @@ class SlotSupervisor:
             boot_epoch=self._node.boot_epoch,
             state=PromiseState.STARTING,
             once_healthy=once_healthy,
+            has_anonymous_data=own is not None and own.is_stopped and own.has_anonymous_data,
             instead_of=tuple(p.node for p in live_promises(state, view, slot) if p.yielding),
         )
         if own is None and (generation := self._healthy_old_generation(state, slot)) is not None:
@@ -358,6 +360,7 @@ class SlotSupervisor:
 
         This also records home nodes, permanent failures, finished jobs, scheduled runs and the progress of updates.
         """
+        clear_old_marks(state, self._node.node, draft)
         if state.runs:
             self._schedules.end_runs(state, containers, self.paused(state), draft)
         for promise in state.promises_of(self._node.node):
@@ -371,6 +374,7 @@ class SlotSupervisor:
                 draft.settle(home)
                 stated = self._withdrawn(promise, Withdrawal(DATA_ELSEWHERE))
             stated = _with_exposed_ports(state, containers, self.handover.completed(state, view, stated))
+            stated = mark_if_stopped(state, stated, self.handover.anonymous, draft)
             if containers.get(promise.slot) and not stated.yielding and stated.state is not PromiseState.WITHDRAWN:
                 record_home(
                     self._node, state, promise, containers, draft, is_synced_with_all=self._is_synced_with_all()
