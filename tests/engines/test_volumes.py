@@ -16,7 +16,9 @@ pytestmark = pytest.mark.engine
 REPLACED_WITHIN_S = 30.0
 
 
-def test_a_slot_keeps_its_anonymous_volume_after_an_update_a_failed_check_a_power_loss_and_a_stop(hosts: Cluster) -> None:
+def test_a_slot_keeps_its_anonymous_volume_after_an_update_a_failed_check_a_power_loss_and_a_stop(
+    hosts: Cluster,
+) -> None:
     [host] = hosts.start_agents(1)
     hosts.deploy(host, diary(version=1))
     book = directory(host, "/diary")

@@ -152,6 +152,25 @@ def test_an_upgrade_restarts_no_database_and_a_reboot_of_its_host_loses_no_write
         assert len({run for _, _, run in shop.commits}) == 2
 
 
+def test_removing_the_package_and_stopping_docker_lose_no_write(shop):
+    shop.deploy({"db": DATABASE | readme.FAILOVER})
+    with shop.under_load():
+        for stop, start in (
+            ("apt remove --yes gary", f"{readme.INSTALL[-1]} --yes"),
+            ("systemctl stop docker.socket docker", "systemctl start docker"),
+        ):
+            shop.first.until(f"gary status {shop.name} | grep -cw current | grep -x 2")
+            shop.wait_for_commits()
+            home = shop.home()
+            try:
+                home.run(stop)
+                home.eventually(lambda home=home: shop.home() is not home, "another host serves")
+                assert shop.lost(stop) == []
+            finally:
+                home.run(start)
+                home.until(f"gary status {shop.name}")
+
+
 def test_builds_schedules_moves_backups_and_ssh_need_no_other_package(shop):
     first, name = shop.first, shop.name
     first.write("report/Dockerfile", f"FROM {IMAGE}\nRUN echo built > /built\n")

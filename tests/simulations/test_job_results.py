@@ -128,8 +128,9 @@ def test_a_scheduled_run_succeeds_only_if_its_result_is_copied():
     assert it.cluster.run_until(lambda: len(it.starts) == 2, 60.0)
     it.cluster.run(JOB_S - 0.1)
     it.cluster.kill(it.home)
-    it.cluster.run(30.0)
-    assert sorted(it.results()) == ["interrupted", "succeeded"]
+    assert it.cluster.run_until(lambda: len(it.starts) == 3, 30.0)
+    assert it.cluster.running("web/1")
+    assert it.results() == ["succeeded", "interrupted", "running"]
 
 
 def test_gary_run_succeeds_only_if_its_result_is_copied():

@@ -24,8 +24,9 @@ from gary.reasons import ReasonCode
 from gary.runtime.base import Container, ContainerState
 
 RESEND_S = 1.0
-SILENCE_S = 20.0
-"""After this time without a message, the job's node doubts the result, and the home forgets the request."""
+SILENCE_S = 45.0
+"""After this time without a message, the job's node doubts the result, and the home forgets the request.
+It outlasts a failover."""
 PATIENCE_S = 30.0
 """How long a job waits while no holder can take a copy. A home that is cut off loses its lease before that."""
 
@@ -90,10 +91,12 @@ class JobResults:
         request, name = self._requests[run], group.saved.store.name
         if request.answer is Kind.FLUSHED:
             return None
+        is_overdue = group.now >= request.heard_at + SILENCE_S
         if request.answer is Kind.LOST:
+            may_repeat = self._has_restarted(container.labels.slot)
             reason = f"its writes to {name} may be lost, because another node has taken over"
-            return UncopiedResult(reason, is_in_doubt=True, may_repeat=self._has_restarted(container.labels.slot))
-        if group.now >= request.heard_at + SILENCE_S:
+            return UncopiedResult(reason, is_in_doubt=may_repeat or is_overdue, may_repeat=may_repeat)
+        if is_overdue:
             return UncopiedResult(f"its writes to {name} may be lost, because {name} is down", is_in_doubt=True)
         return UncopiedResult(f"finished; copying the data of {name}")
 

@@ -44,14 +44,19 @@ MODELS = {
     "one voter": (ONE_VOTER, 2284),
     "force and an election": (FORCE_AND_ELECTION, 9445),
     "two forces": (TWO_FORCES, 4774),
-    "shutdowns": (SHUTDOWNS, 1),
-    "shutdowns and a handover": (SHUTDOWNS_AND_HANDOVER, 2),
-    "lone heals": (LONE_HEALS, 3),
-    "a lone heal and a force": (LONE_HEAL_AND_FORCE, 4),
+    "shutdowns": (SHUTDOWNS, 3712),
+    "shutdowns and a handover": (SHUTDOWNS_AND_HANDOVER, 5964),
+    "lone heals": (LONE_HEALS, 11226),
+    "a lone heal and a force": (LONE_HEAL_AND_FORCE, 21933),
 }
 """With their numbers of states, as in the docs. A changed number can mean that a step has become impossible."""
-QUICK_MODELS = {"leases", "late messages", "one voter"}
-QUICK_MUTATIONS = {"a voter does not wait", "a voter ignores an older copy", "a vote is not stored"}
+QUICK_MODELS = {"leases", "late messages", "one voter", "shutdowns"}
+QUICK_MUTATIONS = {
+    "a voter does not wait",
+    "a voter ignores an older copy",
+    "a vote is not stored",
+    "a lone heal is an ordinary force",
+}
 
 TWO_HOMES = "two unfenced homes"
 TWICE = "a term or version is used twice"
