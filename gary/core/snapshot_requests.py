@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from gary.core.data_requests import DataOwner
 from gary.core.io_requests import DataIoRequest
 from gary.data.base import DataMount
-from gary.data.snapshots import ListedStore, PulledSnapshot, Store, StoreContents
+from gary.data.snapshots import ListedStore, PulledSnapshot, ScrubCursor, ScrubStep, Store, StoreContents
 from gary.transfer.base import Source, Ticket
 
 
@@ -26,10 +26,11 @@ class OpenStore(DataIoRequest[StoreContents]):
     """Request to create and mount the store if necessary, to grow it if it is getting full, and to list it.
 
     It fails, and names the cause, if this host cannot keep snapshots. The home node repeats it every few seconds, so it
-    starts no program when there is nothing to do.
+    starts no program when there is nothing to do. ``size_bytes``: the space to reserve while it has live data.
     """
 
     store: Store
+    size_bytes: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,6 +127,8 @@ class PullSnapshot(DataIoRequest[PulledSnapshot]):
     """Request to receive the snapshot that ``source`` has offered. A failure leaves the store as it was.
 
     ``size_bytes``: the approximate space that it needs. The request fails within seconds if the source stops answering.
+    ``shared_bytes``: what it may need in addition, because ``btrfs send`` does not keep every reflink.
+    A damaged snapshot with the same name is replaced.
     """
 
     store: Store
@@ -133,6 +136,20 @@ class PullSnapshot(DataIoRequest[PulledSnapshot]):
     parent: str
     source: Source
     size_bytes: int
+    shared_bytes: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class ScrubSnapshot(DataIoRequest[ScrubStep]):
+    """Request to verify a small part of a snapshot on the disk, and to record a result in the store's ``Integrity``.
+
+    ``is_newest``: the result also applies to the live data, and damage also to all other snapshots.
+    """
+
+    store: Store
+    name: str
+    cursor: ScrubCursor
+    is_newest: bool = True
 
 
 SnapshotRequest = (
@@ -147,4 +164,5 @@ SnapshotRequest = (
     | RemoveStore
     | OfferSnapshot
     | PullSnapshot
+    | ScrubSnapshot
 )

@@ -11,8 +11,10 @@ from gary.core.snapshot_requests import (
     DiscardLiveData,
     ListStores,
     OfferSnapshot,
+    OpenStore,
     PullSnapshot,
     RemoveStore,
+    ScrubSnapshot,
     SnapshotRequest,
     StartFromSnapshot,
     TakeSnapshot,
@@ -21,15 +23,15 @@ from gary.daemon.content import HostContent
 from gary.data import paths
 from gary.data.errors import DataError
 from gary.data.snapshots import PulledSnapshot, Store
-from gary.data.store_directory import DATA, StoreDirectory
+from gary.data.store_directory import StoreDirectory
 from gary.data.stores import Stores
-from gary.data.usage import measure
 from gary.transfer.base import Ticket
 from gary.transfer.errors import TransferFailed
 from gary.transfer.ipc import Admit, ReceiveSnapshot, SnapshotOffer
 
 _UNEXPECTED_BYTES_MAX = 2**30
 """A pull may take twice the space that it was expected to need, and this much more."""
+_GROW_S = 0.1
 
 
 class SnapshotHost:
@@ -58,6 +60,10 @@ class SnapshotHost:
             return await self._offer(request)
         directory = await self.open(request.store)
         match request:
+            case OpenStore(_, size_bytes):
+                directory.disk.sizes[directory.path] = size_bytes
+            case ScrubSnapshot(_, name, cursor, is_newest):
+                return await asyncio.to_thread(directory.scrub, name, cursor, is_newest=is_newest)
             case PullSnapshot():
                 transferred_bytes = await self._pull(directory, request)
                 return PulledSnapshot(await asyncio.to_thread(directory.contents), transferred_bytes)
@@ -80,16 +86,25 @@ class SnapshotHost:
         return await self._content.open_cache().copy_data(admit)
 
     async def _pull(self, directory: StoreDirectory, request: PullSnapshot) -> int:
-        if await asyncio.to_thread(directory.has, request.name):
+        await asyncio.to_thread(self._stores.replace_damaged_image, request.store)
+        if await asyncio.to_thread(
+            lambda: directory.has(request.name) and request.name not in directory.integrity.damaged
+        ):
             return 0
         if request.parent:
             await asyncio.to_thread(directory.existing, request.parent)
         await asyncio.to_thread(directory.disk.promise, request.size_bytes)
         try:
             reserve_bytes = await asyncio.to_thread(directory.begin_receiving)
-            size_bytes_max = 2 * request.size_bytes + _UNEXPECTED_BYTES_MAX
+            size_bytes_max = 2 * request.size_bytes + request.shared_bytes + _UNEXPECTED_BYTES_MAX
             receive = ReceiveSnapshot(_key(request), request.source, directory.incoming, size_bytes_max, reserve_bytes)
-            transferred_bytes = await self._content.open_cache().receive_snapshot(receive)
+            receiving = asyncio.ensure_future(self._content.open_cache().receive_snapshot(receive))
+            try:
+                while request.shared_bytes and not (await asyncio.wait([receiving], timeout=_GROW_S))[0]:
+                    await asyncio.to_thread(directory.disk.grow)
+                transferred_bytes = await receiving
+            finally:
+                receiving.cancel()
             await asyncio.to_thread(directory.commit_received, request.name, request.parent)
         finally:
             await asyncio.to_thread(directory.disk.release, request.size_bytes)
@@ -102,8 +117,6 @@ async def _take(directory: StoreDirectory, name: str, note: str) -> None:
         return
     try:
         record = await asyncio.to_thread(directory.begin_snapshot, name, note)
-        if record.is_size_outdated:
-            record = record.measured((await measure(directory.snapshot(name) / DATA)).size_bytes)
         await asyncio.to_thread(directory.commit_snapshot, record)
     except (DataError, OSError):
         await asyncio.to_thread(directory.delete, (name,))

@@ -17,10 +17,14 @@ from typing import Final
 
 _NONE, _IN, _OUT, _BOTH = range(4)
 _ROOT_INODE: Final = 256
-_ROOT_TREE: Final = 1
+_ROOT_TREE, _CHUNK_TREE = 1, 3
 _ORPHANS: Final = 2**64 - 5
 _LARGEST: Final = 2**64 - 1
-_ORPHAN_ITEM, _EXTENT_DATA, _ROOT_ITEM, _ROOT_REF = 48, 108, 132, 156
+_ORPHAN_ITEM, _EXTENT_DATA, _ROOT_ITEM, _ROOT_REF, _CHUNK_ITEM = 48, 108, 132, 156, 228
+_CHUNKS: Final = 256
+_DATA_CHUNK: Final = 1
+_REGULAR_EXTENT: Final = 1
+_SCRUB_READ_ONLY: Final = 1
 _READ_ONLY, _BY_ID = 2, 16
 _ROOT_IS_READ_ONLY: Final = 1
 
@@ -32,7 +36,12 @@ _RECEIVED: Final = struct.Struct("=16s184x")
 _DEVICE_INFO: Final = struct.Struct("=Q16xQQ3032x1024s")
 _SEARCH: Final = struct.Struct("=7Q3I36xQ")
 _FOUND: Final = struct.Struct("=8xQQII")
-_EXTENT: Final = struct.Struct("<Q12xBQ16xQ")
+_EXTENT: Final = struct.Struct("<QQ4xBQ16xQ")
+_CHUNK: Final = struct.Struct("<24xQ24xQ")
+_SCRUB: Final = struct.Struct("=4Q24x4Q936x")
+_DEVICE_STATS: Final = struct.Struct("=QQ16xQ8xQQ968x")
+_EXTENTS_MAX: Final = 2**16
+"""How many extents a measurement remembers in order to recognise reflinks. They take about 7 MB."""
 _SEARCH_BYTES: Final = 2**16
 
 _Key = tuple[int, int, int]
@@ -128,9 +137,21 @@ def last_snapshot_transaction(path: Path, id: int) -> int:
     return max(int.from_bytes(item[200:208], "little") for _, item in found)
 
 
-def written_bytes(path: Path, after_transaction: int) -> int:
-    """Estimate the data and metadata of a subvolume that are newer than a transaction. It reads only what changed."""
-    return sum(len(item) + size_bytes for _, item, size_bytes in _changed_items(path, after_transaction))
+def written_bytes(path: Path, after_transaction: int) -> tuple[int, int]:
+    """Estimate the data and metadata of a subvolume that are newer than a transaction. It reads only what changed.
+
+    Return the bytes that they occupy, and those that reflinks among them save.
+    """
+    total_bytes, shared_bytes, unreferenced = 0, 0, dict[int, int]()
+    for _, item, size_bytes in _changed_items(path, after_transaction):
+        total_bytes += len(item) + size_bytes
+        if size_bytes:
+            _, extent_bytes, _, address, _ = _EXTENT.unpack(item)
+            rest_bytes = unreferenced.get(address, extent_bytes) - size_bytes
+            shared_bytes += max(0, -rest_bytes)
+            if address in unreferenced or len(unreferenced) < _EXTENTS_MAX or extent_bytes >= 2**24:
+                unreferenced[address] = max(0, rest_bytes)
+    return total_bytes - shared_bytes, shared_bytes
 
 
 def written_extents(path: Path, after_transaction: int) -> Iterator[tuple[int, int, int]]:
@@ -139,6 +160,17 @@ def written_extents(path: Path, after_transaction: int) -> Iterator[tuple[int, i
     Other items in the same tree blocks have the size 0. They let the caller stop a long search.
     """
     return ((key[0], key[2], size_bytes) for key, _, size_bytes in _changed_items(path, after_transaction))
+
+
+def extents_from(path: Path, inode: int, offset: int) -> Iterator[tuple[int, int, int]]:
+    """Yield the inode, offset and size of each piece of a subvolume's files, in that order and from a place on.
+
+    The size is 0 for holes, preallocated space and data that is stored in the metadata.
+    """
+    for key, item in _search(path, 0, (inode, _EXTENT_DATA, offset), (_LARGEST, 255, _LARGEST)):
+        if key[1] == _EXTENT_DATA:
+            *_, kind, address, size_bytes = _EXTENT.unpack(item) if len(item) == _EXTENT.size else (0, 0, 0)
+            yield key[0], key[2], size_bytes if kind == _REGULAR_EXTENT and address else 0
 
 
 def path_of_inode(path: Path, inode: int) -> Path:
@@ -151,7 +183,7 @@ def _changed_items(path: Path, after_transaction: int) -> Iterator[tuple[_Key, m
     """Yield the items in the tree blocks that are newer than a transaction, each with the size of its newer data."""
     for key, item in _search(path, 0, (0, 0, 0), (_LARGEST, 255, _LARGEST), after_transaction + 1):
         is_extent = key[1] == _EXTENT_DATA and len(item) == _EXTENT.size
-        transaction, kind, address, size_bytes = _EXTENT.unpack(item) if is_extent else (0, 0, 0, 0)
+        transaction, _, kind, address, size_bytes = _EXTENT.unpack(item) if is_extent else (0, 0, 0, 0, 0)
         is_new = transaction > after_transaction and kind and address  # Neither inline data nor a hole.
         yield key, item, size_bytes if is_new else 0
 
@@ -169,6 +201,24 @@ def commit(path: Path) -> None:
 def device(path: Path) -> Device:
     _, allocated_bytes, size_bytes, name = _DEVICE_INFO.unpack(_call(path, _BOTH, 30, _DEVICE_INFO.pack(1, 0, 0, b"")))
     return Device(Path(os.fsdecode(name.partition(b"\0")[0])), size_bytes, size_bytes - allocated_bytes)
+
+
+def read_errors(path: Path) -> int:
+    """Return how many reads of the first device have ever failed or returned wrong data."""
+    return sum(_DEVICE_STATS.unpack(_call(path, _BOTH, 52, _DEVICE_STATS.pack(1, 5, 0, 0, 0)))[2:])
+
+
+def metadata_chunks(path: Path) -> list[int]:
+    """Return the offsets of the chunks with metadata on the only device."""
+    found = _search(path, _CHUNK_TREE, (_CHUNKS, _CHUNK_ITEM, 0), (_CHUNKS, _CHUNK_ITEM, _LARGEST))
+    return [offset for kind, offset in (_CHUNK.unpack_from(item) for _, item in found) if not kind & _DATA_CHUNK]
+
+
+def scrub_chunk(path: Path, offset: int) -> tuple[int, int]:
+    """Verify one of the ``metadata_chunks``. Return the bytes that it has in use, and the number of errors."""
+    request = _SCRUB.pack(1, offset, offset + 1, _SCRUB_READ_ONLY, 0, 0, 0, 0)
+    read_bytes, *errors = _SCRUB.unpack(_call(path, _BOTH, 27, request))[4:]
+    return read_bytes, sum(errors)
 
 
 def fill_device(path: Path) -> None:

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-from typing import Final
+from collections.abc import Collection
+from dataclasses import dataclass, replace
+from typing import Final, NamedTuple
 
 from gary.data.base import DataMount
 from gary.identity import DeploymentId
@@ -12,6 +13,10 @@ HEADROOM_BYTES: Final = 2**30
 """The free space that even a small image should have, because a service may write this much between two checks."""
 FULL_AFTER_GROWTH: Final = 0.6
 """An image grows until it has ``HEADROOM_BYTES`` free and is at most this full."""
+LIVE_HEADROOM_BYTES: Final = 3 * HEADROOM_BYTES
+"""The free space of an image with live data, if the host has plenty. Programs allocate files of 2 GiB at once."""
+LIVE: Final = "live"
+"""Stands for the live data among the names of snapshots."""
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -46,12 +51,50 @@ class StoredSnapshot:
     ``name``: at most 200 of the characters ``0-9a-f.-``. ``note``: text from the core, which the store does not read.
     ``size_bytes``: the approximate size of its files. ``written_bytes``: the approximate sum of the changes between
     all snapshots that led to it, so that the difference of two values estimates what the older snapshot occupies.
+    ``shared_bytes``: what its files would occupy in addition without reflinks.
     """
 
     name: str
     note: str
     size_bytes: int = 0
     written_bytes: int = 0
+    shared_bytes: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Integrity:
+    """What scrubs have found in a store. ``verified_at``: the Unix time at which its copy last passed one, or 0.
+
+    ``damaged``: the snapshots, and ``LIVE``, that have or may share an unreadable block. ``cause`` describes it.
+    ``is_image_damaged``: the block is metadata, so only a new image repairs it.
+    """
+
+    verified_at: int = 0
+    damaged: frozenset[str] = frozenset()
+    cause: str = ""
+    is_image_damaged: bool = False
+
+    def derived(self, name: str, source: str) -> Integrity:
+        """Note that ``name`` now shares the blocks of ``source``, or has its own if that is an empty string."""
+        return replace(self, damaged=self.damaged | {name} if source in self.damaged else self.damaged - {name})
+
+    def failed(self, names: Collection[str], cause: str) -> Integrity:
+        return replace(self, damaged=self.damaged.union(names), cause=cause)
+
+    def without(self, names: Collection[str]) -> Integrity:
+        return replace(self, damaged=self.damaged.difference(names))
+
+    def passed(self, name: str, now_s: float, *, is_newest: bool) -> Integrity:
+        if not is_newest:
+            return self.without({name})
+        return replace(self.without({name, LIVE}), verified_at=int(now_s), is_image_damaged=False)
+
+
+class ScrubCursor(NamedTuple):
+    """Where a scrub continues, also in a later snapshot on the same host. Inode 0 is the file system's metadata."""
+
+    inode: int = 0
+    offset: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,6 +111,8 @@ class StoreContents:
 
     ``path``: its directory, for people. ``write_error``: why it cannot be written to, or an empty string.
     ``is_short_of_space``: it should grow, and the host has no room for that.
+    ``size_error``: why the live data lacks the size that ``OpenStore`` has asked for, or an empty string.
+    ``read_errors``: the kernel's count of failed reads and wrong checksums in the image.
     """
 
     path: str
@@ -75,6 +120,9 @@ class StoreContents:
     snapshots: tuple[StoredSnapshot, ...] = ()
     write_error: str = ""
     is_short_of_space: bool = False
+    size_error: str = ""
+    read_errors: int = 0
+    integrity: Integrity = Integrity()
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,3 +146,13 @@ class PulledSnapshot:
 
     contents: StoreContents
     transferred_bytes: int
+
+
+@dataclass(frozen=True, slots=True)
+class ScrubStep:
+    """The store after one step of a scrub. ``cursor`` is None if the snapshot has passed, or if it ``is_damaged``."""
+
+    contents: StoreContents
+    cursor: ScrubCursor | None
+    read_bytes: int = 0
+    is_damaged: bool = False

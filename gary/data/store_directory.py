@@ -14,13 +14,13 @@ import stat
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import asdict, dataclass, fields
+from dataclasses import asdict, dataclass, fields, replace
 from pathlib import Path
 from typing import Final
 
-from gary.data import btrfs, paths
+from gary.data import btrfs, paths, scrubbing
 from gary.data.errors import DataError
-from gary.data.snapshots import StoreContents, StoredSnapshot
+from gary.data.snapshots import LIVE, Integrity, ScrubCursor, ScrubStep, StoreContents, StoredSnapshot
 from gary.data.store_disks import MIB, StoreDisk, free_bytes
 from gary.printable import printable
 from gary.syscalls import exchange
@@ -39,8 +39,8 @@ _WRITABLE_BYTES_MIN: Final = 8 * MIB
 
 @dataclass(frozen=True, slots=True)
 class SnapshotRecord:
-    """The contents of ``snapshot.json``. ``size_bytes`` is from the time ``measured_at``, when ``written_bytes`` was
-    ``written_bytes_then``.
+    """The contents of ``snapshot.json``. ``size_bytes`` and ``shared_bytes`` are from the time ``measured_at``, when
+    ``written_bytes`` was ``written_bytes_then``.
     """
 
     name: str = ""
@@ -49,15 +49,16 @@ class SnapshotRecord:
     written_bytes: int = 0
     written_bytes_then: int = 0
     measured_at: int = 0
+    shared_bytes: int = 0
 
     @property
     def is_size_outdated(self) -> bool:
         has_changed = self.written_bytes - self.written_bytes_then > max(self.size_bytes // 10, 2**20)
         return has_changed or abs(time.time() - self.measured_at) > _MEASURE_S
 
-    def measured(self, size_bytes: int) -> SnapshotRecord:
-        written_bytes = self.written_bytes or size_bytes
-        return SnapshotRecord(self.name, self.note, size_bytes, written_bytes, written_bytes, int(time.time()))
+    def measured(self, size_bytes: int, shared_bytes: int) -> SnapshotRecord:
+        written_bytes, now_s = self.written_bytes or size_bytes, int(time.time())
+        return SnapshotRecord(self.name, self.note, size_bytes, written_bytes, written_bytes, now_s, shared_bytes)
 
 
 class StoreDirectory:
@@ -91,6 +92,25 @@ class StoreDirectory:
     def has_live_data(self) -> bool:
         return btrfs.subvolume(self.live) is not None
 
+    @property
+    def integrity(self) -> Integrity:
+        return self.disk.integrity.get(self.path.name)
+
+    def scrub(self, name: str, cursor: ScrubCursor, *, is_newest: bool) -> ScrubStep:
+        """Take one step of a scrub. See ``ScrubSnapshot``."""
+        try:
+            if cursor.inode:
+                following, read_bytes = scrubbing.check_files(self.existing(name), cursor)
+            else:
+                following, read_bytes = self.disk.check_metadata(cursor.offset)
+        except scrubbing.Damaged as damage:
+            names = {LIVE, name, *self._names()} if is_newest or not cursor.inode else {name}
+            self._note(replace(self.integrity.failed(names, str(damage)), is_image_damaged=not cursor.inode))
+            return ScrubStep(self.contents(), None, is_damaged=True)
+        if following is None:
+            self._note(self.integrity.passed(name, time.time(), is_newest=is_newest))
+        return ScrubStep(self.contents(), following, read_bytes)
+
     def create(self) -> None:
         if btrfs.subvolume(self.snapshots) is None:
             paths.make_directory(self.path, 0o700)
@@ -112,13 +132,23 @@ class StoreDirectory:
 
     def contents(self) -> StoreContents:
         """Grow the file system if it is getting full, and list the store."""
-        error = ""
+        error = size_error = ""
+        has_live_data, stored = self.has_live_data, self.stored()
+        with self.disk.lock:
+            (self.disk.live.add if has_live_data else self.disk.live.discard)(self.path)
         if self.disk.is_read_only:
             error = f"{self.disk.root} is read-only, probably after a disk error; see the kernel's log"
         is_short = not error and not self.disk.grow()
         if is_short and free_bytes(self.disk.root) < _WRITABLE_BYTES_MIN:
             error = f"the disk that holds {self.disk.directory} is full; free up space"
-        return StoreContents(str(self.path), self.has_live_data, self.stored(), error, is_short)
+        if has_live_data and self.disk.sizes.get(self.path) and (lacking := self.disk.lacking_bytes()):
+            size_error = (
+                f"cannot reserve replicate.size: the disk that holds {self.disk.directory} has no room for "
+                f"{lacking // 10**6 + 1} MB more; free up space, or lower the size"
+            )
+        return StoreContents(
+            str(self.path), has_live_data, stored, error, is_short, size_error, self.disk.read_errors(), self.integrity
+        )
 
     def make_room(self, more_bytes: int) -> None:
         """Make room for new data, or raise ``DataError``."""
@@ -130,6 +160,7 @@ class StoreDirectory:
         if source is None:
             btrfs.create(self._new_live)
             (self._new_live / DATA).mkdir(0o700)
+            self._note(self.integrity.without({LIVE}))
         else:
             btrfs.snapshot(source, self._new_live, is_read_only=False)
         return self._new_live
@@ -147,7 +178,8 @@ class StoreDirectory:
 
     def start_from(self, name: str) -> None:
         self.begin_live(self.existing(name))
-        self.commit_live()
+        with self._deriving(LIVE, name):
+            self.commit_live()
 
     def discard_live(self) -> None:
         if self.has_live_data:
@@ -156,7 +188,7 @@ class StoreDirectory:
         btrfs.commit(self.path)
 
     def begin_snapshot(self, name: str, note: str) -> SnapshotRecord:
-        """Take a snapshot that does not count until ``commit_snapshot``. Return its record, with an earlier size."""
+        """Take a snapshot that does not count until ``commit_snapshot``. Return its record."""
         path, live = self.snapshot(name), self._check_not_nested()
         self.make_room(0)
         btrfs.delete(path)
@@ -164,15 +196,18 @@ class StoreDirectory:
         btrfs.snapshot(self.live, path, is_read_only=False)
         self._check_not_nested()
         if not transaction or (last := _read(path)) is None:
-            return SnapshotRecord(name, note)
-        written_bytes = last.written_bytes + btrfs.written_bytes(path, transaction)
-        return SnapshotRecord(name, note, last.size_bytes, written_bytes, last.written_bytes_then, last.measured_at)
+            record = SnapshotRecord(name, note)
+        else:
+            new_bytes, _ = btrfs.written_bytes(path, transaction)
+            record = replace(last, name=name, note=note, written_bytes=last.written_bytes + new_bytes)
+        return record.measured(*btrfs.written_bytes(path, 0)) if record.is_size_outdated else record
 
     def commit_snapshot(self, record: SnapshotRecord) -> None:
         path = self.snapshot(record.name)
         for subvolume in (self.live, path):
             _write(subvolume, record)
-        btrfs.seal(path)
+        with self._deriving(record.name, LIVE):
+            btrfs.seal(path)
 
     def delete(self, names: tuple[str, ...]) -> None:
         for name in names:
@@ -180,6 +215,7 @@ class StoreDirectory:
                 btrfs.delete(self.snapshot(name))
         self._delete_abandoned_copies()
         btrfs.commit(self.path)
+        self._note(self.integrity.without([name for name in names if not self.has(name)]))
         if not self.disk.grow():
             self.disk.wait_for_freed_space()
 
@@ -205,7 +241,8 @@ class StoreDirectory:
         if not is_expected:
             raise DataError(f"the source sent something other than snapshot {name}")
         btrfs.delete(self.snapshot(name))
-        btrfs.snapshot(path, self.snapshot(name), is_read_only=True)  # A read-only subvolume cannot be moved.
+        with self._deriving(name, parent):
+            btrfs.snapshot(path, self.snapshot(name), is_read_only=True)  # A read-only subvolume cannot be moved.
 
     def end_receiving(self) -> None:
         btrfs.delete(self.incoming)
@@ -223,7 +260,19 @@ class StoreDirectory:
     def _described(self, name: str) -> StoredSnapshot | None:
         if not self.has(name) or (record := _read(self.snapshot(name))) is None:
             return None
-        return StoredSnapshot(name, record.note, record.size_bytes, record.written_bytes)
+        return StoredSnapshot(name, record.note, record.size_bytes, record.written_bytes, record.shared_bytes)
+
+    def _note(self, integrity: Integrity) -> None:
+        self.disk.integrity.put(self.path.name, integrity)
+
+    @contextmanager
+    def _deriving(self, name: str, source: str) -> Iterator[None]:
+        """Pass the damage of ``source`` on to ``name``, so that no crash leaves damaged data unmarked."""
+        derived = self.integrity.derived(name, source)
+        if name in derived.damaged:
+            self._note(derived)
+        yield
+        self._note(derived)
 
     def _delete_abandoned_copies(self) -> None:
         """Delete what a killed process has left of ``copy_for_sending``."""
@@ -282,7 +331,7 @@ def _read(subvolume: Path) -> SnapshotRecord | None:
         status = path.lstat()
         if not stat.S_ISREG(status.st_mode) or status.st_size > _RECORD_BYTES_MAX:
             return None
-        found = json.loads(path.read_bytes())
+        found = {"shared_bytes": 0, **json.loads(path.read_bytes())}  # Gary 0.14 did not write it.
         values = {field.name: found[field.name] for field in fields(SnapshotRecord)}
     except (FileNotFoundError, ValueError, KeyError, TypeError, RecursionError):
         return None

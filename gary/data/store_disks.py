@@ -10,6 +10,7 @@ import fcntl
 import logging
 import mmap
 import os
+import re
 import shutil
 import struct
 import subprocess
@@ -18,10 +19,11 @@ import time
 from pathlib import Path
 from typing import Final
 
-from gary.data import btrfs, paths
+from gary.data import btrfs, paths, scrubbing
 from gary.data.errors import DataError
+from gary.data.integrity_records import IntegrityRecords
 from gary.data.sandbox import error_text, find_program
-from gary.data.snapshots import FULL_AFTER_GROWTH, HEADROOM_BYTES, StoredSnapshot
+from gary.data.snapshots import FULL_AFTER_GROWTH, HEADROOM_BYTES, LIVE_HEADROOM_BYTES, ScrubCursor, StoredSnapshot
 from gary.filesystem import exists
 
 MIB: Final = 2**20
@@ -29,8 +31,10 @@ IMAGE: Final = "image.btrfs"
 _IMAGE_BYTES_MIN: Final = 256 * MIB
 _GROWTH_BYTES_MIN: Final = 32 * MIB
 _FULL: Final = 0.7
+_HOST_SHARE: Final = 8
+"""Headroom beyond ``HEADROOM_BYTES`` is limited to one in this many bytes of the host's free space."""
 _FREEING_S_MAX: Final = 10.0
-_MKFS_OPTIONS: Final = ("-q", "-K", "-m", "single", "-d", "single", "-s", str(mmap.PAGESIZE), "-n", str(mmap.PAGESIZE))
+_MKFS_OPTIONS: Final = ("-q", "-K", "-m", "single", "-d", "single", "-n", str(mmap.PAGESIZE))
 _MOUNT_OPTIONS: Final = "loop,noatime,nodiscard"
 _LOOP_SET_CAPACITY, _LOOP_SET_DIRECT_IO = 0x4C07, 0x4C08
 _FS_IOC_SETFLAGS, _FS_NOCOW_FL = 0x40086602, 0x800000
@@ -42,7 +46,7 @@ class StoreDisk:
     """An application's ``directory`` on the host's own btrfs. ``host_free_bytes`` must stay free on the host's disk.
 
     Hold ``lock`` to change it. ``listings``: each store's snapshots when it was last listed. They never change, and a
-    home lists them every few seconds.
+    home lists them every few seconds. ``sizes``: the space that each of the ``live`` stores reserves.
     """
 
     def __init__(self, directory: Path, host_free_bytes: int) -> None:
@@ -50,6 +54,9 @@ class StoreDisk:
         self.root = directory / "groups"
         self.lock = threading.RLock()
         self.listings: dict[Path, dict[str, StoredSnapshot]] = {}
+        self.sizes: dict[Path, int] = {}
+        self.live: set[Path] = set()
+        self.integrity = IntegrityRecords(directory)
         self._promised_bytes = self._used_bytes_then = 0
         self._host_free_bytes = host_free_bytes
 
@@ -78,6 +85,17 @@ class StoreDisk:
     def grow(self, more_bytes: int = 0) -> bool:
         """Prepare for ``more_bytes`` of new data. Return whether there is ample space for them."""
         return self._available_bytes() - more_bytes >= self.reserve_bytes + HEADROOM_BYTES
+
+    def lacking_bytes(self) -> int:
+        """Return by how much the file system is too small for the ``sizes``. The host's own btrfs reserves nothing."""
+        return 0
+
+    def read_errors(self) -> int:
+        return 0
+
+    def check_metadata(self, offset: int) -> tuple[ScrubCursor, int]:
+        """See ``scrubbing.check_metadata``. The metadata of the host's own btrfs is left to the host's own scrub."""
+        return ScrubCursor(inode=1), 0
 
     def make_room(self, more_bytes: int) -> None:
         """Raise ``DataError`` unless ``more_bytes`` fit beside the reserve, if necessary after growing."""
@@ -148,22 +166,50 @@ class ImageDisk(StoreDisk):
 
     @property
     def reserve_bytes(self) -> int:
-        return max(64 * MIB, min(btrfs.device(self.root).size_bytes // 10, 4096 * MIB))
+        return max(64 * MIB, min(btrfs.device(self.root).size_bytes // 10, 4096 * MIB)) + self._unbacked_bytes()
+
+    def lacking_bytes(self) -> int:
+        with self.lock:
+            sizes = {path: self.sizes.get(path, 0) for path in self.live}
+        if not any(sizes.values()):
+            return 0
+        for path, listing in list(self.listings.items()):
+            sizes[path] = max([sizes.get(path, 0), *(snapshot.size_bytes for snapshot in listing.values())])
+        return max(0, sum(sizes.values()) + HEADROOM_BYTES - btrfs.device(self.root).size_bytes)
+
+    def read_errors(self) -> int:
+        return btrfs.read_errors(self.root)
+
+    def check_metadata(self, offset: int) -> tuple[ScrubCursor, int]:
+        with self.lock:  # The kernel runs one scrub at a time.
+            return scrubbing.check_metadata(self.root, offset)
+
+    def set_aside(self) -> None:
+        """Unmount the image and rename it, so that ``open`` creates a new one."""
+        _run(f"unmount {self.root}", "umount", self.root)
+        path = self._image.with_suffix(time.strftime(".damaged-%Y%m%d-%H%M%S"))
+        paths.rename(self._image, path)
+        self.listings.clear()
+        _log.warning("a damaged disk image was renamed to %s; delete it once the copies are current", path)
 
     def grow(self, more_bytes: int = 0) -> bool:
         with self.lock:
             device = btrfs.device(self.root)
             needed = device.size_bytes - self._available_bytes() + more_bytes
-            wanted = device.size_bytes
-            if needed > min(_FULL * device.size_bytes, device.size_bytes - HEADROOM_BYTES * 3 // 4):
-                wanted = max(int(needed / FULL_AFTER_GROWTH), needed + HEADROOM_BYTES)
+            wanted, room_bytes = device.size_bytes, self._host_room_bytes()
+            headroom = max(HEADROOM_BYTES, min(LIVE_HEADROOM_BYTES, room_bytes // _HOST_SHARE) if self.live else 0)
+            if needed > min(_FULL * device.size_bytes, device.size_bytes - headroom * 5 // 6):
+                wanted = max(int(needed / FULL_AFTER_GROWTH), needed + headroom)
+            if 0 < (lacking := self.lacking_bytes()) <= room_bytes:  # A size that cannot fit must not fill the host.
+                wanted = max(wanted, device.size_bytes + lacking + _GROWTH_BYTES_MIN + MIB)
             # Metadata cannot use the free space that btrfs has assigned to data, in steps of this size.
             step = min(device.size_bytes // 10, 1024 * MIB)
             if device.unallocated_bytes < step:
                 wanted = max(wanted, device.size_bytes + 2 * step)
             if wanted > device.size_bytes:
                 self._extend(device, wanted)
-            return needed <= _FULL * btrfs.device(self.root).size_bytes
+            size_bytes = btrfs.device(self.root).size_bytes
+            return needed <= min(_FULL * (size_bytes - self._unbacked_bytes()), size_bytes - self.reserve_bytes)
 
     def _extend(self, device: btrfs.Device, wanted_bytes: int) -> None:
         """Grow to ``wanted_bytes``, or as far as the host's disk allows."""
@@ -180,7 +226,17 @@ class ImageDisk(StoreDisk):
         btrfs.fill_device(self.root)
 
     def _host_room_bytes(self) -> int:
-        return free_bytes(self.directory) - self._host_free_bytes - MIB
+        """Return by how much the image may grow."""
+        return free_bytes(self.directory) - self._host_free_bytes - MIB - self._sparse_bytes()
+
+    def _sparse_bytes(self) -> int:
+        """Return the image's free space that may not be allocated on the host. ZFS allocates only what is written."""
+        status = paths.status(self._image)
+        return 0 if status is None else min(free_bytes(self.root), max(0, status.st_size - status.st_blocks * 512))
+
+    def _unbacked_bytes(self) -> int:
+        """Return the image's free space for which the host has no room."""
+        return min(self._sparse_bytes(), max(0, -self._host_room_bytes()))
 
     def _create(self) -> None:
         unfinished = self._image.with_suffix(".new")
@@ -196,7 +252,8 @@ class ImageDisk(StoreDisk):
                 if btrfs.is_btrfs(self.directory):  # Otherwise each write would need new space on the host's disk.
                     fcntl.ioctl(image, _FS_IOC_SETFLAGS, struct.pack("l", _FS_NOCOW_FL))
                 os.posix_fallocate(image.fileno(), 0, size_bytes)
-                _run(f"format {self._image}", "mkfs.btrfs", *_MKFS_OPTIONS, unfinished)
+                sector = str(sector_bytes(os.uname().release, mmap.PAGESIZE))
+                _run(f"format {self._image}", "mkfs.btrfs", *_MKFS_OPTIONS, "-s", sector, unfinished)
                 os.fsync(image.fileno())
             paths.rename(unfinished, self._image)
         finally:
@@ -213,6 +270,12 @@ class ImageDisk(StoreDisk):
                 if error.errno != errno.EINVAL:
                     raise
                 _log.info("%s is cached twice, because its file system does not allow direct IO", self._image)
+
+
+def sector_bytes(kernel_release: str, page_bytes: int) -> int:
+    """Return 4 KiB if the kernel can mount that. A file system cannot receive clones of a part of its sector."""
+    version = tuple(map(int, re.findall(r"\d+", kernel_release)[:2]))
+    return 4096 if version >= ((5, 15) if page_bytes == 2**16 else (5, 19)) else page_bytes
 
 
 def free_bytes(path: Path) -> int:

@@ -40,6 +40,9 @@ class Stores:
             paths.make_directory(directory.disk.directory, 0o700)
             if not exists(record := self._record(store)):
                 write_durably(record, json.dumps(asdict(store)))
+            if not directory.disk.exists():  # Damage does not outlast the image.
+                for each in directory.disk.directory.glob("*.json"):
+                    directory.disk.integrity.remove(each.stem)
             directory.disk.open()
             if not directory.disk.is_read_only:
                 directory.create()
@@ -60,9 +63,28 @@ class Stores:
             if not disk.exists() or not any(disk.root.iterdir()):
                 disk.remove()
             self._opened.discard(store)
+            disk.listings.pop(directory.path, None)
+            disk.integrity.remove(store.group)
             self._record(store).unlink(missing_ok=True)
             if exists(disk.directory) and not any(disk.directory.iterdir()):
                 disk.directory.rmdir()
+
+    def replace_damaged_image(self, store: Store) -> None:
+        """Begin with a new image if this one has damaged metadata, which no new snapshot would repair."""
+        disk = self.find(store).disk
+        with disk.lock:
+            if not isinstance(disk, ImageDisk) or not disk.integrity.get(store.group).is_image_damaged:
+                return
+            directories = [StoreDirectory(disk, path.name) for path in disk.root.iterdir()]
+            if any(
+                each.has_live_data or {s.name for s in each.stored()} - each.integrity.damaged for each in directories
+            ):
+                raise DataError(
+                    f"cannot replace the damaged disk image in {disk.directory}: other services still have data in it; "
+                    "use 'gary move' for those that run on this host"
+                )
+            disk.set_aside()
+            self.open(store)
 
     def listed(self) -> list[ListedStore]:
         """List the stores without mounting or changing anything."""

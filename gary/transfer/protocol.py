@@ -123,20 +123,21 @@ class Connection:
             self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, is_on)
 
 
-def dial(host: str, ticket: Ticket, key: str, timeout_s: float) -> Connection:
+def dial(host: str, ticket: Ticket, key: str, timeout_s: float, **features: bool) -> Connection:
     """Connect to the transfer worker on ``host`` that issued ``ticket``, and start a session for content ``key``."""
     try:
         sock = socket.create_connection((host, ticket.port), CONNECT_S)
     except OSError as error:
         raise PeerFailed(describe_connect_error(host, ticket.port, error)) from error
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    return begin(sock, ticket, key, timeout_s)
+    return begin(sock, ticket, key, timeout_s, **features)
 
 
-def begin(sock: socket.socket, ticket: Ticket, key: str, timeout_s: float) -> Connection:
+def begin(sock: socket.socket, ticket: Ticket, key: str, timeout_s: float, **features: bool) -> Connection:
     """Start a transfer session on a connected socket: check the greeting, start TLS and present the ticket.
 
     Takes ownership of ``sock``. ``key`` identifies the image or file, and ``timeout_s`` is the socket timeout.
+    ``features`` tell the server what this client supports. An older server ignores them.
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
@@ -154,7 +155,7 @@ def begin(sock: socket.socket, ticket: Ticket, key: str, timeout_s: float) -> Co
             raise PeerFailed(
                 f"the TLS certificate on port {ticket.port} does not match the fingerprint in the transfer ticket"
             )
-        connection.send_message(ticket=ticket.secret, content=key)
+        connection.send_message(ticket=ticket.secret, content=key, **features)
         connection.receive_message()
     except BaseException:
         connection.close()

@@ -211,7 +211,7 @@ class Server:
                 grant.container.serve(connection)
                 return
             if isinstance(grant.data, SnapshotOffer):
-                snapshot_streams.send(connection, grant.data, self._downloads.partials.count)
+                snapshot_streams.send(connection, grant.data, message, self._downloads.partials.count)
                 return
             if isinstance(grant.data, DataOffer):
                 self._copies.serve(connection, grant.data)

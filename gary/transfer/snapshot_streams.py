@@ -7,15 +7,17 @@ succeeded. The functions raise ``TransferFailed`` or ``OSError``.
 from __future__ import annotations
 
 import fcntl
+import io
 import os
 import select
 import subprocess
 import threading
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager, suppress
 from typing import IO, Any, Final
 
-from gary.data import paths
+from gary.data import paths, send_stream
 from gary.data.errors import DataError
 from gary.data.read_ahead import read_changes_ahead
 from gary.data.sandbox import Bind, Sandbox, error_text, find_program
@@ -23,7 +25,7 @@ from gary.data.store_directory import copy_for_sending
 from gary.data.store_disks import free_bytes, used_bytes
 from gary.transfer.errors import DiskFull, TransferFailed
 from gary.transfer.ipc import ReceiveSnapshot, SnapshotOffer
-from gary.transfer.protocol import CHUNK_BYTES, Connection, dial
+from gary.transfer.protocol import CHUNK_BYTES, Connection, Message, dial
 
 SILENCE_S_MAX = 5.0
 _HEARTBEAT_S: Final = 1.0
@@ -67,7 +69,8 @@ class _Program:
             self._output = (self._output + chunk)[:_OUTPUT_BYTES_MAX]
 
 
-def send(connection: Connection, offer: SnapshotOffer, count: Count) -> None:
+def send(connection: Connection, offer: SnapshotOffer, request: Message, count: Count) -> None:
+    """Send the snapshot to a client whose first message was ``request``."""
     connection.socket.settimeout(_SEND_TIMEOUT_S)
     parent = () if offer.parent is None else ("-p", str(offer.parent))
     with _data_errors(), ExitStack() as stack:
@@ -80,8 +83,14 @@ def send(connection: Connection, offer: SnapshotOffer, count: Count) -> None:
         if offer.parent is not None:
             connection.send_message(wait=True)
             read_changes_ahead(path, offer.parent)
-        sender = start("btrfs", "-q", "send", *parent, str(path), stdin=subprocess.DEVNULL)
-        compressor = start("zstd", "-cq1", "--single-thread", stdin=sender.process.stdout)
+        # A whole snapshot leaves out its holes in every version.
+        has_holes = bool(parent) and request.get("send_stream_2") is True and send_stream.can_send_version_2()
+        version = ("--proto", "2") if has_holes else ()
+        thread = stack.enter_context(ThreadPoolExecutor(1))  # It is joined after the programs are killed.
+        sender = start("btrfs", "-q", "send", *version, *parent, str(path), stdin=subprocess.DEVNULL)
+        source = subprocess.PIPE if has_holes else sender.process.stdout
+        compressor = start("zstd", "-cq1", "--single-thread", stdin=source)
+        filtering = thread.submit(_keep_holes, sender.process, compressor.process) if has_holes else None
         assert compressor.process.stdout is not None
         for chunk in _chunks(compressor.process.stdout):
             if chunk:
@@ -89,6 +98,8 @@ def send(connection: Connection, offer: SnapshotOffer, count: Count) -> None:
                 count("snapshot_sent_bytes", len(chunk))
             else:
                 connection.send_message(wait=True)
+        if filtering is not None and not compressor.failure():
+            filtering.result()
         if failure := compressor.failure() or sender.failure():
             raise TransferFailed(f"cannot send snapshot {offer.path.name}: {failure}")
     connection.send_message(end=True)
@@ -98,7 +109,9 @@ def receive(request: ReceiveSnapshot, count: Count) -> int:
     """Receive a stream into ``request.directory``, and return its compressed size. The caller checks the result."""
     source, directory, total = request.source, request.directory, 0
     with _data_errors(), ExitStack() as stack:
-        connection = stack.enter_context(closing(dial(source.host, source.ticket, request.key, SILENCE_S_MAX)))
+        is_recent = send_stream.can_receive_version_2()
+        connection = dial(source.host, source.ticket, request.key, SILENCE_S_MAX, send_stream_2=is_recent)
+        stack.enter_context(closing(connection))
         snapshots = Bind(stack.enter_context(paths.opened(directory.parent)), "/snapshots", is_writable=True)
         sandbox = Sandbox(("btrfs", "zstd"), (snapshots,), capabilities=("SYS_ADMIN", "SYS_CHROOT"))
         command = sandbox.command("sh", "-c", _RECEIVE, directory.name)
@@ -116,6 +129,13 @@ def receive(request: ReceiveSnapshot, count: Count) -> int:
         if failure := receiver.failure():
             raise TransferFailed(f"cannot receive the snapshot: {failure}")
     return total
+
+
+def _keep_holes(sender: subprocess.Popen[bytes], compressor: subprocess.Popen[bytes]) -> None:
+    assert isinstance(sender.stdout, io.FileIO)
+    assert isinstance(compressor.stdin, io.FileIO)
+    with io.BufferedReader(sender.stdout, 2**16) as source, io.BufferedWriter(compressor.stdin, 2**16) as target:
+        target.writelines(send_stream.with_holes(source))
 
 
 def _chunks(pipe: IO[bytes]) -> Iterator[bytes]:

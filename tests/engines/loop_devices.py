@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import fcntl
+import mmap
 import os
 import struct
 from collections.abc import Iterable, Iterator
@@ -34,3 +35,14 @@ def losing_writes(mounts: Iterable[Path]) -> Iterator[None]:
                 fcntl.ioctl(loop, _LOOP_GET_STATUS64, status)
                 struct.pack_into("=Q", status, _SIZE_LIMIT_OFFSET, 4096)
                 fcntl.ioctl(loop, _LOOP_SET_STATUS64, status)
+
+
+def damage_image(image: Path, marker: bytes) -> None:
+    """Change three bytes of each ``marker`` in the first 256 MiB of an image, as a failing disk would."""
+    with image.open("r+b") as file, mmap.mmap(file.fileno(), 2**28) as contents:
+        offset = contents.find(marker)
+        assert offset >= 0
+        while offset >= 0:
+            contents[offset : offset + 3] = b"???"
+            offset = contents.find(marker, offset)
+        contents.flush()

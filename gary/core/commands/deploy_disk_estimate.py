@@ -18,7 +18,7 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.home_nodes import home_of
 from gary.core.deployments.state import State
 from gary.data.base import FoundData
-from gary.data.snapshots import FULL_AFTER_GROWTH, HEADROOM_BYTES
+from gary.data.snapshots import FULL_AFTER_GROWTH, HEADROOM_BYTES, LIVE_HEADROOM_BYTES
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, Slot, service_of
 from gary.spec import Service, Spec
@@ -138,11 +138,13 @@ def _note(group: Sequence[Service], host: str, size: int | str) -> str:
     if isinstance(size, str):
         return f"{subject} {place}; its size is unknown: {size}"
     used_bytes = size + settings.history_bytes
-    needed = _gigabytes(max(used_bytes / FULL_AFTER_GROWTH, used_bytes + HEADROOM_BYTES))
+    copy_bytes = max(used_bytes / FULL_AFTER_GROWTH, used_bytes + HEADROOM_BYTES)
+    needed = _gigabytes(max(copy_bytes, used_bytes + LIVE_HEADROOM_BYTES, settings.size_bytes + HEADROOM_BYTES))
     others = "the host with the copy" if settings.copies == 1 else f"each of the {settings.copies} hosts with a copy"
+    copies = f"{_gigabytes(copy_bytes)} on {others}"
     if not size:
-        return f"{subject} {place}; it needs about {needed} there and on {others}, and more as it grows"
-    return f"{subject} ({_gigabytes(size)}) {place}; it needs about {needed} more there, and on {others}"
+        return f"{subject} {place}; it needs about {needed} there and {copies}, and more as it grows"
+    return f"{subject} ({_gigabytes(size)}) {place}; it needs about {needed} more there, and {copies}"
 
 
 def _gigabytes(size_bytes: float) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import asdict
 
 from gary.core.commands.command import Command
@@ -17,8 +18,8 @@ def offer_snapshot(here: CommandedNode, command: Command, deployment: Deployment
     if group is None or not isinstance(held, list | tuple):
         raise CommandError(ErrorCode.NOT_FOUND, "it has no such replicated data")
 
-    def offered(ticket: Ticket, parent: str, size_bytes: int) -> None:
-        command.responder.end({**asdict(ticket), "parent": parent, "size_bytes": size_bytes})
+    def offered(ticket: Ticket, details: Mapping[str, object]) -> None:
+        command.responder.end({**asdict(ticket), **details})
 
     def failed(reason: str) -> None:
         command.responder.fail(CommandError(ErrorCode.UNAVAILABLE, reason))

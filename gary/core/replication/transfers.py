@@ -64,11 +64,14 @@ class Transfers:
 
         def answered(response: Mapping[str, Any]) -> None:
             ticket = source_in(response, here.swim.member(source), group.name(source))
-            parent, size_bytes = response.get("parent"), response.get("size_bytes")
-            if ticket is None or parent not in ("", *held) or type(size_bytes) is not int or size_bytes < 0:
+            parent, size_bytes = response.get("parent"), response.get("size_bytes", -1)
+            shared_bytes = response.get("shared_bytes", 0)
+            are_sizes = type(size_bytes) is int and type(shared_bytes) is int and 0 <= shared_bytes <= size_bytes
+            if ticket is None or parent not in ("", *held) or not are_sizes:
                 failed("it did not return a valid ticket")
             else:
-                request = PullSnapshot(group.saved.store, name_of(position), str(parent), ticket, size_bytes)
+                sizes = size_bytes - shared_bytes, shared_bytes
+                request = PullSnapshot(group.saved.store, name_of(position), str(parent), ticket, *sizes)
                 here.questions.ask(request, pulled, transfer_failed)
 
         # Increments and whole snapshots alternate, because the cause may also be the network.
@@ -91,7 +94,7 @@ class Transfers:
         name: str,
         held: Sequence[object],
         ticket_owner: str,
-        offered: Callable[[Ticket, str, int], None],
+        offered: Callable[[Ticket, Mapping[str, object]], None],
         failed: Callable[[str], None],
     ) -> None:
         """Issue a ticket for the snapshot ``name``. ``offered`` also gets its parent and the size to expect."""
@@ -103,5 +106,8 @@ class Transfers:
         self.offered[asker] = tuple(snapshot.position for snapshot in (wanted, parent) if snapshot is not None)
         changed_bytes = wanted.size_bytes if parent is None else abs(wanted.written_bytes - parent.written_bytes)
         request = OfferSnapshot(group.saved.store, name, "" if parent is None else parent.name, ticket_owner)
-        size_bytes = min(wanted.size_bytes, changed_bytes)
-        group.here.questions.ask(request, lambda ticket: offered(ticket, request.parent, size_bytes), failed)
+        assert group.store.contents is not None
+        shared_bytes = next(stored.shared_bytes for stored in group.store.contents.snapshots if stored.name == name)
+        size_bytes = min(wanted.size_bytes, changed_bytes) + shared_bytes  # Gary 0.14 reads only this size.
+        details = {"parent": request.parent, "size_bytes": size_bytes, "shared_bytes": shared_bytes}
+        group.here.questions.ask(request, lambda ticket: offered(ticket, details), failed)

@@ -48,3 +48,4 @@ async def third(tmp_path: Path) -> AsyncIterator[StoreHost]:
 @pytest.fixture
 def small_images(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(store_disks, "HEADROOM_BYTES", 0)
+    monkeypatch.setattr(store_disks, "LIVE_HEADROOM_BYTES", 0)

@@ -75,6 +75,7 @@ async def _serve(shared: Path) -> None:
 
 
 if __name__ == "__main__":
-    store_disks.HEADROOM_BYTES = 64 * store_disks.MIB  # The image is in the guest's memory.
+    # The image is in the guest's memory.
+    store_disks.HEADROOM_BYTES = store_disks.LIVE_HEADROOM_BYTES = 64 * store_disks.MIB
     subprocess.run(["modprobe", "--all", "loop", "btrfs"], check=True)
     asyncio.run(_serve(Path(sys.argv[1])))

@@ -15,15 +15,18 @@ from gary.core.snapshot_requests import (
     OfferSnapshot,
     OpenStore,
     PullSnapshot,
+    ScrubSnapshot,
     SnapshotRequest,
     TakeSnapshot,
 )
 from gary.daemon.content import HostContent
 from gary.daemon.snapshot_host import SnapshotHost
 from gary.data import paths
-from gary.data.snapshots import Store
+from gary.data.snapshots import ScrubCursor, ScrubStep, Store
 from gary.data.store_directory import DATA, StoreDirectory
+from gary.data.store_disks import IMAGE
 from gary.transfer.base import Source
+from tests.engines.loop_devices import damage_image
 from tests.engines.requirement import require_btrfs
 from tests.gary.data.hosts import shell
 from tests.gary.transfer.workers import APP, credentials
@@ -71,12 +74,23 @@ class StoreHost:
     async def take(self, name: str) -> Any:
         return (await self.ask(TakeSnapshot(STORE, name, f"note {name}"))).snapshots[-1]
 
+    async def scrub(self, name: str, *, is_newest: bool = True) -> list[ScrubStep]:
+        steps, cursor = [], ScrubCursor()
+        while cursor is not None:
+            steps.append(await self.ask(ScrubSnapshot(STORE, name, cursor, is_newest)))
+            cursor = steps[-1].cursor
+        return steps
+
+    async def damage(self, marker: bytes) -> None:
+        shell(self.directory.path, "sync -f .")
+        damage_image(self.directory.disk.directory / IMAGE, marker)
+
     async def names(self) -> list[str]:
         return [snapshot.name for snapshot in (await self.ask(OpenStore(STORE))).snapshots]
 
-    async def offer(self, name: str, parent: str = "", size_bytes: int = 0) -> PullSnapshot:
+    async def offer(self, name: str, parent: str = "", size_bytes: int = 0, shared_bytes: int = 0) -> PullSnapshot:
         ticket = await self.ask(OfferSnapshot(STORE, name, parent, "holder"))
-        return PullSnapshot(STORE, name, parent, Source("source", "127.0.0.1", ticket), size_bytes)
+        return PullSnapshot(STORE, name, parent, Source("source", "127.0.0.1", ticket), size_bytes, shared_bytes)
 
     async def pull(self, source: StoreHost, name: str, parent: str = "") -> int:
         await self.open()

@@ -68,6 +68,22 @@ async def exchange(home: StoreHost, third: StoreHost, guest: GuestStore, ports: 
     await guest.call(StoreHost.ask, DeleteSnapshots(STORE, ("1", "2", "3")))
     assert await guest.call(StoreHost.names) == ["4", "5"]
 
+    await guest.call(
+        change_live_data, "echo an-important-row >> table; yes | head -c 8K > holes; truncate -s 99M holes"
+    )
+    await guest.call(StoreHost.take, "6")
+    await from_guest(third, "6", "4")
+    await guest.call(change_live_data, "fallocate -p -o 4096 -l 4096 holes")
+    await guest.call(StoreHost.take, "7")
+    assert await from_guest(third, "7", "6") < 2000
+    assert (third.directory.snapshot("7") / "data/holes").stat().st_blocks * 512 < MB
+
+    assert not (await guest.call(StoreHost.scrub, "7"))[-1].is_damaged
+    for marker, cause in ((b"an-important-row", "the file data/table"), (b"renamed", "metadata")):
+        await guest.call(StoreHost.damage, marker)
+        contents = (await guest.call(StoreHost.scrub, "7"))[-1].contents
+        assert (cause in contents.integrity.cause, contents.read_errors > 0) == (True, True)
+
 
 async def test_snapshots_and_increments_travel_to_linux_6_1_and_back(
     home: StoreHost, third: StoreHost, tmp_path: Path
