@@ -39,6 +39,8 @@ DATA_SELECTION: Final = 7
 """The first format that supports ``x-gary.include_data`` and ``x-gary.exclude_data``."""
 STORE_SIZE: Final = 7
 """The first format that supports ``x-gary.replicate.size``."""
+OFFLINE_FAILOVER: Final = 7
+"""The first format that supports ``network_mode: none`` with ``partition: failover``."""
 AUTOMATIC: Final = 3
 """The highest format that every document gets once the cluster has settled on it. A later one needs a spec that uses
 it."""

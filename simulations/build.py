@@ -6,6 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from gary.runtime.base import Capacity
+from gary.spec.replication_defaults import replicates_by_default
 from gossip import PROFILES, VERSIONS, VersionRange
 from simulations.cluster import Cluster
 from simulations.faults.replication import SetReplication
@@ -69,7 +70,7 @@ def has_replication(scenario: Scenario) -> bool:
     composed = (service for group in scenario.deployments if group.compose for service in group.compose.services)
     return (
         any(group.replicate for group in scenario.deployments)
-        or any(service.replicate for service in composed)
+        or any(service.replicate or replicates_by_default(service) for service in composed)
         or any(isinstance(planned.fault, SetReplication) for planned in scenario.faults)
     )
 

@@ -47,7 +47,7 @@ def print_changes(answer: Answer, as_json: bool, *, dry_run: bool) -> None:
         print_stdout(f"  {line}")
     for note in answer.get("notes", ()):
         print_stderr(*wrapped(f"note: {note}"))
-    if not lines:
+    if not lines and not any(row.get("outcome") == "waits" for row in answer.get("host_loss", ())):
         return
     for warning in warning_lines(answer):
         print_stderr(*wrapped(warning))

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Protocol
 from gary.cli import failed_container_logs, rolling_update_status
 from gary.cli.client import Answer, Client, brief_status
 from gary.cli.exit_codes import TRANSIENT_ERRORS, AgentUnreachable, JobFailed, NotConverged
-from gary.cli.output.cells import reason_cell
+from gary.cli.output.cells import cell, reason_cell
 from gary.cli.output.deploy_progress import progress_page, service_summaries
 from gary.cli.output.networks import network_warnings
 from gary.cli.output.replica_table import REASON_LENGTH_MAX, problem_lines, reason_code, slot_line
@@ -112,6 +112,10 @@ def transferred_bytes(status: Answer) -> list[object]:
 def _is_settled(status: Answer) -> bool:
     """Whether nothing is in progress, so that no replica will change its state without an outside event."""
     if rolling_update_status.are_in_progress(status):
+        return False
+    if status.get("state") == "converging" and any(
+        group.get("mode") and not group.get("is_replicated") for group in status.get("replication", ())
+    ):
         return False
     slots = status.get("slots", ())
     if any(reason_code(slot) == ReasonCode.WAITING_FOR_CONTENT for slot in slots):
@@ -280,6 +284,10 @@ def _not_converged_message(
     if progress is Progress.JOB_FAILED:
         why = f"job {_jobs(status, 'failed')[0].get('slot')} failed"
     details = [f"  {line}" for line in (*rolling_update_status.lines(status), *problem_lines(status))]
+    unreplicated = (group for group in status.get("replication", ()) if not group.get("is_replicated"))
+    details += [
+        f"  {cell(group.get('name'))}: {cell(why)}" for group in unreplicated for why in group.get("problems", ())
+    ]
     details += ["Running replicas:", *(f"  {line}" for line in service_summaries(status)), *network_warnings(status)]
     lines = [f"{app} did not converge: {why}.", *(part for line in details for part in wrapped(line)), *evidence]
     failing = [

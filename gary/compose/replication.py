@@ -13,6 +13,7 @@ from gary.compose.tree import Entry, Node, Table, entries_under
 from gary.spec import Mode, Partition, Replicate, RuntimeName, Service, Spec, sharing, sources
 from gary.spec.host_data import is_anonymous
 from gary.spec.limits import COPIES_MAX, SECONDS_MAX, SNAPSHOT_INTERVAL_MIN_S
+from gary.spec.replication_defaults import with_defaults
 
 _INTERVALS_OF_LOSS: Final = 3
 
@@ -26,6 +27,7 @@ def with_replication(
 
     A service's own setting comes first, then that of a service with which it shares data, then the top-level one.
     Settings that contradict each other are kept, so that ``replication_faults`` reports them.
+    The agent completes this for data that the file does not show; see ``gary.spec.replication_defaults``.
     """
     own = {service.name: entries_under(written[service.name].value, "x-gary") for service in services}
     replicates = {name: _read_replicate(gary, problems) for name, gary in own.items() if "replicate" in gary}
@@ -45,14 +47,24 @@ def with_replication(
                 partition = _first(partitions, group) or top_partition or Partition.HOLD
             else:
                 partition = top_partition or partition
+        if (
+            replicate is None
+            and _is_container(service)
+            and (top_replicate or (name in replicates and any(replicates.values())))
+        ):
+            mode = partitions.get(name) or top_partition or Partition.HOLD
+            service = with_defaults(service, replicates.get(name, top_replicate), mode)
         return replace(service, replicate=replicate, partition=partitions.get(name, partition))
 
     return tuple(map(resolved, services))
 
 
+def _is_container(service: Service) -> bool:
+    return service.mode is Mode.REPLICATED and service.runtime is RuntimeName.DOCKER
+
+
 def _declares_data(service: Service) -> bool:
-    is_container = service.mode is Mode.REPLICATED and service.runtime is RuntimeName.DOCKER
-    return is_container and (bool(sources(service)) or any(map(is_anonymous, service.mounts)))
+    return _is_container(service) and (bool(sources(service)) or any(map(is_anonymous, service.mounts)))
 
 
 def _first(settings: Mapping[str, T], names: Sequence[str]) -> T | None:

@@ -12,21 +12,25 @@ from itertools import islice
 from pathlib import Path
 
 from gary.core.host_policy import HostUse, Policy
-from gary.core.path_search import HIDDEN, HashedPath, Search, salted_hash
+from gary.core.path_search import HIDDEN, NETWORK, PROJECT, HashedPath, Search, SearchShared, salted_hash
 from gary.mounts.content_hashes import SIZE_BYTES_MAX, content_hash_of
+from gary.mounts.network_storage import is_on_network
 from gary.spec.host_data import is_within
 
 LISTED_MAX = 100_000
 """The maximum number of entries to examine in each parent directory of the path."""
 COMPARING_S = 5.0
 """After this many seconds, directories are reported without a content hash. The requesting node waits twice as long."""
+_COMPOSE_FILES = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
 
 
 def search(request: Search) -> tuple[str, ...]:
     """Return the content hash of each requested path: empty if absent or not allowed, ``HIDDEN`` if undecidable.
 
-    Blocks, and raises ``OSError`` on a disk error.
+    ``SearchShared`` has its own results. Blocks, and raises ``OSError`` on a disk error.
     """
+    if isinstance(request, SearchShared):
+        return tuple(_sign_of_sharing(request, sought) for sought in request.sought)
     deadline = time.monotonic() + COMPARING_S
     return tuple(_content_hash(request, sought, deadline) for sought in request.sought)
 
@@ -45,6 +49,20 @@ def _content_hash(request: Search, sought: HashedPath, deadline: float) -> str:
         return ""
     # An empty hash here means a dangling symbolic link, perhaps to a disk that is not mounted.
     return content_hash_of(Path(path), min(sought.size_bytes_max, SIZE_BYTES_MAX), deadline) or HIDDEN
+
+
+def _sign_of_sharing(request: Search, sought: HashedPath) -> str:
+    path, exists = "/", True
+    for step in sought.trail:
+        if not (entry := _entry(path, request.salt, step)):
+            exists = False
+            break
+        path = entry
+    if _is_declined(request.policy, path):
+        return ""
+    # Looking inside also triggers an automount.
+    is_project = exists and any(os.path.lexists(Path(path, name)) for name in _COMPOSE_FILES)
+    return NETWORK if is_on_network(path) else PROJECT if is_project else ""
 
 
 def _is_declined(policy: Policy, path: str) -> bool:

@@ -6,9 +6,10 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import Final
 
-from gary.formats import BACKUPS, DATA_SELECTION, FIRST, PROXIES, REPLICATION, SCHEDULES, STORE_SIZE
+from gary.formats import BACKUPS, DATA_SELECTION, FIRST, OFFLINE_FAILOVER, PROXIES, REPLICATION, SCHEDULES, STORE_SIZE
 from gary.spec.model import Partition, PullPolicy, Service, Spec
 from gary.spec.readers import join
+from gary.spec.replication_faults import replicated_groups
 from gary.spec.schedules import UTC_ZONE
 
 _SINCE: Final[Mapping[str, tuple[int, str]]] = {
@@ -140,6 +141,10 @@ def _later(spec: Spec) -> Iterator[tuple[int, str]]:
             yield STORE_SIZE, join(path, "x-gary.replicate.size")
         yield from ((_PARTS_SINCE, join(path, key)) for key in _later_parts(service))
         yield from ((_UNREAD_IS_KEPT_SINCE, join(path, key)) for key, _ in service.unread)
+    for group in replicated_groups(spec):
+        if any(service.partition is Partition.FAILOVER for service in group):
+            offline = (service for service in group if service.network_mode == "none" and not service.network_of)
+            yield from ((OFFLINE_FAILOVER, f"services.{service.name}.network_mode") for service in offline)
     if spec.networks:
         yield _NETWORKS_SINCE, "networks"
     if spec.new_directories:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
+from dataclasses import replace
 from typing import Final
 
 from gary.spec.model import Mode, Mount, MountType, Partition, Service, Spec
@@ -38,8 +40,37 @@ def sources(service: Service, *, read_only: bool = False) -> tuple[str, ...]:
 
     With ``read_only``, return those that it mounts read-only instead.
     """
-    found = {source_of(mount) for mount in service.mounts if mount.read_only is read_only and _is_data(mount)}
-    return tuple(sorted(found.difference(service.same_everywhere)))
+    mounts = _local_data(service, read_only=read_only)
+    return tuple(sorted({source_of(mount) for mount in mounts if mount.target not in service.exclude_data}))
+
+
+def written_data(service: Service) -> list[Mount]:
+    """Return the mounts of the service's ``sources``."""
+    return [mount for mount in _local_data(service, read_only=False) if mount.target not in service.exclude_data]
+
+
+def _local_data(service: Service, *, read_only: bool) -> list[Mount]:
+    """Return the mounts with host-local data, also excluded ones. An included mount always counts as writable."""
+    return [
+        mount
+        for mount in service.mounts
+        if (not read_only if mount.target in service.include_data else mount.read_only is read_only and _is_data(mount))
+        and source_of(mount) not in service.same_everywhere
+    ]
+
+
+def host_path_of(mount: Mount) -> str:
+    """Return the host path behind a bind mount or a volume with ``o: bind``, or else an empty string."""
+    if mount.type is MountType.BIND:
+        return mount.source
+    options = dict(mount.options)
+    is_bind = mount.driver in ("", "local") and not {"bind", "rbind"}.isdisjoint(options.get("o", "").split(","))
+    return options.get("device", "").rstrip("/") if is_bind and options.get("device", "").startswith("/") else ""
+
+
+def is_system_path(mount: Mount) -> bool:
+    """Whether a bind mount is of a path that each host has for itself, unless ``include_data`` says otherwise."""
+    return mount.type is MountType.BIND and not _is_data(replace(mount, payload=None))
 
 
 def has_home(service: Service) -> bool:
@@ -133,8 +164,27 @@ def sharing(spec: Spec) -> dict[str, frozenset[str]]:
     groups = [users[source] for source in sorted(writers) if len(users[source]) > 1 or users[source] & among_replicas]
     replicated = {service.name for service in spec.services if service.mode is Mode.REPLICATED}
     groups += [pair for service in spec.services if (pair := {service.name, service.network_of}) <= replicated]
+    groups += [group for group in _users_of_selected(spec) if len(group) > 1]
     found: dict[str, frozenset[str]] = {}
     for group in groups:
         together = group.union(*(found.get(name, frozenset()) for name in group))
         found |= dict.fromkeys(together, frozenset(together))
     return found
+
+
+def _users_of_selected(spec: Spec) -> Iterator[set[str]]:
+    """Yield the services that mount all or a part of each mount in ``include_data`` and ``exclude_data``.
+
+    Other absolute paths are shared only if they are equal, as in Gary 0.14.
+    """
+    services = [service for service in spec.services if service.mode is Mode.REPLICATED]
+
+    def uses(service: Service, outer: str) -> bool:
+        mounts = (*_local_data(service, read_only=False), *_local_data(service, read_only=True))
+        return any(is_within(host_path_of(mount) or source_of(mount), outer) for mount in mounts)
+
+    for service in services:
+        selected = (*service.include_data, *service.exclude_data)
+        for mount in _local_data(service, read_only=False) if selected else ():
+            if mount.target in selected:
+                yield {other.name for other in services if uses(other, host_path_of(mount) or source_of(mount))}

@@ -3,14 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 
-from gary.spec.host_data import sharing, sources
-from gary.spec.model import Fault, Mode, Partition, RuntimeName, Service, Spec
+from gary.spec.host_data import (
+    belongs_to_system,
+    host_path_of,
+    is_anonymous,
+    is_within,
+    sharing,
+    source_of,
+    sources,
+    written_data,
+)
+from gary.spec.model import Fault, Mode, Mount, Partition, RuntimeName, Service, Spec
 
 
 def replicated_groups(spec: Spec) -> list[tuple[Service, ...]]:
     """Return each set of services that run together and replicate data. It includes those that only read the data."""
-    shared = sharing(spec)
+    shared = sharing(spec) if any(service.replicate for service in spec.services) else {}
     groups = (shared.get(service.name, {service.name}) for service in spec.services if service.replicate is not None)
     names = sorted({tuple(sorted(group)) for group in groups})
     return [tuple(service for service in spec.services if service.name in group) for group in names]
@@ -20,11 +30,10 @@ def replication_faults(spec: Spec) -> Iterator[Fault]:
     """Yield the settings of ``spec`` that replication or failover cannot honour."""
     for service in spec.services:
         yield from _service_faults(service, spec)
+        yield from _selection_faults(service, spec)
     for group in replicated_groups(spec):
         first = next(service for service in group if service.replicate is not None)
         yield from _difference_faults(first, group)
-        if first.partition is Partition.FAILOVER:
-            yield from _fence_faults(group)
     yield from replica_count_faults(spec)
 
 
@@ -82,13 +91,34 @@ def _difference_faults(first: Service, group: Sequence[Service]) -> Iterator[Fau
         yield Fault(_key(service, "x-gary", key), reason, f"Give both services the same {key}")
 
 
-def _fence_faults(group: Sequence[Service]) -> Iterator[Fault]:
-    names = {service.name for service in group}
-    for service in group:
-        if service.network_of in names or (service.network_mode == "bridge" and service.runtime is RuntimeName.DOCKER):
+def _selection_faults(service: Service, spec: Spec) -> Iterator[Fault]:
+    for mount in service.mounts:
+        place = host_path_of(mount) or source_of(mount)
+        if mount.target in service.include_data and (reason := _why_not_included(service, mount)):
+            reason = f"cannot include {place or mount.target}: {reason}"
+            yield Fault(_key(service, "x-gary", "include_data"), reason, "Remove it from the list")
+        if mount.target not in service.exclude_data or service.mode is Mode.GLOBAL:
             continue
-        yield Fault(
-            _key(service, "network_mode"),
-            "partition: failover needs a private network, where Gary can cut off a host that has been replaced",
-            "Run the service in a container without network_mode, or use partition: hold",
-        )
+        key = _key(service, "x-gary", "exclude_data")
+        if is_anonymous(mount):
+            yield Fault(key, f"cannot exclude the anonymous volume at {mount.target}", "Give the volume a name")
+        for other in (other for other in spec.services if other.mode is Mode.REPLICATED):
+            for outer in (host_path_of(each) or source_of(each) for each in written_data(other)):
+                if place and is_within(place, outer):
+                    reason = f"cannot exclude {place}, because {outer} is data of service {other.name}"
+                    yield Fault(key, reason, "Exclude that too, or use a separate volume or directory")
+
+
+def _why_not_included(service: Service, mount: Mount) -> str:
+    if mount.target in service.exclude_data or source_of(mount) in service.same_everywhere:
+        return "it is also in exclude_data or same_everywhere"
+    if not host_path_of(mount) or (mount.read_only and mount.beside):
+        return "it is a volume or a read-only upload, not a path of the host"
+    is_special = mount.source == "/" or belongs_to_system(replace(mount, read_only=False))
+    return "it is a socket, a device or the root directory" if is_special else ""
+
+
+def unfenced(group: Sequence[Service]) -> list[str]:
+    """Return the services of ``group`` whose traffic a fence cannot drop. One without a network has no traffic."""
+    names = {"", *(service.name for service in group)}
+    return [service.name for service in group if service.network_mode == "host" or service.network_of not in names]

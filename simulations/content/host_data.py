@@ -13,7 +13,7 @@ from gary.data.snapshots import HeldSnapshot, Store, StoredSnapshot
 from gary.identity import DeploymentId, Slot
 from gary.runtime.base import StartRequest, volume_name
 from gary.spec import Mount, MountType
-from gary.spec.host_data import is_within
+from gary.spec.host_data import host_path_of, is_within
 
 
 class Run(NamedTuple):
@@ -121,7 +121,7 @@ def key_of(deployment: DeploymentId, mount: DataMount) -> str:
 
 
 def mount_key(request: StartRequest, mount: Mount) -> str:
-    name = mount.source if mount.type is MountType.BIND else volume_name(request.application, mount)
+    name = host_path_of(mount) or volume_name(request.application, mount)
     return name or key_of(request.labels.deployment, DataMount(DataKind.ANONYMOUS, mount.target, request.labels.slot))
 
 

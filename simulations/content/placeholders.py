@@ -8,7 +8,8 @@ from typing import Final
 
 from gary.spec import File, FileKind, Hook, Mount, MountType, Payload, Service, Spec
 from gary.spec.external import secret
-from gary.spec.host_data import TREE, has_initial_contents, is_within
+from gary.spec.host_data import TREE, has_initial_contents, host_path_of, is_within
+from gary.spec.replication_defaults import LABEL
 from gary.spec.revisions import revised
 from gary.transfer.base import Blob
 
@@ -116,17 +117,24 @@ def _without_values(service: Service) -> Service:
         entrypoint=service.entrypoint and (_WORD,),
         environment=_keys_of(service.environment),
         labels=_keys_of(service.labels),
-        service_labels=_keys_of(service.service_labels),
+        service_labels=_keys_of(service.service_labels, kept=(LABEL,)),
         log_options=_keys_of(service.log_options),
         healthcheck=replace(check, test=(check.test[0], _WORD)) if check and check.test[1:] else check,
         post_start=tuple(Hook((_WORD,)) for _ in service.post_start),
         pre_stop=tuple(Hook((_WORD,)) for _ in service.pre_stop),
         files=tuple(replace(entry, payload=None, version="") for entry in service.files),
         mounts=tuple(
-            replace(entry, options=_keys_of(entry.options), labels=_keys_of(entry.labels)) for entry in service.mounts
+            replace(entry, options=_options_of(entry), labels=_keys_of(entry.labels)) for entry in service.mounts
         ),
     )
 
 
-def _keys_of(pairs: tuple[tuple[str, str], ...]) -> tuple[tuple[str, str], ...]:
-    return tuple((key, _WORD) for key, _ in pairs)
+def _options_of(mount: Mount) -> tuple[tuple[str, str], ...]:
+    """Keep the driver options that decide whether a volume can be replicated."""
+    if mount.options and (path := host_path_of(mount)):
+        return ("device", path), ("o", "bind"), ("type", "none")
+    return _keys_of(mount.options, kept=("type",))
+
+
+def _keys_of(pairs: tuple[tuple[str, str], ...], kept: tuple[str, ...] = ()) -> tuple[tuple[str, str], ...]:
+    return tuple((key, value if key in kept else _WORD) for key, value in pairs)

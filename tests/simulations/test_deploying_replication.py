@@ -65,11 +65,11 @@ def test_a_deploy_says_what_the_loss_of_a_host_means_for_each_stateful_service()
 
 
 def test_a_deploy_names_the_mounts_and_privileges_that_weaken_replication() -> None:
-    mounts = (VOLUME, Mount(MountType.VOLUME, "far", "/far", driver="ceph"), Mount(MountType.BIND, "/etc/x", "/x"))
-    answer = planned(cluster_of(3, 1), database(mounts=mounts, cap_add=("NET_ADMIN",)))
-    assert "/etc/x of web is not replicated: it is a socket or a system path of the host" in answer["notes"]
-    assert "far of web is not replicated: it has a volume driver or driver options" in answer["warnings"]
-    assert "remove NET_ADMIN" in answer["warnings"][-1]
+    mounts = (VOLUME, Mount(MountType.VOLUME, "far", "/far", driver="ceph"), Mount(MountType.BIND, "/run/x", "/x"))
+    answer = planned(cluster := cluster_of(3, 1), database(mounts=mounts))
+    assert "/run/x of web is not replicated: it is a socket or a system path of the host" in answer["notes"]
+    assert "web will not fail over: the volume far of web is not copied" in answer["warnings"][-1]
+    assert "remove NET_ADMIN" in planned(cluster, database(cap_add=("NET_ADMIN",)))["warnings"][-1]
 
 
 def test_a_deploy_names_the_hosts_that_could_keep_its_data_but_lack_a_package() -> None:

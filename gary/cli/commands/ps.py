@@ -32,7 +32,7 @@ def ps(
       \b
       whole       all replicas are healthy and up to date
       converging  replicas are starting, updating or stopping
-      degraded    a replica is failing or has no node
+      degraded    a replica is failing or has no node, or its data cannot be replicated
     """
     if app is not None:
         status(context, app, as_json=as_json)

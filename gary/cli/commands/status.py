@@ -28,8 +28,9 @@ def status(
 ) -> None:
     """Show an application's replicas, and why any are not healthy.
 
-    The application's state is 'whole' if all replicas are healthy and up to date, 'degraded' if a replica is failing or
-    has no node, and 'converging' otherwise. The generation is the version number of the deployment.
+    The application's state is 'whole' if all replicas are healthy and up to date, 'degraded' if a replica is failing,
+    has no node or cannot replicate its data, and 'converging' otherwise. The generation is the version number
+    of the deployment.
 
     A SLOT is one replica, such as web/1, or probe/node-1 for a global service. CURRENT shows whether it runs the latest
     version. Its STATE is one of:

@@ -12,6 +12,7 @@ if TYPE_CHECKING:
 _HOST_LOSS: Final = {
     "fails_over": "{}: restarts from a copy on another host",
     "needs_promote": "{}: waits for 'gary promote'; to automate that, add 'partition: failover' to x-gary",
+    "waits": "{}: waits for that host; the warnings say why, and what to change",
     "no_other_host": "{}: the data is lost, because no other available host can keep a copy; add a node",
     "not_replicated": "{}: the data on that host is lost; to keep copies, add 'replicate: true' to x-gary",
 }

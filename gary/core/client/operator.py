@@ -159,8 +159,14 @@ class Operator:
             found = {**found, "holders": same} if same else found
         else:
             cargo.check_no_upload_needed()
-        spec, notes, present = self._with_networks(spec, is_planned=bool(arguments.get("dry_run")))
+        is_dry_run, warnings = bool(arguments.get("dry_run")), list[str]()
+        if "volumes" in resolved:
+            from gary.core.client.image_volumes import with_image_volumes
+
+            spec, warnings = with_image_volumes(spec, resolved["volumes"], cargo.at_hand, is_dry_run=is_dry_run)
+        spec, notes, present = self._with_networks(spec, is_planned=is_dry_run)
         *_, answer = self._run_deploy_step(found, DEPLOY, app, name, {**arguments, "spec": spec})
+        answer = _with_remarks(answer, warnings=warnings)
         pinned = {entry["image"]: entry["pin"]["origin"] for entry in spec["services"].values() if "pin" in entry}
         more = {
             "images": [{"name": image, "origin": pinned[image]} for image in sorted(pinned)],

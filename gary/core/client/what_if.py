@@ -156,7 +156,9 @@ class _Application:
                 self._name, slot, Outcome.STAYS_DOWN, "no copy of its data survives", remedy=Remedy.RELEASE
             )
         newest = min(copies, key=lambda copy: (not copy["is_recent"], copy["age_s"]))
-        if group["mode"] == Partition.HOLD:
+        if group.get("uncopied"):
+            reason = group["uncopied"]
+        elif group["mode"] == Partition.HOLD:
             reason = "partition: hold waits for its host"
         elif group["mode"] == Partition.FAILOVER and not self._has_majority(group):
             reason = "too few of its voters survive"

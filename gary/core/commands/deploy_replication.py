@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from enum import StrEnum
 from typing import Final
 
@@ -10,17 +10,19 @@ from gary import formats
 from gary.core.commands.command import Json
 from gary.core.commands.node_names import listed
 from gary.core.deployments.data_affinity import declares_data
-from gary.core.deployments.data_mounts import OmittedMount, omitted_mounts
+from gary.core.deployments.data_mounts import OmittedMount, data_mounts, omitted_mounts, place_of, uncopied_data
 from gary.core.deployments.home_nodes import slots_on_same_host
 from gary.core.deployments.placement import AvailableResources, is_suitable
 from gary.core.deployments.replicated_groups import replica_with_same_paths, replicated_slots
 from gary.core.deployments.state import State
 from gary.core.node_profile import Profile
 from gary.core.replication.choices import OTHER_VOTERS
+from gary.data.base import DataKind, DataMount
 from gary.errors import CommandError, ErrorCode
 from gary.identity import Generation, service_of
 from gary.shell_commands import shell_command
 from gary.spec import Partition, Service, Spec, has_home
+from gary.spec.host_data import is_within
 from gary.spec.replication_faults import replicated_groups
 
 _VOTERS: Final = 1 + OTHER_VOTERS
@@ -33,6 +35,7 @@ class HostLoss(StrEnum):
     NEEDS_PROMOTE = "needs_promote"
     NO_OTHER_HOST = "no_other_host"
     NOT_REPLICATED = "not_replicated"
+    WAITS = "waits"
 
 
 def participants(profiles: Iterable[Profile | None]) -> list[AvailableResources]:
@@ -75,15 +78,28 @@ def check_separate_homes(state: State, new: Spec) -> None:
                 raise CommandError(ErrorCode.REFUSED, message, hint)
 
 
+def check_exclusions(old: Spec | None, new: Spec) -> None:
+    """Raise ``CommandError`` if ``new`` excludes data that would stay in replicated storage, out of its reach."""
+    replicated = _replicated(old)
+    for service in (service for group in replicated_groups(new) for service in group):
+        for _, name in (place_of(new.name, mount) for mount in service.mounts if mount.target in service.exclude_data):
+            if any(is_within(name, outer.name) for outer in replicated):
+                message = f"cannot exclude {name} of {service.name}: its data is in replicated storage"
+                hint = "first deploy with 'replicate: false', which puts the data back; then turn replication on again"
+                raise CommandError(ErrorCode.REFUSED, message, hint)
+
+
 def _failover_services(services: Iterable[Service]) -> set[str]:
     return {service.name for service in services if service.partition is Partition.FAILOVER}
 
 
-def host_loss(spec: Spec, rooms: Sequence[AvailableResources]) -> list[Json]:
-    """Return the ``HostLoss`` of each stateful service, for the deploy's response."""
+def host_loss(spec: Spec, rooms: Sequence[AvailableResources], waiting: Collection[str]) -> list[Json]:
+    """Return the ``HostLoss`` of each stateful service, for the deploy's response. ``waiting``: see ``Coverage``."""
     groups = {service.name: group for group in replicated_groups(spec) for service in group}
 
     def outcome(service: Service) -> HostLoss:
+        if service.name in waiting or uncopied_data(groups.get(service.name, ())):
+            return HostLoss.WAITS
         if service.replicate is None:
             return HostLoss.NOT_REPLICATED
         group = groups[service.name]
@@ -91,7 +107,7 @@ def host_loss(spec: Spec, rooms: Sequence[AvailableResources]) -> list[Json]:
             return HostLoss.NO_OTHER_HOST
         return HostLoss.NEEDS_PROMOTE if service.partition is Partition.HOLD else HostLoss.FAILS_OVER
 
-    stateful = (service for service in spec.services if service.replicas and declares_data(service))
+    stateful = (each for each in spec.services if each.replicas and (declares_data(each) or each.name in waiting))
     return [{"service": service.name, "outcome": outcome(service).value} for service in stateful]
 
 
@@ -121,14 +137,20 @@ def replication_notes(old: Spec | None, new: Spec) -> list[str]:
             f"replication is turned off for {listed(ended)}: one restart, while the data is copied back to ordinary "
             "volumes and paths; anything that is there is set aside"
         )
-    return notes + [_omission(mount) for mount in _newly_omitted(old, new) if not mount.is_data]
+    before = _replicated(old)
+    notes += [
+        f"{mount.name} of {service_of(mount.slot)} moves into replicated storage, and what a host has at that path is "
+        "renamed; if other programs use it there, list it in x-gary.exclude_data"
+        for mount in _replicated(new)
+        if mount.kind is DataKind.PATH and not any(is_within(mount.name, outer.name) for outer in before)
+    ]
+    return notes + [_omission(mount) for mount in _newly_omitted(old, new)]
 
 
 def replication_warnings(spec: Spec) -> list[str]:
-    """Return a warning for each way in which a service could lose data or have two writers despite its settings."""
-    warnings = [_omission(mount) for mount in _omitted(spec) if mount.is_data]
+    """Return a warning for each way in which a service could have two writers despite its settings."""
     fenced = (service for group in replicated_groups(spec) if _failover_services(group) for service in group)
-    return warnings + [
+    return [
         f"{service.name} may change its network addresses, and can then keep serving after a failover; "
         f"remove {'privileged' if service.privileged else 'NET_ADMIN'} if it is not needed"
         for service in fenced
@@ -143,6 +165,11 @@ def _writers(spec: Spec | None) -> Iterator[tuple[Service, ...]]:
 
 def _names(services: Iterable[Service]) -> list[str]:
     return [service.name for service in services]
+
+
+def _replicated(spec: Spec | None) -> tuple[DataMount, ...]:
+    slots = [f"{service.name}/1" for group in _writers(spec) for service in group]
+    return data_mounts(State(specs={Generation("", 0, "0"): spec}), slots) if spec and slots else ()
 
 
 def _omitted(spec: Spec) -> tuple[OmittedMount, ...]:

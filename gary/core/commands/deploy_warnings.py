@@ -97,14 +97,14 @@ def _limit(service: Service, room: AvailableResources) -> tuple[int, str]:
     return min(limits)
 
 
-def failover_warnings(spec: Spec, rooms: Sequence[AvailableResources]) -> list[str]:
-    """Return a warning for each service that cannot fail over to another host if its host goes down."""
+def failover_warnings(spec: Spec, rooms: Sequence[AvailableResources], explained: Set[str] = frozenset()) -> list[str]:
+    """Return a warning for each service that cannot fail over if its host goes down, except the ``explained``."""
     new = {directory.path for directory in spec.new_directories}
     bindings = {service.name: _why_bound_to_host(service, rooms, new) for service in _replicated(spec)}
     sharing, found = specs.sharing(spec), []
     for name, binding in bindings.items():
         partners = sorted(other for other in sharing.get(name, ()) if bindings.get(other))
-        if binding or partners:
+        if (binding or partners) and name not in explained:
             why = binding or f"it must run on the same host as {listed(partners)}"
             found.append(f"{name} will not move if its host fails: {why}")
     return found

@@ -16,6 +16,7 @@ from gary.core.commands.deploy_disk_estimate import DiskEstimate
 from gary.core.commands.deploy_host_check import add_host_warnings
 from gary.core.commands.deployment_lookup import DeploymentLookup
 from gary.core.commands.mounts.carry_over import former_sources, with_host_paths, with_sources, writable_relative_mounts
+from gary.core.commands.mounts.coverage import Coverage, paths_to_judge, plan_coverage
 from gary.core.commands.mounts.host_paths import host_paths_to_search, with_new_directories
 from gary.core.commands.mounts.initial_contents import (
     Hosts,
@@ -24,6 +25,7 @@ from gary.core.commands.mounts.initial_contents import (
     relative_mounts_to_search,
     report_host_paths,
 )
+from gary.core.commands.mounts.path_owners import PathOwners
 from gary.core.commands.mounts.path_search import PathSearch, PathSearchResult
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
@@ -100,12 +102,17 @@ class DeploymentCommands:
             spec = with_host_paths(state, spec, partial(self._with_carried_over, state))
         is_dry_run, may_create = command.has_flag("dry_run"), self._node.upgrade.settled >= NEW_DIRECTORIES_SINCE
         absolute = host_paths_to_search(state, spec, is_dry_run=is_dry_run) if may_create else []
-        if found is None and (mounts := relative_mounts_to_search(state.spec, spec) + absolute):
+        judged = paths_to_judge(state, spec)
+        if found is None and (
+            mounts := [*relative_mounts_to_search(state.spec, spec), *dict.fromkeys(absolute + judged)]
+        ):
             _check_contents_included(mounts, command)
             done = partial(self._on_search_done, given, state.effective, command)
-            PathSearch(self._node, id, spec, mounts, done).begin(self._nodes_to_search(state, mounts))
+            search = PathSearch(self._node, id, spec, mounts, done, asks_shared=bool(judged))
+            search.begin(self._nodes_to_search(state, mounts))
             return
-        seeding = MountPlan()
+        coverage = self._coverage(state, spec, found or PathSearchResult(), command)
+        spec, seeding = coverage.spec, MountPlan()
         if writable_relative_mounts(spec):
             spec, seeding = plan_initial_contents(state, spec, found or PathSearchResult(), self._hosts(id, command))
         if absolute and found is not None:
@@ -114,10 +121,16 @@ class DeploymentCommands:
         else:
             spec = replace(spec, new_directories=())
         report_host_paths(state, given, spec, seeding)
+        seeding.waiting, seeding.warnings = coverage.waiting, [*seeding.warnings, *coverage.warnings]
         if deployment is None:
             self._create(id, self._with_carried_over(state, spec), command, seeding)
         else:
             self._write(deployment, self._with_carried_over(state, spec), command, seeding)
+
+    def _coverage(self, state: State, spec: Spec, found: PathSearchResult, command: Command) -> Coverage:
+        cluster, usable = self._node.cluster, max(state.format, self._node.upgrade.settled)
+        may_select = usable >= formats.DATA_SELECTION or command.has_flag("no_way_back")
+        return plan_coverage(state, spec, PathOwners(found, (*cluster.alive, *cluster.away())), may_select=may_select)
 
     def _restore(self, id: DeploymentId, spec: Spec, deployment: Deployment | None, command: Command) -> None:
         """Deploy the spec of a backup. Its mounts were planned when it was first deployed."""
@@ -269,10 +282,10 @@ class DeploymentCommands:
         self._check_downgrade_possible(spec, formats.FIRST, command)
         planned = _planned(spec.name, id, None, spec)
         planned["without_network"] = self._hosts_without_network(spec)
-        planned["warnings"] = self._warnings(spec, None, command)
+        planned["warnings"] = self._warnings(spec, None, command, seeding)
         planned["notes"] += self._notes_on_unreachable_data(id)
         _add_mount_notes(seeding, planned)
-        self._plan_replication(State(), spec, command, planned)
+        self._plan_replication(State(), spec, command, planned, seeding)
         if command.has_flag("dry_run"):
             DiskEstimate(here, None, planned, partial(self._end, spec, command)).begin(spec)
             return
@@ -290,7 +303,7 @@ class DeploymentCommands:
         self._answer_when_durable(deployment, change, planned, command, spec)
         deployment.evaluate(now)
 
-    def _plan_replication(self, state: State, spec: Spec, command: Command, planned: Json) -> None:
+    def _plan_replication(self, state: State, spec: Spec, command: Command, planned: Json, seeding: MountPlan) -> None:
         """Add to ``planned`` what a deploy means for the application's data. Raises ``CommandError``.
 
         A restore is never refused, because it may have to run on the only host that is left.
@@ -299,11 +312,12 @@ class DeploymentCommands:
             return
         cluster, old = self._node.cluster, state.spec
         deploy_replication.check_separate_homes(state, spec)
+        deploy_replication.check_exclusions(old, spec)
         rooms = deploy_replication.participants(map(cluster.profile, sorted(cluster.alive)))
         deploy_replication.check_failover_possible(old, spec, rooms)
         planned["notes"] += deploy_replication.replication_notes(old, spec)
         planned["warnings"] += deploy_replication.replication_warnings(spec)
-        planned["host_loss"] = deploy_replication.host_loss(spec, rooms)
+        planned["host_loss"] = deploy_replication.host_loss(spec, rooms, seeding.waiting)
 
     def _hosts_without_network(self, spec: Spec) -> list[str]:
         """Return the names of the hosts without private networks, if the services of ``spec`` need such a network.
@@ -312,7 +326,7 @@ class DeploymentCommands:
         """
         return networks.hosts_without(spec.services, self._node.cluster.alive, self._node.cluster)
 
-    def _warnings(self, spec: Spec, state: State | None, command: Command) -> list[str]:
+    def _warnings(self, spec: Spec, state: State | None, command: Command, seeding: MountPlan) -> list[str]:
         """Return warnings about replicas that will not fit, cannot update start-first, or cannot fail over.
 
         The resources that the deployment already uses, according to ``state``, count as free.
@@ -325,7 +339,9 @@ class DeploymentCommands:
         warnings = deploy_warnings.capacity_warnings(spec, rooms) if len(rooms) == len(cluster.alive) else []
         if command.operation not in ("scale", "stop", "start"):
             warnings += updates.warnings(None if state is None else state.spec, spec)
-        return warnings + (deploy_warnings.failover_warnings(spec, rooms) if command.operation == "deploy" else [])
+        if command.operation == "deploy":
+            warnings += deploy_warnings.failover_warnings(spec, rooms, seeding.waiting)
+        return warnings
 
     def _first_document(
         self, id: DeploymentId, spec: Spec, operator: Credential | None, seeding: MountPlan, cause: Cause
@@ -394,11 +410,11 @@ class DeploymentCommands:
         number = state.number(state.effective) + is_new
         planned = {**_planned(spec.name, deployment.id, state.spec, spec), "generation": number, **(plan or {})}
         planned["without_network"] = self._hosts_without_network(spec)
-        planned["warnings"] = [*planned.get("warnings", ()), *self._warnings(spec, state, command)]
+        planned["warnings"] = [*planned.get("warnings", ()), *self._warnings(spec, state, command, seeding)]
         planned["replicas_before"] = {service.name: service.replicas for service in state.spec.services}
         _add_mount_notes(seeding, planned)
         self._check_downgrade_possible(spec, state.format, command)
-        self._plan_replication(state, spec, command, planned)
+        self._plan_replication(state, spec, command, planned, seeding)
         end = partial(self._end, spec, command)
         if command.has_flag("dry_run"):
             DiskEstimate(here, deployment, planned, end).begin(spec)

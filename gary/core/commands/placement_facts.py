@@ -17,6 +17,7 @@ from gary.core.commands.replication.group_json import GroupJson
 from gary.core.commands.replication.survey import Survey, survey_for
 from gary.core.deployments.assignment import assignment_of, current_assignments, live_members
 from gary.core.deployments.cluster_view import ClusterView
+from gary.core.deployments.data_mounts import uncopied_data
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.home_nodes import group_of, network_owner
 from gary.core.deployments.placement import NO_NETWORKS, per_node_max, refusal, requirement
@@ -38,7 +39,7 @@ def placement_facts(here: CommandedNode, command: Command, deployment: Deploymen
                 "members": list(live_members(state, view)),
                 "services": [_service(here, view, service) for service in state.services.values()],
                 "slots": list(_slots(state, view)),
-                "groups": [_group(GroupJson(here, deployment), each) for each in surveys if each.is_active],
+                "groups": [_group(state, GroupJson(here, deployment), each) for each in surveys if each.is_active],
             }
         )
 
@@ -89,7 +90,7 @@ def _slots(state: State, view: ClusterView) -> Iterator[Json]:
         }
 
 
-def _group(json: GroupJson, survey: Survey) -> Json:
+def _group(state: State, json: GroupJson, survey: Survey) -> Json:
     """Describe a replicated group. A copy that ``is_recent`` may take over without an operator, if the mode allows."""
     record, mode = survey.record, Partition.HOLD if survey.spec is None else survey.spec.mode
     copies = [
@@ -102,4 +103,11 @@ def _group(json: GroupJson, survey: Survey) -> Json:
         if node != record.home
     ]
     voters = [sorted(each) for each in record.voters]
-    return {"slots": list(survey.slots), "mode": mode.value, "home": record.home, "voters": voters, "copies": copies}
+    return {
+        "slots": list(survey.slots),
+        "mode": mode.value,
+        "home": record.home,
+        "voters": voters,
+        "copies": copies,
+        "uncopied": uncopied_data(map(state.service, survey.slots)),
+    }

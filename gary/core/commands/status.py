@@ -59,6 +59,7 @@ class StatusCommands:
 
     def _summarise(self, deployment: Deployment, surveys: Sequence[Survey]) -> Json:
         row = status_json.summary(deployment.state, deployment.view(), deployment.id, self._node.cluster.display_name)
+        row["state"] = _with_replication(row["state"], deployment, surveys)
         return row | GroupJson(self._node, deployment).summary(surveys) if surveys else row
 
     # One deployment
@@ -77,6 +78,7 @@ class StatusCommands:
             command.responder.end(
                 {
                     **status,
+                    "state": _with_replication(status["state"], deployment, surveys),
                     "images": content.images(state, view, names, reports),
                     "moves": [move_row(state, view, names, move) for move in state.data_moves.unanswered],
                     "schedules": schedules(state, view, names, self._node.clock.wall_s()),
@@ -213,3 +215,16 @@ class StatusCommands:
         unable = deployment.unable_to_read(specs.needed_format(waiting.spec))
         needs = specs.needs(waiting.spec, deployment.state.format)
         return {"nodes": sorted(map(self._node.cluster.display_name, unable)), "needs": list(needs)}
+
+
+def _with_replication(condition: str, deployment: Deployment, surveys: Sequence[Survey]) -> str:
+    """Return the deployment's overall state. It is not whole while a service runs on data that should be replicated."""
+    pending = [
+        each.reports.get(promise.node)
+        for each in surveys
+        if each.spec is not None and not each.is_active
+        for promise in deployment.state.active_promises.get(each.name, ())
+    ]
+    if condition != "whole" or not pending:
+        return condition
+    return "degraded" if any(report and report.errors for report in pending) else "converging"

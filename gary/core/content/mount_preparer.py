@@ -15,7 +15,8 @@ from gary.identity import DeploymentId, Slot, service_of
 from gary.runtime.base import StartRequest
 from gary.spec import Mount, RuntimeName, Service
 from gary.spec.files import shown_path
-from gary.spec.host_data import has_initial_contents, is_within
+from gary.spec.host_data import belongs_to_system, has_initial_contents, host_sources, is_within
+from gary.spec.limits import CREATE_HOST_PATH
 
 RETRY_S = 30.0
 PROGRESS_STEP_PERCENT = 10
@@ -64,10 +65,11 @@ class MountPreparer:
 
     def launch(self, runtime: str, request: StartRequest, *, only_creates: bool) -> None:
         """Prepare a container's mounts, then create or start it. The result is reported to its deployment."""
-        here, labels, service = self._node, request.labels, request.service
+        here, labels = self._node, request.labels
         operate = here.engines.create_container if only_creates else here.engines.start_container
         deployment = here.deployments[labels.deployment]
-        new = self._creatable(deployment.local_state, request)
+        request, new = _with_live_directories(request, self._creatable(deployment.local_state, request))
+        service = request.service
         # That runtime rejects mounts with its own error.
         if not (has_files(service) or new) or runtime == RuntimeName.PROCESS:
             operate(runtime, request)
@@ -115,15 +117,12 @@ class MountPreparer:
         """Return the missing bind mount directories that may be created for a new container.
 
         There are none for an existing container, which already had its directories even if it was never healthy.
-        Replicated directories are created in the live data instead.
+        An excluded directory holds no data, so any host may create it.
         """
-        here, labels = self._node, request.labels
-        replicated = () if request.replicated is None else request.replicated.mounts
-        new = tuple(
-            (path, base)
-            for path, base in creatable(state, here.node, labels.slot, request.service)
-            if not any(mount.kind is DataKind.PATH and is_within(path, mount.name) for mount in replicated)
-        )
+        here, labels, service = self._node, request.labels, request.service
+        excluded = {m.source for m in service.mounts if m.target in service.exclude_data and not belongs_to_system(m)}
+        empty = dict.fromkeys(sorted((excluded & host_sources(service)).difference(service.same_everywhere)), "/")
+        new = tuple((empty | dict(creatable(state, here.node, labels.slot, service))).items())
         present = here.engines.containers(labels.deployment) if new else ()
         return () if any(container.labels.fingerprint == labels.fingerprint for container in present) else new
 
@@ -195,6 +194,19 @@ class MountPreparer:
             for generation in (promise.generation, state.effective or promise.generation)
             if (fingerprint := state.fingerprints.get((generation, service_of(promise.slot))))
         }
+
+
+def _with_live_directories(
+    request: StartRequest, new: tuple[tuple[str, str], ...]
+) -> tuple[StartRequest, tuple[tuple[str, str], ...]]:
+    """Mark the ``new`` directories that are replicated, for creation in the live data. Also return the others."""
+    replicated = () if request.replicated is None else request.replicated.mounts
+    live = {path for path, _ in new if any(m.kind is DataKind.PATH and is_within(path, m.name) for m in replicated)}
+    if not live:
+        return request, new
+    mounts = (replace(m, flags=(*m.flags, CREATE_HOST_PATH)) if m.source in live else m for m in request.service.mounts)
+    marked = replace(request, service=replace(request.service, mounts=tuple(mounts)))
+    return marked, tuple((path, base) for path, base in new if path not in live)
 
 
 def _percent(done: int, total: int) -> int:

@@ -14,7 +14,9 @@ from gary.data.base import DataKind, DataMount
 from gary.identity import NodeId, Slot, slot_order
 from gary.runtime.base import volume_name
 from gary.spec import Mode, Mount, MountType, Service, sources
-from gary.spec.host_data import is_network_volume, is_within, source_of
+from gary.spec.host_data import host_path_of, is_network_volume, is_within, source_of, written_data
+
+_HAS_DRIVER = "it has a volume driver or driver options"
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,6 +55,15 @@ def omitted_mounts(state: State, slots: Iterable[Slot]) -> tuple[OmittedMount, .
     homes = (state.home_by_slot[slot] for slot in slots if slot in state.home_by_slot)
     former = ((home.slot, source) for home in homes for source in home.sources if source not in mounted)
     return (*omitted, *(OmittedMount(slot, source, "the service no longer writes to it") for slot, source in former))
+
+
+def uncopied_data(services: Iterable[Service | None]) -> str:
+    """Return a sentence about data of ``services`` that no other host can get, or an empty string if there is none."""
+    for service in filter(None, services):
+        for mount in written_data(service):
+            if _reason_to_omit(service, mount) == _HAS_DRIVER:
+                return f"the volume {source_of(mount)} of {service.name} is not copied, because {_HAS_DRIVER}"
+    return ""
 
 
 def data_group(state: State, node: NodeId, slots: Iterable[Slot]) -> tuple[Slot, ...]:
@@ -98,28 +109,20 @@ def _uses_written(state: State, user: Slot, writer: Slot) -> bool:
 
 
 def _is_data(service: Service, mount: Mount) -> bool:
-    return source_of(mount) in sources(service, read_only=mount.read_only)
+    return mount.target in service.include_data or source_of(mount) in sources(service, read_only=mount.read_only)
 
 
 def _writable(state: State, slots: Iterable[Slot]) -> Iterator[tuple[Slot, Service, Mount]]:
     for slot in sorted(slots, key=slot_order):
         if (service := state.service(slot)) is not None:
-            yield from ((slot, service, mount) for mount in service.mounts if not mount.read_only)
+            own = (mount for mount in service.mounts if not mount.read_only or mount.target in service.include_data)
+            yield from ((slot, service, mount) for mount in own)
 
 
 def place_of(application: str, mount: Mount) -> tuple[DataKind, str]:
     """Return where a mount's data is on its host. The name is empty for an anonymous volume."""
-    if mount.type is MountType.BIND:
-        return DataKind.PATH, mount.source
-    path = _bound_path(mount)
+    path = host_path_of(mount)
     return (DataKind.PATH, path) if path else (DataKind.VOLUME, volume_name(application, mount))
-
-
-def _bound_path(mount: Mount) -> str:
-    """Return the host directory behind a volume with ``o: bind``. Its mount point is empty while no container runs."""
-    options = dict(mount.options)
-    is_bind = mount.driver in ("", "local") and not {"bind", "rbind"}.isdisjoint(options.get("o", "").split(","))
-    return options.get("device", "").rstrip("/") if is_bind and options.get("device", "").startswith("/") else ""
 
 
 def _reason_to_omit(service: Service, mount: Mount) -> str:
@@ -127,8 +130,10 @@ def _reason_to_omit(service: Service, mount: Mount) -> str:
         return "it is in memory"
     if source_of(mount) in service.same_everywhere or is_network_volume(mount):
         return "it is the same on every host"
+    if mount.target in service.exclude_data:
+        return "it is excluded from the service's data"
     if mount.type is MountType.BIND:
         return "" if _is_data(service, mount) else "it is a socket or a system path of the host"
-    if mount.driver not in ("", "local") or (mount.options and not _bound_path(mount)):
-        return "it has a volume driver or driver options"
+    if mount.driver not in ("", "local") or (mount.options and not host_path_of(mount)):
+        return _HAS_DRIVER
     return ""

@@ -123,14 +123,13 @@ def test_services_that_share_data_get_the_settings_of_the_one_that_has_them() ->
             "a.x-gary.replicate",
             "only containers",
         ),
-        (
-            {
-                "a": service("data:/d", replicate=True, partition="failover"),
-                "b": service("data:/d:ro", other={"network_mode": "host"}),
-            },
-            "b.network_mode",
-            "needs a private network",
-        ),
+        ({"a": service(replicate={"size": "much"})}, "a.x-gary.replicate.size", "invalid size"),
+        ({"a": service("data:/d", exclude_data=["more"])}, "a.x-gary.exclude_data[0]", "does not mount"),
+        ({"a": service("/d", exclude_data=["/d"])}, "a.x-gary.exclude_data", "anonymous volume"),
+        ({"a": service("/x/y:/d", exclude_data=["/x/y"]), "b": service("/x:/d")}, "a.x-gary.exclude_data", "service b"),
+        ({"a": service("data:/d", include_data=["data"])}, "a.x-gary.include_data", "not a path of the host"),
+        ({"a": service("/dev/sda:/d", include_data=["/d"])}, "a.x-gary.include_data", "a device"),
+        ({"a": service("/x:/d", include_data=["/x"], exclude_data=["/d"])}, "a.x-gary.include_data", "also in"),
         (
             {"a": service("data:/d", replicate=True), "b": service("data:/d", replicate={"copies": 1})},
             "b.x-gary.replicate",
@@ -158,6 +157,12 @@ def test_invalid_settings_are_refused_at_their_key(services: dict[str, Yaml], ke
         parse(None, **services)
     (error,) = raised.value.errors
     assert (error.key, reason in error.reason) == (f"services.{key}", True), error
+
+
+def test_a_size_needs_the_format_of_0_15() -> None:
+    spec = parse(db=service("data:/d", replicate={"size": "4g"}))
+    assert settings(decode(encode(spec))) == {"db": (Replicate(size_bytes=2**32), HOLD)}
+    assert needs(spec, formats.SCHEDULES) == ("services.db.x-gary.replicate.size",)
 
 
 def test_scaling_cannot_regroup_services_that_share_replicated_data() -> None:

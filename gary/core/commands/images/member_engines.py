@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
 from typing import Any
 
 from gary.core.commands.command import Command, Json
@@ -14,7 +15,8 @@ from gary.core.host_policy import HostUse
 from gary.core.io_requests import IoFailure
 from gary.errors import CommandError, ErrorCode
 from gary.identity import DeploymentId, NodeId
-from gary.spec import Pin, RuntimeName, SpecError, pin_from_json, pin_to_json
+from gary.spec import Pin, RuntimeName, SpecError, limits, pin_from_json, pin_to_json
+from gary.spec.readers import list_of, text
 from gary.transfer.base import Image, RegistryCredentials
 
 ASK_ENGINE = "ask_engine"
@@ -81,8 +83,11 @@ class MemberEngines:
         def done(answer: Answer) -> None:
             if isinstance(answer, IoFailure):
                 responder.fail(CommandError(ErrorCode.UNAVAILABLE, answer.reason))
+            elif answer is None:
+                responder.end({"pin": None})
             else:
-                responder.end({"pin": None if answer is None else pin_to_json(answer)})
+                volumes = None if answer.volumes is None else list(answer.volumes)
+                responder.end({"pin": pin_to_json(answer), "volumes": volumes})
 
         with rejecting_invalid_arguments():
             question = _question_in(command, deployment.id)
@@ -125,6 +130,7 @@ def _question_in(command: Command, id: DeploymentId) -> ImageIoRequest:
 
 def _answer_in(item: Mapping[str, Any]) -> Answer:
     try:
-        return None if item.get("pin") is None else pin_from_json(item["pin"])
+        volumes = None if item.get("volumes") is None else list_of(text(limits.WORD_MAX))(item["volumes"], "volumes")
+        return None if item.get("pin") is None else replace(pin_from_json(item["pin"]), volumes=volumes)
     except SpecError as error:
         return IoFailure(f"invalid image information from another node: {error}")

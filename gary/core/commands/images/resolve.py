@@ -2,7 +2,8 @@
 
 It does not change the deployment. The reply streams ``progress`` items first. The last item has ``services`` (the
 fields to add to each service of the spec), ``notes`` and this ``node``. If the client has images or files that this
-node lacks, it also has ``uploads`` and a ``ticket``.
+node lacks, it also has ``uploads`` and a ``ticket``. ``volumes`` has those of the image, or None if they are unknown,
+for each service that is replicated only if it has data.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from gary.core.client.local_artifacts import blob_in, content_out, not_upgraded
 from gary.core.commands.command import Command, Json
 from gary.core.commands.deployment_lookup import DeploymentLookup
 from gary.core.commands.deployments import check_name_available, parse_spec
+from gary.core.commands.images.declared_volumes import find_volumes, needs_volumes
 from gary.core.commands.images.lookup import ImageLookup, LookupContext
 from gary.core.commands.images.member_engines import (
     MemberEngines,
@@ -25,16 +27,18 @@ from gary.core.commands.images.member_engines import (
 from gary.core.commands.images.tags import ImageRequest, ImageSources, ResolvedImage
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.preconditions import check_not_expelled
+from gary.core.content.artifacts import variant_for
 from gary.core.content.io_requests import Find, IssueTicket, Presence
 from gary.core.content.tickets import TicketOwner
 from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.state import State
 from gary.errors import CommandError, ErrorCode
 from gary.formats import PINS
 from gary.identity import service_of
 from gary.spec import Origin, Pin, RuntimeName, Service, Spec, limits, pin_from_json, pin_to_json
 from gary.spec.pinning import former_pin
 from gary.spec.readers import list_of, map_of, text
-from gary.transfer.base import Blob, Content, Image, Ticket
+from gary.transfer.base import Blob, Content, Image, RegistryCredentials, Ticket
 
 
 class ResolveCommands:
@@ -81,9 +85,11 @@ class ResolveCommands:
         occasion = LookupContext(id, members, client_node, is_dry_run, self._engines.ask, command.responder)
         owner = TicketOwner(command.asker, command.operator)
         resolution = _Resolution(here, occasion, owner, len(image_requests), client_images, blobs)
+        state = State() if deployment is None else deployment.state
         for name, requests in image_requests.items():
             found = ImageSources(client_images.get(name), is_built=name in built, has_login=name in logins)
-            ImageLookup(occasion, requests, found, logins.get(name), partial(resolution.on_resolved, name)).begin()
+            done = partial(resolution.on_resolved, state, requests, logins.get(name))
+            ImageLookup(occasion, requests, found, logins.get(name), done).begin()
         if not image_requests:
             resolution.check_uploads()
 
@@ -141,10 +147,40 @@ class _Resolution:
         self._unresolved = names
         self._client_images = at_hand
         self._services: dict[str, Json] = {}
+        self._volumes: dict[str, list[str] | None] = {}
         self._notes: set[str] = set()
         self._offers: dict[Content, Presence | None] = dict.fromkeys(blobs)
 
-    def on_resolved(self, name: str, results: Mapping[str, ResolvedImage]) -> None:
+    def on_resolved(
+        self,
+        state: State,
+        requests: Sequence[ImageRequest],
+        login: RegistryCredentials | None,
+        results: Mapping[str, ResolvedImage],
+    ) -> None:
+        """Record the results of the ``requests`` for one image name, and look for its volumes where they matter."""
+        name = requests[0].service.image
+        users: dict[Image, list[str]] = {}
+        for request in requests:
+            service, pin = request.service, results[request.service.name].pin
+            if needs_volumes(state, service, pin):
+                self._volumes[service.name] = None
+                hosts = (self._node.advertising.room().abilities, *request.hosts)
+                if pin and (
+                    variant := next(filter(None, (variant_for(pin, service.platform, h) for h in hosts)), None)
+                ):
+                    users.setdefault(Image(name, pin, variant.platform), []).append(service.name)
+        self._unresolved += len(users)
+        for image, services in users.items():
+            find_volumes(self._occasion, image, login, partial(self._on_volumes, services))
+        self._record(name, results)
+        self._count_down()
+
+    def _on_volumes(self, services: Sequence[str], volumes: Sequence[str] | None) -> None:
+        self._volumes |= dict.fromkeys(services, None if volumes is None else list(volumes))
+        self._count_down()
+
+    def _record(self, name: str, results: Mapping[str, ResolvedImage]) -> None:
         for service, resolved in results.items():
             self._notes.update(resolved.notes)
             if (pin := resolved.pin) is None:
@@ -158,6 +194,8 @@ class _Resolution:
                 self._offers.update(
                     {Image(name, pin, variant.platform): None for variant in pin.variants if variant.id in ids}
                 )
+
+    def _count_down(self) -> None:
         self._unresolved -= 1
         if not self._unresolved:
             self.check_uploads()
@@ -192,7 +230,7 @@ class _Resolution:
 
     def _end(self, more: Json) -> None:
         answer = {"node": self._node.node, "services": self._services, "notes": sorted(self._notes)}
-        self._occasion.responder.end({**answer, **more})
+        self._occasion.responder.end({**answer, **({"volumes": self._volumes} if self._volumes else {}), **more})
 
     def _fail(self, reason: str) -> None:
         message = f"{self._node.settings.name} cannot accept the upload of images and files: {reason}"

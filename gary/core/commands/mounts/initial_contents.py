@@ -62,6 +62,7 @@ class MountPlan:
     - ``homes``: the slots that must start on a host that already has their paths.
     - ``host_paths``: the relative bind mounts that are not uploaded, and stay plain host paths for all services.
     - ``needless``: the writable mounts that the client can skip uploading.
+    - ``waiting``: the services that cannot fail over as their file asks.
     """
 
     homes: dict[Slot, NodeId] = field(default_factory=dict)
@@ -69,6 +70,7 @@ class MountPlan:
     warnings: list[str] = field(default_factory=list)
     host_paths: list[str] = field(default_factory=list)
     needless: list[str] = field(default_factory=list)
+    waiting: set[str] = field(default_factory=set)
 
 
 def relative_mounts_to_search(old: Spec | None, spec: Spec) -> list[Mount]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import compress
 from typing import Any
 
@@ -12,7 +13,7 @@ from gary.core.commands.images.member_engines import rejecting_invalid_arguments
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.deployments.state import Home
 from gary.core.host_policy import normalised
-from gary.core.path_search import HIDDEN, HashedPath, Search, salted_hash, trail
+from gary.core.path_search import HIDDEN, HashedPath, Search, SearchShared, salted_hash, trail
 from gary.errors import CommandError, ErrorCode
 from gary.identity import DeploymentId, NodeId, service_of
 from gary.spec import Mount, Spec, SpecError, limits
@@ -41,6 +42,7 @@ class PathSearchResult:
     - ``silent``: the error for each node that did not report.
     - ``lacking``: the hosts that certainly do not have the path.
     - ``used``: the paths in which that removed deployment had data.
+    - ``shared``: the results of ``SearchShared`` on all hosts, if the search ``asks_shared``.
     """
 
     imprints: dict[str, dict[NodeId, str]] = field(default_factory=dict)
@@ -48,6 +50,7 @@ class PathSearchResult:
     silent: dict[NodeId, str] = field(default_factory=dict)
     lacking: dict[str, set[NodeId]] = field(default_factory=dict)
     used: set[str] = field(default_factory=set)
+    shared: dict[str, set[str]] = field(default_factory=dict)
 
 
 class PathSearch:
@@ -60,6 +63,8 @@ class PathSearch:
         spec: Spec,
         mounts: Sequence[Mount],
         done: Callable[[PathSearchResult], None],
+        *,
+        asks_shared: bool = False,
     ) -> None:
         salt = here.random_hex(SALT_SIZE_BYTES)
         self._node = here
@@ -75,7 +80,13 @@ class PathSearch:
             {"trail": list(trail(salt, normalised(searched.source))), "size_bytes_max": _read_bytes_max(searched)}
             for searched in mounts
         ]
-        self._arguments = {"deployment": id, "salt": salt, "sought": sought, "tails": list(self._tails)}
+        self._arguments = {
+            "deployment": id,
+            "salt": salt,
+            "sought": sought,
+            "tails": list(self._tails),
+            "shared": asks_shared,
+        }
         self._found = PathSearchResult()
         self._unasked: list[NodeId] = []
         self._waiting: set[NodeId] = set()
@@ -117,6 +128,7 @@ class PathSearch:
             imprints, former = _STRINGS(reply.get("imprints"), "imprints"), _STRINGS(reply.get("former"), "former")
             # Gary 0.2 sends neither field.
             lacking, used = _FLAGS(reply.get("lacking", []), "lacking"), _FLAGS(reply.get("used", []), "used")
+            shared = _STRINGS(reply.get("shared", []), "shared")
         except SpecError as error:
             self._finish_node(node, f"invalid reply: {error}")
             return
@@ -125,6 +137,8 @@ class PathSearch:
                 self._found.imprints.setdefault(path, {})[node] = imprint
         for path in compress(self._paths, lacking):
             self._found.lacking.setdefault(path, set()).add(node)
+        for path, sign in zip(self._paths, shared, strict=False):
+            self._found.shared.setdefault(path, set()).add(sign)
         self._found.used.update(compress(self._paths, used))
         for mount, source in zip(self._tails.values(), former, strict=False):
             if source.startswith("/") and source.endswith(relative_path_suffix(mount)):
@@ -177,17 +191,25 @@ def _search_locally(
         step for home in homes for source in home.sources if source.startswith("/") for step in trail(salt, source)
     }
 
-    def seen(imprints: Sequence[str]) -> None:
+    def seen(shared: Sequence[str], imprints: Sequence[str]) -> None:
         answered(
             {
                 "imprints": ["" if imprint == HIDDEN else imprint for imprint in imprints],
                 "lacking": [not imprint for imprint in imprints],
                 "former": [remembered.get(tail, "") for tail in tails],
                 "used": [not with_data.isdisjoint(target.trail[-1:]) for target in sought],
+                "shared": list(shared),
             }
         )
 
-    here.questions.ask(Search(salt, sought, here.advertising.room().policy), seen, failed)
+    def search(shared: Sequence[str]) -> None:
+        here.questions.ask(Search(salt, sought, policy), partial(seen, shared), failed)
+
+    policy = here.advertising.room().policy
+    if given.get("shared") is True:
+        here.questions.ask(SearchShared(salt, sought, policy), search, failed)
+    else:
+        search(())
 
 
 def _homes_of_removed(here: CommandedNode, id: DeploymentId) -> Sequence[Home]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 
 from gary.core.commands.command import Command, Json
 from gary.core.commands.forwarding import forward
@@ -19,6 +20,7 @@ from gary.core.commands.replication.survey import (
     local_group,
     survey_for,
 )
+from gary.core.deployments.data_mounts import uncopied_data
 from gary.core.deployments.data_moves import services_of
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.placement import refusal, requirement
@@ -80,7 +82,11 @@ class PromoteCommands:
                 message = f"cannot promote {survey.name} on {json.names(to)}: {reason}"
                 raise CommandError(ErrorCode.REFUSED, message, f"the reachable nodes with a copy are: {hosts}")
         left = cluster.left - cluster.expelled
-        return plan_promotion(survey, to, is_forced=is_forced, left=left, unfit=unfit, names=json.names)
+        plan = plan_promotion(survey, to, is_forced=is_forced, left=left, unfit=unfit, names=json.names)
+        if plan.target != home and (uncopied := uncopied_data(map(deployment.state.service, survey.slots))):
+            loss = f"{uncopied}, so it may be EMPTY on {json.names(plan.target)}"
+            return replace(plan, risk="; ".join(filter(None, (loss, plan.risk))))
+        return plan
 
     def _refusal(self, deployment: Deployment, survey: Survey, node: NodeId) -> str:
         """Return why ``node`` should not run the group's services, or an empty string."""
