@@ -20,7 +20,7 @@ from posixpath import normpath
 from gary.core.data_requests import DataOwner, PrepareCopy
 from gary.daemon.data_locations import DataLocator
 from gary.daemon.volume_holds import VolumeHolds
-from gary.data import paths
+from gary.data import disk_roots, paths
 from gary.data.base import DataKind, FoundData
 from gary.data.errors import DataError
 from gary.data.staging import Copy, CopyRecords, Stage, mount_key, short_hash
@@ -87,6 +87,7 @@ class Staging:
     async def switch(self, id: str) -> tuple[str, ...]:
         """See ``SwitchToCopy``."""
         copy, locator = await self._prepared(id), await self._locate()
+        await asyncio.to_thread(_resume, copy)
         pending = await asyncio.to_thread(self._pending, locator, copy)
         for stage, sets_aside in [(stage, await self._must_set_aside(locator, copy, stage)) for stage in pending]:
             await self._put_in_place(copy, stage, sets_aside=sets_aside)
@@ -95,6 +96,7 @@ class Staging:
     async def discard(self, id: str) -> None:
         """Delete a copy's staging areas and its record, if it has any."""
         if (copy := await asyncio.to_thread(self._records.get, id)) is not None:
+            await asyncio.to_thread(_resume, copy)
             for stage in copy.stages:
                 await asyncio.to_thread(self._records.forget_staged, copy, stage)
                 await stage.remove()
@@ -107,6 +109,7 @@ class Staging:
         if stage.volume:
             aside = await self._provide(copy, stage, stage.aside, like=stage.destination)
         await asyncio.to_thread(_set_aside, stage, aside)
+        await asyncio.to_thread(self._records.forget, copy, stage)
 
     async def _prepared(self, id: str) -> Copy:
         if (copy := await asyncio.to_thread(self._records.get, id)) is None:
@@ -128,11 +131,14 @@ class Staging:
                 stage = replace(stage, directory=kept.directory, aside=kept.aside)
             stages.append(stage)
         copy = Copy(request.copy, owner.deployment, owner.application, owner.node, tuple(stages))
+        _resume(copy)
         for stage in stages:
             check_destination(locator, copy, stage)
             found_there = paths.status(stage.destination)
             may_be_equal = stage.is_file and found_there is not None and stat.S_ISREG(found_there.st_mode)
-            if not (may_be_equal or paths.is_vacant(stage.destination) or self._is_earlier_copy(locator, copy, stage)):
+            if not (
+                may_be_equal or disk_roots.is_vacant(stage.destination) or self._is_earlier_copy(locator, copy, stage)
+            ):
                 raise _other_data(stage)
         locator.check_other_mounts(owner, [stage.mount for stage in stages])
         return copy
@@ -170,7 +176,11 @@ class Staging:
             stage.create()
             if self._is_placed(copy, stage):
                 stage.mark(is_complete=False)
-                paths.rename(stage.destination, stage.data)
+                if _is_disk_root(stage):
+                    self._records.forget(copy, stage)  # It names the mount point's inode, which stays.
+                    disk_roots.move_out(stage.destination, stage.data)
+                else:
+                    paths.rename(stage.destination, stage.data)
             _repair_volume(stage)
 
     def _is_placed(self, copy: Copy, stage: Stage) -> bool:
@@ -201,7 +211,7 @@ class Staging:
     async def _must_set_aside(self, locator: DataLocator, copy: Copy, stage: Stage) -> bool:
         """Whether the destination has an earlier copy, rather than nothing worth keeping. Raises for other data."""
         found = await asyncio.to_thread(paths.status, stage.destination)
-        if found is None or await asyncio.to_thread(paths.is_vacant, stage.destination):
+        if found is None or await asyncio.to_thread(disk_roots.is_vacant, stage.destination):
             return False
         if stage.is_file and stat.S_ISREG(found.st_mode) and await have_same_contents(stage.data, stage.destination):
             return False
@@ -228,6 +238,11 @@ class Staging:
         return path
 
     def _rename_staged(self, copy: Copy, stage: Stage) -> None:
+        if _is_disk_root(stage):
+            disk_roots.begin_arrival(stage.destination, stage.data)
+            self._records.place(copy, stage, stage.destination.lstat().st_ino)
+            disk_roots.resume(stage.destination)
+            return
         self._records.place(copy, stage, stage.data.lstat().st_ino)
         for depth, parent in reversed(list(enumerate(stage.destination.parents, 1))):
             if paths.status(parent) is None:
@@ -252,6 +267,8 @@ def new_stage(locator: DataLocator, request: PrepareCopy, found: FoundData) -> S
     written, is_former = _written_as(owner, found), mount in request.former
     if mount.kind is DataKind.PATH:
         path = locator.host_path(mount.name)
+        if disk_roots.is_root(path) and not found.is_file:
+            return Stage(mount, path / name, path, str(disk_roots.new_aside(path)), False, is_former)
         parent = next(parent for parent in path.parents if paths.status(parent) is not None)
         # As for initial contents: on the user's machine, only the project's directory may have protected the files.
         depth = max(1, sum(part != ".." for part in Path(written.beside).parts)) if written.beside else 0
@@ -290,16 +307,27 @@ def _can_rename(one: Path, other: Path) -> bool:
     return mounts[0] == mounts[1] and one.stat().st_dev == other.stat().st_dev
 
 
+def _is_disk_root(stage: Stage) -> bool:
+    """Whether the destination is a mount point, which has its stage inside."""
+    return stage.directory.parent == stage.destination
+
+
+def _resume(copy: Copy) -> None:
+    for stage in filter(_is_disk_root, copy.stages):
+        disk_roots.resume(stage.destination)
+
+
 def check_destination(locator: DataLocator, copy: Copy, stage: Stage) -> None:
     path = stage.destination
     locator.check_unused(stage.mount, path)
-    if points := sorted(point for point in paths.mount_points() if point.is_relative_to(path)):
+    fixed = paths.mount_points() - ({path} if _is_disk_root(stage) else set())
+    if points := sorted(point for point in fixed if point.is_relative_to(path)):
         raise DataError(
             f"cannot replace {stage.mount}: {points[0]} is a mount point, which cannot be renamed; mount that file "
             "system on a parent directory instead"
         )
     parent = next(parent for parent in path.parents if paths.status(parent) is not None)
-    if not _can_rename(stage.directory.parent, parent):
+    if not _is_disk_root(stage) and not _can_rename(stage.directory.parent, parent):
         raise DataError(f"cannot replace {stage.mount}: {parent} is on another file system than {stage.directory}")
     if stage.mount.kind is DataKind.ANONYMOUS:
         slot = VolumeLabels(copy.deployment, stage.mount.slot, copy.node)
@@ -323,6 +351,9 @@ def _other_data(stage: Stage) -> DataError:
 
 
 def _set_aside(stage: Stage, aside: Path) -> None:
+    if _is_disk_root(stage):
+        disk_roots.move_out(stage.destination, aside if paths.is_vacant(aside) else disk_roots.new_aside(aside.parent))
+        return
     if not paths.is_vacant(aside):
         raise DataError(f"cannot set {stage.mount} aside: {stage.aside} already exists")
     paths.rename(stage.destination, aside)

@@ -23,15 +23,16 @@ from gary.core.deployments.data_mounts import place_of
 from gary.daemon.data_host import DataHost
 from gary.daemon.data_locations import DataLocator, slots_of
 from gary.daemon.data_staging import Staging, check_destination, new_stage
-from gary.data import paths, rsync, sandbox
+from gary.data import disk_roots, paths, rsync, sandbox
 from gary.data.base import DataKind, DataMount, FoundData
 from gary.data.errors import DataError
 from gary.data.live_data import Entry, LiveData, Origin, covers
 from gary.data.staging import Copy, CopyRecords, Stage
 from gary.data.usage import measure
+from gary.mounts.network_storage import is_on_network
 from gary.runtime.errors import EngineUnavailable
 from gary.spec import Mount, MountType, Service, sources
-from gary.spec.host_data import source_of
+from gary.spec.host_data import host_path_of, source_of
 from gary.syscalls import syncfs
 
 _log = logging.getLogger("gary")
@@ -101,6 +102,7 @@ class Importer:
         others = tuple(used for used in storage.mounts if used.slot not in slots_of(owner))
         once_stopped = await self._host.locator(replace(storage, mounts=others))
         for original in originals:
+            await asyncio.to_thread(_check_local, owner, original.stage)
             await asyncio.to_thread(check_destination, once_stopped, original.copy, original.stage)
         return await size_of(originals)
 
@@ -207,7 +209,11 @@ class Importer:
         stage = new_stage(locator, PrepareCopy(id, owner, (), frozenset()), FoundData(mount, is_file=location.is_file))
         stage = replace(stage, destination=location.path, volume=location.volume)
         copy = Copy(id, owner.deployment, owner.application, owner.node, (stage,))
-        return Original(copy, stage, paths.is_vacant(location.path), self._records.placed_by(copy, stage))
+        disk_roots.resume(location.path)
+        is_vacant = disk_roots.is_vacant(location.path)
+        # An emptied mount point keeps its inode, so a crash can leave a record that matches it.
+        is_emptied = is_vacant and disk_roots.is_root(location.path)
+        return Original(copy, stage, is_vacant, None if is_emptied else self._records.placed_by(copy, stage))
 
     async def _check(self, originals: Collection[Original]) -> DataLocator:
         locator = await self._host.locator()
@@ -220,7 +226,7 @@ class Importer:
         if not original.is_vacant:
             await self._staging.set_aside(copy, stage)
             _log.info("%s is now replicated; the original is kept as %s", stage.mount, stage.aside)
-        elif not stage.volume:
+        elif not stage.volume and not await asyncio.to_thread(disk_roots.is_root, stage.destination):
             await asyncio.to_thread(paths.remove_vacant, stage.destination)
         await asyncio.to_thread(self._records.forget, copy, stage)
         if stage.volume:
@@ -230,6 +236,16 @@ class Importer:
                 await self._host.volume_store().remove(stage.volume)
             except EngineUnavailable as error:  # A stopped container may still mount it.
                 _log.warning("cannot remove the empty volume %s: %s", stage.volume, error.detail)
+
+
+def _check_local(owner: DataOwner, stage: Stage) -> None:
+    """Raise for a path on network storage that the file has not included. The deploy may not have reached this host."""
+    included = {host_path_of(m) for s in owner.services.values() for m in s.mounts if m.target in s.include_data}
+    if not stage.volume and stage.mount.name not in included and is_on_network(str(stage.destination)):
+        raise DataError(
+            f"cannot replicate {stage.mount}: it is on network storage, where others may use it; list it in "
+            "x-gary.same_everywhere, or in the service's x-gary.include_data"
+        )
 
 
 def check_unused(locator: DataLocator, live: LiveData) -> None:
@@ -268,7 +284,7 @@ async def _copy(path: Path, stage: Stage) -> None:
     # The stage is opened first, because syncfs reports only the write errors that occurred since then.
     with paths.directory(stage.writable) as target, paths.opened(path) as source:
         try:
-            await rsync.copy_locally(source, target)
+            await rsync.copy_locally(source, target, disk_roots.OWN if disk_roots.is_root(path) else ())
         except DataError as error:
             raise DataError(f"cannot copy {stage.mount}: {error}") from error
         await asyncio.to_thread(syncfs, target)

@@ -157,10 +157,14 @@ def receiving(
         rsync.close()
 
 
-async def copy_locally(data: int, stage: int) -> None:
-    """Copy the open directory or file ``data`` to ``DATA`` in the open directory ``stage``. Raises ``DataError``."""
+async def copy_locally(data: int, stage: int, skipped: Collection[str] = ()) -> None:
+    """Copy the open directory or file ``data`` to ``DATA`` in the open directory ``stage``. Raises ``DataError``.
+
+    ``skipped``: the name prefixes of the top-level entries to leave out.
+    """
+    options = ("--sparse", "--ignore-times", "--delete", *(f"--exclude=/{DATA}/{prefix}*" for prefix in skipped))
     sandbox = Sandbox(("rsync",), (Bind(data, f"/{DATA}"), Bind(stage, "/stage", is_writable=True)))
-    await sandbox.run("rsync", *_SHARED, *_XATTRS, "--sparse", "--ignore-times", "--delete", f"/{DATA}", "/stage/")
+    await sandbox.run("rsync", *_SHARED, *_XATTRS, *options, f"/{DATA}", "/stage/")
 
 
 def can_negotiate() -> bool:

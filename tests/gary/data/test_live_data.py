@@ -178,8 +178,8 @@ async def test_data_that_is_in_use_or_cannot_be_set_aside_is_refused(source: Hos
     source.docker.run("other", VOLUME.name)
     assert "other uses" in await source.refusal(ReserveSpace(STORE, source.owner, (VOLUME,)))
     source.docker.containers.clear()
-    with small_disk(source.files / "disk", 20) as disk:
-        assert "is a mount point" in await source.refusal(ReserveSpace(STORE, source.owner, (path_mount(disk),)))
+    with small_disk(source.files / "outer/disk", 20) as disk:
+        assert "a mount point" in await source.refusal(ReserveSpace(STORE, source.owner, (path_mount(disk.parent),)))
     await source.ask(importing(source, VOLUME))
     source.docker.run("reader", await live_path(source, VOLUME), writes=False)
     for request in (importing(source, VOLUME), exporting(source)):

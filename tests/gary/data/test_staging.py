@@ -96,10 +96,9 @@ async def test_missing_parents_are_created_only_by_the_switch(target: Host) -> N
     assert [parent.stat().st_mode & 0o777 for parent in path.parents[:2]] == [0o700, 0o755]
 
 
-async def test_a_mount_point_is_refused_before_any_copying(target: Host) -> None:
+async def test_a_directory_around_a_mount_point_is_refused_before_any_copying(target: Host) -> None:
     with small_disk(target.files / "outer/disk", 2, "-N 16") as disk:
-        for path in (disk, disk.parent):
-            assert "is a mount point" in await target.refusal(target.preparing(at(path), is_former=True))
+        assert "is a mount point" in await target.refusal(target.preparing(at(disk.parent), is_former=True))
         assert "not enough inodes" in await target.refusal(target.preparing(replace(at(disk / "data"), files=100)))
         assert not target.stages()
         await target.stage("new", at(disk / "data"))
