@@ -526,7 +526,7 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         ),
         "exclude_data": Supported(
             "Volumes and bind mounts that the service can do without on another host, each by its source or its path "
-            "in the container. They are not replicated."
+            "in the container. They are not [replicated](../operating/replicated-data.md), moved or backed up."
         ),
         "share_data": Supported(
             "`true`: all replicas use the same volumes and directories, so they run on one node. By default, each "

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -12,6 +13,7 @@ from gary.compose import load
 from gary.core.client.local_artifacts import LocalArtifacts
 from gary.errors import CommandError
 from gary.spec import Origin, Spec, needed_format, to_json
+from simulations.commands import run
 from simulations.content.host_data import mount_key
 from simulations.content.image_builder import DeclaredImage, ImageBuilder
 from simulations.content.placeholders import blobs_of, filled
@@ -22,6 +24,23 @@ from tests.simulations.test_upgrading_gary import change
 from tests.simulations.test_what_if import facts_of
 
 pytestmark = pytest.mark.long
+
+PROJECT = """
+name: shop
+x-gary: {replicate: {every: 5s}, partition: failover}
+services:
+  db: {image: rows}
+  dns: {image: app, ports: ["53:53/tcp", "53:53/udp"], volumes: ["/var/run/docker.sock:/docker.sock"]}
+  notes: {image: app, volumes: ["./data:/data", "./consume:/in"], network_mode: "service:dns"}
+  dump: {image: app, volumes: ["./data/dumps:/dumps"], network_mode: none}
+"""
+SCENARIO = """
+for = "90s"
+hosts = [{ count = 3 }]
+images = [{ name = "rows", origin = "public", volumes = ["/rows"] }]
+deployments = [{ compose = "compose.yaml" }]
+faults = [{ kind = "agent-crash", at = "40s", lasts = "40s", where = { running = "shop" } }]
+"""
 
 
 def compose(**services: list[str] | dict[str, Any]) -> Spec:
@@ -175,6 +194,16 @@ def test_only_the_service_in_the_host_network_is_held() -> None:
     assert any("network_mode" in warning for warning in answer["warnings"])
     assert it.prediction("dns")["outcome"] == "stays_down"
     assert it.lose_host_of("db").name in it.writers("dump", "/data")
+
+
+def test_a_writer_that_depends_on_a_reader_of_its_data_starts() -> None:
+    Shop().up(compose(certbot={"volumes": ["data:/data"], "depends_on": ["proxy"]}, proxy=["data:/data:ro"]))
+
+
+def test_gary_simulate_finds_no_fault_in_a_file_with_each_kind_of_data(tmp_path: Path) -> None:
+    (tmp_path / "compose.yaml").write_text(PROJECT)
+    (tmp_path / "mine.toml").write_text(SCENARIO)
+    assert run(["run", str(tmp_path / "mine.toml")]) == 0
 
 
 @pytest.mark.parametrize("source", ["/home", ".", "/mnt/nas/films"])

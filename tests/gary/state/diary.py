@@ -1,4 +1,4 @@
-"""An application that uses what formats 3 to 6 have added: it has a backup, replicated data and a scheduled job."""
+"""An application that uses what formats 3 to 7 have added: it has a backup, replicated data and a scheduled job."""
 
 from __future__ import annotations
 
@@ -45,6 +45,13 @@ def compose_file(format: int) -> dict[str, Any]:
         services["db"]["x-gary"] = {"replicate": True}
     if format >= formats.SCHEDULES:
         services["report"] = service("true") | {"x-gary": {"schedule": SCHEDULE, "timezone": TIMEZONE}}
+    if format >= formats.DATA_SELECTION:
+        services["db"]["volumes"].append(f"{DISK}/scans:/scans")
+        services["db"]["x-gary"] = {
+            "replicate": {"size": "200m"},
+            "include_data": ["/created"],
+            "exclude_data": ["/scans"],
+        }
     return file
 
 
