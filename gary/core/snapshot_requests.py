@@ -143,12 +143,14 @@ class PullSnapshot(DataIoRequest[PulledSnapshot]):
 class ScrubSnapshot(DataIoRequest[ScrubStep]):
     """Request to verify a small part of a snapshot on the disk, and to record a result in the store's ``Integrity``.
 
+    ``now_s``: the Unix time to record.
     ``is_newest``: the result also applies to the live data, and damage also to all other snapshots.
     """
 
     store: Store
     name: str
     cursor: ScrubCursor
+    now_s: float
     is_newest: bool = True
 
 

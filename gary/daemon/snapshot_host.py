@@ -62,8 +62,8 @@ class SnapshotHost:
         match request:
             case OpenStore(_, size_bytes):
                 directory.disk.sizes[directory.path] = size_bytes
-            case ScrubSnapshot(_, name, cursor, is_newest):
-                return await asyncio.to_thread(directory.scrub, name, cursor, is_newest=is_newest)
+            case ScrubSnapshot(_, name, cursor, now_s, is_newest):
+                return await asyncio.to_thread(directory.scrub, name, cursor, now_s, is_newest=is_newest)
             case PullSnapshot():
                 transferred_bytes = await self._pull(directory, request)
                 return PulledSnapshot(await asyncio.to_thread(directory.contents), transferred_bytes)

@@ -96,7 +96,7 @@ class StoreDirectory:
     def integrity(self) -> Integrity:
         return self.disk.integrity.get(self.path.name)
 
-    def scrub(self, name: str, cursor: ScrubCursor, *, is_newest: bool) -> ScrubStep:
+    def scrub(self, name: str, cursor: ScrubCursor, now_s: float, *, is_newest: bool) -> ScrubStep:
         """Take one step of a scrub. See ``ScrubSnapshot``."""
         try:
             if cursor.inode:
@@ -108,7 +108,7 @@ class StoreDirectory:
             self._note(replace(self.integrity.failed(names, str(damage)), is_image_damaged=not cursor.inode))
             return ScrubStep(self.contents(), None, is_damaged=True)
         if following is None:
-            self._note(self.integrity.passed(name, time.time(), is_newest=is_newest))
+            self._note(self.integrity.passed(name, now_s, is_newest=is_newest))
         return ScrubStep(self.contents(), following, read_bytes)
 
     def create(self) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Callable
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final
 
@@ -18,11 +19,22 @@ from gary.core.snapshot_requests import (
     PullSnapshot,
     RemoveStore,
     ReserveSpace,
+    ScrubSnapshot,
     SnapshotRequest,
     StartFromSnapshot,
     TakeSnapshot,
 )
-from gary.data.snapshots import ListedStore, PulledSnapshot, Store, StoreContents, StoredSnapshot
+from gary.data.snapshots import (
+    LIVE,
+    Integrity,
+    ListedStore,
+    PulledSnapshot,
+    ScrubCursor,
+    ScrubStep,
+    Store,
+    StoreContents,
+    StoredSnapshot,
+)
 from gary.runtime.base import ContainerState
 from gary.spec.host_data import is_within
 from gary.transfer.base import Ticket
@@ -43,6 +55,22 @@ SILENCE_S: Final = 5.0
 CHANGED_BYTES: Final = 10**6
 """The difference between any two successive snapshots."""
 NO_SPACE: Final = "no space left on device"
+UNREADABLE: Final = "the file data/table is unreadable"
+SCRUB_STEPS: Final = 2
+
+
+@dataclass(eq=False)
+class Blocks:
+    """The disk blocks of one store. ``bad``: the snapshots, and ``LIVE``, that have a bad one, whether known or not."""
+
+    bad: set[str] = field(default_factory=set)
+    integrity: Integrity = field(default_factory=Integrity)
+    read_errors: int = 0
+    reserved_bytes: int = 0
+
+    def derive(self, name: str, source: str) -> None:
+        (self.bad.add if source in self.bad else self.bad.discard)(name)
+        self.integrity = self.integrity.derived(name, source)
 
 
 class SnapshotStores:
@@ -52,6 +80,7 @@ class SnapshotStores:
         self._clock = clock
         self._network = network
         self._counters = counters
+        self.blocks: defaultdict[SimulatedStore, Blocks] = defaultdict(Blocks)
         self._issuers: dict[str, Host] = {}
         self._being_sent: Counter[tuple[Host, Store, str]] = Counter()
         self._watching: list[Callable[[Host, SnapshotRequest], None]] = []
@@ -70,6 +99,7 @@ class SnapshotStores:
             RemoveStore: self._remove,
             OfferSnapshot: self._offer,
             PullSnapshot: self._pull,
+            ScrubSnapshot: self._scrub,
             **{kind: partial(self._change, apply) for kind, apply in changes.items()},
         }
 
@@ -77,9 +107,33 @@ class SnapshotStores:
         """Call ``see(host, request)`` each time a request has changed a store."""
         self._watching.append(see)
 
+    def damage(self, host: Host) -> None:
+        """Silently change a block that all data in each of the host's stores shares."""
+        for store in host.data.stores.values():
+            self.blocks[store].bad.update(store.snapshots, [LIVE] if store.live else [])
+
+    def _listing(self, host: Host, store: Store) -> StoreContents:
+        found, error = host.data.stores[store], "" if host.storage.failing is None else NO_SPACE
+        snapshots, blocks = tuple(found.snapshots[name][0] for name in sorted(found.snapshots)), self.blocks[found]
+        path, is_live = f"/stores/{store.group}", found.live is not None
+        return StoreContents(path, is_live, snapshots, error, bool(error), "", blocks.read_errors, blocks.integrity)
+
+    def _scrub(self, host: Host, request: ScrubSnapshot) -> Steps[ScrubStep]:
+        yield CHANGE_S
+        store, name, cursor = _opened(host, request.store), request.name, None
+        blocks, read_bytes = self.blocks[store], _snapshot(store, name)[0].size_bytes // SCRUB_STEPS
+        if request.cursor.inode + 1 < SCRUB_STEPS:
+            cursor = ScrubCursor(request.cursor.inode + 1)
+        elif name in blocks.bad:
+            names = {LIVE, *store.snapshots} if request.is_newest else {name}
+            blocks.integrity, blocks.read_errors = blocks.integrity.failed(names, UNREADABLE), blocks.read_errors + 1
+        else:
+            blocks.integrity = blocks.integrity.passed(name, request.now_s, is_newest=request.is_newest)
+        return ScrubStep(self._listing(host, request.store), cursor, read_bytes, cursor is None and name in blocks.bad)
+
     def _list(self, host: Host, request: ListStores) -> Steps[tuple[ListedStore, ...]]:
         yield CHANGE_S
-        listings = ((store, _listing(host, store)) for store in sorted(host.data.stores))
+        listings = ((store, self._listing(host, store)) for store in sorted(host.data.stores))
         return tuple(ListedStore(store, it.path, 0, True, it.has_live_data, it.snapshots) for store, it in listings)
 
     def _open(self, host: Host, request: OpenStore) -> Steps[StoreContents]:
@@ -89,7 +143,8 @@ class SnapshotStores:
         if request.store not in host.data.stores:
             _check_space(host)
         host.data.stores.setdefault(request.store, SimulatedStore()).opened_in = host.life
-        return _listing(host, request.store)
+        self.blocks[host.data.stores[request.store]].reserved_bytes = request.size_bytes
+        return self._listing(host, request.store)
 
     def _change(
         self, apply: Callable[[Host, SimulatedStore, Any], None], host: Host, request: SnapshotRequest
@@ -97,7 +152,7 @@ class SnapshotStores:
         yield CHANGE_S + host.timing.write()
         apply(host, _opened(host, request.store), request)
         self._changed(host, request)
-        listing = _listing(host, request.store)
+        listing = self._listing(host, request.store)
         yield CHANGE_S
         return listing
 
@@ -114,6 +169,8 @@ class SnapshotStores:
         keys = [k for k in data.contents if k.startswith(anonymous) or any(is_within(k, root) for root in roots)]
         if users_of(host, keys, self._clock.now):
             raise ContentFailed("a container still uses the data")
+        if store.live is None:
+            self.blocks[store].derive(LIVE, "")
         store.live = live = store.live or Tree()
         for key in keys:
             live.contents[key] = data.contents.pop(key)
@@ -143,6 +200,7 @@ class SnapshotStores:
         written_bytes = CHANGED_BYTES + max((each.written_bytes for each, _ in store.snapshots.values()), default=0)
         snapshot = StoredSnapshot(request.name, request.note, SIZE_BYTES, written_bytes)
         store.snapshots[request.name] = snapshot, Tree(contents, dict(live.imprints))
+        self.blocks[store].derive(request.name, LIVE)
         self._counters["snapshots_taken"] += 1
 
     def _start_from(self, host: Host, store: SimulatedStore, request: StartFromSnapshot) -> None:
@@ -150,6 +208,7 @@ class SnapshotStores:
         self._check_unused(host, request.store)
         _, tree = _snapshot(store, request.name)
         store.live = Tree(dict(tree.contents), dict(tree.imprints))
+        self.blocks[store].derive(LIVE, request.name)
 
     def _discard(self, host: Host, store: SimulatedStore, request: DiscardLiveData) -> None:
         self._check_unused(host, request.store)
@@ -159,6 +218,7 @@ class SnapshotStores:
         for name in request.names:
             if not self._being_sent[host, request.store, name]:
                 store.snapshots.pop(name, None)
+                self.blocks[store].derive(name, "")
 
     def _remove(self, host: Host, request: RemoveStore) -> Steps[None]:
         yield CHANGE_S
@@ -178,8 +238,8 @@ class SnapshotStores:
     def _pull(self, host: Host, request: PullSnapshot) -> Steps[PulledSnapshot]:
         yield CHANGE_S
         store, source = _opened(host, request.store), self._issuers[request.source.ticket.secret]
-        if request.name in store.snapshots:
-            return PulledSnapshot(_listing(host, request.store), 0)
+        if request.name in store.snapshots and request.name not in self.blocks[store].integrity.damaged:
+            return PulledSnapshot(self._listing(host, request.store), 0)
         if request.parent:
             _snapshot(store, request.parent)
         sent = [(source, request.store, name) for name in (request.name, request.parent)]
@@ -191,10 +251,15 @@ class SnapshotStores:
             yield from self._check_transfer(host, source, request)
         finally:
             self._being_sent.subtract(sent)
+        read = self.blocks[source.data.stores[request.store]]
+        if request.name in read.bad and request.parent not in read.bad:
+            read.read_errors += 1
+            raise ContentFailed("cannot send the snapshot: Input/output error")
+        self.blocks[store].derive(request.name, request.parent)
         store.snapshots[request.name] = _snapshot(source.data.stores[request.store], request.name)
         self._counters["snapshots_pulled"] += 1
         self._changed(host, request)
-        listing = _listing(host, request.store)
+        listing = self._listing(host, request.store)
         yield CHANGE_S
         return PulledSnapshot(listing, CHANGED_BYTES if request.parent else SIZE_BYTES)
 
@@ -240,13 +305,6 @@ def _snapshot(store: SimulatedStore, name: str) -> tuple[StoredSnapshot, Tree]:
     if name not in store.snapshots:
         raise ContentFailed(f"the store has no snapshot {name}")
     return store.snapshots[name]
-
-
-def _listing(host: Host, store: Store) -> StoreContents:
-    found = host.data.stores[store]
-    snapshots = tuple(found.snapshots[name][0] for name in sorted(found.snapshots))
-    write_error = "" if host.storage.failing is None else NO_SPACE
-    return StoreContents(f"/stores/{store.group}", found.live is not None, snapshots, write_error, bool(write_error))
 
 
 def _check_space(host: Host) -> None:

@@ -70,6 +70,7 @@ def _attention(row: Answer) -> list[str]:
     return [
         *(f"{slot} waits for you to promote a copy" for slot in replication.get("waiting", ())),
         *(f"{slot} is not replicated" for slot in replication.get("not_replicated", ())),
+        *(f"{slot} has damaged data" for slot in replication.get("damaged", ())),
         *([f"late copies: {replication['late_copies']}"] if replication.get("late_copies") else ()),
     ]
 

@@ -42,16 +42,19 @@ def _heading(group: Answer) -> str:
 
 
 def _copies_table(group: Answer) -> RenderableType:
-    table = TextTable("COPY ON", "STATE", "TAKEN", "TRAFFIC", spare=("TRAFFIC",))
+    table = TextTable("COPY ON", "STATE", "TAKEN", "TRAFFIC", "VERIFIED", spare=("TRAFFIC", "VERIFIED"))
     for copy in rows_of(group, "copies"):
         traffic = format_size(copy.get("bytes_per_minute"))
-        table.add(cell(copy.get("node_name")), _copy_state(copy), age(copy.get("age_s")), traffic and f"{traffic}/min")
+        taken, verified = age(copy.get("age_s")), age(copy.get("verified_age_s"))
+        table.add(cell(copy.get("node_name")), _copy_state(copy), taken, traffic and f"{traffic}/min", verified)
     return table
 
 
 def _copy_state(copy: Answer) -> Text:
     if not copy.get("is_reachable"):
         return Text("unreachable, late" if copy.get("is_late") else "unreachable", BAD)
+    if copy.get("is_damaged"):
+        return Text("damaged", BAD)
     if copy.get("is_late"):
         return Text("late", BAD)
     return Text("copying", PENDING) if copy.get("age_s") is None else Text("current", GOOD)
@@ -60,6 +63,11 @@ def _copy_state(copy: Answer) -> Text:
 def _notes(app: str, group: Answer) -> list[str]:
     name, lines = cell(group.get("name")), list(as_strings(group.get("problems")))
     lines += [f"{c.get('node_name')}: {c['problem']}" for c in rows_of(group, "copies") if c.get("problem")]
+    for row in rows_of(group, "damaged"):
+        lines += [
+            f"the data on {cell(row.get('node_name'))} is damaged: {cell(row.get('cause'))}",
+            cell(row.get("remedy")),
+        ]
     if waiting := as_mapping(group.get("waiting")):
         lines.append(f"waiting: {cell(waiting.get('reason'))}")
         if waiting.get("needs_operator"):
@@ -84,6 +92,8 @@ def summary_lines(listing: Answer) -> list[str]:
         for slot in as_strings(summary.get("waiting")):
             promote = shell_command("gary promote {}/{}", app, slot)
             lines.append(f"{app}/{slot} is not running; to start it from its newest copy, run: {promote}")
+        if slots := ", ".join(as_strings(summary.get("damaged"))):
+            lines.append(f"the data of {slots} of {app} is damaged on a host; see: {status}")
         if late := summary.get("late_copies"):
             lines.append(f"{app} has {late} late {'copy' if late == 1 else 'copies'}; see: {status}")
         if slots := ", ".join(as_strings(summary.get("not_replicated"))):
@@ -101,7 +111,7 @@ def snapshots_table(answer: Answer) -> RenderableType:
     table = TextTable("ID", "TAKEN", "AGE", "HOST", "SIZE", "KEPT", prose=("KEPT",), spare=("SIZE", "TAKEN"))
     for row in rows_of(answer, "snapshots"):
         table.add(
-            cell(row.get("id")),
+            cell(row.get("id")) + (" (may be damaged)" if row.get("is_damaged") else ""),
             local_time(row.get("taken_at")),
             age(row.get("age_s")),
             ", ".join(as_strings(row.get("hosts"))),

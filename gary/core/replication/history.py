@@ -6,7 +6,7 @@ A snapshot is deleted only if one that stays descends from it. So writes that lo
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from itertools import pairwise
 
 from gary.core.failover.protocol import Position, Record, descends
@@ -38,6 +38,16 @@ def kept_snapshots(snapshots: Sequence[Snapshot], record: Record, node: NodeId) 
     """Return the snapshots that stay until an operator removes them: diverged ones, and those that were set aside."""
     last = last_of_each_line(snapshots)
     return [s for s in snapshots if s.kept_on == node or (s in last and not is_in_lineage(record, s.position))]
+
+
+def replaced(snapshots: Sequence[Snapshot], node: NodeId, is_damaged: Callable[[Position], bool]) -> list[Snapshot]:
+    """Return the damaged snapshots from which an intact one descends. They share no space with it."""
+    return [
+        snapshot
+        for snapshot in snapshots
+        if is_damaged(snapshot.position) and snapshot.kept_on != node
+        if any(not is_damaged(s.position) and descends(s.position, s.ancestors, snapshot.position) for s in snapshots)
+    ]
 
 
 def surplus(

@@ -6,10 +6,11 @@ from collections.abc import Callable
 from typing import TypeVar
 
 from gary.core.failover.protocol import NO_TERM, Position, Term
-from gary.core.failover.records import Snapshot, read_snapshot
+from gary.core.failover.records import Snapshot, name_of, read_snapshot
 from gary.core.io_requests import IoRequest
 from gary.core.replication.node_interface import ReplicatingNode
-from gary.data.snapshots import StoreContents
+from gary.core.snapshot_requests import OpenStore
+from gary.data.snapshots import LIVE, Store, StoreContents
 
 RETRY_S = 5.0
 RETRY_S_MAX = 15.0
@@ -21,7 +22,8 @@ class LocalStore:
     """``contents`` is None until the store is open. ``errors``: why each kind of request failed the last time.
 
     A kind of request that has failed is not sent again until its backoff is over. ``wake`` sets a timer.
-    ``term`` returns that of the node's record.
+    ``term`` returns that of the node's record. ``accepts_damage``: an operator is starting from a damaged copy.
+    ``size_bytes``: that of the last ``open``.
     """
 
     def __init__(
@@ -34,7 +36,8 @@ class LocalStore:
         self.contents: StoreContents | None = None
         self.snapshots: tuple[Snapshot, ...] = ()
         self.errors: dict[type, str] = {}
-        self.is_busy = False
+        self.is_busy = self.accepts_damage = False
+        self.size_bytes = 0
         self._node = here
         self._wake = wake
         self._report = report
@@ -43,9 +46,25 @@ class LocalStore:
 
     @property
     def newest(self) -> Position | None:
-        """The newest snapshot, except those of a term that the agent has lost its record of. No node continues that."""
-        term, positions = self._term(), (snapshot.position for snapshot in reversed(self.snapshots))
+        """The newest snapshot, except those of a term that the agent has lost its record of. No node continues that.
+
+        A damaged one counts only beside live data: the holders need its changes, which are verified as they are sent.
+        """
+        term, is_any = self._term(), self.has_live_data or self.accepts_damage
+        positions = (s.position for s in reversed(self.snapshots) if is_any or not self.is_damaged(s.position))
         return next((position for position in positions if position.term <= term or term == NO_TERM), None)
+
+    @property
+    def damage(self) -> str:
+        """What is wrong with the live data or, if there is none, with every snapshot. Otherwise an empty string."""
+        if self.contents is None or not (integrity := self.contents.integrity).damaged:
+            return ""
+        names = [LIVE] if self.has_live_data else [snapshot.name for snapshot in self.snapshots]
+        return integrity.cause if names and integrity.damaged.issuperset(names) else ""
+
+    def is_damaged(self, position: Position) -> bool:
+        damaged = frozenset() if self.contents is None else self.contents.integrity.damaged
+        return bool(damaged) and name_of(position) in damaged
 
     @property
     def has_live_data(self) -> bool:
@@ -60,6 +79,13 @@ class LocalStore:
             self._wake(retry_at)
             return False
         return not self.is_busy
+
+    def open(self, store: Store, size_bytes: int, done: Callable[[], None] = lambda: None) -> None:
+        def opened() -> None:
+            self.size_bytes = size_bytes
+            done()
+
+        self.change(OpenStore(store, size_bytes), opened)
 
     def change(self, request: IoRequest[StoreContents], done: Callable[[], None] = lambda: None) -> None:
         """Send ``request`` if that is possible now, and call ``done`` if it succeeds."""

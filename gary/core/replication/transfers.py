@@ -76,7 +76,7 @@ class Transfers:
 
         # Increments and whole snapshots alternate, because the cause may also be the network.
         is_whole = self._failures % (INCREMENT_ATTEMPTS + 1) == INCREMENT_ATTEMPTS
-        held = [] if is_whole else [snapshot.name for snapshot in store.snapshots]
+        held = [] if is_whole else [s.name for s in store.snapshots if not store.is_damaged(s.position)]
         store.is_busy = True
         here.requests.ask_once(
             source,

@@ -77,7 +77,7 @@ class StoreHost:
     async def scrub(self, name: str, *, is_newest: bool = True) -> list[ScrubStep]:
         steps, cursor = [], ScrubCursor()
         while cursor is not None:
-            steps.append(await self.ask(ScrubSnapshot(STORE, name, cursor, is_newest)))
+            steps.append(await self.ask(ScrubSnapshot(STORE, name, cursor, 1e9, is_newest)))
             cursor = steps[-1].cursor
         return steps
 

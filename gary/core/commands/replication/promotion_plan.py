@@ -16,7 +16,8 @@ from gary.identity import NodeId
 class PromotionPlan:
     """Start on ``target`` from ``snapshot``, which ``source`` has. Without a snapshot, the home keeps its live data.
 
-    ``risk``: why two nodes might write afterwards, or an empty string. ``is_forced``: there is no election.
+    ``risk``: why two nodes might write afterwards, or what is damaged, or an empty string.
+    ``is_forced``: there is no election.
     """
 
     target: NodeId
@@ -62,6 +63,14 @@ def plan_promotion(
     elif source:
         snapshot = copies[source]
         source = target if target in copies and copies[target].position == snapshot.position else source
+    elif damaged := survey.damaged_copies():
+        source, snapshot = next((copy for copy in damaged if copy[0] == to), damaged[0])
+        damage = f"no reachable copy is intact; on {names(source)}, {survey.reports[source].damage}"
+        if to not in ("", source):
+            hint = "a damaged copy cannot be sent; leave out --to"
+            raise CommandError(ErrorCode.CONFLICT, f"cannot promote {survey.name} on {names(to)}: {damage}", hint)
+        risks = filter(None, (damage, _risk(survey, source, left, names)))
+        return PromotionPlan(source, source, snapshot, True, "; ".join(risks))
     else:
         hint = "bring back a host that has one, restore a backup, or see 'gary release --help'"
         raise CommandError(ErrorCode.CONFLICT, f"cannot promote {survey.name}: no reachable node has a copy", hint)

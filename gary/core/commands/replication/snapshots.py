@@ -98,7 +98,8 @@ class SnapshotCommands:
                 message = f"cannot remove snapshot {id}: it is part of the history"
                 raise CommandError(ErrorCode.REFUSED, message, "Gary deletes old snapshots of the history by itself")
             snapshot = hosts[keepers[0]]
-            if survey.is_active and survey.copies()[0][1].position == snapshot.position:
+            copies = survey.copies() or survey.damaged_copies()
+            if survey.is_active and copies and copies[0][1].position == snapshot.position:
                 raise _not_removable("it is the newest reachable copy of the data")
             names = [json.names(node) for node in keepers]
             row = {**json.snapshot(snapshot), "kept_for": snapshot.kept_for}

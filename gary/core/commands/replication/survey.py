@@ -55,6 +55,15 @@ class Survey:
         found = [(node, report.newest) for node, report in sorted(self.reports.items()) if report.newest is not None]
         return sorted(found, key=lambda copy: copy[1].position, reverse=True)
 
+    def damaged_copies(self) -> list[tuple[NodeId, ListedSnapshot]]:
+        """The same for the members other than the home that have only damaged snapshots."""
+        found = [
+            (node, it.snapshots[-1])
+            for node, it in sorted(self.reports.items())
+            if it.snapshots and not (it.newest or it.is_home)
+        ]
+        return sorted(found, key=lambda copy: copy[1].position, reverse=True)
+
 
 OnSurveys = Callable[[Sequence[Survey]], None]
 
