@@ -23,6 +23,11 @@ pytestmark = [pytest.mark.engine, pytest.mark.booted, pytest.mark.timeout(2400)]
 
 NOTICED_S = 30.0
 DATABASE = POSTGRESQL.service("data:/data")
+MIGRATION = {
+    "image": IMAGE,
+    "command": ["sh", "-c", f"echo 'CREATE TABLE migrated (); SELECT 1;' | nc db {POSTGRESQL.port} | grep -x 1"],
+    "deploy": {"mode": "replicated-job"},
+}
 _numbers = itertools.count(1)
 
 
@@ -129,8 +134,10 @@ def test_a_database_fails_over_with_two_lines_when_its_host_loses_power(shop):
         shop.wait_for_commits()
         copied_at = time.monotonic()
         shop.wait_for_copies()
+        shop.deploy({"db": DATABASE | readme.FAILOVER, "migrate": MIGRATION})
         shop.home().power_off()
         assert all(at > copied_at for at in shop.lost("power loss"))
+        assert shop.query("SELECT count(*) FROM pg_tables WHERE tablename = 'migrated';")[2] == ["1"]
 
 
 def test_an_upgrade_restarts_no_database_and_a_reboot_of_its_host_loses_no_write(shop):

@@ -77,6 +77,12 @@ def test_an_expulsion_names_the_service_that_it_stops_and_how_to_start_it():
     assert world.until_served(20.0) is home
 
 
+def test_an_expulsion_says_so_if_its_node_cannot_check_an_application():
+    world, home, others = settled(6)
+    outsider = next(host for host in others if not host.agent.deployments)
+    assert "cannot check" in output(world, outsider, "expel", node=home.name)
+
+
 @pytest.mark.parametrize("partition", list(Partition))
 def test_a_home_that_abandons_its_data_hands_over_to_a_holder(partition):
     world, home, _ = settled(6, partition)

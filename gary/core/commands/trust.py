@@ -7,7 +7,7 @@ from gary.core.commands.command import Command, Json
 from gary.core.commands.deployment_lookup import command_recipients
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import find_node, listed
-from gary.core.commands.replication.node_removal import groups_without
+from gary.core.commands.replication.node_removal import expulsion_warnings
 from gary.core.trust import tokens
 from gary.core.trust.credentials import BadCredential, read_key
 from gary.core.trust.invitations import USES_MAX, ClusterInvitation, TooManyInvitations
@@ -130,7 +130,7 @@ class TrustCommands:
             command.responder.end({"expelled": node, "name": known[0].name})
             return
         done: dict[str, object] = {"expelled": node, "name": self._node.cluster.display_name(node)}
-        if warnings := [group.warning for group in groups_without(self._node, node, command.operator) if group.warning]:
+        if warnings := expulsion_warnings(self._node, node, command.operator):
             done["warnings"] = warnings
         self._node.trust.expel(node, command.operator, lambda: command.responder.end(done))
 

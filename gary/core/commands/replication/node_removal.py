@@ -61,6 +61,16 @@ def groups_without(here: CommandedNode, node: NodeId, operator: object = None) -
             yield GroupWithout(local, node)
 
 
+def expulsion_warnings(here: CommandedNode, node: NodeId, operator: object) -> list[str]:
+    """Return what the groups lose. An expulsion is never refused, because the node may be compromised."""
+    warnings = [group.warning for group in groups_without(here, node, operator) if group.warning]
+    publication = here.swim.publication(node)
+    if publication is not None and not all(id in here.deployments for id in publication.advertisement.names):
+        name = here.cluster.display_name(node)
+        warnings.append(f"this node cannot check all applications of {name}; 'gary ps' shows whether they still run")
+    return warnings
+
+
 def check_may_leave(here: CommandedNode, *, abandons_data: bool) -> None:
     """Raise ``CommandError`` if a group could not run without this node."""
     for group in groups_without(here, here.node):
