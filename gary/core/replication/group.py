@@ -59,7 +59,7 @@ from gary.core.snapshot_requests import (
 )
 from gary.data.base import DataMount
 from gary.errors import CommandError, ErrorCode
-from gary.identity import NodeId, Slot
+from gary.identity import NodeId, Slot, service_of
 from gary.spec.replication import Replicate
 
 THIN_AGAIN_S = 10.0
@@ -316,7 +316,7 @@ class Group:
             return MissingContent(
                 "data with partition: failover can be used only in a private network", is_failing=True
             )
-        if service is not None and not service.network_of and not addresses:
+        if service is not None and service.network_mode != "none" and not addresses:
             return MissingContent("waiting for an address in a private network, which partition: failover needs")
         is_covered = self.lease.is_held and addresses <= self.lease.addresses
         return None if is_covered else MissingContent(self.lease.error or "waiting for a lease from its voters")
@@ -351,7 +351,10 @@ class Group:
         if error and not has_home:
             return MissingContent(error, is_failing=True, is_local=True)
         is_postponed = error or ReserveSpace in local.store.errors or state.data_moves.unanswered or unfinished(state)
-        is_first = local.store.contents is not None and state.has_data(slot) and not has_home
+        # A writer gets no container, and so no home, until the services that it needs are running.
+        needed = (name for s in state.services.values() for name in (s.network_of, *(d.service for d in s.depends_on)))
+        leads_to_home = state.has_data(slot) or service_of(slot) in needed
+        is_first = local.store.contents is not None and leads_to_home and not has_home
         return None if is_first or is_postponed else MissingContent("preparing its replicated storage")
 
     # Commands. Each returns an operation that the caller can watch, or raises ``CommandError``.
