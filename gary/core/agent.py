@@ -408,5 +408,6 @@ class Agent:
             "backups_failing": backups_failing,
             "copy_age_seconds": max(copy_ages_s, default=0.0),
             "copies_late": sum(group.late_copies.count for group in groups),
+            "copies_damaged": sum(bool(group.local.store.damage) for group in groups),
             "snapshots_kept": sum(map(len, kept_by_group)),
         }

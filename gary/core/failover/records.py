@@ -6,6 +6,7 @@ import json
 import math
 from dataclasses import dataclass
 from enum import StrEnum
+from typing import NamedTuple
 
 from gary.core.failover.protocol import NO_TERM, Election, Position, Record, Term, Voter
 from gary.data.snapshots import Store, StoredSnapshot
@@ -99,12 +100,21 @@ class Kind(StrEnum):
     REPLY = "reply"
 
 
+class ScrubReport(NamedTuple):
+    """The home has ``asked`` the target of a move for a scrub. That returns the number once its copy has ``passed``."""
+
+    asked: int = 0
+    passed: int = 0
+    is_damaged: bool = False
+
+
 @dataclass(frozen=True, slots=True)
 class Report:
     """The only message of the protocol: the sender's state.
 
     ``number`` identifies a request. ``newest``: its newest snapshot. ``problem``: why it cannot keep copies.
     ``obstacle``: why it could not run the services now. ``since``: the term in which the job of a flush began.
+    ``scrub`` is None from Gary 0.14, which does not scrub.
     """
 
     kind: Kind
@@ -116,6 +126,7 @@ class Report:
     obstacle: str = ""
     election: Election | None = None
     since: Term = NO_TERM
+    scrub: ScrubReport | None = None
 
 
 # Snapshots
@@ -211,7 +222,17 @@ def encode_report(report: Report) -> list[object]:
     own, record = report.election, encode_record(report.record)
     election = own and [own.term, own.copy, sorted(own.votes), own.awaits_home, own.accepts_loss]
     texts = report.problem[:PROBLEM_LENGTH_MAX], report.obstacle[:PROBLEM_LENGTH_MAX]
-    return [report.kind, report.number, report.term, record, report.newest, *texts, election, report.since]
+    return [
+        report.kind,
+        report.number,
+        report.term,
+        record,
+        report.newest,
+        *texts,
+        election,
+        report.since,
+        report.scrub,
+    ]
 
 
 def decode_report(fields: object) -> Report:
@@ -221,7 +242,8 @@ def decode_report(fields: object) -> Report:
             texts = problem[:PROBLEM_LENGTH_MAX], obstacle[:PROBLEM_LENGTH_MAX]
             copy, candidacy = _optional_position(newest), _election(election, known)
             since = _term(later[0]) if later else NO_TERM
-            return Report(Kind(kind), _number(number), _term(term), known, copy, *texts, candidacy, since)
+            scrub = _scrub(later[1]) if len(later) > 1 else None
+            return Report(Kind(kind), _number(number), _term(term), known, copy, *texts, candidacy, since, scrub)
     raise ValueError("invalid report about a replicated group")
 
 
@@ -247,6 +269,15 @@ def _job_term(fields: object) -> tuple[str, Term]:
         case [str(run), term]:
             return run, _term(term)
     raise ValueError("invalid term of a job")
+
+
+def _scrub(fields: object) -> ScrubReport | None:
+    match fields:
+        case None:
+            return None
+        case [asked, passed, bool(is_damaged), *_]:
+            return ScrubReport(_number(asked), _number(passed), is_damaged)
+    raise ValueError("invalid report about a scrub")
 
 
 def _term(fields: object) -> Term:

@@ -203,6 +203,10 @@ class Candidacy:
                 promotion.end(error)
         elif group.voter.is_deposed:
             promotion.step = "stopping the services"
+        elif promotion.is_forced and group.store.damage:
+            group.store.accepts_damage = True
+            self._force()
+            group.store.accepts_damage = False
         elif copy_of(group.voter, group.store.newest) is None:
             promotion.end("no reachable node has a copy")
         elif promotion.is_forced:
@@ -334,6 +338,8 @@ class Candidacy:
         group, state, spec, node = self._group, self._group.state, self._group.spec, self._group.here.node
         if spec is None or group.voter.live is not None or not group.deployment.replication.is_synced_with_all:
             return False
+        if group.store.damage and not group.record.is_ended:
+            return False  # It would begin empty. An operator can promote the damaged copy.
         if any(promise.slot in spec.slots for promise in state.promises_of(node)):
             homes = {home_of(state, slot) for slot in spec.writers} - {""}
             if is_replicating(state, spec.id):

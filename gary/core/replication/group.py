@@ -31,7 +31,7 @@ from gary.core.failover.protocol import (
 )
 from gary.core.failover.records import Kind, Report, SavedGroup, Snapshot, Stage
 from gary.core.replication.candidacy import Candidacy
-from gary.core.replication.history import kept_snapshots, surplus
+from gary.core.replication.history import kept_snapshots, replaced, surplus
 from gary.core.replication.home import Home
 from gary.core.replication.job_results import JobResults
 from gary.core.replication.late_copies import LateCopies
@@ -46,6 +46,7 @@ from gary.core.replication.operations import (
     SnapshotHold,
 )
 from gary.core.replication.participant import Participant
+from gary.core.replication.scrubs import Scrubs
 from gary.core.replication.transfers import Transfers
 from gary.core.snapshot_requests import (
     DeleteSnapshots,
@@ -76,6 +77,7 @@ class Group:
         self.candidacy = Candidacy(self.local, self.lease, self.transfers)
         self.job_results = JobResults(self.local, self.home)
         self.late_copies = LateCopies(self.local)
+        self._scrubs = Scrubs(self.local)
         self._thinned: tuple[tuple[str, ...], float] = (), 0.0
         self._reminded_at = -math.inf
         self._reported = ""
@@ -138,10 +140,12 @@ class Group:
         local = self.local
         if (entry := local.state.group_entries.get(local.id)) is not None:
             self._learn(entry.record)
-        if local.store.contents is None and self._needs_store():
-            local.store.change(OpenStore(local.saved.store), lambda: local.save(replace(local.saved, has_store=True)))
+        size_bytes = 0 if local.spec is None else local.spec.settings.size_bytes
+        if (local.store.contents is None or local.store.size_bytes != size_bytes) and self._needs_store():
+            local.store.open(local.saved.store, size_bytes, lambda: local.save(replace(local.saved, has_store=True)))
         elif local.store.contents is None:
             local.store.forget_failure(OpenStore)  # Nothing retries it, so it would outlast a repair.
+        self._scrubs.advance(self.home.restoration)
         if self._must_step_down():
             self.home.end_operations("another node has taken over")
             self._step_down()
@@ -259,6 +263,8 @@ class Group:
             doomed = surplus(
                 store.snapshots, local.here.node, self._needed(), 0 if is_short else settings.history_bytes
             )
+            if not local.voter.is_home:  # A home's damaged snapshots are still parents of increments.
+                doomed = replaced(store.snapshots, local.here.node, store.is_damaged) or doomed
         self._delete(doomed)
 
     def _delete(self, snapshots: list[Snapshot]) -> None:
@@ -273,6 +279,7 @@ class Group:
         local, home, nodes = self.local, self.home, self.local.record.nodes
         restoring = None if home.restoration is None or home.restoration.is_over else home.restoration.position
         needed = {local.saved.start_from, restoring, *(hold.position for hold in home.holds if not hold.is_over)}
+        needed.add(local.store.newest)
         # The other holders may be one snapshot behind when they have to copy from each other.
         needed.update(snapshot.position for snapshot in local.store.snapshots[-2:])
         needed.update(local.record.ancestors[-1:] if local.store.newest and local.store.newest.sequence < 2 else ())

@@ -120,7 +120,7 @@ class Home:
 
     def _is_restoring(self) -> bool:
         asked = self.restoration
-        return asked is not None and not asked.is_over and self._group.store.find(asked.position) is not None
+        return asked is not None and not asked.is_over and asked.is_verified
 
     # Steps
 
@@ -129,6 +129,8 @@ class Home:
         group, handover = self._group, self.handover
         is_stopped = handover and not (handover.is_over or handover.is_shutdown or handover.stopping_since is None)
         group.only_puller = handover.target if handover and is_stopped else ""
+        is_copying = handover and not handover.is_over and handover.stopping_since is None
+        group.scrubs_asked = {handover.target: handover.scrub_number} if handover and is_copying else {}
         self._flush_last_writes()
         self._keep_lease(is_candidate=is_candidate)
         if group.deployment.replication.is_synced and group.is_durable and not is_candidate:
@@ -319,7 +321,7 @@ class Home:
         is_due = group.store.contents is not None and group.is_due(self._check_at)
         if is_due and group.store.is_ready_for(OpenStore):
             self._check_at = next_renewal_at(group.now)
-            group.store.change(OpenStore(group.saved.store))
+            group.store.open(group.saved.store, group.store.size_bytes)
 
     # Operations
 
@@ -340,6 +342,8 @@ class Home:
                 restoration.end(error)
             else:
                 self._transfers.pull(restoration.source, restoration.position)
+        elif not restoration.is_verified:
+            restoration.step = "verifying the snapshot"
         elif not group.has_stopped():
             restoration.step = "stopping the services"
         elif not store.has_live_data:
@@ -432,6 +436,8 @@ class Home:
             self._take_snapshot([], handover)
         elif report is None or report.newest is None or report.newest < handover.awaited:
             return
+        elif report.scrub is not None and report.scrub.passed != handover.scrub_number:
+            handover.step = f"verifying the copy on {name}"
         elif report.obstacle or not self._may_succeed(handover.target):
             handover.step = f"waiting for {name}: {report.obstacle or 'it is not a voter yet'}"
         else:

@@ -41,6 +41,11 @@ class Handover(Operation):
     awaited_since: float = 0.0
     passes: int = 0
 
+    @property
+    def scrub_number(self) -> int:
+        """Identifies the scrub that the target must pass."""
+        return 1 + round(self.began_at * 10**6)
+
 
 @dataclass(slots=True, kw_only=True)
 class Restoration(Operation):
@@ -49,6 +54,7 @@ class Restoration(Operation):
     position: Position
     source: NodeId
     kept: Position | None = None
+    is_verified: bool = False
 
 
 @dataclass(slots=True, kw_only=True)

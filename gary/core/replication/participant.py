@@ -14,12 +14,21 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.replicated_groups import GroupSpec, replicated_groups
 from gary.core.deployments.state import State
 from gary.core.failover.protocol import BOOT_WAIT_S, NO_TERM, WAIT_S, Election, Position, Record, Term, Voter
-from gary.core.failover.records import Kind, Report, SavedGroup, Snapshot, encode_report, encode_saved, note_of
+from gary.core.failover.records import (
+    Kind,
+    Report,
+    SavedGroup,
+    ScrubReport,
+    Snapshot,
+    encode_report,
+    encode_saved,
+    note_of,
+)
 from gary.core.messages import GroupReport
 from gary.core.moves.node_interface import owner_of
 from gary.core.replication.local_store import LocalStore
 from gary.core.replication.node_interface import ReplicatingNode
-from gary.core.snapshot_requests import OpenStore, PullSnapshot, TakeSnapshot
+from gary.core.snapshot_requests import OpenStore, PullSnapshot, ScrubSnapshot, TakeSnapshot
 from gary.identity import NodeId, Slot
 from gary.spec import Service
 
@@ -33,6 +42,7 @@ class Participant:
     - ``saved``: its state, which may not be on disk yet. ``durable``: what is.
     - ``reports``: each peer's last report, with the time at which it arrived.
     - ``only_puller``: the target of a move that has stopped the services. Other transfers would prolong the downtime.
+    - ``scrubs_asked``, by node, and ``scrub_passed``: see ``ScrubReport``.
     - ``wait_until``: when it may vote for a node other than its last grantee. ``grants_end_at``: the same, without
       the longer wait after a boot.
     - ``continued_terms``: earlier terms of which its live data is known to have every write.
@@ -53,6 +63,8 @@ class Participant:
         self.continued_terms: set[Term] = set()
         self.is_exiting = self.was_confirmed = False
         self.only_puller: NodeId = ""
+        self.scrubs_asked: dict[NodeId, int] = {}
+        self.scrub_passed = 0
         self._look_soon = look_soon
         self._unwritten = 0
         self._unsent: dict[tuple[NodeId, Kind], Report] = {}
@@ -166,7 +178,8 @@ class Participant:
         for node in sorted(nodes):
             if node != self.here.node and node in self.state.holders:
                 may_pull = not voter.is_home or self.only_puller in ("", node)
-                self._unsent[node, kind] = report if may_pull else replace(report, newest=None)
+                scrub = ScrubReport(self.scrubs_asked.get(node, 0), self.scrub_passed, bool(self.store.damage))
+                self._unsent[node, kind] = replace(report, newest=newest if may_pull else None, scrub=scrub)
         self._flush()
 
     def _flush(self) -> None:
@@ -180,6 +193,13 @@ class Participant:
         report, at = self.reports.get(node, (None, since))
         return report if at >= since else None
 
+    @property
+    def awaited_scrub(self) -> int:
+        """The number of the scrub of this node's copy for which the home waits, or 0."""
+        report = self.report_of(self.record.home, since=self.now - WAIT_S)
+        asked = 0 if report is None or report.scrub is None else report.scrub.asked
+        return 0 if asked == self.scrub_passed else asked
+
     def highest_term(self) -> Term:
         return max((report.term for report, _ in self.reports.values()), default=Term())
 
@@ -189,7 +209,8 @@ class Participant:
         """Return why this node cannot keep copies, or an empty string."""
         store = self.store
         write_error = "" if store.contents is None else store.contents.write_error
-        return store.errors.get(OpenStore) or write_error or store.errors.get(PullSnapshot, "")
+        scrub_error = store.errors.get(ScrubSnapshot, "") if self.awaited_scrub else ""
+        return store.errors.get(OpenStore) or write_error or store.errors.get(PullSnapshot) or scrub_error
 
     def obstacle(self) -> str:
         """Return why this node could not start the services now, or an empty string."""

@@ -15,6 +15,7 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.home_nodes import home_of
 from gary.core.failover.protocol import reaches_minimum
 from gary.identity import NodeId
+from gary.shell_commands import shell_command
 from gary.spec import Partition
 
 _NO_PROMOTION = ("taking_over", "no_copy")
@@ -27,6 +28,7 @@ class GroupJson:
     def __init__(self, here: CommandedNode, deployment: Deployment) -> None:
         self.names = with_last_known_names(deployment.state, here.cluster.display_name)
         self._state = deployment.state
+        self._name = deployment.name
         self._alive = here.cluster.alive
         self._now_s = here.clock.wall_s()
 
@@ -56,6 +58,11 @@ class GroupJson:
             "max_data_loss_s": None if spec is None else spec.settings.max_data_loss_s,
             "copies": copies,
             "late_copies": sum(copy["is_late"] for copy in copies) + (survey.home.unplaced if survey.home else 0),
+            "damaged": [
+                {"node_name": names(node), "cause": report.damage, "remedy": self._remedy(survey, report)}
+                for node, report in sorted(survey.reports.items())
+                if report.damage
+            ],
             "voters": sorted(map(names, record.all_voters)) if survey.is_active else [],
             "waiting": {"code": code, "reason": reason, "needs_operator": code not in _NO_PROMOTION} if code else None,
             "problems": self._problems(survey, home),
@@ -82,7 +89,18 @@ class GroupJson:
             "bytes_per_minute": None if report is None else _bytes_per_minute(report),
             "is_late": (is_old and report is not None) if home is None else node in home.late,
             "problem": "" if report is None else "; ".join(report.errors),
+            "is_damaged": report is not None and bool(report.damage),
+            "verified_age_s": max(0, round(self._now_s - report.verified_at))
+            if report and report.verified_at
+            else None,
         }
+
+    def _remedy(self, survey: Survey, damaged: MemberReport) -> str:
+        if damaged.is_home and any(node in survey.record.holders for node, _ in survey.copies()):
+            return f"to continue on an intact copy, run: {shell_command('gary move {}/{}', self._name, survey.name)}"
+        if damaged.is_home:
+            return "replace or delete what is unreadable, or restore a snapshot or a backup"
+        return "Gary replaces it when it can reach intact data; check that host's disk"
 
     def _problems(self, survey: Survey, home: NodeId) -> list[str]:
         """Return why the data is not replicated, or has fewer copies than the spec asks for."""
@@ -113,6 +131,8 @@ class GroupJson:
             return "taking_over", obstacle or f"{self.names(record.successor)} is taking over"
         name = self.names(record.successor or record.home)
         cause = f"{name} is unreachable" if home is None else f"{name} cannot serve the data: {home.failure}"
+        if not copies and survey.damaged_copies():
+            return "copy_damaged", f"{cause}, and every reachable copy is damaged"
         if not copies:
             return "no_copy", f"{cause}, and no reachable node has a copy"
         if len(record.all_voters) > 1 and not record.has_majority(survey.reports.keys()):
@@ -149,6 +169,7 @@ class GroupJson:
             "taken_at": snapshot.taken_s,
             "age_s": self.age_s(snapshot),
             "size_bytes": snapshot.size_bytes,
+            "is_damaged": snapshot.is_damaged,
         }
 
     def operation(self, survey: Survey, node: NodeId, progress: OperationProgress) -> Json:
@@ -187,6 +208,7 @@ class GroupJson:
         rows = [self.group(survey) for survey in surveys if survey.spec is not None]
         summary = {
             "late_copies": sum(row["late_copies"] for row in rows),
+            "damaged": [row["name"] for row in rows if row["damaged"]],
             "not_replicated": [row["name"] for row in rows if not row["is_replicated"]],
             "waiting": [row["name"] for row in rows if needs_operator(row)],
         }

@@ -14,6 +14,7 @@ from gary.core.failover.protocol import Position, Record
 from gary.core.failover.records import Stage, decode_position, decode_record, encode_record, name_of
 from gary.core.replication.history import kept_snapshots
 from gary.core.replication.operations import DATA_MISSING, Operation
+from gary.data.snapshots import StoreContents
 from gary.identity import NodeId
 from gary.reasons import ReasonCode
 
@@ -33,6 +34,7 @@ class ListedSnapshot:
     taken_s: float
     size_bytes: int
     kept_for: str
+    is_damaged: bool = False
 
     @property
     def id(self) -> str:
@@ -63,6 +65,7 @@ class MemberReport:
     - ``errors``: those of its store. ``obstacle``: why it could not run the services.
     - ``waiting``: why it does not take over. ``awaits_home``: see ``Voter``.
     - ``ages_s``, ``late``, ``unplaced`` and ``declined``: what the home knows about the copies.
+    - ``damage``: see ``LocalStore``. ``verified_at``: see ``Integrity``.
     """
 
     record: Record
@@ -83,10 +86,12 @@ class MemberReport:
     late: list[NodeId] = field(default_factory=list)
     unplaced: int = 0
     declined: dict[NodeId, str] = field(default_factory=dict)
+    damage: str = ""
+    verified_at: int = 0
 
     @property
     def newest(self) -> ListedSnapshot | None:
-        return self.snapshots[-1] if self.snapshots else None
+        return next((each for each in reversed(self.snapshots) if not each.is_damaged), None)
 
     @property
     def is_serving(self) -> bool:
@@ -99,11 +104,11 @@ _PROGRESS: Json = {
 }
 _REPORT: Json = {
     "record": object,
-    "snapshots": [{"position": object, "taken_s": float, "size_bytes": int, "kept_for": str}],
+    "snapshots": [{"position": object, "taken_s": float, "size_bytes": int, "kept_for": str, "is_damaged": bool}],
     "operations": [_PROGRESS],
     **dict.fromkeys(("is_home", "is_data_missing", "lacks_only_lease", "is_running", "awaits_home"), bool),
-    **dict.fromkeys(("failure", "failing", "obstacle", "waiting"), str),
-    **dict.fromkeys(("pulled_bytes", "unplaced"), int),
+    **dict.fromkeys(("failure", "failing", "obstacle", "waiting", "damage"), str),
+    **dict.fromkeys(("pulled_bytes", "unplaced", "verified_at"), int),
     "errors": [str],
     "late": [str],
     "ages_s": {...: int},
@@ -137,6 +142,7 @@ def decode(fields: object) -> MemberReport:
 def own_report(group: Group) -> MemberReport:
     local, is_home = group.local, group.local.voter.is_home
     is_running, failing = _health(group)
+    contents = local.store.contents or StoreContents("")
     return MemberReport(
         local.record,
         _snapshots(group),
@@ -147,7 +153,7 @@ def own_report(group: Group) -> MemberReport:
         lacks_only_lease=is_home and bool(_failure(group)) and not group.home.failure(),
         is_running=is_running,
         failing=failing,
-        errors=list(dict.fromkeys(filter(None, (local.problem(), *local.store.errors.values())))),
+        errors=list(dict.fromkeys(filter(None, (local.problem(), *local.store.errors.values(), contents.size_error)))),
         obstacle=local.obstacle(),
         waiting=group.candidacy.waiting,
         awaits_home=local.voter.awaits_home,
@@ -156,6 +162,8 @@ def own_report(group: Group) -> MemberReport:
         late=sorted(group.late_copies.holders),
         unplaced=group.late_copies.unplaced,
         declined=group.home.recruiting.declined.reasons if is_home else {},
+        damage=local.store.damage,
+        verified_at=contents.integrity.verified_at,
     )
 
 
@@ -186,7 +194,11 @@ def _snapshots(group: Group) -> list[ListedSnapshot]:
     kept = kept_snapshots(local.store.snapshots, local.record, local.here.node)
     return [
         ListedSnapshot(
-            s.position, s.taken_s, s.size_bytes, (s.reason or "writes that lost out in a failover") if s in kept else ""
+            s.position,
+            s.taken_s,
+            s.size_bytes,
+            (s.reason or "writes that lost out in a failover") if s in kept else "",
+            local.store.is_damaged(s.position),
         )
         for s in local.store.snapshots[-SNAPSHOTS_MAX:]
     ]
