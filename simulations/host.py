@@ -179,8 +179,17 @@ class Host:
         return live.imprints
 
     def fenced_from_s(self, container_id: str) -> float:
-        """Return the virtual time from which a fence drops the container's traffic, unless something changes."""
-        addresses = {attachment.address for attachment in self.data.requests[container_id].attachments}
+        """Return the virtual time from which a fence drops the container's traffic, unless something changes.
+
+        A container without a network can be reached only through the others of its group.
+        """
+        request = self.data.requests[container_id]
+        mode, _, owner = request.service.network_mode.partition(":")
+        if owner in self.data.requests:
+            return self.fenced_from_s(owner)
+        if mode == "none" and request.replicated and (own := self.fences.get(request.replicated.store.group)):
+            return (own.ends_s - self.clock_ahead_s) / self.clock_rate
+        addresses = {attachment.address for attachment in request.attachments}
         ends = {address: fence.ends_s for fence in self.fences.values() for address in fence.addresses}
         end_s = max((ends.get(address, math.inf) for address in addresses), default=math.inf)
         return (end_s - self.clock_ahead_s) / self.clock_rate

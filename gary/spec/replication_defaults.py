@@ -41,5 +41,10 @@ def replicates_by_default(service: Service) -> bool:
     return (defaults := defaults_of(service)) is not None and defaults[0] is not None
 
 
+def mentions_replication(service: Service) -> bool:
+    """Whether the service has any setting that a deploy must complete or carry over."""
+    return bool(service.replicate or service.include_data or defaults_of(service))
+
+
 def without_defaults(service: Service) -> Service:
     return replace(service, service_labels=tuple(label for label in service.service_labels if label[0] != LABEL))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 from pathlib import Path
 from typing import Any
 
@@ -27,7 +28,7 @@ pytestmark = pytest.mark.long
 
 PROJECT = """
 name: shop
-x-gary: {replicate: {every: 5s}, partition: failover}
+x-gary: {replicate: {every: 10s}, partition: failover}
 services:
   db: {image: rows}
   dns: {image: app, ports: ["53:53/tcp", "53:53/udp"], volumes: ["/var/run/docker.sock:/docker.sock"]}
@@ -194,6 +195,15 @@ def test_only_the_service_in_the_host_network_is_held() -> None:
     assert any("network_mode" in warning for warning in answer["warnings"])
     assert it.prediction("dns")["outcome"] == "stays_down"
     assert it.lose_host_of("db").name in it.writers("dump", "/data")
+
+
+def test_the_simulator_counts_a_sidecar_as_reachable_unless_its_owner_is_fenced() -> None:
+    it = Shop()
+    it.up(compose(vpn=[], db={"volumes": ["data:/data"], "network_mode": "service:vpn"}))
+    it.cluster.kill(home := it.host_of("db"), with_host=False)
+    it.until_served(but=home)
+    home.fences.clear()
+    assert [home.fenced_from_s(id) for id in home.engine.living(it.cluster.clock.now)] == [math.inf] * 2
 
 
 def test_a_writer_that_depends_on_a_reader_of_its_data_starts() -> None:

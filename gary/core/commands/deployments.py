@@ -16,7 +16,6 @@ from gary.core.commands.deploy_disk_estimate import DiskEstimate
 from gary.core.commands.deploy_host_check import add_host_warnings
 from gary.core.commands.deployment_lookup import DeploymentLookup
 from gary.core.commands.mounts.carry_over import former_sources, with_host_paths, with_sources, writable_relative_mounts
-from gary.core.commands.mounts.coverage import Coverage, paths_to_judge, plan_coverage
 from gary.core.commands.mounts.host_paths import host_paths_to_search, with_new_directories
 from gary.core.commands.mounts.initial_contents import (
     Hosts,
@@ -25,7 +24,6 @@ from gary.core.commands.mounts.initial_contents import (
     relative_mounts_to_search,
     report_host_paths,
 )
-from gary.core.commands.mounts.path_owners import PathOwners
 from gary.core.commands.mounts.path_search import PathSearch, PathSearchResult
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
@@ -51,6 +49,7 @@ from gary.spec.files import shown_path
 from gary.spec.formats import NEW_DIRECTORIES_SINCE
 from gary.spec.host_data import FILE, TREE
 from gary.spec.pinning import with_pins_of, with_restart_dependents
+from gary.spec.replication_defaults import mentions_replication
 from gary.spec.revisions import with_versions_of
 
 DURABLE_WAIT_S = 20.0
@@ -102,7 +101,7 @@ class DeploymentCommands:
             spec = with_host_paths(state, spec, partial(self._with_carried_over, state))
         is_dry_run, may_create = command.has_flag("dry_run"), self._node.upgrade.settled >= NEW_DIRECTORIES_SINCE
         absolute = host_paths_to_search(state, spec, is_dry_run=is_dry_run) if may_create else []
-        judged = paths_to_judge(state, spec)
+        judged = _paths_to_judge(state, spec)
         if found is None and (
             mounts := [*relative_mounts_to_search(state.spec, spec), *dict.fromkeys(absolute + judged)]
         ):
@@ -111,8 +110,8 @@ class DeploymentCommands:
             search = PathSearch(self._node, id, spec, mounts, done, asks_shared=bool(judged))
             search.begin(self._nodes_to_search(state, mounts))
             return
-        coverage = self._coverage(state, spec, found or PathSearchResult(), command)
-        spec, seeding = coverage.spec, MountPlan()
+        spec, waiting, warnings = self._covered(state, spec, found or PathSearchResult(), command)
+        seeding = MountPlan()
         if writable_relative_mounts(spec):
             spec, seeding = plan_initial_contents(state, spec, found or PathSearchResult(), self._hosts(id, command))
         if absolute and found is not None:
@@ -121,16 +120,25 @@ class DeploymentCommands:
         else:
             spec = replace(spec, new_directories=())
         report_host_paths(state, given, spec, seeding)
-        seeding.waiting, seeding.warnings = coverage.waiting, [*seeding.warnings, *coverage.warnings]
+        seeding.waiting, seeding.warnings = waiting, [*seeding.warnings, *warnings]
         if deployment is None:
             self._create(id, self._with_carried_over(state, spec), command, seeding)
         else:
             self._write(deployment, self._with_carried_over(state, spec), command, seeding)
 
-    def _coverage(self, state: State, spec: Spec, found: PathSearchResult, command: Command) -> Coverage:
+    def _covered(
+        self, state: State, spec: Spec, found: PathSearchResult, command: Command
+    ) -> tuple[Spec, set[str], list[str]]:
+        """Return the fields of the deploy's ``Coverage``. An agent without replicated data never loads that module."""
+        if not any(map(mentions_replication, (*spec.services, *state.services.values()))):
+            return spec, set(), []
+        from gary.core.commands.mounts.coverage import plan_coverage
+        from gary.core.commands.mounts.path_owners import PathOwners
+
         cluster, usable = self._node.cluster, max(state.format, self._node.upgrade.settled)
         may_select = usable >= formats.DATA_SELECTION or command.has_flag("no_way_back")
-        return plan_coverage(state, spec, PathOwners(found, (*cluster.alive, *cluster.away())), may_select=may_select)
+        plan = plan_coverage(state, spec, PathOwners(found, (*cluster.alive, *cluster.away())), may_select=may_select)
+        return plan.spec, plan.waiting, plan.warnings
 
     def _restore(self, id: DeploymentId, spec: Spec, deployment: Deployment | None, command: Command) -> None:
         """Deploy the spec of a backup. Its mounts were planned when it was first deployed."""
@@ -534,6 +542,14 @@ def check_name_available(deployment: Deployment, spec: Spec, command: Command) -
         message = f"the name {spec.name!r} is taken by another application (its services: {running})"
         hint = "choose another name with --name; or add --replace, which stops and removes those services"
         raise CommandError(ErrorCode.NAME_TAKEN, message, hint)
+
+
+def _paths_to_judge(state: State, spec: Spec) -> list[Mount]:
+    if not any(map(mentions_replication, spec.services)):
+        return []
+    from gary.core.commands.mounts.coverage import paths_to_judge
+
+    return paths_to_judge(state, spec)
 
 
 def _check_contents_included(mounts: Sequence[Mount], command: Command) -> None:
