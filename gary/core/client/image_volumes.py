@@ -6,7 +6,6 @@ from collections.abc import Mapping
 from posixpath import normpath
 from typing import Any
 
-from gary.core.commands.node_names import listed
 from gary.spec import Pin, pin_from_json
 from gary.spec.pinning import is_same_image
 
@@ -28,6 +27,7 @@ def with_image_volumes(
             unknown.append(name)
         elif added := set(volumes) - {normpath(mount["target"]) for mount in service.get("mounts", ())}:
             services[name] = {**service, "include_data": sorted(added.union(service.get("include_data", ())))}
+    names = ", ".join(unknown)
     fix = "a dry run pulls and builds nothing" if is_dry_run else "deploy again once it runs, to replicate that data"
-    warnings = [f"cannot tell whether the image of {listed(unknown)} declares a volume; {fix}"] if unknown else []
+    warnings = [f"cannot tell whether the image of {names} declares a volume; {fix}"] if unknown else []
     return {**spec, "services": services}, warnings

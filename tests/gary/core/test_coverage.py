@@ -44,7 +44,7 @@ def covered(spec: Spec, old: Spec | None = None, *, exist: bool = True, may_sele
 @pytest.mark.parametrize(
     ("source", "if_present", "if_absent"),
     [
-        *((path, FAILOVER, FAILOVER) for path in ("/srv/db", "/home/ann/shop", "/etc/letsencrypt", "./data")),
+        *((path, FAILOVER, FAILOVER) for path in ("/srv/db", "/root/shop", "/etc/letsencrypt", "./data")),
         *((path, HOLD, FAILOVER) for path in (".", "..", "/etc/pihole", "/usr/share/nginx/html")),
         *((path, HOLD, HOLD) for path in ("/home", "/home/ann", "/root/.ssh", "/mnt", "/var/lib/docker/volumes")),
         *((path, HEAL, HEAL) for path in ("/", "/etc/localtime", "/usr/bin/docker", "/tmp/x", "/run/docker.sock")),
@@ -88,6 +88,12 @@ def test_data_in_a_system_path_keeps_its_host_when_replication_is_turned_off() -
     assert (sources(after), after.replicate, after.partition) == (("/etc/letsencrypt",), None, HOLD)
 
 
+def test_data_in_a_system_path_follows_a_renamed_service() -> None:
+    written = service("/etc/pihole:/d")
+    old = covered(parse(TOP, a=written), exist=False).spec
+    assert settings(covered(parse(TOP, b=written), old).spec) == {"b": (DEFAULT, FAILOVER)}
+
+
 def test_a_path_that_a_global_service_reads_stays_on_the_host() -> None:
     reader = service("/srv/certs:/d:ro", other={"deploy": {"mode": "global"}})
     assert settings(covered(parse(TOP, a=service("/srv/certs:/d"), b=reader)).spec)["a"] == (None, HOLD)
@@ -105,7 +111,7 @@ PATHS = [
     "/srv/a/b",
     "/srv/a/consume",
     "/home",
-    "/home/u/d",
+    "/home/u",
     "/etc/letsencrypt",
     "/etc/letsencrypt/live",
     "/etc/x",

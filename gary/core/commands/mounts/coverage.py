@@ -203,9 +203,13 @@ def _has_image_data(state: State, service: Service) -> bool:
 
 
 def _carried_over(state: State, service: Service) -> Service:
-    """Include the paths that were included before, because the data is still there when replication is turned off."""
+    """Include the paths that any service has included before. They still hold data if replication is turned off."""
     before = state.services.get(service.name, Service(service.name))
-    included = {(host_path_of(m), m.read_only) for m in before.mounts if m.target in before.include_data}
+    earlier = state.services.values() if _can_replicate(service) else ()
+    included = {
+        (host_path_of(m), m.read_only) for each in earlier for m in each.mounts if m.target in each.include_data
+    }
+    included -= {(host_path_of(mount), mount.read_only) for mount in _undecided(before)}
     kept = [mount for mount in _undecided(service) if (host_path_of(mount), mount.read_only) in included]
     own = (mount for mount in service.mounts if mount.target in service.include_data)
     carried = _including(replace(service, include_data=()), (*own, *kept))
