@@ -44,7 +44,7 @@ def covered(spec: Spec, old: Spec | None = None, *, exist: bool = True, may_sele
 @pytest.mark.parametrize(
     ("source", "if_present", "if_absent"),
     [
-        *((path, FAILOVER, FAILOVER) for path in ("/srv/db", "/root/shop", "/etc/letsencrypt", "./data")),
+        *((path, FAILOVER, FAILOVER) for path in ("/srv/db", "/root/.shop", "/etc/letsencrypt", "./data")),
         *((path, HOLD, FAILOVER) for path in (".", "..", "/etc/pihole", "/usr/share/nginx/html")),
         *((path, HOLD, HOLD) for path in ("/home", "/home/ann", "/root/.ssh", "/mnt", "/var/lib/docker/volumes")),
         *((path, HEAL, HEAL) for path in ("/", "/etc/localtime", "/usr/bin/docker", "/tmp/x", "/run/docker.sock")),
