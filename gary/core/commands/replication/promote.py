@@ -56,6 +56,8 @@ class PromoteCommands:
                 command.responder.end(row)
             elif plan.risk and not command.has_flag("force"):
                 hint = "make sure that the service does not run there, then add --force"
+                if plan.snapshot is not None and plan.snapshot.is_damaged:
+                    hint = "bring back a host with intact data; if all are lost, add --force to use the damaged copy"
                 raise CommandError(ErrorCode.REFUSED, f"cannot promote {survey.name}: {plan.risk}", hint)
             else:
                 arguments = {"group": survey.id, "force": plan.is_forced, "term": survey.record.term, "plan": row}
