@@ -225,6 +225,7 @@ class Staging:
         if stage.volume:
             if await self._provide(copy, stage, stage.volume, like=stage.data) != stage.destination:
                 raise DataError(f"the engine did not create the volume {stage.volume} at {stage.destination}")
+            await asyncio.to_thread(_repair_volume, stage)
             await self._holds.hold(copy.deployment, stage.mount.slot, stage.volume)
         await asyncio.to_thread(self._rename_staged, copy, stage)
 
