@@ -29,7 +29,16 @@ OUTPUT_BYTES_MAX: Final = 64 << 20
 _ERRORS_BYTES_MAX: Final = 1 << 20
 _INCOMPLETE, _NO_REPOSITORY, _LOCKED = 3, 10, 11
 """Exit codes. Before restic 0.17, only the message tells the last two apart from other errors."""
-_NOT_FOUND: Final = re.compile("no such file or directory|does not exist")
+_NOT_FOUND: Final = re.compile("no such file or directory|(file|specified key|specified bucket) does not exist")
+"""S3 also says of a wrong access key that it "does not exist"."""
+_DAMAGED: Final = re.compile("repository contains errors|LoadIndex returned errors")
+_FROM_SERVER: Final = b"subprocess ssh: "
+"""Begins each line of an SSH server's banner or login scripts. The errors of ssh itself are in its log."""
+_RESTORE_OPTIONS: Final = (
+    "--sparse",
+    *(f"--include-xattr={name}" for name in ("user.*", "system.*", "security.capability")),
+)
+"""Each is used if restic has it. Other attributes need ``CAP_SYS_ADMIN``, with which restic could leave the sandbox."""
 _FILES: Final = {SSH_KEY: "key", SSH_HOSTS: "known_hosts", CERTIFICATE: "ca.pem"}
 _SSH_LOG: Final = "/ssh.log"
 _SSH_OPTIONS: Final = (
@@ -83,6 +92,13 @@ class Restic:
         except (ValueError, LookupError, TypeError) as error:
             raise DataError("restic printed an invalid list of snapshots") from error
 
+    async def exists(self) -> bool:
+        try:
+            await self._run("cat", "config", "--no-lock", gives_up=True)
+        except NoRepository:
+            return False
+        return True
+
     async def create(self) -> None:
         if (directory := self._directory) is not None:
             if paths.status(directory.parent) is None:
@@ -119,14 +135,28 @@ class Restic:
 
     async def restore(self, snapshot: str, target: Path, inside: str) -> None:
         """Restore a snapshot. The entries of its directory ``inside`` are written to ``target``."""
-        sparse = ("--sparse",) if b"--sparse" in await self._run("restore", "--help") else ()
+        usage = await self._run("restore", "--help")
+        options = [option for option in _RESTORE_OPTIONS if option.partition("=")[0].encode() in usage]
         root = f"/scratch/restore-{snapshot}"
         with paths.opened(target) as descriptor:
-            arguments = ("restore", "--json", "--no-lock", "--verify", *sparse, "--target", root, snapshot)
+            arguments = ("restore", "--json", "--no-lock", "--verify", *options, "--target", root, snapshot)
             self._check(await self._start(arguments, (Bind(descriptor, root + inside, is_writable=True),)))
 
     async def forget(self, snapshots: Sequence[str]) -> None:
         await self._run("forget", "--quiet", "--prune", *snapshots)
+
+    async def find_damage(self, subset: int, subsets: int) -> str:
+        """Check the structure and a part of the data. Return restic's first finding, or an empty string."""
+
+        async def check(*options: str) -> str:
+            result = await self._start(("check", "--quiet", f"--read-data-subset={subset}/{subsets}", *options))
+            if result.status and any(map(_DAMAGED.search, result.errors)):
+                return self._redacted(result.errors[: 2 if result.errors[0].endswith(":") else 1])
+            self._check(result)
+            return ""
+
+        # The lock would keep out all other backups. Without it, their changes can look like damage.
+        return await check("--no-lock") and await self.despite_locks(check)
 
     async def despite_locks(self, attempt: Callable[[], Awaitable[T]], wait_s: float = LOCK_WAIT_S) -> T:
         """Repeat ``attempt`` while the repository is locked, and remove the locks that restic considers stale."""
@@ -143,10 +173,7 @@ class Restic:
     def _check(self, result: _Result) -> bytes:
         if not result.status:
             return result.output
-        text = "\n".join(dict.fromkeys(result.errors[-3:]))
-        for _, value in self._repository.variables:
-            text = text.replace(value, "***")
-        text = error_text(text.encode()) or f"exit status {result.status}"
+        text = self._redacted(result.errors[-3:]) or f"exit status {result.status}"
         everything = "\n".join(result.errors)
         if result.status == _LOCKED or "repository is already locked" in everything:
             raise Locked(f"the repository is locked; a lock expires 30 minutes after its process has ended: {text}")
@@ -154,6 +181,12 @@ class Restic:
         if result.status == _NO_REPOSITORY or is_missing:
             raise self._no_repository()
         raise DataError(f"restic failed: {text}")
+
+    def _redacted(self, errors: Sequence[str]) -> str:
+        text = "\n".join(dict.fromkeys(errors))
+        for _, value in self._repository.variables:
+            text = text.replace(value, "***")
+        return error_text(text.encode())
 
     def _no_repository(self) -> NoRepository:
         return NoRepository(f"there is no restic repository at {self._repository.address}")
@@ -268,15 +301,17 @@ async def _errors_of(process: asyncio.subprocess.Process, *, gives_up: bool) -> 
     while chunk := await process.stderr.read(1 << 16):
         is_cut = is_cut or len(data) + len(chunk) > _ERRORS_BYTES_MAX
         data = (data + chunk)[-_ERRORS_BYTES_MAX:]
-        if gives_up and timer is None:
+        if gives_up and timer is None and any(map(_error_text, data.split(b"\n")[:-1])):
             timer = asyncio.get_running_loop().call_later(OPEN_TIMEOUT_S, kill)
     if timer is not None:
         timer.cancel()
-    messages = [text for line in data.splitlines() if (text := _error_text(line))]
+    messages = [text for line in data.split(b"\n") if (text := _error_text(line))]
     return ["too many errors", *messages] if is_cut else messages
 
 
 def _error_text(line: bytes) -> str:
+    if line.startswith(_FROM_SERVER):
+        return ""
     match _message(line):
         case {"error": {"message": str(text)}} | {"message": str(text)}:
             return text

@@ -66,10 +66,29 @@ class ListSnapshots(DataIoRequest[tuple[Snapshot, ...]]):
 
 
 @dataclass(frozen=True, slots=True)
+class HasRepository(DataIoRequest[bool]):
+    """Request to open the repository. The result is False only if the backend answers that there is none."""
+
+    access: Access
+
+
+@dataclass(frozen=True, slots=True)
+class CheckRepository(DataIoRequest[str]):
+    """Request to check the repository's structure, and to read one of ``subsets`` parts of its data, counted from 1.
+
+    The result describes the damage, and is empty if there is none.
+    """
+
+    access: Access
+    subset: int = 1
+    subsets: int = 1
+
+
+@dataclass(frozen=True, slots=True)
 class SaveData(DataIoRequest[Saved]):
     """Request to save a volume, directory or file. ``path`` is its path in the snapshot, and ends with ``/data``.
 
-    Unless services are stopped for it, it waits a while for a locked repository. Replicated data is read from
+    It waits for a locked repository, but only briefly if services are stopped. Replicated data is read from
     ``snapshot``.
     """
 
@@ -170,6 +189,8 @@ class EndJob(DataIoRequest[None]):
 
 BackupRequest = (
     ListSnapshots
+    | HasRepository
+    | CheckRepository
     | SaveData
     | SaveDump
     | SaveContent

@@ -13,13 +13,15 @@ from typing import Any, Final
 
 from gary.backup.container_commands import ContainerCommand
 from gary.backup.contents import adopt_contents, link_contents
-from gary.backup.restic import Feed, NoRepository, Restic
+from gary.backup.restic import Feed, Restic
 from gary.config import AgentConfig
 from gary.core.backup_requests import (
     Access,
     BackupRequest,
+    CheckRepository,
     EndJob,
     ForgetSnapshots,
+    HasRepository,
     ListSnapshots,
     LoadDump,
     MeasureJob,
@@ -50,6 +52,8 @@ from gary.transfer.blob_store import Store
 from gary.transfer.errors import TransferFailed
 
 PROCESSES_PER_JOB: Final = 4
+STOPPED_LOCK_WAIT_S: Final = 30.0
+"""How long stopped services wait while another application removes old backups from the same repository."""
 _CONTENT: Final = "/content"
 _MANIFEST: Final = "/manifest.json"
 _FAILURES: Final = (DataError, TransferFailed, RuntimeFailure, OSError)
@@ -81,7 +85,6 @@ class BackupJobs:
         self._root = config.state_dir.resolve() / "backups"
         self._leftovers = list(self._root.glob("*"))
         self._jobs: dict[str, _Job] = {}
-        self._creating = asyncio.Lock()
 
     async def answer(self, request: BackupRequest) -> object:
         """Execute a request, and return its result or an ``IoFailure`` for ``Agent.answered``."""
@@ -127,6 +130,10 @@ class BackupJobs:
         match request:
             case ListSnapshots(_, may_create):
                 return await self._list(restic, may_create=may_create)
+            case HasRepository():
+                return await restic.exists()
+            case CheckRepository(_, subset, subsets):
+                return await restic.find_damage(subset, subsets)
             case SaveData():
                 async with job.turns:
                     return await self._save_data(job, restic, request)
@@ -166,13 +173,9 @@ class BackupJobs:
         return Restic(access.repository, job.directory / "work", job.repository)
 
     async def _list(self, restic: Restic, *, may_create: bool) -> tuple[Snapshot, ...]:
-        if may_create:
-            async with self._creating:  # Several applications of this host may name the same new repository.
-                try:
-                    return await self._list(restic, may_create=False)
-                except NoRepository:
-                    await restic.create()
-                    return ()
+        if may_create and not await restic.exists():
+            await restic.create()
+            return ()
         return tuple(Snapshot(*entry) for entry in await restic.snapshots("gary"))
 
     async def _save_data(self, job: _Job, restic: Restic, request: SaveData) -> Saved:
@@ -198,7 +201,7 @@ class BackupJobs:
                 if reading is not Reading.STOPPED:
                     return Saved(*await restic.despite_locks(partial(save, may_vanish=request.snapshot is None)))
                 locator.check_unwritten(path, live)
-                saved = Saved(*await save())
+                saved = Saved(*await restic.despite_locks(save, STOPPED_LOCK_WAIT_S))
                 (await self._data.locator()).check_unwritten(path, live)
                 return saved
         except DataError as error:

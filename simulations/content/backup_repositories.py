@@ -9,8 +9,10 @@ from typing import Any, Final
 
 from gary.core.backup_requests import (
     Access,
+    CheckRepository,
     EndJob,
     ForgetSnapshots,
+    HasRepository,
     ListSnapshots,
     LoadDump,
     MeasureJob,
@@ -35,6 +37,8 @@ from simulations.content.images import ContentFailed, Registry
 from simulations.host import Host
 
 OPEN_S: Final = 0.5
+CREATE_S: Final = 2.0
+"""Two hosts that create a repository within this time corrupt it."""
 TRANSFER_S: Final = 2.0
 
 
@@ -47,19 +51,26 @@ class StoredSnapshot:
 
 @dataclass(eq=False)
 class SimulatedRepository:
-    """While ``hangs`` is set, no request ends. While ``error`` is set, every request fails with it."""
+    """While ``hangs`` is set, no request ends. While ``error`` is set, every request fails with it.
+
+    ``check_error`` fails only the checks. ``damaged_packs`` has the first byte of each such pack's ID, which determines
+    its subset. ``checks`` lists the subsets that were read.
+    """
 
     password: str
     snapshots: dict[str, StoredSnapshot] = field(default_factory=dict)
     hangs: bool = False
     error: str = ""
     saved: int = 0
+    check_error: str = ""
+    damaged_packs: set[int] = field(default_factory=set)
+    checks: list[str] = field(default_factory=list)
 
 
 class BackupRepositories:
     """The handlers of all hosts. ``repositories`` is keyed by address, with the host's name before a directory's.
 
-    ``creators`` lists the hosts that have created one. ``loads`` has each dump that was loaded, with its host.
+    ``creators`` lists the hosts that began to create one. ``loads`` has each dump that was loaded, with its host.
     """
 
     def __init__(self, clock: Clock, registry: Registry) -> None:
@@ -71,6 +82,8 @@ class BackupRepositories:
         self._jobs: set[str] = set()
         self.handlers: dict[type, Callable[[Host, Any], Steps[object]]] = {
             ListSnapshots: self._list,
+            HasRepository: self._exists,
+            CheckRepository: self._check,
             SaveData: self._save_data,
             SaveDump: self._save_dump,
             SaveContent: self._save_content,
@@ -102,10 +115,28 @@ class BackupRepositories:
     def _list(self, host: Host, request: ListSnapshots) -> Steps[tuple[Snapshot, ...]]:
         access = request.access
         if request.may_create and _key(host, access) not in self.repositories:
-            self.repositories[_key(host, access)] = SimulatedRepository(dict(access.repository.variables)[PASSWORD])
             self.creators.append(host.name)
+            yield CREATE_S
+            created = SimulatedRepository(dict(access.repository.variables)[PASSWORD])
+            if (present := self.repositories.setdefault(_key(host, access), created)) is not created:
+                present.error = "config or key is damaged"
         found = yield from self._use(host, access, OPEN_S)
         return tuple(Snapshot(id, snapshot.tags) for id, snapshot in found.snapshots.items())
+
+    def _exists(self, host: Host, request: HasRepository) -> Steps[bool]:
+        if _key(host, request.access) not in self.repositories:
+            yield OPEN_S
+            return False
+        yield from self._use(host, request.access, OPEN_S)
+        return True
+
+    def _check(self, host: Host, request: CheckRepository) -> Steps[str]:
+        found = yield from self._use(host, request.access, OPEN_S)
+        if found.check_error:
+            raise ContentFailed(found.check_error)
+        found.checks.append(f"{request.subset}/{request.subsets}")
+        read = [pack for pack in found.damaged_packs if pack % request.subsets + 1 == request.subset]
+        return f"pack {min(read):02x} contains errors" if read else ""
 
     def _save_data(self, host: Host, request: SaveData) -> Steps[Saved]:
         key = key_of(request.owner.deployment, request.data.mount)

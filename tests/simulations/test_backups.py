@@ -82,6 +82,8 @@ class Site:
 
     @property
     def repository(self) -> SimulatedRepository:
+        if ADDRESS not in self.store.repositories:
+            self.until(lambda: ADDRESS in self.store.repositories)
         return self.store.repositories[ADDRESS]
 
     @property

@@ -81,7 +81,7 @@ def restored_lines(plan: Answer) -> list[str]:
         lines = [f"{name}: the restore has begun; to follow it: {shell_command('gary status {} --watch', name)}"]
     lines += [f"  previous data on {row.get('node_name')}: {row.get('name')}" for row in rows_of(plan, "set_aside")]
     if plan.get("pauses_schedule"):
-        lines.append("Scheduled backups are paused until you deploy the application again.")
+        lines.append("Scheduled backups and jobs are paused until you deploy the application again.")
     return lines
 
 
@@ -91,10 +91,12 @@ def status_lines(status: Answer) -> list[str]:
         return []
     last, restore = as_mapping(backup.get("last")), as_mapping(status.get("restore"))
     good = f"{cell(last.get('id'))}, {age(last.get('age_s'))}, {format_size(last.get('size_bytes'))}"
+    check = as_mapping(backup.get("check"))
     upcoming = "paused by a restore, until the next deploy" if backup.get("is_paused") else _time(backup.get("next_at"))
     lines = [
         f"repository: {cell(backup.get('repository'))}",
         f"last complete: {good if last else 'none'}{' (OVERDUE)' if backup.get('is_overdue') else ''}",
+        f"last check: {age(check.get('age_s')) or 'none'}{' (DAMAGED)' if check.get('damage') else ''}",
         f"next: {upcoming or 'not scheduled'}",
         *([f"FAILED: {backup['failure']}"] if backup.get("failure") else []),
         *([f"warning: {backup['warning']}"] if backup.get("warning") else []),

@@ -158,6 +158,8 @@ def kept_backups(newest_first: Sequence[BackupName], keep: Retention) -> set[Bac
         for name in newest_first:
             newest.setdefault(periods_of(name.started_s)[index], name)
         kept.update(list(newest.values())[:count])
+        if count > len(newest):  # A rule with unused slots also keeps the oldest backup.
+            kept.update(newest_first[-1:])
     return kept
 
 

@@ -6,20 +6,30 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
-from gary.core.backup_requests import Access, ForgetSnapshots, ListSnapshots, SaveContent, SaveManifest, Snapshot
+from gary.core.backup_requests import (
+    Access,
+    ForgetSnapshots,
+    HasRepository,
+    ListSnapshots,
+    SaveContent,
+    SaveManifest,
+    Snapshot,
+)
 from gary.core.backups import catalog
 from gary.core.backups.catalog import BackupName, Manifest, Role
+from gary.core.backups.checking import check_repository, damage_message, is_check_due
 from gary.core.backups.coverage import left_out
+from gary.core.backups.creation import create_repository
 from gary.core.backups.history import last_record, repository_hash
 from gary.core.backups.job import JobFailed, Steps
-from gary.core.backups.job_steps import access_of, new_job, request
+from gary.core.backups.job_steps import access_of, new_job, notify, request
 from gary.core.backups.node_interface import POLL_S, BackupNode, Json
 from gary.core.backups.planning import coordinators, obstacle, slots_by_node
 from gary.core.backups.slot_backup import SAVE_SLOTS
 from gary.core.content.artifacts import artifacts_of, contents_in, key_of
 from gary.core.content.io_requests import Fetch
 from gary.core.content.peer_requests import PeerRequests
-from gary.core.deployments.backup_records import REASON_LENGTH_MAX, BackupRecord
+from gary.core.deployments.backup_records import REASON_LENGTH_MAX, BackupRecord, RepositoryCheck
 from gary.core.deployments.deployment import Deployment
 from gary.identity import NodeId, Slot
 from gary.spec import Backup, BackupPart, Origin, Spec, SpecError
@@ -40,9 +50,11 @@ def saved_contents(spec: Spec) -> tuple[Content, ...]:
 
 
 class BackupRun:
-    """One attempt to back up an application. ``save_here`` answers ``SAVE_SLOTS`` for this node.
+    """One attempt to back up an application.
 
+    ``save_here`` and ``lock_here`` answer ``SAVE_SLOTS`` and ``LOCK_CREATION`` for this node.
     While ``only_opens`` is true, the run ends once the repository is open.
+    ``is_manual``: an operator has asked for the backup, so the repository is checked even if that is not due.
     """
 
     def __init__(
@@ -51,6 +63,7 @@ class BackupRun:
         deployment: Deployment,
         backup: Backup,
         save_here: Callable[[Json], Json],
+        lock_here: Callable[[Json], Json],
         *,
         only_opens: bool,
     ) -> None:
@@ -60,10 +73,13 @@ class BackupRun:
         self.name = BackupName(here.random_hex(catalog.ID_SIZE_BYTES), deployment.name, deployment.id, started_s)
         self.job = new_job(here)
         self.only_opens = only_opens
+        self.is_manual = False
         self._node = here
         self._deployment = deployment
         self._backup = backup
         self._save_here = save_here
+        self._lock_here = lock_here
+        self._check = RepositoryCheck() if last is None else last.check
         self._state = deployment.state
         self._is_opened = last is not None and last.is_opened
         self._manifest: Manifest | None = None
@@ -71,6 +87,11 @@ class BackupRun:
         self._stopped: list[Json] = []
         self._removed = 0
         self._warning = ""
+
+    @property
+    def is_saving(self) -> bool:
+        """Whether the run still needs the application's data to stay where it is."""
+        return self.job.is_running and not self.only_opens and self._manifest is None
 
     def start(self, ended: Callable[[], None]) -> None:
         late = f"gave up after {DURATION_S_MAX / 3600:g} hours"
@@ -87,7 +108,7 @@ class BackupRun:
         """Return the response to ``RUN_BACKUP``: the current ``step``, the ``failure``, or the ``result``."""
         if self.job.is_running:
             return {"id": self.name.id, "step": self.job.progress()}
-        if self._manifest is None:
+        if self._manifest is None or self.job.failure:
             return {"id": self.name.id, "failure": self.job.failure}
         result = {
             "name": self.name.application,
@@ -109,7 +130,10 @@ class BackupRun:
         job.step = "opening the repository"
         # Two hosts that create a repository at once corrupt it. All sides of a partition agree on the first node.
         may_create = not self._is_opened and coordinators(state)[:1] == [self._node.node]
-        yield from job.ask(ListSnapshots(access, may_create))
+        if not may_create:
+            yield from job.ask(ListSnapshots(access))
+        elif not (yield from job.ask(HasRepository(access))):
+            yield from create_repository(self._node, job, access, self._lock_here)
         self._is_opened = True
         if self.only_opens:
             return
@@ -123,7 +147,8 @@ class BackupRun:
         hosts = tuple(sorted(names(node) for node in parts if parts[node]))
         saved = tuple(part for node in sorted(parts) for part in parts[node])
         snapshots = yield from self._finish(access, Manifest(spec, saved, content, hosts, left_out(state)))
-        yield from self._apply_retention(access, snapshots)
+        if (yield from self._verify(access, snapshots)):
+            yield from self._apply_retention(access, snapshots)
 
     def _save_content(self, access: Access, contents: tuple[Content, ...]) -> Steps[str]:
         if not contents:
@@ -183,8 +208,7 @@ class BackupRun:
                 yield from self.job.sleep(POLL_S)
         except JobFailed:
             for node in (node for node in steps if node not in parts and node in here.cluster.alive):
-                cancel = request(here, node, SAVE_SLOTS, {**common, "cancel": True}, self._save_here)
-                next(cancel)(lambda response: None, lambda reason: None)  # Otherwise the node times out.
+                notify(here, node, SAVE_SLOTS, {**common, "cancel": True}, self._save_here)
             raise
 
     def _take(self, node: NodeId, response: Mapping[str, Any]) -> tuple[BackupPart, ...]:
@@ -215,6 +239,19 @@ class BackupRun:
         self._manifest = manifest
         return snapshots
 
+    def _verify(self, access: Access, snapshots: Sequence[Snapshot]) -> Steps[bool]:
+        """Check the repository if that is due. Return False if the check cannot run. Damage raises ``JobFailed``."""
+        now_s = int(self._node.clock.wall_s())
+        if self.is_manual or is_check_due(self._check, now_s):
+            size_bytes = self._size_bytes + sum(backup.size_bytes for backup in catalog.complete_backups(snapshots))
+            try:
+                self._check = yield from check_repository(self.job, access, self._check, size_bytes, now_s)
+            except JobFailed as error:
+                self._warning = f"cannot check the repository, so no old backup was removed: {error}"
+        if self._check.damage:
+            raise JobFailed(damage_message(self._check.damage))
+        return not self._warning
+
     def _apply_retention(self, access: Access, snapshots: Sequence[Snapshot]) -> Steps[None]:
         if not (obsolete := catalog.obsolete_snapshots(snapshots, self.name, self._backup.keep)):
             return
@@ -234,7 +271,8 @@ class BackupRun:
         failure, last = self.job.failure[:REASON_LENGTH_MAX], last_record(deployment.state, self._backup)
         record = last or BackupRecord(here.node, repository_hash(self._backup), now_s, now_s)
         record = replace(record, is_opened=record.is_opened or self._is_opened, failure=failure)
-        if self._manifest is not None:
+        record = replace(record, check=max(record.check, self._check))
+        if self._manifest is not None and not failure:
             record = replace(record, good=self.name.id, good_at_s=self.name.started_s, size_bytes=self._size_bytes)
             record = replace(record, warning=self._warning)
             message = "; ".join(filter(None, (f"backup {self.name.id} is complete", self._warning)))

@@ -36,6 +36,7 @@ def last_record(state: State, backup: Backup) -> BackupRecord | None:
         good=good.good,
         good_at_s=good.good_at_s,
         size_bytes=good.size_bytes,
+        check=max(record.check for record in found),
     )
 
 
@@ -51,6 +52,11 @@ def due_at_s(backup: Backup, tried_at_s: float, now_s: float) -> float:
 def age_s(record: BackupRecord, now_s: float) -> float:
     """Return the age of the last complete backup. If there is none, count from the first attempt."""
     return max(0.0, now_s - (record.good_at_s or record.since_s))
+
+
+def check_age_s(record: BackupRecord, now_s: float) -> float:
+    """Return the age of the repository's last check. If there is none, count from the first attempt."""
+    return max(0.0, now_s - (record.check.at_s or record.since_s))
 
 
 def is_overdue(backup: Backup, record: BackupRecord, now_s: float) -> bool:

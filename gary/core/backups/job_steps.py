@@ -36,13 +36,25 @@ def access_of(job: Job, deployment: Deployment, backup: Backup) -> Access:
 
 
 def request(
-    here: RequestingNode, node: NodeId, operation: str, arguments: Json, local: Callable[[Json], Json]
+    here: RequestingNode,
+    node: NodeId,
+    operation: str,
+    arguments: Json,
+    local: Callable[[Json], Json],
+    *,
+    unanswered: Json | None = None,
 ) -> Steps[Mapping[str, Any]]:
-    """Request ``operation`` from ``node`` and return the response. For this node, call ``local`` instead."""
+    """Request ``operation`` from ``node`` and return the response. For this node, call ``local`` instead.
+
+    If the request fails, return ``unanswered``, or raise ``JobFailed`` without it.
+    """
 
     def wait(done: Callable[[Any], None], failed: Callable[[str], None]) -> None:
         def fail(error: CommandError) -> None:
-            failed(f"{here.cluster.display_name(node)}: {error.message}")
+            if unanswered is None:
+                failed(f"{here.cluster.display_name(node)}: {error.message}")
+            else:
+                done(unanswered)
 
         try:
             if node != here.node:
@@ -59,3 +71,8 @@ def request(
 
     response: Mapping[str, Any] = yield wait
     return response
+
+
+def notify(here: RequestingNode, node: NodeId, operation: str, arguments: Json, local: Callable[[Json], Json]) -> None:
+    """Send a ``request`` without waiting. It may be lost, so it must only end something that also times out."""
+    next(request(here, node, operation, arguments, local))(lambda response: None, lambda reason: None)

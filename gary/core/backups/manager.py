@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import partial
+from functools import cached_property, partial
 from typing import TYPE_CHECKING
 
-from gary.core.backups.history import age_s, backup_of, is_overdue, last_record
+from gary.core.backups.history import age_s, backup_of, check_age_s, is_overdue, last_record
 from gary.core.backups.node_interface import EXITING, POLL_S, BackupNode, Json
 from gary.core.deployments.deployment import Deployment
 from gary.errors import CommandError, ErrorCode
 from gary.identity import DeploymentId, Slot
 
 if TYPE_CHECKING:
+    from gary.core.backups.creation import CreationLock
     from gary.core.backups.work import BackupWork
 
 
@@ -46,9 +47,9 @@ class BackupManager:
 
     def is_saving(self, deployment: DeploymentId) -> bool:
         """Whether this node is reading the deployment's data for a backup, or coordinating one."""
-        work = self._work.get(deployment)
-        run = None if work is None or work.run is None or work.run.only_opens else work.run
-        return work is not None and any(task is not None and task.job.is_running for task in (run, work.slots))
+        if (work := self._work.get(deployment)) is None:
+            return False
+        return (work.run is not None and work.run.is_saving) or (work.slots is not None and work.slots.job.is_running)
 
     def progress(self, deployment: DeploymentId) -> dict[Slot, str]:
         """Return a progress line for each replica whose data is being restored on this node."""
@@ -64,6 +65,12 @@ class BackupManager:
                 ages.append(age_s(record, now_s))
                 failing += bool(record.failure) or is_overdue(backup, record, now_s)
         return int(max(ages)), failing
+
+    def highest_check_age_s(self) -> int:
+        """Return the longest time for which an application's repository has not been checked, or 0."""
+        states, now_s = (work.deployment.state for work in self._work.values()), self._node.clock.wall_s()
+        records = (last_record(state, backup) for state in states if (backup := backup_of(state)) is not None)
+        return int(max((check_age_s(record, now_s) for record in records if record is not None), default=0))
 
     def prepare_exit(self, ready: Callable[[], None]) -> None:
         """Abort this node's share of all backups. Call ``ready`` once the slots that they had stopped serve again."""
@@ -102,8 +109,18 @@ class BackupManager:
         if deployment.id not in self._work:
             from gary.core.backups.work import BackupWork  # An agent without backups never loads it.
 
-            self._work[deployment.id] = BackupWork(self._node, deployment, lambda: self._is_exiting)
+            self._work[deployment.id] = BackupWork(self._node, deployment, lambda: self._is_exiting, self.lock_creation)
         return self._work[deployment.id]
+
+    @cached_property
+    def _creation_lock(self) -> CreationLock:
+        from gary.core.backups.creation import CreationLock
+
+        return CreationLock()
+
+    def lock_creation(self, arguments: Json) -> Json:
+        """See ``CreationLock.answer``."""
+        return self._creation_lock.answer(arguments, self._node.clock.now)
 
     def run_backup(self, deployment: Deployment, arguments: Json) -> Json:
         """See ``BackupWork.run_backup``."""

@@ -6,7 +6,7 @@ import math
 from collections.abc import Callable
 
 from gary.core.backups.coverage import left_out, stopping_services
-from gary.core.backups.history import age_s, backup_of, due_at_s, is_overdue, last_record
+from gary.core.backups.history import age_s, backup_of, check_age_s, due_at_s, is_overdue, last_record
 from gary.core.commands.command import Json
 from gary.core.commands.node_names import listed
 from gary.core.deployments import restores
@@ -21,7 +21,10 @@ def backup_status(state: State, now_s: float, names: Callable[[NodeId], str]) ->
     if (backup := backup_of(state)) is None:
         return {}
     record, next_s = last_record(state, backup), due_at_s(backup, now_s, now_s)
-    good = None
+    good = check = None
+    if record is not None and record.check.number:
+        age = round(check_age_s(record, now_s))
+        check = {"started_at": record.check.at_s, "age_s": age, "damage": record.check.damage}
     if record is not None and record.good:
         age = round(age_s(record, now_s))
         good = {"id": record.good, "started_at": record.good_at_s, "age_s": age, "size_bytes": record.size_bytes}
@@ -32,6 +35,7 @@ def backup_status(state: State, now_s: float, names: Callable[[NodeId], str]) ->
         "is_paused": backup.is_paused,
         "next_at": None if next_s == math.inf else int(next_s),
         "last": good,
+        "check": check,
         "is_overdue": record is not None and is_overdue(backup, record, now_s),
         "failure": "" if record is None else record.failure,
         "warning": "" if record is None else record.warning,

@@ -256,7 +256,7 @@ class BackupCommands:
     ) -> Spec:
         """Return the backup's spec with a new restore. It keeps the current backup settings, if there are any.
 
-        A backup from another cluster or repository pauses the schedule, because the original may still use it.
+        A backup from another cluster or repository pauses all schedules, because the original may still run.
         """
         current = None if deployment is None else backup_of(deployment.state)
         settings = current or manifest.spec.backup or used
@@ -264,7 +264,8 @@ class BackupCommands:
             settings = replace(settings, secret=replace(used.secret, name=settings.secret.name))
         is_own = chosen.name.deployment == self._lookup.id_of(chosen.name.application)
         is_usual = is_own and settings.repository == used.repository
-        is_paused = settings.is_paused if is_usual else bool(settings.schedule)
+        has_schedule = bool(settings.schedule) or any(service.schedule for service in manifest.spec.services)
+        is_paused = settings.is_paused if is_usual else has_schedule
         return replace(
             manifest.spec,
             backup=replace(settings, repository=used.repository, is_paused=is_paused),

@@ -259,6 +259,10 @@ class Handlers:
         return lambda command: Examination(self._node, command.responder.end).begin()
 
     @cached_property
+    def lock_creation(self) -> ClusterOperation:
+        return lambda command: command.responder.end(self._node.backups.lock_creation(dict(command.arguments)))
+
+    @cached_property
     def offer_snapshot(self) -> DeploymentOperation:
         from gary.core.commands.snapshot_tickets import offer_snapshot
 

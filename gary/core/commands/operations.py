@@ -105,6 +105,7 @@ FOR_ANY_NODE: ClusterTable = {
     "dial_back": lambda load: load.doctor_requests.dial_back,
     "drain_node": lambda load: load.drain.requested,
     "check_replication": lambda load: load.answer_check,
+    "lock_repository_creation": lambda load: load.lock_creation,
     "search_paths": lambda load: load.answer_search,
     "local_events": lambda load: load.events.local_events,
     "data_capacity": lambda load: load.moves.capacity,

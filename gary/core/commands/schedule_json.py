@@ -10,7 +10,7 @@ from gary.core.deployments.assignment import current_slots
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.dependencies import awaited
 from gary.core.deployments.run_records import Run, RunResult
-from gary.core.deployments.scheduled_runs import current_record, due_at_s, recent_runs, result_of
+from gary.core.deployments.scheduled_runs import current_record, due_at_s, is_paused, recent_runs, result_of
 from gary.core.deployments.state import State
 from gary.identity import Slot, service_of
 from gary.reasons import exit_code_of
@@ -24,13 +24,14 @@ RUNS_LISTED_MAX = 50
 def schedules(state: State, view: ClusterView, names: Naming, now_s: float) -> list[Json]:
     """Return a row for each scheduled job, with its recent runs, newest first.
 
-    ``next_at`` has passed if a run is late, and is None if the service has no replicas.
+    ``next_at`` has passed if a run is late, and is None if the service has no replicas or a restore has paused it.
     """
     return [_row(state, view, names, service, now_s) for service in state.services.values() if service.schedule]
 
 
 def _row(state: State, view: ClusterView, names: Naming, service: Service, now_s: float) -> Json:
-    slots = [slot for slot in current_slots(state, view) if service_of(slot) == service.name]
+    paused = is_paused(state.spec)
+    slots = [] if paused else [slot for slot in current_slots(state, view) if service_of(slot) == service.name]
     next_s = min((_next_s(state, view, service, slot, now_s) for slot in slots), default=math.inf)
     runs = [
         (age, slot, run)
@@ -44,6 +45,7 @@ def _row(state: State, view: ClusterView, names: Naming, service: Service, now_s
         "schedule": service.schedule,
         "timezone": service.timezone.name,
         "next_at": None if next_s == math.inf else int(next_s),
+        "is_paused": paused,
         "is_late": next_s <= now_s,
         "waiting": awaited(state, view, slots[0]) if next_s <= now_s else "",
         "runs": [_run_row(state, view, names, slot, run) for _, slot, run in runs[:RUNS_LISTED_MAX]],

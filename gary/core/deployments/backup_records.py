@@ -2,11 +2,25 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 from gary.identity import NodeId, Slot, is_node_id
 
 REASON_LENGTH_MAX = 1000
+
+
+@dataclass(frozen=True, slots=True, order=True)
+class RepositoryCheck:
+    """The last ``restic check`` that had a result. ``damage`` is what it found, if anything.
+
+    ``number`` counts the checks, and so orders them. ``passed`` counts those that found nothing.
+    """
+
+    number: int = 0
+    passed: int = 0
+    at_s: int = 0
+    damage: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -16,7 +30,7 @@ class BackupRecord:
     - ``repository``: a hash of the repository's address. ``is_opened``: the repository has existed.
     - ``since_s``, ``at_s``: the end of the first and of the last attempt with this repository.
     - ``good``, ``good_at_s``, ``size_bytes``: the last complete backup, if any.
-    - ``failure``: why the last attempt failed. ``warning``: why it could not remove old backups.
+    - ``failure``: why the last attempt failed. ``warning``: why it could not check or remove old backups.
     """
 
     node: NodeId
@@ -29,6 +43,7 @@ class BackupRecord:
     size_bytes: int = 0
     failure: str = ""
     warning: str = ""
+    check: RepositoryCheck = RepositoryCheck()
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,7 +69,8 @@ class RestoreRecord:
 def encode_backup(record: BackupRecord) -> list[object]:
     good = [record.good, record.good_at_s, record.size_bytes]
     reasons = [record.failure[:REASON_LENGTH_MAX], record.warning[:REASON_LENGTH_MAX]]
-    return [record.repository, record.since_s, record.at_s, record.is_opened, *good, *reasons]
+    check = [record.check.number, record.check.passed, record.check.at_s, record.check.damage[:REASON_LENGTH_MAX]]
+    return [record.repository, record.since_s, record.at_s, record.is_opened, *good, *reasons, check]
 
 
 def decode_backup(node: str, fields: object) -> BackupRecord:
@@ -70,12 +86,21 @@ def decode_backup(node: str, fields: object) -> BackupRecord:
             int(size_bytes),
             str(failure),
             str(warning),
-            *_,
+            *rest,
         ] if is_node_id(node) and all(0 <= time_s < 2**36 for time_s in (since_s, at_s, good_at_s)):
             return BackupRecord(
-                node, repository, since_s, at_s, is_opened, good, good_at_s, size_bytes, failure, warning
+                node, repository, since_s, at_s, is_opened, good, good_at_s, size_bytes, failure, warning, _check(rest)
             )
     raise ValueError("invalid record of a backup")
+
+
+def _check(trailing: Sequence[object]) -> RepositoryCheck:
+    match trailing:
+        case [[int(number), int(passed), int(at_s), str(damage), *_], *_] if all(
+            0 <= value < 2**36 for value in (number, passed, at_s)
+        ):
+            return RepositoryCheck(number, passed, at_s, damage)
+    return RepositoryCheck()  # Gary 0.14 makes no checks.
 
 
 def encode_restore(record: RestoreRecord) -> list[object]:

@@ -6,6 +6,7 @@ before it starts the container. A node that takes over the slot continues from t
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator
 from dataclasses import replace
 
@@ -22,6 +23,11 @@ def is_scheduled(state: State, promise: Promise) -> bool:
     """Whether the promised version of the service is a scheduled job."""
     service = state.promised(promise)
     return service is not None and service.schedule != ""
+
+
+def is_paused(spec: Spec | None) -> bool:
+    """Whether a restore has paused all schedules, because the original application may still run elsewhere."""
+    return spec is not None and spec.backup is not None and spec.backup.is_paused
 
 
 def recent_runs(state: State, slot: Slot) -> list[Run]:
@@ -46,7 +52,7 @@ def is_update_after_run(state: State, promise: Promise) -> bool:
 
 
 def current_record(state: State, slot: Slot) -> RunRecord | None:
-    """Return the newest record of ``slot``, unless the slot was stopped or had another schedule since then."""
+    """Return the newest record of ``slot``, unless the slot was stopped, paused or had another schedule since then."""
     records = state.runs_by_slot.get(slot, ())
     record = max(records, key=lambda record: (record.generation.order, -record.since_s, record.node), default=None)
     if record is None or state.spec is None:
@@ -56,11 +62,11 @@ def current_record(state: State, slot: Slot) -> RunRecord | None:
     return record if all(_schedule_in(spec, slot) == wanted for spec in later) else None
 
 
-def _schedule_in(spec: Spec, slot: Slot) -> tuple[str, str] | None:
+def _schedule_in(spec: Spec, slot: Slot) -> tuple[str, str, bool] | None:
     service, index = spec.service(service_of(slot)), index_of(slot)
     if service is None or not (service.mode is Mode.GLOBAL or (index.isdecimal() and int(index) <= service.replicas)):
         return None
-    return service.schedule, service.timezone.name
+    return service.schedule, service.timezone.name, is_paused(spec)
 
 
 def record_with(state: State, node: NodeId, slot: Slot, now_s: float, run: Run | None = None) -> RunRecord:
@@ -105,6 +111,8 @@ def due_at_s(state: State, view: ClusterView, record: RunRecord, now_s: float) -
 
     One run stands for all the times that it is late for. An interrupted run is repeated, however late that is.
     """
+    if is_paused(state.spec):
+        return math.inf
     service, runs = state.services[service_of(record.slot)], recent_runs(state, record.slot)
     due_s = due_time_s(service.schedule, service.timezone, _done_until_s(record, runs, now_s), now_s)
     while due_s <= now_s and (later_s := next_time_s(service.schedule, int(due_s), service.timezone)) <= now_s:
@@ -117,6 +125,8 @@ def due_at_s(state: State, view: ClusterView, record: RunRecord, now_s: float) -
 
 def missed_at_s(state: State, record: RunRecord, now_s: float) -> float | None:
     """Return the first scheduled time since the last run, if it is too late to begin now."""
+    if is_paused(state.spec):
+        return None
     service, runs = state.services[service_of(record.slot)], recent_runs(state, record.slot)
     done_s = _done_until_s(record, runs, now_s)
     if runs and runs[-1].started_s > done_s:

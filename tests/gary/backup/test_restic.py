@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import mmap
 import os
+import random
 import socket
 import subprocess
+import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
@@ -18,13 +21,27 @@ import pytest
 from gary.backup import restic as restic_module
 from gary.backup.contents import adopt_contents
 from gary.backup.restic import Locked, Restic
-from gary.core.backup_requests import Access, EndJob, ForgetSnapshots, ListSnapshots, Reading, RestoreData, SaveData
+from gary.core.backup_requests import (
+    Access,
+    CheckRepository,
+    EndJob,
+    ForgetSnapshots,
+    HasRepository,
+    ListSnapshots,
+    Reading,
+    ReadManifest,
+    RestoreData,
+    SaveData,
+)
+from gary.core.backups.catalog import BackupName, kept_backups
 from gary.data.base import DataMount
 from gary.data.errors import DataError
+from gary.spec import Retention
 from gary.spec.repositories import repository
 from gary.transfer.base import Blob
 from gary.transfer.blob_store import Store, digest_of
-from tests.engines.requirement import backup_tools, require_copying
+from tests.engines.requirement import backup_tools, require_copying, require_programs
+from tests.engines.sshd import SSHD
 from tests.gary.data.hosts import COPY, VOLUME, Host, described, host, path_mount, shell, write
 from tests.gary.transfer.workers import APP
 
@@ -35,7 +52,7 @@ PATH = "/backup/db/1/volume/shop_data/data"
 TREE = """
 chown 70:71 .; chmod 2750 .; mkdir empty; echo one > file; ln file linked; ln -s /etc/shadow link; chown -h 5:6 link
 echo two > "$(printf 'caf\\351')"; truncate -s 20M sparse; cp /bin/true program; setcap cap_net_raw+p program
-setfacl -m u:123:r file; chmod 4755 program; mkfifo fifo
+setfacl -m u:123:r file; chmod 4755 program; mkfifo fifo; mkdir shared; setfacl -dm u:123:r shared
 """
 
 slow = pytest.mark.soak
@@ -82,7 +99,9 @@ async def restore(here: Host, request: SaveData, snapshot: str) -> None:
 async def test_a_volume_comes_back_with_all_its_metadata(here: Host, version: str) -> None:
     volume = here.create_volume(VOLUME.name)
     shell(volume, TREE)
+    os.setxattr(volume / "file", "user.with/slash", b"kept")
     before, request = described(volume), await saving(here, await opened(here), Reading.STOPPED)
+    os.setxattr(volume / "empty", "security.NTACL", b"Samba")  # The sandbox can read it, but cannot set it.
     saved = await here.ask(request)
     write(volume / "file", "later")
     await restore(here, request, saved.snapshot)
@@ -145,7 +164,8 @@ async def test_a_repository_is_created_once_and_only_where_there_is_none(here: H
     path = here.files / "repository"
     assert "there is no restic repository" in await here.refusal(ListSnapshots(access(path)))
     assert not path.exists()
-    await asyncio.gather(*(here.ask(ListSnapshots(replace(access(path), job=job), True)) for job in "ab"))
+    for job in "ab":
+        await here.ask(ListSnapshots(replace(access(path), job=job), True))
     wrong = await here.refusal(ListSnapshots(replace(access(path, "RESTIC_PASSWORD=other"), job="c"), True))
     assert "wrong password" in wrong
     assert len(list(path.glob("keys/*"))) == 1
@@ -178,6 +198,7 @@ async def test_a_stream_that_breaks_leaves_no_snapshot_and_a_lock_is_recognized(
     with pytest.raises(DataError, match="code 1"):
         await restic.save_stream("/db.dump", "shop", ("gary",), break_off)
     assert await here.ask(ListSnapshots(used)) == ()
+    assert await here.ask(CheckRepository(used)) == "", "a check needs no lock"
     with pytest.raises(Locked):
         await restic.forget(("0" * 64,))
     assert "the repository is locked" in await here.refusal(ForgetSnapshots(used, ("0" * 64,)))
@@ -222,6 +243,127 @@ async def test_sftp_uses_only_the_key_and_the_known_hosts_of_the_secret(
         assert listed.id.startswith(saved.snapshot)
         await here.ask(ForgetSnapshots(trusting("server"), (listed.id,)))
         assert await here.ask(ListSnapshots(trusting("server"))) == ()
+
+
+@pytest.mark.long
+async def test_a_wrong_s3_key_is_not_taken_for_a_missing_repository(
+    here: Host, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(restic_module, "OPEN_TIMEOUT_S", 2.0)
+    (here.files / "bucket").mkdir()
+    with serving(here.files, "s3", "--auth-key", "tester,not-so-secret") as port:
+        server = f"s3:http://127.0.0.1:{port}"
+        reason = await here.refusal(ListSnapshots(access(f"{server}/bucket", S3_SECRET.replace("tester", "nobody"))))
+        assert "access key" in reason.lower()
+        assert not await here.ask(HasRepository(replace(access(f"{server}/bucket", S3_SECRET), job="right")))
+
+
+@contextmanager
+def sshd_with_banner(directory: Path) -> Iterator[Access]:
+    """Serve SFTP with OpenSSH on the loopback address, and yield the access to a repository in ``directory``."""
+    require_programs(SSHD)
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        port = free.getsockname()[1]
+    shell(directory, "for name in user server; do ssh-keygen -q -t ed25519 -N '' -f $name; done")
+    write(directory / "banner", "Authorized users only. Privacy does not exist here.\n")
+    write(directory / "passwd", f"tester:*:0:0::{directory}:/bin/sh\nsshd:*:65532:65534::/run/sshd:/bin/false\n")
+    files = {"HostKey": "server", "AuthorizedKeysFile": "user.pub", "Banner": "banner"}
+    settings = [f"ListenAddress 127.0.0.1:{port}", "StrictModes no", "Subsystem sftp internal-sftp"]
+    write(directory / "config", "\n".join([*settings, *(f"{key} {directory / name}" for key, name in files.items())]))
+    script = f"mount -nt tmpfs run /run; mkdir /run/sshd; mount -nB passwd /etc/passwd; exec {SSHD} -Def config"
+    command = ["unshare", "--mount", "sh", "-ec", script]
+    with subprocess.Popen(command, cwd=directory, stderr=subprocess.PIPE, text=True) as server:
+        try:
+            assert server.stderr is not None
+            assert any(str(port) in line for line in server.stderr)
+            known = f"[127.0.0.1]:{port} {(directory / 'server.pub').read_text()}"
+            secret = f'{SECRET}SSH_PRIVATE_KEY="{(directory / "user").read_text()}"\nSSH_KNOWN_HOSTS={known}'
+            yield access(f"sftp://tester@127.0.0.1:{port}/repository", secret)
+        finally:
+            server.kill()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("version", ["debian", pytest.param("current", marks=slow)], indirect=True)
+async def test_the_banner_of_an_ssh_server_is_no_error(here: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(restic_module, "OPEN_TIMEOUT_S", 0.3)
+    with sshd_with_banner(here.files) as used:
+        assert await here.ask(ListSnapshots(used, True)) == ()
+        reason = await here.refusal(ReadManifest(used, "0" * 64))
+        assert ("restic failed" in reason, "Authorized" in reason) == (True, False), reason
+
+
+def by_hand(here: Host, *arguments: str) -> subprocess.CompletedProcess[str]:
+    """Run the current restic on the repository of ``opened``, as an operator would."""
+    command = [backup_tools() / "restic", "--no-cache", "--repo", here.files / "repository", *arguments]
+    environment = {"RESTIC_PASSWORD": PASSWORD, "TZ": "UTC"}
+    return subprocess.run(command, env=environment, cwd=here.files, capture_output=True, text=True, check=False)
+
+
+async def with_one_backup(here: Host) -> tuple[SaveData, Path]:
+    """Save a volume. Return the request, and the pack with the contents of its file."""
+    (here.create_volume(VOLUME.name) / "file").write_bytes(random.Random(1).randbytes(100_000))
+    request = await saving(here, await opened(here), Reading.STOPPED)
+    await here.ask(request)
+    return request, max(here.files.glob("repository/data/*/*"), key=lambda path: path.stat().st_size)
+
+
+def change_four_bytes(path: Path) -> None:
+    data = path.read_bytes()
+    path.write_bytes(data[:50] + bytes(byte ^ 0xFF for byte in data[50:54]) + data[54:])
+
+
+@pytest.mark.long
+async def test_a_check_finds_four_changed_bytes_and_the_suggested_repair_works(here: Host) -> None:
+    request, pack = await with_one_backup(here)
+    before, subset = described(here.docker.path(VOLUME.name)), int(pack.name[:2], 16) % 16 + 1
+    change_four_bytes(pack)
+    assert await here.ask(CheckRepository(request.access, subset % 16 + 1, 16)) == ""
+    assert pack.name[:8] in await here.ask(CheckRepository(request.access, subset, 16))
+
+    for line in by_hand(here, "check", "--read-data").stderr.splitlines():
+        if line.startswith("restic "):
+            by_hand(here, *line.split()[1:]).check_returncode()
+    saved = await here.ask(request)
+    assert await here.ask(CheckRepository(request.access)) == ""
+    await restore(here, request, saved.snapshot)
+    assert described(here.docker.path(VOLUME.name)) == before
+
+
+@slow
+async def test_any_check_finds_a_missing_pack_or_a_damaged_index(here: Host) -> None:
+    request, pack = await with_one_backup(here)
+    check = CheckRepository(request.access, 2 - int(pack.name[:2], 16) % 2, 2)
+    pack.unlink()
+    assert pack.name[:8] in await here.ask(check)
+    change_four_bytes(next(here.files.glob("repository/index/*")))
+    assert "index" in await here.ask(check)
+    wrong = replace(access(here.files / "repository", "RESTIC_PASSWORD=other"), job="other")
+    assert "wrong password" in await here.refusal(CheckRepository(wrong))
+
+
+@slow
+@pytest.mark.parametrize("version", ["current"], indirect=True)
+async def test_retention_keeps_what_restic_forget_keeps(here: Host) -> None:
+    await opened(here)
+    file, times = write(here.files / "file", "one"), [1_706_529_600 + hours * 3600 for hours in (200, 30, 25, 1, 0)]
+    names = [BackupName(str(time_s), "shop", APP, time_s) for time_s in times]
+    for name in names:
+        by_hand(
+            here, "backup", "--tag", name.id, "--time", time.strftime("%F %T", time.gmtime(name.started_s)), str(file)
+        )
+    for rule, count in (
+        ("last", 2),
+        ("hourly", 4),
+        ("daily", 3),
+        ("daily", 4),
+        ("weekly", 2),
+        ("monthly", 3),
+        ("yearly", 2),
+    ):
+        (group,) = json.loads(by_hand(here, "forget", "--dry-run", "--json", f"--keep-{rule}={count}").stdout)
+        kept = {name.id for name in kept_backups(names, Retention(**{rule: count}))}
+        assert kept == {snapshot["tags"][0] for snapshot in group["keep"]}, (rule, count)
 
 
 @slow

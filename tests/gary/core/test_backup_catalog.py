@@ -15,7 +15,13 @@ from gary.core.backup_requests import Snapshot
 from gary.core.backups import catalog
 from gary.core.backups.catalog import BackupName, Manifest, Role
 from gary.core.backups.history import due_at_s
-from gary.core.deployments.backup_records import decode_backup, decode_restore
+from gary.core.deployments.backup_records import (
+    BackupRecord,
+    RepositoryCheck,
+    decode_backup,
+    decode_restore,
+    encode_backup,
+)
 from gary.spec import Backup, BackupPart, PartKind, Retention, Service, Spec
 from gary.spec.repositories import secret_file
 from gary.spec.schedules import CATCH_UP_S
@@ -50,7 +56,8 @@ def test_retention_follows_restics_rules() -> None:
         return sorted(map(every_12_hours.index, catalog.kept_backups(every_12_hours, Retention(**counts))))
 
     assert (kept(last=2), kept(hourly=3), kept(daily=3)) == ([0, 1], [0, 1, 2], [0, 1, 3])
-    assert (kept(weekly=5), kept(monthly=5), kept(yearly=5, last=2)) == ([0, 3, 17], [0, 11], [0, 1])
+    assert (kept(weekly=5), kept(monthly=5), kept(yearly=5, last=2)) == ([0, 3, 17, 19], [0, 11, 19], [0, 1, 19])
+    assert (kept(weekly=3), kept(monthly=2)) == ([0, 3, 17], [0, 11]), "the oldest needs an unused slot"
     assert kept() == list(range(20))
 
 
@@ -99,6 +106,15 @@ def test_any_record_is_decoded_or_refused(fields: object) -> None:
     for decode in (decode_backup, decode_restore):
         with suppress(ValueError):
             decode("0" * 32, fields)
+
+
+@given(values)
+def test_the_check_is_an_optional_last_field_of_a_record(other: object) -> None:
+    record = BackupRecord("0" * 32, "hash", 1, 2, check=RepositoryCheck(4, 3, 2, "pack 07"))
+    *older, check = encode_backup(record)
+    assert decode_backup(record.node, [*older, check, other]) == record
+    assert decode_backup(record.node, older) == replace(record, check=RepositoryCheck())
+    assert replace(decode_backup(record.node, [*older, other]), check=record.check) == record
 
 
 def test_a_missed_backup_is_made_up_for_only_within_an_hour() -> None:

@@ -34,12 +34,17 @@ def backups(facts: HostFacts) -> Iterable[Finding]:
             yield Finding("backups", Severity.PROBLEM, last, "a scheduled backup is overdue", f"run: {now}")
         elif found.is_paused:
             remedy = "deploy the application again, once its original no longer runs elsewhere"
-            yield Finding("backups", Severity.WARNING, last, "a restore has paused its schedule", remedy)
+            yield Finding(
+                "backups", Severity.WARNING, last, "a restore has paused its scheduled backups and jobs", remedy
+            )
         elif found.warning or found.age_s is None:
             why = found.warning or "it could not be restored after the loss of a host"
             yield Finding("backups", Severity.WARNING, last, why, f"run: {now}")
+        elif found.check_age_s is None:
+            yield Finding("backups", Severity.WARNING, last, "its repository has not been checked yet", f"run: {now}")
         else:
-            yield Finding("backups", Severity.OK, last)
+            checked = f"its repository was checked {format_duration(found.check_age_s)} ago"
+            yield Finding("backups", Severity.OK, f"{last}, and {checked}")
 
 
 def replication(facts: HostFacts) -> Iterable[Finding]:

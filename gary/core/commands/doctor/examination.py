@@ -269,7 +269,10 @@ class Examination:
                 history.age_s(record, now_s) if record.good else None,
                 history.is_overdue(backup, record, now_s),
             )
-            yield BackupFacts(deployment.name, age_s, record.failure, record.warning, is_overdue, backup.is_paused)
+            check_age_s = history.check_age_s(record, now_s) if record.check.number else None
+            yield BackupFacts(
+                deployment.name, age_s, record.failure, record.warning, is_overdue, backup.is_paused, check_age_s
+            )
 
     def _slots_waiting_for_data(self) -> Iterator[SlotWaitingForData]:
         for deployment in self._node.deployments.values():

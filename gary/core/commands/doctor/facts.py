@@ -74,6 +74,7 @@ class BackupFacts:
     warning: str = ""
     is_overdue: bool = False
     is_paused: bool = False
+    check_age_s: float | None = None
 
 
 @dataclass(frozen=True, slots=True)
