@@ -51,6 +51,8 @@ def replication(facts: HostFacts) -> Iterable[Finding]:
     """Report each replicated group's copies, and whether it waits for an operator."""
     for group in facts.replication:
         slot, status = group.slot, shell_command("gary status {}", group.slot.partition("/")[0])
+        for host, cause, remedy in group.damaged:
+            yield Finding("replication", Severity.PROBLEM, f"the data of {slot} on {host} is damaged", cause, remedy)
         if group.waiting:
             promote = shell_command("gary promote {}", slot)
             remedy = f"bring the hosts back online, or start from the newest copy with: {promote}"

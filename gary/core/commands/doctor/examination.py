@@ -171,7 +171,10 @@ class Examination:
                 arrived = (copy["node_name"] for copy in row["copies"] if copy["age_s"] is not None)
                 waiting = row["waiting"]["reason"] if needs_operator(row) else ""
                 name, current = f"{deployment.name}/{row['name']}", tuple(h for h in arrived if h not in late)
-                facts = ReplicationFacts(name, current, late, waiting, tuple(row["problems"]), len(row["kept"]))
+                damaged = tuple((each["node_name"], each["cause"], each["remedy"]) for each in row["damaged"])
+                facts = ReplicationFacts(
+                    name, current, late, waiting, tuple(row["problems"]), len(row["kept"]), damaged
+                )
                 self._replication.append(facts)
                 self._promotable.update(f"{deployment.name}/{slot}" for slot in row["slots"] if current or late)
         self._complete_step()

@@ -54,6 +54,7 @@ class ReplicationFacts:
 
     ``current`` and ``late``: the hosts of its copies. ``waiting``: why it does not run until an operator promotes it.
     ``problems``: why it has too few copies. ``kept``: the number of snapshots that only an operator removes.
+    ``damaged``: the host, the cause and the remedy of each damaged copy.
     """
 
     slot: str
@@ -62,6 +63,7 @@ class ReplicationFacts:
     waiting: str = ""
     problems: tuple[str, ...] = ()
     kept: int = 0
+    damaged: tuple[tuple[str, str, str], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
