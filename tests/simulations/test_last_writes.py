@@ -63,6 +63,13 @@ def test_a_home_whose_engine_stops_sends_its_last_writes(containers_stop):
     assert_takeover_without_loss(world, home, 60.0)
 
 
+def test_a_home_that_shuts_down_without_its_engine_sends_its_last_writes():
+    world, home, _ = settled()
+    home.engine.go_down()
+    world.cluster.shut_down(home)
+    assert_takeover_without_loss(world, home, 60.0)
+
+
 def test_a_held_service_whose_engine_stops_has_its_last_writes_copied():
     world, home, (holder,) = settled(2, Partition.HOLD)
     stopped_s = world.cluster.clock.now

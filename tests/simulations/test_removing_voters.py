@@ -91,6 +91,19 @@ def test_a_home_that_abandons_its_data_hands_over_to_a_holder(partition):
     assert world.cluster.run_until(lambda: home.agent is None, 30.0)
 
 
+def test_abandoned_data_waits_on_a_holder_that_is_not_ready():
+    world, home, others = settled(4, Partition.HOLD)
+    holders = [host for host in others if host in world.holders()]
+    for host in holders:
+        host.engine.go_down()
+    world.cluster.run(5.0)
+    number = world.cluster.post(home, "leave", {"abandon_data": True})
+    assert world.cluster.run_until(lambda: "continues from the last copy" in str(home.replies[number]), 40.0)
+    for host in holders:
+        host.engine.come_up()
+    assert writers(world.until_served(60.0, but=home))[0] == home.name
+
+
 def test_abandoned_data_continues_from_a_copy_if_the_handover_fails():
     world, home, _ = settled(6, Partition.HOLD)
     world.cluster.post(home, "leave", {"abandon_data": True})

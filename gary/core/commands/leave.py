@@ -25,6 +25,8 @@ if TYPE_CHECKING:
 
 LEAVE_WAIT_S = 120.0
 POLL_S = 0.25
+HOLDER_WAIT_S = 30.0
+"""How long ``--abandon-data`` waits for a holder that has a copy and cannot run the services."""
 
 
 class LeaveCommands:
@@ -119,6 +121,9 @@ class LeaveCommands:
         """Let the groups that cannot send their last writes continue from a holder's copy."""
         for group, handover in list(self._handovers.items()):
             local, error = group.local, handover.error or group.home.failure()
+            report = local.report_of(handover.target)
+            if report is not None and report.newest and local.now >= handover.began_at + HOLDER_WAIT_S:
+                error = error or report.obstacle
             if error and local.voter.is_home and (holder := _holder_for(group)):
                 del self._handovers[group]
                 handover.end(error)

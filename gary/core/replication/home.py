@@ -273,7 +273,9 @@ class Home:
         waiting = [hold for hold in self.holds if hold.position is None and not hold.is_over]
         handover = self.handover
         is_final = handover and handover.stopping_since is not None and (handover.is_shutdown or not handover.is_over)
-        if spec is None or contents is None or is_final:
+        # A handover cannot stop the services without their engine, so it takes no final snapshot then.
+        is_stuck = group.engine_away_since() is not None and not self._has_final_snapshot()
+        if spec is None or contents is None or (is_final and not is_stuck):
             return
         if waiting and (error := group.store.errors.get(TakeSnapshot)):
             for hold in waiting:
