@@ -405,6 +405,7 @@ class Agent:
             "engines_away": len(here.engines.away()),
             "events": len(here.events.past),
             "backup_age_seconds": backup_age_s,
+            "backup_check_age_seconds": here.backups.highest_check_age_s(),
             "backups_failing": backups_failing,
             "copy_age_seconds": max(copy_ages_s, default=0.0),
             "copies_late": sum(group.late_copies.count for group in groups),
