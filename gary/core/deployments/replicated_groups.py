@@ -10,6 +10,7 @@ import hashlib
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
+from gary.core.deployments.data_mounts import uncopied_data
 from gary.core.deployments.home_nodes import home_of, slots_on_same_host
 from gary.core.deployments.state import State
 from gary.identity import NodeId, Slot, index_of, service_of, slot_order
@@ -59,7 +60,8 @@ def _find_groups(state: State) -> dict[str, GroupSpec]:
         names = sorted(name for name in sharing if has_home(state.services[name]))
         id = hashlib.blake2b(repr((state.name, names, index_of(writers[0]))).encode(), digest_size=8).hexdigest()
         slots = (*writers, *(other for other in together if other not in writers))
-        found.setdefault(id, GroupSpec(id, slots, writers, service.replicate, service.partition))
+        mode = Partition.HOLD if uncopied_data(map(state.service, slots)) else service.partition
+        found.setdefault(id, GroupSpec(id, slots, writers, service.replicate, mode))
         grouped.update(slots)
     return found
 
