@@ -341,7 +341,7 @@ class Driver:
             host,
             life,
             effect.operation,
-            lambda: self._run_container_request(host, effect.request, host.engine.create),
+            lambda: self._run_container_request(host, self._with_image_volumes(effect.request), host.engine.create),
         )
 
     def _start_container(self, host: Host, life: int, effect: StartContainer) -> None:
@@ -351,8 +351,14 @@ class Driver:
             host,
             life,
             effect.operation,
-            lambda: self._start(host, effect.request),
+            lambda: self._start(host, self._with_image_volumes(effect.request)),
         )
+
+    def _with_image_volumes(self, request: StartRequest) -> StartRequest:
+        if not (declared := self.transfer_service.registry.volumes.get(request.service.image)):
+            return request
+        mounts = with_image_volumes(request.service.mounts, {"Config": {"Volumes": declared}})
+        return replace(request, service=replace(request.service, mounts=mounts))
 
     def _run_container_request(
         self, host: Host, request: StartRequest, make: Callable[[StartRequest, float], Container]
@@ -360,9 +366,6 @@ class Driver:
         image = self.transfer_service.image_for(host, request.service)
         if request.replicated is not None and host.data.live(request.replicated.store) is None:
             raise StartRefused("this host has no live data of the service")
-        if declared := self.transfer_service.registry.volumes.get(request.service.image):
-            mounts = with_image_volumes(request.service.mounts, {"Config": {"Volumes": declared}})
-            request = replace(request, service=replace(request.service, mounts=mounts))
         container = make(request, self._clock.now)
         host.data.requests.setdefault(container.id, request)
         if request.service.mounts:

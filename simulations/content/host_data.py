@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import re
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
@@ -13,7 +14,9 @@ from gary.data.snapshots import HeldSnapshot, Store, StoredSnapshot
 from gary.identity import DeploymentId, Slot
 from gary.runtime.base import StartRequest, volume_name
 from gary.spec import Mount, MountType
-from gary.spec.host_data import host_path_of, is_within
+from gary.spec.host_data import host_path_of, is_within, source_of
+
+_HOST_FILE: Final = re.compile(r"/(dev|proc|sys|run|var/run|var/log)(/.*)?|/etc/(localtime|timezone)|/.*\.sock|/")
 
 
 class Run(NamedTuple):
@@ -136,5 +139,8 @@ def replicated_keys(request: StartRequest) -> list[str]:
 
 
 def written_keys(request: StartRequest) -> list[str]:
-    mounts = (mount for mount in request.service.mounts if not mount.read_only and mount.type is not MountType.TMPFS)
-    return sorted({mount_key(request, mount) for mount in mounts})
+    """Return the mounts to which the container writes data that it must find again."""
+    service = request.service
+    mounts = (mount for mount in service.mounts if not mount.read_only and mount.type is not MountType.TMPFS)
+    own = (m for m in mounts if m.target not in service.exclude_data and source_of(m) not in service.same_everywhere)
+    return sorted({mount_key(request, mount) for mount in own if not _HOST_FILE.fullmatch(mount.source)})
