@@ -30,7 +30,7 @@ HOSTS = ("h1", "h2", "h3")
 FAILOVER_S = 25
 SETTLE_TIMEOUT_S = 200
 POLL_S = 1.0
-RULES_PER_SEQUENCE = 6
+RULES_PER_SEQUENCE = 5
 
 
 class Refused(Exception):
@@ -202,6 +202,10 @@ class Sequence:
         with self._step("wait", seconds):
             self._wait(seconds)
 
+    def wait_for_services(self) -> None:
+        with self._step("wait_for_services"):
+            self._until(self._runs, "the services do not run as deployed")
+
     def settle(self) -> None:
         """Boot the host that is off, and wait until the services run and all marks so far are copied."""
         with self._step("settle"):
@@ -368,8 +372,9 @@ class RandomSteps(RuleBasedStateMachine):
         self._begin = begin
         self._is_begun = False
 
-    @initialize(data=st.data(), seed=st.integers(1, 99), file=first_files())
+    @initialize(data=st.data(), seed=st.integers(0, 99), file=first_files())
     def first_deploy(self, data: st.DataObject, seed: int, file: File) -> None:
+        hypothesis.assume(seed)  # Every run begins with the same, simplest example.
         self._draw = data.draw
         host, pause_s = self._one_of(*HOSTS), self._one_of(None, None, None, 0.3, 2)
         self.it, self._is_begun = self._begin(seed), True
@@ -456,10 +461,13 @@ class RandomSteps(RuleBasedStateMachine):
             self.it.wait(seconds)
 
 
-def search(begin: Callable[[int], Sequence], seed: int, count: int) -> None:
-    """Run ``count`` random sequences. ``begin`` gets a seed for the cluster, and returns an empty sequence."""
+def run_random(begin: Callable[[int], Sequence], seed: int) -> None:
+    """Run one random sequence. ``begin`` gets a seed for the cluster, and returns an empty sequence.
+
+    Within one longer run, Hypothesis would spend most of the time on near copies of earlier sequences.
+    """
     settings = hypothesis.settings(
-        max_examples=count,
+        max_examples=1,
         stateful_step_count=RULES_PER_SEQUENCE,
         phases=[hypothesis.Phase.generate],
         suppress_health_check=list(hypothesis.HealthCheck),

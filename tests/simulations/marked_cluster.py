@@ -7,11 +7,13 @@ from collections.abc import Mapping
 from typing import Any
 
 from gary import compose
+from gary.core.effects import Effect, Persist, RequestIo, SetAlarm
 from gary.errors import CommandError, ErrorCode
 from gary.identity import service_of
 from gary.runtime.base import ContainerState, StartRequest
 from gary.spec import to_json
 from gary.spec.host_data import EMPTY
+from gossip import Send
 from simulations.cluster import FORMING_S, Cluster
 from simulations.content.host_data import Run, mount_key
 from simulations.host import Host
@@ -19,6 +21,7 @@ from tests.volume_files import APP, File
 from tests.volume_sequences import HOSTS, Container, Refused, Unanswered
 
 _PATH = "/srv/shop/files"
+_EFFECTS_PER_S_MAX = 3000
 _MARK = "mark"
 """Simulated data is a list of runs, so a mark is stored as a run on a host of this name."""
 
@@ -38,6 +41,15 @@ class Simulated:
         assert self.cluster.run_until(self.cluster.sees_all, 30.0)
         self.cluster.run(FORMING_S)
         self.cluster.driver.watch_starts(lambda host, request: self._started.append(_container(host, "", request)))
+        self._second, self._effects = 0, 0
+        for kind in (Send, Persist, RequestIo, SetAlarm):
+            self.cluster.driver.watch(kind, self._count)
+
+    def _count(self, host: Host, effect: Effect) -> None:
+        """Fail on an endless loop, which would otherwise look like a slow test."""
+        second = int(self.now_s())
+        self._second, self._effects = second, self._effects + 1 if second == self._second else 1
+        assert self._effects < _EFFECTS_PER_S_MAX, f"the agents are in a busy loop: {host.name}: {effect!r:.200}"
 
     def __repr__(self) -> str:
         return f"Simulated({self.cluster.seed}, {self._release!r})"
