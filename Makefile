@@ -22,6 +22,8 @@ DOCKER := current
 ON_ENGINES := engine
 ENGINE_TESTS :=
 SOAK := $(addprefix soak-,properties simulations mutations seeds data moves hosts networks upgrades package kernels classic old-docker pythons lowest)
+SOAK_EDIT_PARTS := $(addprefix soak-edits-,1 2 3 4)
+SOAK += $(SOAK_EDIT_PARTS) soak-real-edits
 export PIP_DISABLE_PIP_VERSION_CHECK := 1
 # Otherwise every test process compiles all modules and tests again.
 unexport PYTHONDONTWRITEBYTECODE
@@ -31,7 +33,7 @@ PROFILE := fast
 
 MAKEFLAGS += --no-print-directory
 .DEFAULT_GOAL := help
-.PHONY: help package wheel env demo test quick check check-foreground check-background soak $(SOAK) lint long engines booted simulations seeds compiled format docs lock clean
+.PHONY: help package wheel env demo test quick check check-foreground check-background soak soak-edits $(SOAK) lint long engines booted simulations seeds compiled format docs lock clean
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1\t\2/p' $(MAKEFILE_LIST) | expand -t 18
@@ -105,6 +107,8 @@ soak: ## Run all the parts below, which are too slow for CI; each takes at most 
 # for a test on booted hosts, soak-hosts for another test on engines, and soak-properties for any other.
 SOAK_SIMULATIONS := tests/simulations
 SOAK_MUTATIONS := tests/simulations/test_mutations.py
+SOAK_EDITS := tests/simulations/test_volume_sequences.py
+SOAK_REAL_EDITS := tests/engines/test_volume_sequences.py
 SOAK_DATA := $(patsubst %,tests/engines/test_%.py,backups failover one_offs store_images) tests/gary/backup tests/gary/runtime
 SOAK_MOVES := $(patsubst %,tests/engines/test_%.py,homes moving orders)
 SOAK_NETWORKS := $(patsubst %,tests/engines/test_%.py,compose_parity networks networks_in_trouble proxies ssh)
@@ -113,7 +117,7 @@ SOAK_KERNELS := tests/gary/data tests/gary/network
 SOAK_PYTHONS := tests/installing/test_pythons.py
 SOAK_LOWEST := tests/installing/test_lowest_versions.py
 SOAK_UNLISTED := $(addprefix --ignore=,$(SOAK_SIMULATIONS) $(SOAK_DATA) $(SOAK_MOVES) $(SOAK_NETWORKS) \
-	$(SOAK_UPGRADES) $(SOAK_KERNELS) $(SOAK_PYTHONS) $(SOAK_LOWEST))
+	$(SOAK_UPGRADES) $(SOAK_KERNELS) $(SOAK_PYTHONS) $(SOAK_LOWEST) $(SOAK_REAL_EDITS))
 SOAK_PYTEST = $(PYTEST) --timeout 2400 --numprocesses 2 $(ARGS)
 
 soak-properties: ## Property tests with all their examples, and the model check of elections
@@ -121,13 +125,21 @@ soak-properties: ## Property tests with all their examples, and the model check 
 	$(SOAK_PYTEST) -m "soak and not engine" $(SOAK_UNLISTED)
 
 soak-simulations: ## Simulation tests with more seeds and larger clusters
-	$(SOAK_PYTEST) -m soak $(SOAK_SIMULATIONS) --ignore=$(SOAK_MUTATIONS)
+	$(SOAK_PYTEST) -m soak $(SOAK_SIMULATIONS) --ignore=$(SOAK_MUTATIONS) --ignore=$(SOAK_EDITS)
 
 soak-mutations: ## Deliberate bugs, which the simulator's checkers must find
 	$(SOAK_PYTEST) -m soak $(SOAK_MUTATIONS)
 
 soak-seeds: ## Random faults with fixed and new seeds, with and without replication
 	@$(MAKE) seeds
+
+soak-edits: $(SOAK_EDIT_PARTS) ## 2,000 simulated sequences of file edits and host losses, in the parts soak-edits-1 to -4
+
+$(SOAK_EDIT_PARTS): soak-edits-%:
+	$(SOAK_PYTEST) -m soak $(SOAK_EDITS) -k part$*
+
+soak-real-edits: ## 20 such sequences on real engines
+	$(SOAK_PYTEST) -m soak $(SOAK_REAL_EDITS)
 
 soak-data: ## Replication and backups on real engines
 	$(SOAK_PYTEST) -m soak $(SOAK_DATA)

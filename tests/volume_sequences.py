@@ -17,7 +17,7 @@ from __future__ import annotations
 import contextlib
 import itertools
 from collections.abc import Callable, Collection, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Protocol
 
 import hypothesis
@@ -397,7 +397,9 @@ class RandomSteps(RuleBasedStateMachine):
         self.it.remove(self._host())
         self._pause()
         self._maybe(self.toggle_power)
-        self.edit()
+        file = self.it.file
+        self.it.deploy(self._host(), self._draw(edited(file) | st.sampled_from((replace(file, mode="off"), file))))
+        self._pause()
 
     @rule()
     def stop_and_start(self) -> None:

@@ -5,10 +5,17 @@ from __future__ import annotations
 import pytest
 
 from tests.simulations.marked_cluster import Simulated
-from tests.volume_sequences import Sequence, run_random
+from tests.volume_sequences import MissingMarks, Sequence, run_random
+
+pytestmark = pytest.mark.soak
 
 
-@pytest.mark.soak
-@pytest.mark.parametrize("seed", range(2000))
-def test_random_sequences_keep_all_data(seed: int) -> None:
+@pytest.mark.parametrize("seed", range(2000), ids=lambda seed: f"part{seed // 500 + 1}-{seed}")
+def test_a_random_sequence_keeps_all_data(seed: int) -> None:
     run_random(lambda cluster_seed: Sequence(Simulated(cluster_seed)), seed)
+
+
+@pytest.mark.parametrize("seed", [509, 1401], ids=lambda seed: f"part1-{seed}")
+def test_random_sequences_find_that_gary_0_14_starts_empty_after_a_failover_and_a_removal(seed: int) -> None:
+    with pytest.raises(MissingMarks, match=r"(?s)has no data.*power_off.*remove.*File\('off'"):
+        run_random(lambda cluster_seed: Sequence(Simulated(cluster_seed, "0.14.0")), seed)
