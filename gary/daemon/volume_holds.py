@@ -1,21 +1,24 @@
-"""Keep ``docker volume prune`` from deleting a slot's volumes while a move or backup has removed its container.
+"""Keep ``docker system prune`` from deleting a slot's volumes while a move or backup has removed its container.
 
-A *hold* is a container that mounts one volume and is never started. A file with its name, which is written first,
-records its deployment and slot.
+A *hold* is a container that mounts one volume and sleeps, because a prune removes stopped containers first. A file
+with its name, which is written first, records its deployment and slot.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
+import os
 from collections.abc import Callable, Collection
 from pathlib import Path
 
+from gary.data.errors import DataError
 from gary.data.staging import short_hash
 from gary.runtime.errors import EngineUnavailable
 from gary.runtime.volume_store import VolumeStore
 
 _log = logging.getLogger("gary")
+_FULL_BYTES, _FULL_INODES = 10**7, 100
 
 
 class VolumeHolds:
@@ -27,9 +30,9 @@ class VolumeHolds:
         self._lock = asyncio.Lock()
 
     async def hold(self, deployment: str, slot: str, volume: str) -> None:
-        """Hold a volume. Raises ``DataError`` if it no longer exists.
+        """Hold a volume. Raises ``DataError`` if it no longer exists, or cannot be held.
 
-        Other failures are only logged, because a move or backup must still work if this host's disk is full.
+        On a full or read-only disk the failure is only logged, because the data must still get off this host.
         """
         name = self._name(deployment, slot, volume)
         async with self._lock:
@@ -37,7 +40,20 @@ class VolumeHolds:
                 await asyncio.to_thread(self._record, name, f"{deployment} {slot}")
                 await self._volumes().hold(name, volume)
             except (EngineUnavailable, OSError) as error:
-                _log.warning("cannot protect the volume %s from 'docker volume prune': %s", volume, error)
+                message = f"cannot protect the volume {volume} from a prune: {error}"
+                if not await self._is_disk_full():
+                    raise DataError(message) from error
+                _log.warning("%s", message)
+
+    async def _is_disk_full(self) -> bool:
+        places = (self._directory.parent, (await self._volumes().storage()).root)
+        disks = [await asyncio.to_thread(os.statvfs, place) for place in places]
+        return any(
+            disk.f_bavail * disk.f_frsize < _FULL_BYTES
+            or disk.f_favail < min(disk.f_files, _FULL_INODES)
+            or disk.f_flag & os.ST_RDONLY
+            for disk in disks
+        )
 
     async def keep(self, slots: Callable[[], Collection[tuple[str, str]]]) -> None:
         """Release the holds of all but the current ``slots()``. Raises ``EngineUnavailable`` or ``OSError``."""

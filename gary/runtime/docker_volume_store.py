@@ -6,6 +6,7 @@ import re
 import secrets
 import tarfile
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from pathlib import Path
 from posixpath import dirname, normpath
 from typing import Any, Final
 from urllib.parse import quote
@@ -26,6 +27,9 @@ _OWNER_OPTION: Final = re.compile(r"o=uid=\d+,gid=\d+|[UG]ID=\d+")
 """The options that Podman reports for a volume with a given owner. Such a volume is a plain directory."""
 _HOLD_IMAGE: Final = "localhost/gary-hold:empty"
 """An image without files. A service's own image could add volumes to a container, or copy files into one."""
+_HOLD_ATTEMPTS: Final = 5
+_HOLD_LABEL: Final = "gary.hold"
+_PROGRAM_DIRECTORIES: Final = ("/usr", "/bin", "/lib", "/lib64")
 
 
 class DockerVolumeStore:
@@ -81,22 +85,39 @@ class DockerVolumeStore:
         await self._attempt("DELETE", f"volumes/{quote(name)}")
 
     async def hold(self, name: str, volume: str) -> None:
-        if await self._attempt("GET", f"containers/{name}/json", 404):
-            return
+        if (labels := await self._labels(volume)) is None:
+            raise DataError(f"the volume {volume} was removed")
+        try:
+            await self._run_hold(name, volume)
+        finally:
+            if (found := await self._labels(volume)) != labels:
+                await self.release(name)
+                if found == {}:  # The engine has created an empty volume for the hold.
+                    await self._attempt("DELETE", f"volumes/{quote(volume)}", 404, 409)
+                raise DataError(f"the volume {volume} was removed")
+
+    async def _run_hold(self, name: str, volume: str) -> None:
+        """Start the hold. Until it runs, a prune can remove it or its image, and so make any step fail."""
+        for attempts_left in reversed(range(_HOLD_ATTEMPTS)):
+            try:
+                if not await self._attempt("GET", f"containers/{name}/json", 404):
+                    await self._create_hold(name, volume)
+                await self._attempt("POST", f"containers/{name}/start")
+            except EngineUnavailable:
+                if not attempts_left:
+                    raise
+                await self._attempt("DELETE", f"containers/{name}", 404, 409)  # A hold of Gary 0.14 cannot start.
+            else:
+                return
+
+    async def _create_hold(self, name: str, volume: str) -> None:
         if not await self._attempt("GET", f"images/{_HOLD_IMAGE}/json", 404):
             source, headers = {"fromSrc": "-", "repo": _HOLD_IMAGE}, {"Content-Type": "application/x-tar"}
             await self._attempt("POST", "images/create", params=source, data=bytes(tarfile.RECORDSIZE), headers=headers)
-        mount = {"Type": "volume", "Source": volume, "Target": "/held", "ReadOnly": True}
-        settings = {"NetworkMode": "none", "Mounts": [mount | {"VolumeOptions": {"NoCopy": True}}]}
-        body = {"Image": _HOLD_IMAGE, "Cmd": ["/never-started"], "HostConfig": settings}
-        if (labels := await self._labels(volume)) is not None:
-            await self._request("POST", "containers/create", params={"name": name}, data=body)
-        # The engine creates a missing volume for the container, without labels.
-        if labels is None or labels != await self._labels(volume):
-            raise DataError(f"the volume {volume} was removed")
+        await self._request("POST", "containers/create", params={"name": name}, data=_hold_settings(volume))
 
     async def release(self, name: str) -> None:
-        await self._attempt("DELETE", f"containers/{name}", 404)
+        await self._attempt("DELETE", f"containers/{name}", 404, params={"force": "1"})
         containers = await self._request("GET", "containers/json", params={"all": "1"})
         if all(entry.get("Image") != _HOLD_IMAGE for entry in containers):
             await self._attempt("DELETE", f"images/{_HOLD_IMAGE}", 404, 409)
@@ -142,6 +163,30 @@ class DockerVolumeStore:
             raise EngineUnavailable(NAME, error.message) from error
 
 
+def _hold_settings(volume: str) -> dict[str, object]:
+    """Return a container that runs the host's ``sleep`` without privileges, also after a restart of the engine."""
+    mounts: list[Mapping[str, object]] = [
+        {"Type": "volume", "Source": volume, "Target": "/held", "VolumeOptions": {"NoCopy": True}},
+        *({"Type": "bind", "Source": path, "Target": path} for path in _PROGRAM_DIRECTORIES if Path(path).is_dir()),
+    ]
+    return {
+        "Image": _HOLD_IMAGE,
+        "Cmd": ["/bin/sleep", str(2**31 - 1)],
+        "User": "65533:65533",  # A reserved ID. A user of the host with the same ID could read the volume.
+        "StopSignal": "SIGKILL",
+        "Labels": {_HOLD_LABEL: volume},
+        "NetworkDisabled": True,
+        "HostConfig": {
+            "Mounts": [{**mount, "ReadOnly": True} for mount in mounts],
+            "NetworkMode": "none",
+            "CapDrop": ["ALL"],
+            "SecurityOpt": ["no-new-privileges"],
+            "LogConfig": {"Type": "none"},
+            "RestartPolicy": {"Name": "always"},
+        },
+    }
+
+
 def _stored(volume: Entry) -> StoredVolume:
     options = (f"{name}={value}" for name, value in (volume.get("Options") or {}).items())
     is_plain = volume.get("Driver") == "local" and all(map(_OWNER_OPTION.fullmatch, options))
@@ -165,6 +210,8 @@ def _owner_offset(info: Entry) -> int | None:
 def _mounts(containers: Sequence[Entry], volumes: Sequence[Entry]) -> Iterator[ContainerMount]:
     sources = {volume["Name"]: _bound_path(volume) or volume.get("Mountpoint") for volume in volumes}
     for entry in containers:
+        if _HOLD_LABEL in (entry.get("Labels") or {}):
+            continue
         summary = summary_of(entry)
         for mount in entry.get("Mounts") or ():
             volume = str(mount.get("Name")) if mount.get("Type") == "volume" else ""

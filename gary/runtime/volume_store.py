@@ -47,7 +47,7 @@ class EngineStorage:
     - ``volumes_dir``: the directory that has one subdirectory for each volume.
     - ``owner_offset``: the host's user ID for a container's root, or None if the engine is rootless.
     - ``volumes``: all volumes, by name.
-    - ``mounts``: the mounts of all containers, running or not.
+    - ``mounts``: the mounts of all containers, running or not, except holds.
     - ``anonymous``: for each slot, the anonymous volumes that its next container would get, by mount path.
     - ``labelled``: the same, if only the volumes' labels count, as they do once no container of the slot is left.
     """
@@ -78,7 +78,7 @@ class VolumeStore(Protocol):
         """Delete a volume, whoever created it."""
 
     async def hold(self, name: str, volume: str) -> None:
-        """Create the container ``name``, unless it exists. It mounts ``volume``, so that a prune does not delete that.
+        """Run the container ``name``, unless it runs. It mounts ``volume``, so that a prune does not delete that.
 
         Raises ``DataError`` if the volume was deleted before.
         """

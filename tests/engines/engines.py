@@ -269,6 +269,14 @@ class Engine:
         pruned = json.loads(answer) if status < 400 else self.ask("POST", "/volumes/prune")
         return list(pruned["VolumesDeleted"] or ())
 
+    def prune_system(self) -> list[str]:
+        """Do what ``docker system prune --all --volumes`` does, also to named volumes. Return the deleted volumes."""
+        self.ask("POST", "/containers/prune")
+        self.ask("POST", "/networks/prune")
+        volumes = self.prune_volumes()
+        self.ask("POST", "/images/prune?" + urlencode({"filters": json.dumps({"dangling": ["false"]})}))
+        return volumes
+
     def remove_everything(self) -> None:
         """Remove all containers and volumes, Gary's networks, and the images from Gary or a test registry."""
         for container in self.containers(running=False):

@@ -165,6 +165,8 @@ def test_one_restore_brings_an_application_back_after_every_host_is_lost(
         made = old[1].agent.gary("backup", "shop")
         assert sorted(row["slot"] for row in made["stopped"]) == ["db/1", "lite/1"]
         assert old[0].agent.gary("status", "shop")["backup"]["last"]["id"] == made["id"]
+        assert "last check: none" not in old[0].agent.run("status", "shop").output
+        assert old[0].agent.gary("status", "shop")["backup"]["check"]["damage"] == ""
         hosts.eventually(lambda: hosts.count(old) == len(services), READY_WITHIN_S, "the services run again")
         assert all(PASSWORD not in host.agent.log.read_text() for host in old)
         power_off(old)
@@ -281,6 +283,7 @@ def test_a_prune_and_a_stop_of_the_agent_during_the_final_pass_do_no_harm(hosts:
         with gate(data / "gate") as is_reached:
             hosts.eventually(is_reached, READY_WITHIN_S, "the final pass has begun")
             assert not home.running()
+            home.engine.ask("POST", "/containers/prune")
             assert not home.engine.prune_volumes()
             home.agent.stop()
         assert backup.result().exit_code

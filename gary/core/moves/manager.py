@@ -8,8 +8,10 @@ from typing import TYPE_CHECKING
 
 from gary.core.data_requests import KeepCopies
 from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.scheduled_runs import is_scheduled
 from gary.core.moves.node_interface import MovingNode
 from gary.identity import DeploymentId, Slot
+from gary.runtime.base import ContainerState
 
 if TYPE_CHECKING:
     from gary.core.moves.planning import Planner
@@ -134,8 +136,11 @@ class MoveManager:
             return False
         state, supervisor = deployment.state, deployment.slot_supervisor
         promises = (promise for promise in state.promises_of(self._node.node) if promise.slot == slot)
-        is_due = any(state.terminal_status_of(promise) is None for promise in promises)
-        return is_due and (not supervisor.containers().get(slot) or supervisor.is_operating((slot,)))
+        due = [promise for promise in promises if state.terminal_status_of(promise) is None]
+        # A prune removes a container that is only created. A scheduled job has no other between its runs.
+        is_job = any(is_scheduled(state, promise) for promise in due)
+        has_container = any(is_job or c.state is ContainerState.RUNNING for c in supervisor.containers().get(slot, ()))
+        return bool(due) and (not has_container or supervisor.is_operating((slot,)))
 
     def _cleanup_failed(self, reason: str) -> None:
         def retry(now: float) -> None:

@@ -49,6 +49,7 @@ class FakeDocker:
         self.info: dict[str, Any] = {"DockerRootDir": str(root), "SecurityOptions": ["name=seccomp,profile=default"]}
         self.volumes: dict[str, dict[str, Any]] = {}
         self.containers: list[dict[str, Any]] = []
+        self.can_start = True
 
     def create(self, name: str, labels: dict[str, str] | None = None, **options: str) -> Path:
         path = self.root / "volumes" / name / "_data"
@@ -85,6 +86,8 @@ class FakeDocker:
                 return web.json_response({})
             case "POST", ["containers", "create"] if "name" in request.query:
                 return web.json_response({"Id": request.query["name"]})
+            case "POST", ["containers", _, "start"] if self.can_start:
+                return web.Response(status=204)
             case "GET", ["volumes"]:
                 return web.json_response({"Volumes": list(self.volumes.values())})
             case "POST", ["volumes", "create"]:

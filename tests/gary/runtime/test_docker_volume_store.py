@@ -44,6 +44,23 @@ async def target(chosen: Engine, tmp_path: Path) -> AsyncIterator[Host]:
     await host.close()
 
 
+async def test_a_hold_replaces_a_stopped_one_and_survives_a_restart_of_docker(engine: Engine, tmp_path: Path) -> None:
+    engine.ask("POST", "/volumes/create", {"Name": "held"})
+    engine.ask("POST", "/containers/create?name=gary-hold-1", {"Image": IMAGE, "Cmd": ["/never-started"]})
+    host = Host(tmp_path / "host", engine.url)
+    store = host.runtime.volume_store()
+    try:
+        await store.hold("gary-hold-1", "held")
+        engine.stop()
+        engine.start()
+        engine.ask("POST", "/containers/prune")
+        assert "held" not in engine.prune_volumes()
+        await store.release("gary-hold-1")
+        assert engine.prune_volumes() == ["held"]
+    finally:
+        await host.close()
+
+
 async def test_the_next_container_gets_the_switched_volumes_unchanged(target: Host, chosen: Engine) -> None:
     # The image has other files and another owner at /etc.
     target.mounts = (Mount(MountType.VOLUME, "data", "/etc"), Mount(MountType.VOLUME, "", ANONYMOUS.name))
@@ -58,6 +75,7 @@ async def test_the_next_container_gets_the_switched_volumes_unchanged(target: Ho
                 os.chown(stage.data, 70, 71)
         aside = await target.switch(COPY + round)
         await target.ask(KeepCopies(frozenset(), frozenset({(APP, SLOT)})))
+        chosen.ask("POST", "/containers/prune")
         for stage in copy.stages:
             with pytest.raises(EngineError, match="409"):  # A prune deletes only the volumes that can be removed.
                 chosen.ask("DELETE", f"/volumes/{stage.volume}")
