@@ -36,7 +36,7 @@ def test_a_slot_keeps_its_anonymous_volume_after_an_update_a_failed_check_a_powe
     hosts.eventually(lambda: written(book) == "1 2 2 2", REPLACED_WITHIN_S, "the volume is reused after a reboot")
 
     host.agent.gary("stop", "shop")
-    assert "has the data of replica shop/web/1" in host.agent.run("volumes", "--remove", book.parent.name, "--yes").talk
+    assert "has the data of replica shop/web/1" in host.agent.run("volumes", "--remove", book.parent.name).talk
     host.agent.gary("start", "shop")
 
     host.agent.gary("remove", "shop")

@@ -109,7 +109,11 @@ class Member:
         self.retained_data = RetainedData({})
         self.moves = SimpleNamespace(holds_volumes=lambda id: False)
         self.replicator = SimpleNamespace(
-            look_soon=lambda id: None, reasons_to_stop=lambda id: {}, lack=lambda *_: None, mounts=lambda *_: None
+            look_soon=lambda id: None,
+            is_reclaiming=lambda deployment, slot: False,
+            reasons_to_stop=lambda id: {},
+            lack=lambda *_: None,
+            mounts=lambda *_: None,
         )
         self.failures = SimpleNamespace(observe=lambda id, failed: None, being_read=lambda id: set())
         self.networks = _Networks(self)
