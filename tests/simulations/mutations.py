@@ -523,8 +523,8 @@ MUTATIONS = (
         check="steadiness",
         bug="a voter writes its unchanged state to disk with each renewal",
         file="gary/core/replication/group.py",
-        old="WAIT_S, Kind.GRANT",
-        new="WAIT_S, Kind.GRANT; local.saved = replace(local.saved, voter=None)",
+        old="answer = Kind.GRANT",
+        new="answer = Kind.GRANT; local.saved = replace(local.saved, voter=None)",
         scenario="idle-group",
     ),
     Mutation(
