@@ -8,6 +8,7 @@ from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.replication.stores import is_store_name, list_stores, remove_store
 from gary.core.commands.volume_names import names_of
+from gary.core.deployments.home_nodes import home_of
 from gary.core.deployments.state import State
 from gary.core.io_requests import VolumesSeen
 from gary.errors import CommandError, ErrorCode
@@ -103,7 +104,7 @@ def slots_needing(state: State, node: NodeId, volume: Volume) -> list[Slot]:
     if volume.is_anonymous:
         slot = "" if volume.labels is None else volume.labels.slot
         runs_here = state.wants(slot) and any(p.slot == slot for p in state.promises_of(node))
-        return [slot] if runs_here or state.stopped_on.get(slot) == node else []
+        return [slot] if runs_here or node in (state.stopped_on.get(slot), home_of(state, slot)) else []
     return sorted(
         slot
         for slot, home in state.data_at(node).items()
