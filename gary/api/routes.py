@@ -353,6 +353,7 @@ ROUTES = (
         streams=True,
     ),
     Route("POST", "/v1/undrain", "undrain", body=(Field("node", _text(255), None),)),
+    Route("GET", "/v1/nodes/{node}/expel", "plan_expulsion"),
     Route("POST", "/v1/nodes/{node}/expel", "expel"),
     Route(
         "POST", "/v1/rotate", "rotate", body=(Field("overlap_s", _overlap, 604_800.0), Field("urgent", _flag, False))

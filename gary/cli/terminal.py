@@ -175,12 +175,16 @@ def wrapped(line: str) -> list[str]:
     return [part.replace("\0", " ") for part in lines]
 
 
+def is_interactive() -> bool:
+    return all(stream is not None and stream.isatty() for stream in (sys.stdin, sys.stdout, sys.stderr))
+
+
 def confirm(question: str) -> None:
     """Ask a yes/no question, and raise ``CommandError`` unless the user answers yes.
 
     The prompt is skipped unless stdin, stdout and stderr are all terminals, so scripts never block.
     """
-    if not all(stream is not None and stream.isatty() for stream in (sys.stdin, sys.stdout, sys.stderr)):
+    if not is_interactive():
         return
     _write(sys.stderr, ["\n".join(wrapped(f"{question} [y/N]"))], end=" ")
     if sys.stdin.readline().strip().lower() not in ("y", "yes"):

@@ -72,6 +72,8 @@ def test_a_drain_warns_if_the_host_is_needed_for_a_majority():
 
 def test_an_expulsion_names_the_service_that_it_stops_and_how_to_start_it():
     world, home, voter, _ = with_a_voter_down()
+    assert "shop/web/1 cannot run" in output(world, home, "plan_expulsion", node=voter.name)
+    assert world.serving() == [home]
     assert "gary promote shop/web/1 --force" in output(world, home, "expel", node=voter.name)
     world.cluster.answer(home, "promote", {"app": "shop", "slot": "web/1", "force": True})
     assert world.until_served(20.0) is home

@@ -20,6 +20,7 @@ FOR_SOCKET: ClusterTable = {
     "invite": lambda load: load.trust.invite,
     "invitations": lambda load: load.trust.invitations,
     "revoke": lambda load: load.trust.revoke,
+    "plan_expulsion": lambda load: load.trust.plan_expulsion,
     "expel": lambda load: load.trust.expel,
     "rotate": lambda load: load.trust.rotate,
     "admit": lambda load: load.trust.admit,

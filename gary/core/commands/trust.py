@@ -14,6 +14,7 @@ from gary.core.trust.invitations import USES_MAX, ClusterInvitation, TooManyInvi
 from gary.core.trust.tokens import Token
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
+from gary.shell_commands import shell_command
 
 EXPIRES_S_MAX = 365 * 24 * 3600
 OVERLAP_S = 7 * 24 * 3600.0
@@ -130,9 +131,16 @@ class TrustCommands:
             command.responder.end({"expelled": node, "name": known[0].name})
             return
         done: dict[str, object] = {"expelled": node, "name": self._node.cluster.display_name(node)}
-        if warnings := expulsion_warnings(self._node, node, command.operator):
+        if warnings := expulsion_warnings(self._node, node, command.operator, "gary ps"):
             done["warnings"] = warnings
         self._node.trust.expel(node, command.operator, lambda: command.responder.end(done))
+
+    def plan_expulsion(self, command: Command) -> None:
+        """Reply with the warnings of ``expel``. This is not an argument of it, which an older node would ignore."""
+        here, node = self._node, self._find_node(command.text("node"))
+        name = here.cluster.display_name(node)
+        warnings = expulsion_warnings(here, node, command.operator, shell_command("gary what-if {}", name))
+        command.responder.end({"node": node, "name": name, "warnings": warnings})
 
     def _find_node(self, wanted: str) -> NodeId:
         """Return the known node, alive or not, whose name, ID or ID prefix is ``wanted``."""

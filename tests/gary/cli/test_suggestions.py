@@ -110,15 +110,24 @@ def test_join_and_nodes_warn_about_duplicate_node_names(agent: AgentDouble, comm
 def test_irreversible_commands_ask_for_confirmation_at_a_terminal(
     agent: AgentDouble, commands: PreparedCommands, typed: str, reply: str, code: int
 ) -> None:
+    commands.answers = {"plan_expulsion": {"warnings": ["shop/db/1 cannot run"]}}
     keyboard, line = pty.openpty()
     try:
         os.write(keyboard, f"{reply}\n".encode())
         command = [sys.executable, "-m", "gary", "--socket", str(agent.socket_path), *typed.split()]
         result = subprocess.run(command, stdin=line, stdout=line, stderr=line, timeout=120)
+        if typed == "expel b":
+            assert b"cannot run" in os.read(keyboard, 4096).partition(b"[y/N]")[0]
     finally:
         os.close(keyboard)
         os.close(line)
-    assert (result.returncode, bool(commands.given)) == (code, code == 0)
+    assert (result.returncode, any(op != "plan_expulsion" for op, _ in commands.given)) == (code, code == 0)
+
+
+def test_a_dry_run_of_expel_only_warns(agent: AgentDouble, commands: PreparedCommands) -> None:
+    commands.answers = {"plan_expulsion": {"name": "b", "warnings": ["shop/db/1 cannot run"]}}
+    assert "without b: shop/db/1 cannot run" in gary(agent, "expel", "b", "--dry-run").stderr
+    assert commands.given == [("plan_expulsion", {"node": "b"})]
 
 
 def test_an_agent_socket_without_permission_is_found_and_named_in_the_error(

@@ -61,13 +61,16 @@ def groups_without(here: CommandedNode, node: NodeId, operator: object = None) -
             yield GroupWithout(local, node)
 
 
-def expulsion_warnings(here: CommandedNode, node: NodeId, operator: object) -> list[str]:
-    """Return what the groups lose. An expulsion is never refused, because the node may be compromised."""
+def expulsion_warnings(here: CommandedNode, node: NodeId, operator: object, check: str) -> list[str]:
+    """Return what the groups lose. An expulsion is never refused, because the node may be compromised.
+
+    ``check``: the command that covers the applications which this node does not store.
+    """
     warnings = [group.warning for group in groups_without(here, node, operator) if group.warning]
     publication = here.swim.publication(node)
     if publication is not None and not all(id in here.deployments for id in publication.advertisement.names):
         name = here.cluster.display_name(node)
-        warnings.append(f"this node cannot check all applications of {name}; 'gary ps' shows whether they still run")
+        warnings.append(f"this node cannot check all applications of {name}; see: {check}")
     return warnings
 
 
