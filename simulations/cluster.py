@@ -397,6 +397,7 @@ class Cluster:
             entropy=self._operators_rng.randbytes,
             wall_s=lambda: host.wall_offset_s + self.clock.now,
             ask=lambda operation, arguments: self._ask(host, operation, arguments, wait_s),
+            sleep=self.run,
         )
 
     def _ask(

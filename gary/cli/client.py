@@ -50,7 +50,9 @@ class Client:
     def __init__(self, socket_path: Path, key_file: Path, response_timeout_s: float | None = None) -> None:
         self._response_timeout_s = response_timeout_s
         self._socket_path = socket_path
-        self._operator = Operator(lambda: load_key(key_file), os.urandom, time.time, self._request_local, _parallel_map)
+        self._operator = Operator(
+            lambda: load_key(key_file), os.urandom, time.time, self._request_local, _parallel_map, time.sleep
+        )
 
     @property
     def socket_path(self) -> Path:

@@ -18,7 +18,7 @@ import copy
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from gary.core.client.missing_access import MissingAccess, MissingGrant
 from gary.core.stream_batches import BATCHES, unpacked
@@ -35,6 +35,8 @@ if TYPE_CHECKING:
 
 HELLO_WAIT_S = 3.0
 COMMAND_TIMEOUT_S = 30.0
+REMOVAL_WAIT_S = 60.0
+REMOVAL_POLL_S = 0.5
 DEPLOY = "deploy"
 RESOLVE = "resolve"
 """``DEPLOY`` and ``RESOLVE`` are the only operations that work on a deployment that does not exist yet."""
@@ -44,6 +46,7 @@ TRY_NEXT_NODE_ON = (ErrorCode.UNAVAILABLE, ErrorCode.NOT_FOUND, ErrorCode.ELSEWH
 NETWORK_OPERATIONS = ("network", "summary", "status", "promises", "endpoints", "events", "grant", "remove")
 """The operations that apply to a shared network. None of them sends an application's data."""
 
+T = TypeVar("T")
 AskAgent = Callable[[str, Mapping[str, Any]], Iterator[Mapping[str, Any]]]
 """Sends an operation and its arguments to the local agent. Yields the response items, or raises ``CommandError``."""
 SummaryOrError = dict[str, Any] | CommandError
@@ -72,6 +75,7 @@ class Operator:
     """A client that runs a user's commands against the cluster, signing them with the user's key when needed.
 
     ``load()`` returns the key pair, and is called only on first use. ``wall_s()`` returns Unix time.
+    With ``sleep(seconds)``, a deploy waits until a removal of its application has ended.
     """
 
     def __init__(
@@ -81,12 +85,14 @@ class Operator:
         wall_s: Callable[[], float],
         ask: AskAgent,
         map_summaries: MapSummaries = map,
+        sleep: Callable[[float], object] | None = None,
     ) -> None:
         self._load = load
         self._entropy = entropy
         self._wall_s = wall_s
         self._ask = ask
         self._map_summaries = map_summaries
+        self._sleep = sleep
 
     @cached_property
     def key(self) -> KeyPair:
@@ -142,7 +148,18 @@ class Operator:
         """
         name = _name_in(DEPLOY, arguments)
         with self._listing_missing_grants(name, arguments):
-            return self._deploy(name, arguments, cargo)
+            return self._after_removal(lambda: self._deploy(name, arguments, cargo))
+
+    def _after_removal(self, deploy: Callable[[], T]) -> T:
+        """Repeat ``deploy`` while it is refused because nodes still have the removed application."""
+        for _ in range(round(REMOVAL_WAIT_S / REMOVAL_POLL_S)):
+            try:
+                return deploy()
+            except CommandError as error:
+                if self._sleep is None or error.details.get("removed") is not True:
+                    raise
+                self._sleep(REMOVAL_POLL_S)
+        return deploy()
 
     def _deploy(self, name: str, arguments: Mapping[str, Any], cargo: LocalArtifacts) -> Mapping[str, Any]:
         spec = self._with_secrets(arguments["spec"])
@@ -262,8 +279,12 @@ class Operator:
         if operation == DEPLOY:
             spec = self._with_secrets(arguments["spec"])
             spec, notes, present = self._with_networks(spec, is_planned=bool(arguments.get("dry_run")))
-            (holders,) = self._ask("holders", {"app": app})
-            for item in self._run_deploy_step(holders, DEPLOY, app, name, {**arguments, "spec": spec}):
+
+            def deploy() -> list[Mapping[str, Any]]:
+                (holders,) = self._ask("holders", {"app": app})
+                return list(self._run_deploy_step(holders, DEPLOY, app, name, {**arguments, "spec": spec}))
+
+            for item in self._after_removal(deploy):
                 yield _with_network_remarks(_with_remarks(item, notes=notes), spec, present)
             return
         try:
@@ -380,8 +401,8 @@ class Operator:
         except CommandError as error:
             if error.code is not ErrorCode.NOT_FOUND:
                 raise
-            message = f"the nodes that had {name!r} dropped it while this command was running"
-            raise CommandError(ErrorCode.CONFLICT, message, "try again in a moment") from error
+            message = f"cannot deploy {name!r}: it is still being removed from other nodes"
+            raise CommandError(ErrorCode.CONFLICT, message, "try again in a moment", {"removed": True}) from error
 
     def _list_deployments(self, answer: Mapping[str, Any]) -> dict[str, Any]:
         """Complete the local agent's response to ``ps`` with summaries of the deployments on other nodes.

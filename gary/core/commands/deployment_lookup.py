@@ -43,7 +43,7 @@ class DeploymentLookup:
         deployment = self._node.deployments.get(id)
         if deployment is not None and deployment.state.is_removed:
             message = f"cannot deploy {name!r}: it is being removed and its containers are still stopping"
-            raise CommandError(ErrorCode.CONFLICT, message, "try again in a moment")
+            raise CommandError(ErrorCode.CONFLICT, message, "try again in a moment", {"removed": True})
         if deployment is None and (elsewhere := self.elsewhere(name, id)).code is not ErrorCode.NOT_FOUND:
             raise elsewhere
         return deployment
