@@ -15,6 +15,8 @@ from gary import frozen_text
 
 SCHEDULED: Final = "scheduled"
 """The stored reason of a scheduled job's promise. Agents compare it, so it must never change."""
+NOT_COPIED: Final = "finished, but not copied: "
+"""The start of the stored reason of a job whose result is only on the home. It must never change either."""
 
 
 class ReasonCode(StrEnum):
@@ -27,6 +29,8 @@ class ReasonCode(StrEnum):
     PAUSED = "paused"
     COMPLETED = "completed"
     """The container exited with 0 and will not be restarted."""
+    NOT_COPIED = "not_copied"
+    """A job exited with 0, and no holder can copy its result. Its dependents start, and a failover repeats it."""
     SCHEDULED = "scheduled"
     """The node is ready to run the job on its schedule, or is running it."""
     EXITED = "exited"
@@ -67,6 +71,8 @@ def code_of(reason: str) -> ReasonCode:
         return ReasonCode.EXITED
     if reason.startswith(frozen_text.NOT_UPDATED):
         return ReasonCode.NOT_UPDATED
+    if reason.startswith(NOT_COPIED):
+        return ReasonCode.NOT_COPIED
     for prefix in (frozen_text.WAITING, frozen_text.UPDATE_WAITING):
         if reason.startswith(prefix):
             awaited = reason.removeprefix(prefix)

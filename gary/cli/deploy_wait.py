@@ -110,7 +110,9 @@ def transferred_bytes(status: Answer) -> list[object]:
 
 
 def _is_settled(status: Answer) -> bool:
-    """Whether nothing is in progress, so that no replica will change its state without an outside event."""
+    """Whether the deploy cannot converge without an outside event, usually because nothing is in progress."""
+    if any(reason_code(slot) == ReasonCode.NOT_COPIED for slot in status.get("slots", ())):
+        return True
     if rolling_update_status.are_in_progress(status):
         return False
     if status.get("state") == "converging" and any(

@@ -77,9 +77,11 @@ def run_one_off(agent: Client, arguments: Mapping[str, Any], choice: ComposeSele
     exit_code = attach(Target.from_answer(agent.socket_path, {**created, **created["ticket"]}), stdio, start)
     try:
         # A container that its node has stopped may exit with 0, although the command was interrupted.
-        status.wait(lambda item: item["stage"] == "exited")
+        exited = status.wait(lambda item: item["stage"] == "exited")
     except CommandError as error:
         raise CommandError(ErrorCode.UNAVAILABLE, error.message, _MAY_HAVE_RUN) from error
+    if exited.get("reason"):
+        print_stderr(f"warning: {exited['reason']}")
     return exit_code
 
 

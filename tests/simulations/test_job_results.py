@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import partial
 
 import pytest
 
+from gary.cli.deploy_wait import DeployWatch, Progress
+from gary.cli.output.replica_table import problem_lines
 from gary.core.deployments.scheduled_runs import current_record
 from gary.runtime.memory import Behaviour
 from gary.spec import Condition, Dependency, Partition, RestartCondition, RestartPolicy, Service
@@ -37,9 +40,9 @@ class Migration:
         self.cluster.driver.watch_starts(self._started)
         self.deploy(job)
 
-    def deploy(self, job):
+    def deploy(self, *more):
         spec, before = database(self._partition, RARELY), len(self.starts)
-        assert self.cluster.deploy(self.home, replace(spec, services=(*spec.services, job))).error is None
+        assert self.cluster.deploy(self.home, replace(spec, services=(*spec.services, *more))).error is None
         assert self.cluster.run_until(lambda: len(self.starts) > before, 90.0)
 
     def _started(self, host, request):
@@ -112,13 +115,50 @@ def test_a_migration_completes_on_a_single_host():
     Migration(partition=Partition.HOLD, count=1).wait(JOB_S + 3.0)
 
 
-def test_a_migration_completes_with_an_event_if_no_holder_can_take_a_copy():
+def without_its_holder(job, *more):
     it = Migration(partition=Partition.HOLD, count=2)
     it.wait(JOB_S + 3.0)
     it.cluster.kill(it.others[0])
-    it.deploy(replace(MIGRATION, command=("next",)))
-    it.wait(JOB_S + 40.0)
-    assert any("cannot copy the latest writes" in event.message for event in it.home.agent.events)
+    it.deploy(job, *more)
+    return it
+
+
+@pytest.mark.parametrize("ending", ["boot", "expel", "promote"])
+def test_an_uncopied_migration_fails_the_deploy_and_blocks_no_service(ending):
+    api = Service("api", image="api", depends_on=(Dependency("migrate", Condition.COMPLETED),))
+    it = without_its_holder(replace(MIGRATION, command=("next",)), api)
+    cluster, (holder,) = it.cluster, it.others
+    status = partial(cluster.answer, it.home, "status", {"app": "shop"})
+    watch = DeployWatch(status()["generation"], 90.0, cluster.clock.now)
+    while (progress := watch.judge(status(), cluster.clock.now)) is Progress.GOING_ON:
+        cluster.run(3.0)
+    assert progress is Progress.STUCK
+    assert "not copied" in " ".join(problem_lines(status()))
+    assert cluster.running("api/1")
+    if ending == "expel":
+        cluster.answer(it.home, "expel", {"node": holder.name})
+    elif ending == "boot":
+        cluster.start(holder)
+    else:
+        cluster.start(holder)
+        assert cluster.run_until(lambda: "api" in group_on(holder).local.state.services, 10.0, 0.001)
+        cluster.kill(it.home)
+        cluster.run(15.0)
+        cluster.answer(holder, "promote", {"app": "shop", "slot": "web", "force": True})
+        cluster.answer(holder, "expel", {"node": it.home.name})
+        assert cluster.run_until(lambda: it.host is holder, 60.0)
+    it.wait(30.0)
+    assert len(it.starts) == 2 + (ending == "promote")
+    assert ending != "boot" or it.is_copied()
+
+
+def test_runs_succeed_with_a_reason_while_no_holder_can_take_a_copy():
+    it = without_its_holder(replace(MIGRATION, schedule="* * * * *"))
+    run = Run(it.cluster, it.home, "migrate").start()
+    it.cluster.run(JOB_S + 40.0)
+    assert (run.status["stage"], it.results()) == ("exited", ["succeeded"])
+    assert "not copied" in run.status["reason"]
+    assert "not copied" in current_record(it.state, "migrate/1").runs[0].reason
 
 
 def test_a_scheduled_run_succeeds_only_if_its_result_is_copied():

@@ -28,6 +28,7 @@ from gary.core.deployments.home_nodes import (
 from gary.core.deployments.placement import DATA_ELSEWHERE
 from gary.core.deployments.state import Promise, PromiseState, Role, State
 from gary.identity import WITNESS, NodeId, Slot, index_of, rendezvous, service_of, slot_order
+from gary.reasons import ReasonCode
 from gary.spec import Mode, is_choosy
 
 FAILED_NODES_MAX = 2
@@ -175,7 +176,8 @@ def reason_to_withdraw(state: State, view: ClusterView, own: Promise) -> Withdra
         if replaced and (own.state is not PromiseState.HEALTHY or is_believed_healthy(rival, view)):
             return Withdrawal("handed over to another node", rival.node)
         is_first = _takes_precedence(state, rival, own)
-        if is_first and not rival.yielding and is_believed_healthy(rival, view):
+        has_run = is_believed_healthy(rival, view) or rival.reason_code is ReasonCode.NOT_COPIED
+        if is_first and not rival.yielding and has_run:
             return Withdrawal("the replica runs on another node", rival.node)
     if state.has_data(own.slot):
         return _data_elsewhere(state, view, own)

@@ -76,6 +76,8 @@ def _unmet(state: State, view: ClusterView, dependency: Dependency, slot: Slot) 
 
 
 def _has_reached(promise: Promise, view: ClusterView, condition: Condition) -> bool:
+    if promise.reason_code is ReasonCode.NOT_COPIED:
+        return True
     if condition is Condition.STARTED:
         return promise.once_healthy or promise.reason_code in _HAS_STARTED
     return condition is Condition.HEALTHY and is_believed_healthy(promise, view)

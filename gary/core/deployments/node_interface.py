@@ -101,11 +101,13 @@ class UncopiedResult:
     """The reason why a job that has exited with code 0 does not count as completed.
 
     ``is_in_doubt``: its writes to replicated data may be lost. ``may_repeat``: that data is served again without them.
+    ``is_stalled``: the home has them and cannot copy them for now, so no other work should wait for that.
     """
 
     reason: str
     is_in_doubt: bool = False
     may_repeat: bool = False
+    is_stalled: bool = False
 
 
 class ContentProvider(Protocol):

@@ -221,11 +221,12 @@ class OneOffs:
         return attached.applied_to(replace(request, replicated=next(filter(None, mounts), None)))
 
     def _observe(self, run: OneOff, container: Container | None) -> None:
-        if container is not None and (uncopied := self._node.replicator.follow_job(container)):
+        uncopied = None if container is None else self._node.replicator.follow_job(container)
+        if uncopied is not None and not uncopied.is_stalled:
             run.set(OneOffStage.ENDED if uncopied.is_in_doubt else run.stage, uncopied.reason)
         elif container is not None and container.state is ContainerState.EXITED:
             run.container = container
-            run.set(OneOffStage.EXITED)
+            run.set(OneOffStage.EXITED, uncopied.reason if uncopied else "")
         elif container is None and not self._node.engines.away():
             run.set(OneOffStage.ENDED, "another program removed the container")
 

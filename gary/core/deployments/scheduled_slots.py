@@ -130,10 +130,10 @@ class ScheduledSlots:
         exited = next((container for container in present if container.state is ContainerState.EXITED), None)
         if exited is not None and not restart_state.restarts:  # The agent may have been down when it exited.
             now_s = min(now_s, run.started_s + max(0.0, exited.finished_at_s - exited.started_at_s))
-        if uncopied is not None:
+        if uncopied is not None and not uncopied.is_stalled:
             return replace(interrupted, reason=uncopied.reason) if uncopied.is_in_doubt else None
         if exited is not None and exited.exit_code == 0:
-            return replace(run, ended_s=now_s, result=RunResult.SUCCEEDED)
+            return replace(run, ended_s=now_s, result=RunResult.SUCCEEDED, reason=uncopied.reason if uncopied else "")
         if promise is None or not is_held:
             return replace(interrupted, reason="" if promise is None else promise.reason)
         if engine_down_since(self._node, state, promise) is not None:

@@ -95,6 +95,7 @@ class Kind(StrEnum):
     ELECT = "elect"
     FLUSH = "flush"
     FLUSHED = "flushed"
+    STALLED = "stalled"
     LOST = "lost"
     GRANT = "grant"
     REPLY = "reply"

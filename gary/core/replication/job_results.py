@@ -2,7 +2,7 @@
 
 A job on any node can write to the group over the network. Its node stores the group's term when it first sees the job
 run. After the job has succeeded, the node asks the home to flush. The home answers ``LOST`` if its data may lack
-writes of that term.
+writes of that term, and ``STALLED`` while it cannot copy them.
 """
 
 from __future__ import annotations
@@ -19,27 +19,34 @@ from gary.core.failover.records import FLUSHES_SINCE, Kind, Report
 from gary.core.replication.flushes import Flush
 from gary.core.replication.home import Home
 from gary.core.replication.participant import Participant
+from gary.core.snapshot_requests import TakeSnapshot
 from gary.identity import NodeId, Slot
-from gary.reasons import ReasonCode
+from gary.reasons import NOT_COPIED, ReasonCode
 from gary.runtime.base import Container, ContainerState
 
 RESEND_S = 1.0
+STALLED_RESEND_S = 5.0
 SILENCE_S = 45.0
 """After this time without a message, the job's node doubts the result, and the home forgets the request.
 It outlasts a failover."""
 PATIENCE_S = 30.0
-"""How long a job waits while no holder can take a copy. A home that is cut off loses its lease before that."""
+"""A flush is stalled when no holder could copy for this long. A home that is cut off loses its lease earlier."""
+_ANSWERS = (Kind.REPLY, Kind.STALLED, Kind.FLUSHED, Kind.LOST)
 
 
 @dataclass(slots=True)
 class _Request:
-    """The request for one run. ``answer`` is ``REPLY`` until the home has decided."""
+    """The request for one run. ``answer`` is ``REPLY`` or ``STALLED`` until the home has decided."""
 
     number: int
     since: Term
     heard_at: float
-    sent_at: float = -math.inf
+    send_at: float = -math.inf
     answer: Kind = Kind.REPLY
+
+    @property
+    def is_open(self) -> bool:
+        return self.answer in (Kind.REPLY, Kind.STALLED)
 
 
 class JobResults:
@@ -55,19 +62,19 @@ class JobResults:
     def received(self, sender: NodeId, report: Report) -> None:
         if report.kind is Kind.FLUSH:
             self._serve(sender, report.number, report.since)
-        elif report.kind in (Kind.REPLY, Kind.FLUSHED, Kind.LOST) and report.record.term == self._group.record.term:
+        elif report.kind in _ANSWERS and report.record.term == self._group.record.term:
             self._heard(report.number, report.kind)
 
     def advance(self) -> None:
         group = self._group
         self._forget_removed_runs()
         for request in self._requests.values() if self._is_replicated() else ():
-            if request.answer is Kind.REPLY and group.is_due(request.sent_at + RESEND_S):
+            if request.is_open and group.is_due(request.send_at):
                 self._ask(request)
         for key, (flush, asked_at) in list(self._flushes.items()):
             if flush.is_over:
                 del self._flushes[key]
-                if not flush.error or self._is_serving():
+                if not flush.error:
                     self._answer(*key, Kind.FLUSHED)
             elif group.is_due(asked_at + SILENCE_S):
                 del self._flushes[key]
@@ -98,6 +105,9 @@ class JobResults:
             return UncopiedResult(reason, is_in_doubt=may_repeat or is_overdue, may_repeat=may_repeat)
         if is_overdue:
             return UncopiedResult(f"its writes to {name} may be lost, because {name} is down", is_in_doubt=True)
+        if request.answer is Kind.STALLED:
+            reason = f"{NOT_COPIED}no holder can take a copy of {name}, so a failover would lose the result"
+            return UncopiedResult(reason, is_stalled=True)
         return UncopiedResult(f"finished; copying the data of {name}")
 
     def _is_replicated(self) -> bool:
@@ -113,19 +123,19 @@ class JobResults:
 
     def _ask(self, request: _Request) -> None:
         group, home = self._group, self._group.record.home
-        request.sent_at = group.now
+        request.send_at = group.now + (STALLED_RESEND_S if request.answer is Kind.STALLED else RESEND_S)
         if home == group.here.node:
             self._serve(home, request.number, request.since)
         elif 0 < group.here.cluster.reads(home) < FLUSHES_SINCE:
             request.answer = Kind.FLUSHED if request.since == group.record.term else Kind.LOST
         elif home in group.here.cluster.alive:
             group.send({home}, Kind.FLUSH, request.number, since=request.since)
-        group.wake(group.now + RESEND_S)
+        group.wake(request.send_at)
         group.here.evaluate(group.deployment.id)
 
     def _heard(self, number: int, answer: Kind) -> None:
         for request in self._requests.values():
-            if request.number == number and request.answer is Kind.REPLY:
+            if request.number == number and request.is_open:
                 request.answer, request.heard_at = answer, self._group.now
                 self._group.here.evaluate(self._group.deployment.id)
 
@@ -145,12 +155,17 @@ class JobResults:
         if since != group.record.term and since not in group.continued_terms:
             self._answer(node, number, Kind.LOST)
             return
+        if not group.record.holders:
+            self._answer(node, number, Kind.FLUSHED)
+            return
         known = self._flushes.get((node, number))
-        flush = self._home.flush(PATIENCE_S) if known is None else known[0]
-        if known is None and group.store.contents is not None and group.store.contents.is_short_of_space:
-            flush.end("there is no space for a snapshot")
+        is_full = group.store.contents is not None and group.store.contents.is_short_of_space
+        if known is None and (is_full or TakeSnapshot in group.store.errors):
+            self._answer(node, number, Kind.STALLED)
+            return
+        flush = self._home.flush(math.inf) if known is None else known[0]
         self._flushes[node, number] = flush, group.now
-        self._answer(node, number, Kind.REPLY)
+        self._answer(node, number, Kind.STALLED if group.now >= flush.possible_at + PATIENCE_S else Kind.REPLY)
 
     def _is_serving(self) -> bool:
         """Whether this node is the home, and no other node is about to take over."""
