@@ -197,6 +197,8 @@ class GroupJson:
             return "failed", progress.error
         if progress.target not in (record.home, record.successor):
             return "superseded", f"{self.names(record.home)} has taken over"
+        if record.is_ended:
+            return ("done", "") if progress.target == record.home else ("failed", "the service is no longer replicated")
         if target is not None and target.failing:
             return "failing", target.failing
         if target is not None and target.is_running and home_of(self._state, survey.name) == progress.target:
