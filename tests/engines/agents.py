@@ -119,11 +119,13 @@ class Agent:
                 raise AgentError(f"the agent of {self._name} did not start; the end of its log:\n{self.log_tail(40)}")
             time.sleep(0.02)  # polling interval
 
-    def stop(self, *, is_host_shutting_down: bool = False) -> None:
+    def stop(self, *, is_host_shutting_down: bool = False, stays_down: bool = False) -> None:
         """Send the signals of the systemd unit, and wait for the exit. A plain stop leaves the containers running."""
         assert self._process is not None, "the agent is not running"
         if is_host_shutting_down:
             self._process.send(signal.SIGUSR1)
+        elif stays_down:
+            self._process.send(signal.SIGUSR2)
         self._process.send(signal.SIGTERM)
         self._process.wait(STOP_TIMEOUT_S)
         self._process = None

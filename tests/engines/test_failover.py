@@ -102,6 +102,21 @@ def stop_agent(app: Bank) -> None:
     home.agent.start()
 
 
+def remove_agent(app: Bank) -> None:
+    home = protected_home(app)
+    home.agent.stop(stays_down=True)
+    assert not home.running()
+    app.check("removed agent")
+    home.agent.start()
+
+
+def stop_engine(app: Bank) -> None:
+    home = protected_home(app)
+    home.engine.stop()
+    app.check("stopped engine")
+    home.engine.start()
+
+
 @contextlib.contextmanager
 def transfer_to(app: Bank, holder: Host, name: str) -> Iterator[None]:
     """Run the block while ``holder`` is receiving a large new file."""
@@ -220,6 +235,8 @@ def test_busy_databases_survive_a_power_loss_a_partition_and_a_stopped_agent(hos
         partition(app)
         restart_agent(app)
         stop_agent(app)
+        remove_agent(app)
+        stop_engine(app)
 
 
 @pytest.mark.soak
