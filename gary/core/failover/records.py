@@ -17,6 +17,8 @@ _LIST_LENGTH_MAX = 1024
 PROBLEM_LENGTH_MAX = 500
 FLUSHES_SINCE = 7
 """Nodes that read this format answer ``Kind.FLUSH``."""
+LEAVING_SINCE = 7
+"""Homes that read this format replace a voter whose report has ``is_leaving``."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,7 +117,7 @@ class Report:
 
     ``number`` identifies a request. ``newest``: its newest snapshot. ``problem``: why it cannot keep copies.
     ``obstacle``: why it could not run the services now. ``since``: the term in which the job of a flush began.
-    ``scrub`` is None from Gary 0.14, which does not scrub.
+    ``scrub`` is None from Gary 0.14, which does not scrub. ``is_leaving``: it waits to be replaced as a voter.
     """
 
     kind: Kind
@@ -128,6 +130,7 @@ class Report:
     election: Election | None = None
     since: Term = NO_TERM
     scrub: ScrubReport | None = None
+    is_leaving: bool = False
 
 
 # Snapshots
@@ -233,6 +236,7 @@ def encode_report(report: Report) -> list[object]:
         election,
         report.since,
         report.scrub,
+        report.is_leaving,
     ]
 
 
@@ -244,7 +248,8 @@ def decode_report(fields: object) -> Report:
             copy, candidacy = _optional_position(newest), _election(election, known)
             since = _term(later[0]) if later else NO_TERM
             scrub = _scrub(later[1]) if len(later) > 1 else None
-            return Report(Kind(kind), _number(number), _term(term), known, copy, *texts, candidacy, since, scrub)
+            added = since, scrub, later[2:3] == [True]
+            return Report(Kind(kind), _number(number), _term(term), known, copy, *texts, candidacy, *added)
     raise ValueError("invalid report about a replicated group")
 
 

@@ -122,6 +122,8 @@ class Recruiting:
     def _voters(self, lost: set[NodeId], target: NodeId) -> frozenset[NodeId]:
         group, record = self._group, self._group.record
         current, members = record.voters[-1], live_members(group.state, group.deployment.view())
+        leaving = group.here.cluster.left | set(filter(self._is_leaving, members))
+        lost = lost | leaving
         usable = [node for node in sorted({*current, *members}) if node != group.here.node and node not in lost]
         # A new holder joins the deployment within moments, so no witness is chosen in its place.
         coming = [node for node in record.holders - lost if node not in usable and node in group.here.cluster.alive]
@@ -131,9 +133,13 @@ class Recruiting:
             self.witness = next((node for node in self._others() if node not in (*usable, *coming, *lost)), "")
         if coming:
             return current | {group.here.node}
-        if len(usable) < OTHER_VOTERS and not self.witness and not current.isdisjoint(group.here.cluster.left):
+        if len(usable) < OTHER_VOTERS and not self.witness and not current.isdisjoint(leaving):
             return frozenset({group.here.node})  # Two voters cannot fail over, and the loss of either stops the group.
         return choose_voters(group.here.node, current, usable, record.holders, target)
+
+    def _is_leaving(self, node: NodeId) -> bool:
+        report, room = self._group.report_of(node), self._group.here.cluster.advertised(node)
+        return report is not None and report.is_leaving and not (room and room.accepting)  # The report may be old.
 
     def _report(self, holders: frozenset[NodeId]) -> None:
         group = self._group
