@@ -67,7 +67,7 @@ def test_a_large_repository_is_read_in_turns_and_completely_after_a_repair(monke
 
 
 def test_frequent_backups_are_checked_once_a_day_and_a_check_that_cannot_run_is_a_warning() -> None:
-    it = Site(shop(schedule="* * * * *"), hosts=1)
+    it = Site(shop(schedule="* * * * *", keep=Retention(last=3)), hosts=1)
     it.cluster.run(200.0)
     assert (len(it.ids()) >= 3, len(it.repository.checks)) == (True, 1)
     it.repository.check_error = "timeout"
@@ -76,6 +76,7 @@ def test_frequent_backups_are_checked_once_a_day_and_a_check_that_cannot_run_is_
     it.cluster.run(70.0)
     status = it.status()["backup"]
     assert (status["failure"], "cannot check" in status["warning"], finding(it)["verdict"]) == ("", True, "warning")
+    assert len(it.ids()) > 3, "no old backup is removed without a check"
     assert status["check"]["age_s"] > 86_400
     assert it.member.agent.gauges()["backup_check_age_seconds"] > 86_400
     it.repository.check_error = ""
