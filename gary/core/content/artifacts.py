@@ -12,9 +12,9 @@ from gary.core.deployments.assignment import is_dispensable, resilience, staying
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.data_moves import incoming_services
 from gary.core.deployments.history import rollback_targets
-from gary.core.deployments.replicated_groups import held_services
+from gary.core.deployments.replicated_groups import held_services, replicated_groups
 from gary.core.deployments.state import Stage, State
-from gary.identity import NodeId, rendezvous
+from gary.identity import NodeId, rendezvous, service_of
 from gary.spec import Service, Spec
 from gary.spec.pins import Origin, Pin, Variant
 from gary.transfer.base import Blob, Content, Image
@@ -103,6 +103,15 @@ def services_to_run(state: State, node: NodeId) -> list[Service]:
             found.append(state.service(promise.slot))
     coming = (*incoming_services(state, node), *held_services(state, node))
     return [service for service in (*found, *coming) if service is not None]
+
+
+def services_to_store(state: State, node: NodeId) -> set[str]:
+    """Return the names of the services whose data is replicated, or is moving to ``node``.
+
+    A node may have to start them when no container on any host has kept their images from a prune.
+    """
+    replicated = (service_of(slot) for group in replicated_groups(state).values() for slot in group.slots)
+    return {*replicated, *(service.name for service in incoming_services(state, node))}
 
 
 def retained(state: State) -> tuple[Artifact, ...]:

@@ -11,6 +11,7 @@ from gary.core.content.artifacts import (
     needed_to_run,
     retained,
     services_to_run,
+    services_to_store,
 )
 from gary.core.content.blobs import blobs_of
 from gary.core.content.node_interface import ContentNode
@@ -116,10 +117,13 @@ class DeploymentContent:
             return
         self._consider_copies()
         wants = dict.fromkeys(self._copies.to_fetch, Want())
-        for service in services_to_run(self._state, self._node.node):
+        stored = services_to_store(self._state, self._node.node)
+        # Services can share an image, and the last one decides.
+        for service in sorted(services_to_run(self._state, self._node.node), key=lambda each: each.name in stored):
             for item in self.needed_for(service):
                 may_pull = service.pull_policy != PullPolicy.NEVER
-                wants[key_of(item.content)] = Want(isinstance(item.content, Image), may_pull)
+                stores = service.name in stored and service.pin is not None and service.pin.origin is not Origin.PUBLIC
+                wants[key_of(item.content)] = Want(isinstance(item.content, Image), may_pull, stores)
         for key, item in self.items.items():
             item.want(wants.get(key))
 

@@ -96,7 +96,7 @@ class ContentManager:
 
     def check(self, deployment: DeploymentId, service: Service) -> bool:
         items = self.content_of(deployment).needed_for(service)
-        if not all(item.is_usable for item in items):
+        if not all(item.is_ready for item in items):
             return False
         if items and all(self._node.clock.now > item.seen_at_s + FRESH_S for item in items):
             for item in items:

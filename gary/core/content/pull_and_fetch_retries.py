@@ -35,10 +35,14 @@ QUEUE_S = 10.0
 
 @dataclass(frozen=True, slots=True)
 class Want:
-    """How an image or file is needed. ``loads``: it must be in the engine. ``may_pull``: pulling is allowed."""
+    """How an image or file is needed. ``loads``: it must be in the engine. ``may_pull``: pulling is allowed.
+
+    ``stores``: all of it must also be in the blob store.
+    """
 
     loads: bool = False
     may_pull: bool = False
+    stores: bool = False
 
 
 @dataclass(slots=True)
@@ -96,7 +100,17 @@ class Download:
 
     @property
     def _is_missing(self) -> bool:
-        return self._want is not None and not (self.is_usable if self._want.loads else self.is_held)
+        want = self._want
+        return want is not None and (self._is_unstored or not (self.is_usable if want.loads else self.is_held))
+
+    @property
+    def _is_unstored(self) -> bool:
+        return self._want is not None and self._want.stores and not (self.presence and self.presence.is_stored)
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether it is usable, and stored if that is wanted. A failure to store it must not block a takeover."""
+        return self.is_usable and (not self._is_unstored or self._retry.is_failing)
 
     @property
     def holding(self) -> Holding:
@@ -114,7 +128,7 @@ class Download:
 
     def lack(self) -> MissingContent | None:
         """Describe why the image or file is not ready. Return None if it is ready or has not been checked yet."""
-        if self.presence is None or self.is_usable:
+        if self.presence is None or self.is_ready:
             return None
         if not self.trouble:
             return MissingContent(waiting_for(self.display_name))
@@ -182,10 +196,10 @@ class Download:
         if self._want is None or not self._is_missing:
             self._finish_attempt("")
             return
-        loads = self._want.loads
+        loads = self._want.loads and not self.is_usable
 
         def check() -> None:
-            has_arrived = self.is_usable if loads else self.is_held
+            has_arrived = self.is_usable if loads else self.is_held and not self._is_unstored
             self._finish_attempt(
                 "" if has_arrived else self._inspect_error or "it was deleted right after the download"
             )
@@ -200,7 +214,7 @@ class Download:
 
     def _pull(self) -> bool:
         """Start pulling the image from its registry, if that is possible and allowed. Return whether a pull started."""
-        image, may_pull = self.content, self._want is not None and self._want.may_pull
+        image, may_pull = self.content, self._want is not None and self._want.may_pull and not self.is_usable
         if self._is_pulling or not may_pull or not isinstance(image, Image) or not image.pin.digest:
             return False
         self._is_pulling = True
