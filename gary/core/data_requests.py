@@ -17,6 +17,8 @@ from gary.identity import DeploymentId, NodeId, Slot
 from gary.spec import Service
 from gary.transfer.base import Source, Ticket
 
+ALL_SLOTS = "*"
+
 
 @dataclass(frozen=True, slots=True)
 class DataOwner:
@@ -121,8 +123,8 @@ class SwitchToCopy(DataIoRequest[tuple[str, ...]]):
 class KeepCopies(DataIoRequest[None]):
     """Request to end all copies except ``copies``: their tickets, running transfers and staging areas.
 
-    Offering, switching and saving a volume also protect it from the engine's prune. That ends too, except for the
-    ``held`` slots, which are given with their deployments.
+    The requests that read or replace a volume also protect it from the engine's prune. That ends too, except for the
+    ``held`` slots, which are given with their deployments. ``ALL_SLOTS`` also covers slots that no longer exist.
 
     It never touches data that ``SwitchToCopy`` has put in place or set aside. On a host that has no copies, it loads no
     code and does not call the engine.

@@ -45,7 +45,7 @@ class LiveHost:
             async with self._opened(request.store) as directory:
                 match request:
                     case ReserveSpace(_, owner, mounts):
-                        await asyncio.to_thread(directory.make_room, await self._importer.needed_bytes(owner, mounts))
+                        await asyncio.to_thread(directory.make_room, await self._importer.prepare(owner, mounts))
                     case ImportData():
                         await self._import(directory, request)
                     case ExportData(_, owner):

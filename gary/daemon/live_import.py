@@ -92,8 +92,11 @@ class Importer:
         self._records = CopyRecords(copies.with_name("exports"), copies.with_name("placed"))
         self._staging = Staging(self._records, host.volume_store, host.holds, host.locator, config.disk_free_mb * 10**6)
 
-    async def needed_bytes(self, owner: DataOwner, mounts: Collection[DataMount]) -> int:
-        """Check that the mounts and the anonymous volumes can be imported once the owner stops. Return their size."""
+    async def prepare(self, owner: DataOwner, mounts: Collection[DataMount]) -> int:
+        """Check that the mounts and the anonymous volumes can be imported once the owner stops. Return their size.
+
+        The volumes are held, because the import would take a pruned one for a new one.
+        """
         sandbox.require(("rsync",))
         check_parents(owner, mounts)
         locator = await self._host.locator()
@@ -104,6 +107,10 @@ class Importer:
         for original in originals:
             await asyncio.to_thread(_check_local, owner, original.stage)
             await asyncio.to_thread(check_destination, once_stopped, original.copy, original.stage)
+        written = {used.volume for used in storage.mounts if used.is_running}
+        for stage in (each.stage for each in originals if not each.is_vacant or each.stage.volume in written):
+            if stage.volume:
+                await self._host.holds.hold(owner.deployment, stage.mount.slot, stage.volume)
         return await size_of(originals)
 
     async def originals(self, locator: DataLocator, owner: DataOwner, mounts: Iterable[DataMount]) -> list[Original]:
@@ -199,8 +206,6 @@ class Importer:
             await self._staging.switch(id)
         finally:
             await self._staging.discard(id)
-        for stage in copy.stages:
-            await self._host.holds.release(owner.deployment, stage.mount.slot, stage.volume)
 
     def _original(self, locator: DataLocator, owner: DataOwner, mount: DataMount) -> Original | None:
         if not locator.has(owner, mount):
@@ -231,7 +236,7 @@ class Importer:
         await asyncio.to_thread(self._records.forget, copy, stage)
         if stage.volume:
             await asyncio.to_thread(paths.make_directory, stage.destination, 0o755)
-            await self._host.holds.release(copy.deployment, stage.mount.slot, stage.volume)
+            await self._host.holds.release(copy.deployment, stage.volume)
             try:
                 await self._host.volume_store().remove(stage.volume)
             except EngineUnavailable as error:  # A stopped container may still mount it.

@@ -1,4 +1,4 @@
-"""Keep ``docker system prune`` from deleting a slot's volumes while a move or backup has removed its container.
+"""Keep ``docker system prune`` from deleting a slot's volumes while Gary has removed its container to copy them.
 
 A *hold* is a container that mounts one volume and sleeps, because a prune removes stopped containers first. A file
 with its name, which is written first, records its deployment and slot.
@@ -12,6 +12,7 @@ import os
 from collections.abc import Callable, Collection
 from pathlib import Path
 
+from gary.core.data_requests import ALL_SLOTS
 from gary.data.errors import DataError
 from gary.data.staging import short_hash
 from gary.runtime.errors import EngineUnavailable
@@ -59,17 +60,17 @@ class VolumeHolds:
         """Release the holds of all but the current ``slots()``. Raises ``EngineUnavailable`` or ``OSError``."""
         async with self._lock:
             for record, owner in await asyncio.to_thread(self._records):
-                if owner not in slots():
+                if {owner, (owner[0], ALL_SLOTS)}.isdisjoint(slots()):
                     await self._volumes().release(record.name)
                     await asyncio.to_thread(record.unlink)
 
-    async def release(self, deployment: str, slot: str, volume: str) -> None:
-        """Release one hold, if it exists. Raises ``EngineUnavailable`` or ``OSError``."""
-        record = self._directory / self._name(deployment, slot, volume)
+    async def release(self, deployment: str, volume: str) -> None:
+        """Release a deployment's holds of a volume. Raises ``EngineUnavailable`` or ``OSError``."""
         async with self._lock:
-            if await asyncio.to_thread(record.exists):
-                await self._volumes().release(record.name)
-                await asyncio.to_thread(record.unlink)
+            for record, (_, slot) in await asyncio.to_thread(self._records):
+                if record.name == self._name(deployment, slot, volume):
+                    await self._volumes().release(record.name)
+                    await asyncio.to_thread(record.unlink)
 
     def _name(self, deployment: str, slot: str, volume: str) -> str:
         return f"gary-hold-{short_hash(str(self._directory), deployment, slot, volume)}"

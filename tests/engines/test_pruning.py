@@ -1,4 +1,4 @@
-"""Tests that ``docker system prune --all --volumes`` loses no data at any moment of a move."""
+"""Tests that ``docker system prune --all --volumes`` loses no data and no image while Gary copies volumes."""
 
 from __future__ import annotations
 
@@ -9,14 +9,24 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from gary.runtime.base import HELPER_VOLUME_PREFIX
 from tests.engines.engines import IMAGE, EngineError, image_archive
 from tests.engines.hosts import Cluster, Host
-from tests.engines.requirement import require_copying
+from tests.engines.namespaces import CommandError
+from tests.engines.requirement import require_btrfs, require_copying
 
 pytestmark = pytest.mark.engine
 
 TIMEOUT_S = 90.0
 PRUNES = 25
+
+
+@pytest.fixture
+def restored_images(hosts: Cluster) -> Iterator[None]:
+    """Give the image back to the engines, which later tests use."""
+    yield
+    for host in hosts.hosts[:2]:
+        host.engine.import_image(image_archive())
 
 
 @contextlib.contextmanager
@@ -40,10 +50,10 @@ def pruning(host: Host, pause_s: float, is_time: Callable[[], bool] = lambda: Tr
         finally:
             is_over.set()
             loop.result()
-            host.engine.import_image(image_archive())  # No registry has it, so the last copy may be gone.
 
 
 @pytest.mark.parametrize("pauses_s", [(), pytest.param((0.05, 0.2, 0.5, 0.7, 1.0, 1.5), marks=pytest.mark.soak)])
+@pytest.mark.usefixtures("restored_images")
 def test_a_move_loses_nothing_while_both_hosts_are_pruned(hosts: Cluster, pauses_s: Sequence[float]) -> None:
     require_copying()
     everyone = hosts.start_agents(2)
@@ -78,3 +88,31 @@ def test_a_move_loses_nothing_while_both_hosts_are_pruned(hosts: Cluster, pauses
     ):
         ended = source.agent.run("move", "shop/db", "--to", target.name)
     assert source_and_target() == [target, source], ended
+
+
+@pytest.mark.usefixtures("restored_images")
+def test_turning_replication_on_and_off_loses_nothing_while_the_host_is_pruned(hosts: Cluster) -> None:
+    require_btrfs()
+    (host,) = hosts.start_agents(1)
+    db = {"image": IMAGE, "command": ["sleep", "1000"], "stop_signal": "SIGKILL", "volumes": ["data:/named", "/bare"]}
+
+    def deploy(*, replicate: bool) -> None:
+        services = {"db": {**db, "x-gary": {"replicate": replicate}}}
+        hosts.deploy(host, {"name": "shop", "services": services, "volumes": {"data": {}}}, "--detach")
+
+    def until_it_runs(*, replicate: bool) -> str:
+        def only_db() -> list[str]:
+            ids = [each.id for each in host.running() if len(host.engine.containers(running=False)) == 1]
+            with contextlib.suppress(CommandError):  # The container is being replaced.
+                return [id for id in ids if (HELPER_VOLUME_PREFIX in host.docker("inspect", id)) == replicate]
+            return []
+
+        return hosts.eventually(only_db, TIMEOUT_S, "db runs, and no hold is left")[0]
+
+    deploy(replicate=False)
+    host.docker("exec", until_it_runs(replicate=False), "sh", "-c", "echo one > /named/mark; echo two > /bare/mark")
+    for replicate in (True, False):
+        with pruning(host, 0.2, lambda: not host.running()):
+            deploy(replicate=replicate)
+            id = until_it_runs(replicate=replicate)
+        assert host.docker("exec", id, "sh", "-c", "cat /named/mark /bare/mark; true").split() == ["one", "two"]

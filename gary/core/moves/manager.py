@@ -6,7 +6,7 @@ from collections.abc import Callable
 from functools import cached_property
 from typing import TYPE_CHECKING
 
-from gary.core.data_requests import KeepCopies
+from gary.core.data_requests import ALL_SLOTS, KeepCopies
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.scheduled_runs import is_scheduled
 from gary.core.moves.node_interface import MovingNode
@@ -27,14 +27,19 @@ class MoveManager:
     """This node's part in data moves. It does nothing for a deployment that has never had one.
 
     ``other_copies`` returns the IDs of the staging areas that restores need, and ``other_slots`` the slots that are
-    being backed up or restored.
+    being backed up or restored. ``converting`` returns the deployments whose data enters or leaves replicated storage.
     """
 
     def __init__(
-        self, here: MovingNode, other_copies: Callable[[], frozenset[str]], other_slots: Callable[[], Slots]
+        self,
+        here: MovingNode,
+        other_copies: Callable[[], frozenset[str]],
+        other_slots: Callable[[], Slots],
+        converting: Callable[[], set[DeploymentId]],
     ) -> None:
         self._other_copies = other_copies
         self._other_slots = other_slots
+        self._converting = converting
         self._node = here
         self._receivers: dict[DeploymentId, Receiver] = {}
         self._touched: dict[DeploymentId, None] = {}
@@ -67,11 +72,12 @@ class MoveManager:
                 or (deployment.state.spec is not None and deployment.state.spec.backup is not None)
                 for promise in deployment.state.promises_of(self._node.node)
             )
+            self._held |= {(id, ALL_SLOTS) for id, each in self._node.deployments.items() if each.state.group_entries}
             self._clean_up()
 
     def holds_volumes(self, deployment: DeploymentId) -> bool:
         """Whether volumes of the deployment are protected, which must end when their slots have containers again."""
-        return any(id == deployment for id, _ in self._held)
+        return any(id == deployment for id, _ in self._held) or deployment in self._converting()
 
     def receiver(self, deployment: DeploymentId) -> Receiver | None:
         """Return the move of the deployment that this node is receiving now, if any."""
@@ -124,6 +130,7 @@ class MoveManager:
         needed = frozenset(move.id for _, move in moves)
         needed |= {receiver.id for receiver in self._receivers.values()} | self._other_copies()
         held = self._other_slots() | {(id, slot) for id, move in moves for slot in move.slots}
+        held |= {(id, ALL_SLOTS) for id in self._converting()}  # A volume may now belong to another service.
         held |= {(id, slot) for id, slot in self._held if self._awaits_container(id, slot)}
         if (needed, held) != (self._kept, self._held):
             self._kept, self._held = needed, held
@@ -135,6 +142,10 @@ class MoveManager:
         if deployment is None or deployment.state.is_removed:
             return False
         state, supervisor = deployment.state, deployment.slot_supervisor
+        if slot == ALL_SLOTS:
+            own, stored = state.promises_of(self._node.node), state.data_at(self._node.node)
+            is_unplaced = any(state.wants(each) and not state.active_promises.get(each) for each in stored)
+            return is_unplaced or any(not state.is_current(p) or self._awaits_container(id, p.slot) for p in own)
         promises = (promise for promise in state.promises_of(self._node.node) if promise.slot == slot)
         due = [promise for promise in promises if state.terminal_status_of(promise) is None]
         # A prune removes a container that is only created. A scheduled job has no other between its runs.

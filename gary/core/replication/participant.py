@@ -11,7 +11,7 @@ from gary.core.data_requests import DataOwner
 from gary.core.deployments.data_mounts import uncopied_data
 from gary.core.deployments.data_moves import services_of
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.replicated_groups import GroupSpec, replicated_groups
+from gary.core.deployments.replicated_groups import GroupSpec, is_replicating, replicated_groups
 from gary.core.deployments.state import State
 from gary.core.failover.protocol import BOOT_WAIT_S, NO_TERM, WAIT_S, Election, Position, Record, Term, Voter
 from gary.core.failover.records import (
@@ -20,6 +20,7 @@ from gary.core.failover.records import (
     SavedGroup,
     ScrubReport,
     Snapshot,
+    Stage,
     encode_report,
     encode_saved,
     note_of,
@@ -112,6 +113,25 @@ class Participant:
     def is_durable(self) -> bool:
         return not self._unwritten
 
+    @property
+    def is_converting(self) -> bool:
+        """Whether this node has yet to move the group's data into or out of replicated storage."""
+        if self.is_dropped:
+            return False
+        if self.voter.live is not None:
+            return self.spec is None or self.saved.stage is Stage.IMPORTING
+        is_new = self.spec is not None and not is_replicating(self.state, self.id)
+        return is_new and any(promise.slot in self.slots for promise in self.state.promises_of(self.here.node))
+
+    @property
+    def unverified_start(self) -> Position | None:
+        """The first snapshot of a home that has taken over, until a scrub has checked it."""
+        contents, position = self.store.contents, Position(self.record.term)
+        if not self.voter.is_home or not self.record.ancestors or contents is None or self.store.is_damaged(position):
+            return None
+        first = self.store.find(position)
+        return position if first is not None and contents.integrity.verified_at < int(first.taken_s) else None
+
     def name(self, node: NodeId) -> str:
         return self.here.cluster.display_name(node)
 
@@ -175,10 +195,11 @@ class Participant:
         report = Report(
             kind, number, voter.term, voter.record, newest, self.problem(), self.obstacle(), election, since
         )
+        may_be_damaged = bool(self.store.damage or self.unverified_start)
         for node in sorted(nodes):
             if node != self.here.node and node in self.state.holders:
                 may_pull = not voter.is_home or self.only_puller in ("", node)
-                scrub = ScrubReport(self.scrubs_asked.get(node, 0), self.scrub_passed, bool(self.store.damage))
+                scrub = ScrubReport(self.scrubs_asked.get(node, 0), self.scrub_passed, may_be_damaged)
                 self._unsent[node, kind] = replace(report, newest=newest if may_pull else None, scrub=scrub)
         self._flush()
 

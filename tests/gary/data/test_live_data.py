@@ -14,11 +14,12 @@ from pathlib import Path
 import pytest
 
 from gary.core.content.io_requests import PrepareMounts
-from gary.core.data_requests import FindData
+from gary.core.data_requests import ALL_SLOTS, FindData, KeepCopies
 from gary.core.io_requests import IoFailure
 from gary.core.snapshot_requests import DiscardLiveData, OpenStore, ReserveSpace, TakeSnapshot
 from gary.data import paths
 from gary.data.base import DataMount, FoundData
+from gary.data.live_data import covers
 from gary.data.snapshots import HeldSnapshot
 from gary.mounts.content_hashes import content_hash_of
 from gary.runtime.errors import StartRefused
@@ -83,6 +84,38 @@ async def test_data_survives_an_import_and_an_export_to_a_host_without_the_origi
     assert [described(path) for path in places] == before
     assert (directory / "sparse").stat().st_blocks == 0
     assert source.stages() == []
+
+
+async def test_volumes_are_held_whenever_their_data_is_outside_the_store(source: Host) -> None:
+    for name in (VOLUME.name, "a" * 64):
+        write(source.create_volume(name) / "file", "text")
+    for request, holds in (
+        (ReserveSpace(STORE, source.owner, (VOLUME,)), 2),
+        (importing(source, VOLUME), 0),
+        (exporting(source), 2),
+        (KeepCopies(frozenset(), frozenset({(APP, ALL_SLOTS)})), 2),
+        (DiscardLiveData(STORE), 2),
+        (importing(source, replace(VOLUME, slot="renamed/1")), 0),
+    ):
+        await source.ask(request)
+        assert len(list(source.config.holds_dir.glob("*"))) == holds, request
+
+
+async def test_a_group_that_ends_and_begins_with_other_sources_keeps_every_write(source: Host) -> None:
+    outer = source.files / "outer"
+    inner, sibling = (write(outer / name / "log", "").parent for name in ("inner", "sibling"))
+    write(source.create_volume(VOLUME.name) / "log", "")
+    around, one, other = map(path_mount, (outer, inner, sibling))
+    expected = dict.fromkeys((one, other, VOLUME), "")
+    for step, mounts in enumerate([(one, VOLUME), (around,), (other,), (one, other), (around, VOLUME)]):
+        await source.ask(importing(source, *mounts))
+        for mount in (each for each in expected if any(covers(used, each) for used in mounts)):
+            shell(await live_path(source, mount), f"printf {step} >> log")
+            expected[mount] += str(step)
+        await source.ask(replace(exporting(source), owner=replace(source.owner, services={})))
+        await source.ask(DiscardLiveData(STORE))
+        places = inner, sibling, source.docker.path(VOLUME.name)
+        assert [(place / "log").read_text() for place in places] == list(expected.values())
 
 
 async def test_repeated_requests_never_replace_newer_data(source: Host) -> None:
