@@ -113,6 +113,7 @@ class StoreContents:
     ``is_short_of_space``: it should grow, and the host has no room for that.
     ``size_error``: why the live data lacks the size that ``OpenStore`` has asked for, or an empty string.
     ``read_errors``: the kernel's count of failed reads and wrong checksums in the image.
+    ``damaged_images``: the IDs of the application's images that were set aside. See ``ListedStore``.
     """
 
     path: str
@@ -123,6 +124,7 @@ class StoreContents:
     size_error: str = ""
     read_errors: int = 0
     integrity: Integrity = Integrity()
+    damaged_images: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,6 +132,7 @@ class ListedStore:
     """A store on this host. If it is not ``is_mounted``, its live data and snapshots are unknown.
 
     ``image_bytes``: the size of the image, which an application's stores share, or 0 on the host's own btrfs.
+    ``is_set_aside``: it is a damaged image, which can only be removed. ``store.group`` is then the ID of that image.
     """
 
     store: Store
@@ -138,6 +141,7 @@ class ListedStore:
     is_mounted: bool
     has_live_data: bool
     snapshots: tuple[StoredSnapshot, ...]
+    is_set_aside: bool = False
 
 
 @dataclass(frozen=True, slots=True)

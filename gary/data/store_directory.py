@@ -21,7 +21,7 @@ from typing import Final
 from gary.data import btrfs, paths, scrubbing
 from gary.data.errors import DataError
 from gary.data.snapshots import LIVE, Integrity, ScrubCursor, ScrubStep, StoreContents, StoredSnapshot
-from gary.data.store_disks import MIB, StoreDisk, free_bytes
+from gary.data.store_disks import DAMAGED, MIB, StoreDisk, free_bytes
 from gary.printable import printable
 from gary.syscalls import exchange
 
@@ -146,8 +146,10 @@ class StoreDirectory:
                 f"cannot reserve replicate.size: the disk that holds {self.disk.directory} has no room for "
                 f"{lacking // 10**6 + 1} MB more; free up space, or lower the size"
             )
+        aside = tuple(sorted(path.stem for path in self.disk.directory.glob(f"*{DAMAGED}")))
+        errors = self.disk.read_errors()
         return StoreContents(
-            str(self.path), has_live_data, stored, error, is_short, size_error, self.disk.read_errors(), self.integrity
+            str(self.path), has_live_data, stored, error, is_short, size_error, errors, self.integrity, aside
         )
 
     def make_room(self, more_bytes: int) -> None:

@@ -28,6 +28,8 @@ from gary.filesystem import exists
 
 MIB: Final = 2**20
 IMAGE: Final = "image.btrfs"
+DAMAGED: Final = ".damaged"
+"""The suffix of an image that was set aside."""
 _IMAGE_BYTES_MIN: Final = 256 * MIB
 _GROWTH_BYTES_MIN: Final = 32 * MIB
 _FULL: Final = 0.7
@@ -184,13 +186,12 @@ class ImageDisk(StoreDisk):
         with self.lock:  # The kernel runs one scrub at a time.
             return scrubbing.check_metadata(self.root, offset)
 
-    def set_aside(self) -> None:
+    def set_aside(self, path: Path) -> None:
         """Unmount the image and rename it, so that ``open`` creates a new one."""
         _run(f"unmount {self.root}", "umount", self.root)
-        path = self._image.with_suffix(time.strftime(".damaged-%Y%m%d-%H%M%S"))
         paths.rename(self._image, path)
         self.listings.clear()
-        _log.warning("a damaged disk image was renamed to %s; delete it once the copies are current", path)
+        _log.warning("a damaged disk image was renamed to %s", path)
 
     def grow(self, more_bytes: int = 0) -> bool:
         with self.lock:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import re
 from contextlib import suppress
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Final
 
@@ -13,9 +13,9 @@ from gary.config import AgentConfig
 from gary.data import btrfs, paths, sandbox
 from gary.data.errors import DataError
 from gary.data.snapshots import ListedStore, Store
-from gary.data.staging import write_durably
+from gary.data.staging import short_hash, write_durably
 from gary.data.store_directory import StoreDirectory
-from gary.data.store_disks import IMAGE, ImageDisk, StoreDisk
+from gary.data.store_disks import DAMAGED, IMAGE, ImageDisk, StoreDisk
 from gary.filesystem import exists
 
 _ID: Final = re.compile(r"[0-9a-z-]{1,64}")
@@ -52,16 +52,19 @@ class Stores:
         return directory
 
     def remove(self, store: Store) -> None:
-        """Remove a store that has no data, and the application's image with its last store."""
+        """Remove a store that has no data, and the application's image with its last store. Or a damaged image."""
         if not exists(self._root):
             return
         directory = self.find(store)
         with (disk := directory.disk).lock:
-            if disk.exists():
-                disk.open()
-                directory.remove()
-            if not disk.exists() or not any(disk.root.iterdir()):
-                disk.remove()
+            if exists(damaged := self._record(store).with_suffix(DAMAGED)):
+                damaged.unlink()
+            else:
+                if disk.exists():
+                    disk.open()
+                    directory.remove()
+                if not disk.exists() or not any(disk.root.iterdir()):
+                    disk.remove()
             self._opened.discard(store)
             disk.listings.pop(directory.path, None)
             disk.integrity.remove(store.group)
@@ -83,7 +86,10 @@ class Stores:
                     f"cannot replace the damaged disk image in {disk.directory}: other services still have data in it; "
                     "use 'gary move' for those that run on this host"
                 )
-            disk.set_aside()
+            # A retry gets the same ID, and so leaves no record without an image.
+            aside = replace(store, group=short_hash(str((disk.directory / IMAGE).stat().st_ino)))
+            write_durably(self._record(aside), json.dumps(asdict(aside)))
+            disk.set_aside(self._record(aside).with_suffix(DAMAGED))
             self.open(store)
 
     def listed(self) -> list[ListedStore]:
@@ -106,6 +112,8 @@ class Stores:
         return StoreDirectory(self._disks[store.deployment], store.group)
 
     def _listed(self, store: Store) -> ListedStore:
+        if (damaged := paths.status(path := self._record(store).with_suffix(DAMAGED))) is not None:
+            return ListedStore(store, str(path), damaged.st_size, False, False, (), is_set_aside=True)
         directory = self.find(store)
         image = paths.status(directory.disk.directory / IMAGE)
         image_bytes = 0 if image is None else image.st_size

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, Final
 
@@ -81,6 +81,7 @@ class SnapshotStores:
         self._network = network
         self._counters = counters
         self.blocks: defaultdict[SimulatedStore, Blocks] = defaultdict(Blocks)
+        self.damaged_images: defaultdict[Host, list[Store]] = defaultdict(list)
         self._issuers: dict[str, Host] = {}
         self._being_sent: Counter[tuple[Host, Store, str]] = Counter()
         self._watching: list[Callable[[Host, SnapshotRequest], None]] = []
@@ -116,7 +117,9 @@ class SnapshotStores:
         found, error = host.data.stores[store], "" if host.storage.failing is None else NO_SPACE
         snapshots, blocks = tuple(found.snapshots[name][0] for name in sorted(found.snapshots)), self.blocks[found]
         path, is_live = f"/stores/{store.group}", found.live is not None
-        return StoreContents(path, is_live, snapshots, error, bool(error), "", blocks.read_errors, blocks.integrity)
+        listing = StoreContents(path, is_live, snapshots, error, bool(error), "", blocks.read_errors, blocks.integrity)
+        aside = (each.group for each in self.damaged_images[host] if each.deployment == store.deployment)
+        return replace(listing, damaged_images=tuple(aside))
 
     def _scrub(self, host: Host, request: ScrubSnapshot) -> Steps[ScrubStep]:
         yield CHANGE_S
@@ -134,7 +137,10 @@ class SnapshotStores:
     def _list(self, host: Host, request: ListStores) -> Steps[tuple[ListedStore, ...]]:
         yield CHANGE_S
         listings = ((store, self._listing(host, store)) for store in sorted(host.data.stores))
-        return tuple(ListedStore(store, it.path, 0, True, it.has_live_data, it.snapshots) for store, it in listings)
+        return (
+            *(ListedStore(store, it.path, 0, True, it.has_live_data, it.snapshots) for store, it in listings),
+            *(ListedStore(store, "", 0, False, False, (), is_set_aside=True) for store in self.damaged_images[host]),
+        )
 
     def _open(self, host: Host, request: OpenStore) -> Steps[StoreContents]:
         yield CHANGE_S
@@ -226,6 +232,7 @@ class SnapshotStores:
         if store is not None and (store.live is not None or store.snapshots):
             raise ContentFailed("the store is not empty")
         host.data.stores.pop(request.store, None)
+        self.damaged_images[host] = [each for each in self.damaged_images[host] if each != request.store]
 
     def _offer(self, host: Host, request: OfferSnapshot) -> Steps[Ticket]:
         yield CHANGE_S

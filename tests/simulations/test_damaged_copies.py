@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import re
 from dataclasses import replace
 
 import pytest
@@ -13,7 +14,7 @@ from gary.spec import Partition
 from simulations.content.data_copies import SIZE_BYTES
 from simulations.content.snapshot_stores import SCRUB_STEPS, UNREADABLE, Blocks
 from simulations.host import Host
-from tests.simulations.replicated import OFTEN, database, snapshots
+from tests.simulations.replicated import OFTEN, database, live_data, snapshots
 from tests.simulations.support import replace_with_release
 from tests.simulations.test_replication_commands import Console, events, it
 
@@ -77,6 +78,55 @@ def test_a_failover_starts_from_the_intact_copy(it: Console, mode: Partition, in
     assert LIVE not in blocks(it, it.world.until_served(but=it.home)).bad
     assert it.cluster.run_until(lambda: is_intact(it, holder), 30.0)
     assert it.writers()[0] == it.home.name
+
+
+@pytest.mark.parametrize("index", [0, 1])
+def test_holders_find_silent_damage_while_they_wait_for_the_lease_to_end(it: Console, index: int) -> None:
+    damage(it, it.begin(Partition.FAILOVER)[index])
+    it.cluster.kill(it.home)
+    assert LIVE not in blocks(it, it.world.until_served(but=it.home)).bad
+
+
+def follow_hint(it: Console) -> None:
+    (command,) = re.findall(r": gary (.*)", it.group()["damaged"][0]["remedy"])
+    it.run(f"{command} --yes" if command.startswith("move") else command)
+
+
+@pytest.mark.parametrize("mode", [Partition.FAILOVER, Partition.HEAL])
+def test_after_a_failover_to_damaged_data_the_intact_copy_stays_and_the_hint_leads_to_it(
+    it: Console, mode: Partition
+) -> None:
+    holders = it.begin(mode, 4, replace(OFTEN, history_bytes=0))
+    it.cluster.kill(it.home)
+    assert it.cluster.run_until(lambda: any(map(live_data, holders)), 60.0, 0.01)
+    good, bad = sorted(holders, key=lambda host: bool(live_data(host)))
+    before = set(snapshots(good))
+    damage(it, bad)
+    it.cluster.run(30.0)
+    assert it.json("status shop")["state"] == "degraded"
+    it.cluster.run(60.0)
+    assert before & snapshots(good).keys()
+    follow_hint(it)
+    assert it.cluster.run_until(lambda: before.isdisjoint(snapshots(good)), 120.0)
+    assert it.writers() == [it.home.name, bad.name, good.name]
+    assert LIVE not in blocks(it, good).bad
+    assert it.json("status shop")["state"] == "whole"
+
+
+def test_an_image_that_was_set_aside_shows_until_the_hint_is_followed(it: Console) -> None:
+    holder, _ = it.begin(Partition.HOLD)
+    (store,) = holder.data.stores
+    it.cluster.transfer_service.stores.damaged_images[holder].append(replace(store, group="f" * 16))
+
+    def shown() -> list[bool]:
+        it.cluster.run(2 * OFTEN.every_s)
+        findings = str(it.cluster.command(it.home, "doctor", {}).item["findings"])
+        return ["shop@ffffffff" in text for text in (it.run("status shop"), findings, it.run("volumes"))]
+
+    assert all(shown())
+    follow_hint(it)
+    assert not any(shown())
+    assert is_intact(it, holder)
 
 
 @pytest.mark.parametrize("mode", list(Partition))

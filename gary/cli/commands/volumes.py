@@ -35,6 +35,7 @@ def volumes(
       replicated  replicated data whose service runs on this host
       copy        snapshots of replicated data
       left        no service needs it; delete it with --remove
+      damaged     a disk image of replicated data that Gary has set aside; delete it with --remove
 
     The name of replicated data has the form APP@ID. Removing it also deletes its snapshots on this host.
     """

@@ -23,6 +23,7 @@ def volumes_table(answer: Answer) -> RenderableType:
         table.add(cell(row.get("name")), owner, state, format_size(row.get("size_bytes")))
     for row in rows_of(answer, "stores"):
         state = "left" if not row.get("is_needed") else "replicated" if row.get("has_live_data") else "copy"
+        state = "damaged" if row.get("is_set_aside") else state
         size = format_size(row.get("size_bytes") or row.get("image_bytes"))
         table.add(cell(row.get("name")), f"{cell(row.get('deployment'))}/{cell(row.get('slot'))}", state, size)
     return table

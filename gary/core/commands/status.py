@@ -218,7 +218,9 @@ class StatusCommands:
 
 
 def _with_replication(condition: str, deployment: Deployment, surveys: Sequence[Survey]) -> str:
-    """Return the deployment's overall state. It is not whole while a service runs on data that should be replicated."""
+    """Return the deployment's overall state. It is not whole while a service's data is damaged or not replicated."""
+    if condition == "whole" and any(each.home is not None and each.home.damage for each in surveys):
+        return "degraded"
     pending = [
         each.reports.get(promise.node)
         for each in surveys

@@ -2,6 +2,9 @@
 
 Each step reads from the snapshot that is the newest at that time. A scrub therefore keeps no snapshot from being
 deleted, and covers all data that was there when it began. What is written meanwhile waits for the next one.
+
+A failover does not wait for a scrub. So the holders begin one when the home goes down, and the new home verifies the
+snapshot that it has started with: its service may delete or rewrite a file that it cannot read.
 """
 
 from __future__ import annotations
@@ -22,7 +25,7 @@ AGAIN_S = 60.0
 """The shortest time between two scrubs. It is also how often a home checks whether its data is still damaged."""
 BYTES_PER_S = 20e6
 AWAITED_BYTES_PER_S = 200e6
-"""The rate while a move or a restore waits."""
+"""The rate while a move or a restore waits, or a holder may have to take over."""
 REST = 9
 """A node rests this many times as long as a step has taken, and as long as the whole scrub has taken."""
 PAUSE_S_MIN = 0.01
@@ -38,7 +41,17 @@ class Scrubs:
         self._asked = 0
         self._restoration: Restoration | None = None
         self._restoration_cursor = ScrubCursor()
-        self._was_damaged = False
+        self._was_damaged = self._was_home_down = self._has_seen_home = False
+        self._start: Position | None = None
+
+    def needed(self) -> set[Position]:
+        """Return the snapshots from the last takeover, for as long as the new home's data may be damaged."""
+        group, report = self._group, self._group.report_of(self._group.record.home)
+        if group.voter.is_home:
+            return set() if group.unverified_start is None else {group.unverified_start}
+        if report is not None and not (report.scrub and report.scrub.is_damaged):
+            return set()
+        return set([s.position for s in group.store.snapshots if s.position.term < group.record.term][-1:])
 
     def advance(self, restoration: Restoration | None) -> None:
         group, store = self._group, self._group.store
@@ -55,12 +68,19 @@ class Scrubs:
 
     def _check_newest(self, contents: StoreContents, newest: Position) -> None:
         group, asked = self._group, self._group.awaited_scrub
-        if asked not in (0, self._asked) or (self._cursor is None and self._is_due(contents)):
+        start = group.unverified_start
+        is_home_up = group.record.home == group.here.node or group.record.home in group.here.cluster.alive
+        self._has_seen_home |= is_home_up  # An agent that has just started knows no live nodes.
+        is_home_down = self._has_seen_home and not is_home_up
+        is_takeover = start not in (None, self._start) or (is_home_down and not self._was_home_down)
+        self._start, self._was_home_down = start, is_home_down
+        if is_takeover or asked not in (0, self._asked) or (self._cursor is None and self._is_due(contents)):
             self._cursor, self._asked, self._began_at, self._step_at = ScrubCursor(), asked, group.now, group.now
         # After a restore, the newest snapshot is at first that of the replaced data.
         if self._cursor is not None and group.store.is_damaged(newest) == bool(group.store.damage):
-            request = ScrubSnapshot(group.saved.store, name_of(newest), self._cursor, group.here.clock.wall_s())
-            self._step(request, self._stepped, is_awaited=bool(asked))
+            now_s = group.here.clock.wall_s()
+            request = ScrubSnapshot(group.saved.store, name_of(start or newest), self._cursor, now_s)
+            self._step(request, self._stepped, is_awaited=bool(asked) or is_home_down)
 
     def _is_due(self, contents: StoreContents) -> bool:
         group = self._group

@@ -6,7 +6,14 @@ from dataclasses import replace
 
 import pytest
 
-from gary.core.snapshot_requests import DeleteSnapshots, DiscardLiveData, OpenStore, StartFromSnapshot
+from gary.core.snapshot_requests import (
+    DeleteSnapshots,
+    DiscardLiveData,
+    ListStores,
+    OpenStore,
+    RemoveStore,
+    StartFromSnapshot,
+)
 from gary.data.snapshots import LIVE
 from gary.data.store_directory import DATA
 from gary.data.store_disks import MIB
@@ -82,8 +89,12 @@ async def test_an_image_with_damaged_metadata_is_set_aside_once_nothing_needs_it
     await holder.pull(home, "1")
     assert not await damaged(holder)
     assert not (await holder.scrub("1"))[-1].is_damaged
-    [aside] = directory.disk.directory.glob("image.damaged-*")
-    aside.unlink()
+    [aside] = (each for each in await holder.ask(ListStores()) if each.is_set_aside)
+    assert (await holder.ask(OpenStore(STORE))).damaged_images == (aside.store.group,)
+    await holder.ask(RemoveStore(aside.store))
+    assert {each.store for each in await holder.ask(ListStores())} == {STORE, other}
+    assert not (await holder.ask(OpenStore(STORE))).damaged_images
+    assert holder.directory.has("1")
 
 
 async def test_a_scrub_reads_all_data_in_steps_and_no_holes(home: StoreHost) -> None:

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from gary.core.commands.command import Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.commands.replication.member_reports import MOVE, ListedSnapshot, MemberReport, OperationProgress
+from gary.core.commands.replication.stores import store_name
 from gary.core.commands.replication.survey import Survey
 from gary.core.commands.status_json import with_last_known_names
 from gary.core.deployments.data_mounts import uncopied_data
@@ -59,9 +60,9 @@ class GroupJson:
             "copies": copies,
             "late_copies": sum(copy["is_late"] for copy in copies) + (survey.home.unplaced if survey.home else 0),
             "damaged": [
-                {"node_name": names(node), "cause": report.damage, "remedy": self._remedy(survey, report)}
+                {"node_name": names(node), "cause": cause, "remedy": remedy}
                 for node, report in sorted(survey.reports.items())
-                if report.damage
+                for cause, remedy in self._damage(survey, report)
             ],
             "voters": sorted(map(names, record.all_voters)) if survey.is_active else [],
             "waiting": {"code": code, "reason": reason, "needs_operator": code not in _NO_PROMOTION} if code else None,
@@ -95,9 +96,21 @@ class GroupJson:
             else None,
         }
 
+    def _damage(self, survey: Survey, report: MemberReport) -> Iterator[tuple[str, str]]:
+        if report.damage:
+            yield report.damage, self._remedy(survey, report)
+        for id in report.damaged_images:
+            remove = shell_command("gary volumes --remove {}", store_name(self._name, id))
+            yield (
+                "a disk image with unreadable metadata was set aside, with any snapshots that were kept in it",
+                f"check that host's disk; once the copies are current, run there: {remove}",
+            )
+
     def _remedy(self, survey: Survey, damaged: MemberReport) -> str:
-        if damaged.is_home and any(node in survey.record.holders for node, _ in survey.copies()):
-            return f"to continue on an intact copy, run: {shell_command('gary move {}/{}', self._name, survey.name)}"
+        intact = [node for node, _ in survey.copies() if node in survey.record.holders]
+        if damaged.is_home and intact:
+            move = shell_command("gary move {}/{} --to {}", self._name, survey.name, self.names(intact[0]))
+            return f"to continue on an intact copy, run: {move}"
         if damaged.is_home:
             return "replace or delete what is unreadable, or restore a snapshot or a backup"
         return "Gary replaces it when it can reach intact data; check that host's disk"

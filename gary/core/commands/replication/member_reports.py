@@ -65,7 +65,7 @@ class MemberReport:
     - ``errors``: those of its store. ``obstacle``: why it could not run the services.
     - ``waiting``: why it does not take over. ``awaits_home``: see ``Voter``.
     - ``ages_s``, ``late``, ``unplaced`` and ``declined``: what the home knows about the copies.
-    - ``damage``: see ``LocalStore``. ``verified_at``: see ``Integrity``.
+    - ``damage``: see ``LocalStore``. ``verified_at``: see ``Integrity``. ``damaged_images``: see ``StoreContents``.
     """
 
     record: Record
@@ -88,6 +88,7 @@ class MemberReport:
     declined: dict[NodeId, str] = field(default_factory=dict)
     damage: str = ""
     verified_at: int = 0
+    damaged_images: list[str] = field(default_factory=list)
 
     @property
     def newest(self) -> ListedSnapshot | None:
@@ -111,6 +112,7 @@ _REPORT: Json = {
     **dict.fromkeys(("pulled_bytes", "unplaced", "verified_at"), int),
     "errors": [str],
     "late": [str],
+    "damaged_images": [str],
     "ages_s": {...: int},
     "declined": {...: str},
 }
@@ -164,6 +166,7 @@ def own_report(group: Group) -> MemberReport:
         declined=group.home.recruiting.declined.reasons if is_home else {},
         damage=local.store.damage,
         verified_at=contents.integrity.verified_at,
+        damaged_images=list(contents.damaged_images),
     )
 
 

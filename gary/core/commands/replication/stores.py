@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
-from gary.core.snapshot_requests import ListStores
+from gary.core.snapshot_requests import ListStores, RemoveStore
 from gary.data.snapshots import ListedStore, Store
 from gary.errors import CommandError, ErrorCode
 from gary.shell_commands import shell_command
@@ -18,6 +18,10 @@ _NAME = re.compile(r".+@[0-9a-f]{8}")
 
 def is_store_name(name: str) -> bool:
     return _NAME.fullmatch(name) is not None
+
+
+def store_name(application: str, id: str) -> str:
+    return f"{application}@{id[:8]}"
 
 
 def list_stores(here: CommandedNode, done: Callable[[Json], None]) -> None:
@@ -43,6 +47,8 @@ def remove_store(here: CommandedNode, command: Command, name: str) -> None:
         store = next((each.store for each in found if _name(each.store) == name), None)
         if store is None:
             fail(ErrorCode.NOT_FOUND, "this host has no such replicated data", "'gary volumes' lists what it has")
+        elif any(each.store == store and each.is_set_aside for each in found):
+            here.questions.ask(RemoveStore(store), lambda _: removed(""), removed)
         elif _is_needed(here, store):
             remove = shell_command("gary remove {}", store.application)
             hint = f"if the data is no longer needed, remove the application first: '{remove}'"
@@ -65,7 +71,7 @@ def _is_needed(here: CommandedNode, store: Store) -> bool:
 
 
 def _name(store: Store) -> str:
-    return f"{store.application}@{store.group[:8]}"
+    return store_name(store.application, store.group)
 
 
 def _row(here: CommandedNode, listed: ListedStore) -> Json:
@@ -76,7 +82,8 @@ def _row(here: CommandedNode, listed: ListedStore) -> Json:
         "deployment": store.application,
         "slot": store.name,
         "path": listed.path,
-        "is_needed": _is_needed(here, store),
+        "is_needed": _is_needed(here, store) and not listed.is_set_aside,
+        "is_set_aside": listed.is_set_aside,
         "has_live_data": listed.has_live_data if listed.is_mounted else None,
         "snapshots": len(listed.snapshots) if listed.is_mounted else None,
         "size_bytes": None if newest is None else newest.size_bytes,
