@@ -196,6 +196,7 @@ class Participant:
             kind, number, voter.term, voter.record, newest, self.problem(), self.obstacle(), election, since
         )
         may_be_damaged = bool(self.store.damage or self.unverified_start)
+        report = replace(report, is_leaving=self.here.advertising.is_leaving)
         for node in sorted(nodes):
             if node != self.here.node and node in self.state.holders:
                 may_pull = not voter.is_home or self.only_puller in ("", node)

@@ -130,8 +130,8 @@ class GroupJson:
             is_full = survey.record.holders.issuperset(node for node in self._alive if node != home)
             other = "no other node is up" if is_full else "no other node that accepts replicas could run the service"
             found.append(f"{placed} of {wanted} copies: {'; '.join(reasons) or other}")
-        if survey.spec.mode is Partition.FAILOVER and len(survey.record.all_voters) == 1 and len(self._alive) < 3:
-            found.append("it cannot fail over until the cluster has three nodes")
+        if survey.spec.mode is Partition.FAILOVER and len(survey.record.all_voters) == 1 and len(survey.reports) < 3:
+            found.append("it cannot fail over until the cluster has three nodes that are up and not drained")
         return found
 
     def waiting(self, survey: Survey) -> tuple[str, str]:

@@ -187,7 +187,8 @@ def _health(group: Group) -> tuple[bool, str]:
     if not local.voter.is_home or local.durable.stage is not Stage.READY or group.reason_to_stop():
         return False, ""
     own = {promise.slot: promise for promise in state.promises_of(local.here.node) if promise.slot in local.slots}
-    healthy = {s for s, p in own.items() if p.state is PromiseState.HEALTHY or p.reason_code is ReasonCode.COMPLETED}
+    finished = ReasonCode.COMPLETED, ReasonCode.NOT_COPIED
+    healthy = {s for s, p in own.items() if p.state is PromiseState.HEALTHY or p.reason_code in finished}
     failing = (f"{s}: {p.reason}" for s, p in own.items() if p.state is PromiseState.FAILING and s not in healthy)
     return all(slot in healthy for slot in local.slots if state.wants(slot)), next(failing, "")
 
