@@ -74,6 +74,7 @@ class Snapshot:
     """A snapshot in this node's store. ``taken_s``: Unix time, only for display and for spacing the history.
 
     ``kept_on``: the node that keeps it until an operator removes it, for the ``reason``.
+    ``sources``: the named volumes and paths in it, if they are known. Gary 0.14 does not record them.
     """
 
     position: Position
@@ -83,6 +84,7 @@ class Snapshot:
     reason: str = ""
     size_bytes: int = 0
     written_bytes: int = 0
+    sources: tuple[str, ...] | None = None
 
     @property
     def name(self) -> str:
@@ -104,7 +106,10 @@ class Kind(StrEnum):
 
 
 class ScrubReport(NamedTuple):
-    """The home has ``asked`` the target of a move for a scrub. That returns the number once its copy has ``passed``."""
+    """The home has ``asked`` the target of a move for a scrub. That returns the number once its copy has ``passed``.
+
+    A new home also sends ``is_damaged`` until it has verified its data.
+    """
 
     asked: int = 0
     passed: int = 0
@@ -142,7 +147,8 @@ def name_of(position: Position) -> str:
 
 
 def note_of(snapshot: Snapshot) -> str:
-    return json.dumps([snapshot.position, snapshot.ancestors, snapshot.taken_s, snapshot.kept_on, snapshot.reason])
+    kept = snapshot.kept_on, snapshot.reason
+    return json.dumps([snapshot.position, snapshot.ancestors, snapshot.taken_s, *kept, snapshot.sources])
 
 
 def read_snapshot(stored: StoredSnapshot) -> Snapshot:
@@ -151,9 +157,10 @@ def read_snapshot(stored: StoredSnapshot) -> Snapshot:
     except RecursionError as error:
         raise ValueError("invalid note in a snapshot: it is nested too deeply") from error
     match fields:
-        case [position, ancestors, float(taken_s), str(kept_on), str(reason), *_] if math.isfinite(taken_s):
-            sizes = stored.size_bytes, stored.written_bytes
-            snapshot = Snapshot(decode_position(position), _positions(ancestors), taken_s, kept_on, reason, *sizes)
+        case [position, ancestors, float(taken_s), str(kept_on), str(reason), *more] if math.isfinite(taken_s):
+            sources = tuple(map(str, more[0])) if more and isinstance(more[0], list) else None
+            contents = stored.size_bytes, stored.written_bytes, sources
+            snapshot = Snapshot(decode_position(position), _positions(ancestors), taken_s, kept_on, reason, *contents)
             if snapshot.name == stored.name:
                 return snapshot
     raise ValueError("invalid note in a snapshot")
