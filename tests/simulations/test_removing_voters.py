@@ -36,6 +36,24 @@ def test_a_service_keeps_running_when_both_other_voters_leave():
     assert any("cannot fail over" in problem for problem in status_of(world, home)["problems"])
 
 
+@pytest.mark.parametrize("count", [3, 4, 5])
+def test_a_service_keeps_running_when_both_other_voters_leave_at_once(count):
+    world, home, others = settled(count)
+    voters = [host for host in others if host.node in group_on(home).local.record.all_voters]
+    for host in voters:
+        world.cluster.post(host, "leave", {})
+    assert not world.cluster.run_until(lambda: world.serving() != [home], 40.0)
+    assert [host.agent for host in voters] == [None, None]
+
+
+def test_a_drained_node_does_not_count_as_the_replacement_of_a_voter():
+    world, home, others = settled(4)
+    spare, voter, _ = sorted(others, key=lambda host: host in world.holders())
+    output(world, spare, "drain")
+    assert "cannot fail over" in output(world, voter, "leave")
+    assert any("cannot fail over" in problem for problem in status_of(world, home)["problems"])
+
+
 @pytest.mark.parametrize("count", [3, 4])
 def test_the_last_other_voter_may_leave_only_after_the_lost_one_is_expelled(count):
     world, home, voter, down = with_a_voter_down(count)

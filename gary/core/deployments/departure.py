@@ -12,6 +12,7 @@ from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.reconciler import Containers
 from gary.core.deployments.state import GONE, State
 from gary.core.deployments.supervisor import SlotSupervisor
+from gary.core.failover.records import LEAVING_SINCE
 from gary.identity import DeploymentId, NodeId
 
 IDLE_MEMBER_S = 30.0
@@ -76,8 +77,14 @@ class Departure:
         state = self._state
         others = [node for node in staying_members(state, view) if node != self._node.node]
         is_in_use = state.runs_on(self._node.node) or bool(self._supervisor.containers()) or self._supervisor.is_busy
-        is_in_use = is_in_use or self._node.node in state.data_moves.nodes
+        is_in_use = is_in_use or self._node.node in state.data_moves.nodes or self._is_needed_as_voter(view)
         return not is_in_use and len(others) >= max(1, resilience(state, view))
+
+    def _is_needed_as_voter(self, view: ClusterView) -> bool:
+        """Whether a home has yet to replace this node as a voter. Two that left together would take its majority."""
+        here, records = self._node, (entry.record for entry in self._state.group_entries.values())
+        homes = {record.home for record in records if here.node in record.all_voters and not record.is_ended}
+        return any(home in view.alive and here.cluster.reads(home) >= LEAVING_SINCE for home in homes - {here.node})
 
     def leave(self, now: float) -> None:
         """Record that this node leaves the deployment. The document is deleted once the other members know."""

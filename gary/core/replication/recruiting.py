@@ -129,7 +129,7 @@ class Recruiting:
         coming = [node for node in record.holders - lost if node not in usable and node in group.here.cluster.alive]
         if len(usable) + len(coming) >= OTHER_VOTERS:
             self.witness = ""
-        elif self.witness not in group.here.cluster.alive:
+        elif self.witness not in group.here.cluster.alive or self.witness in (*usable, *leaving):
             self.witness = next((node for node in self._others() if node not in (*usable, *coming, *lost)), "")
         if coming:
             return current | {group.here.node}

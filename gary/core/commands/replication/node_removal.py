@@ -31,7 +31,8 @@ class GroupWithout:
         self.lacks_majority = is_elected and node in record.all_voters and not record.has_majority(up)
         self.lacks_copy = node in (record.home, *record.holders) and up.isdisjoint((record.home, *record.holders))
         self.is_held = self.is_home and not is_elected and not (group.spec and group.spec.mode is Partition.HEAL)
-        self.lacks_third_node = is_elected and node in record.all_voters and len(alive) - (node in alive) < 3
+        able = up.union(each for each in alive if (room := group.here.cluster.room(each)) and room.accepting)
+        self.lacks_third_node = is_elected and node in record.all_voters and len(able - {node}) < 3
 
     @property
     def outage(self) -> str:
@@ -50,7 +51,9 @@ class GroupWithout:
             return f"{self.outage}; bring back a host that has one, or restore a backup"
         if self.outage:
             return f"{self.outage}; to start it, run: {shell_command('gary promote {} --force', self.name)}"
-        return f"{self.name} cannot fail over until the cluster has three nodes" if self.lacks_third_node else ""
+        if self.lacks_third_node:
+            return f"{self.name} cannot fail over until the cluster has three nodes that are up and not drained"
+        return ""
 
 
 def groups_without(here: CommandedNode, node: NodeId, operator: object = None) -> Iterator[GroupWithout]:
