@@ -41,6 +41,8 @@ STORE_SIZE: Final = 7
 """The first format that supports ``x-gary.replicate.size``."""
 OFFLINE_FAILOVER: Final = 7
 """The first format that supports ``network_mode: none`` with ``partition: failover``."""
+VOLUME_LOCATIONS: Final = 7
+"""Nodes that read this format keep track of a volume that goes to another service."""
 AUTOMATIC: Final = 3
 """The highest format that every document gets once the cluster has settled on it. A later one needs a spec that uses
 it."""

@@ -9,7 +9,6 @@ from __future__ import annotations
 import random
 from collections import Counter
 from collections.abc import Callable, Collection, Sequence
-from dataclasses import replace
 
 from crdt import CorruptReplica, Replica
 from gary import formats
@@ -28,7 +27,6 @@ from gary.core.deployments.document_entries import MAPS
 from gary.core.deployments.document_write_rules import permit, permit_in
 from gary.core.deployments.membership_proofs import digest, proof_of_instance
 from gary.core.deployments.pending_deploy import PendingDeploy
-from gary.core.deployments.state import Home, State
 from gary.core.effects import Effect, Exit, Expel, Observe
 from gary.core.engines import Engines
 from gary.core.enrolment import Enrolment
@@ -42,7 +40,7 @@ from gary.core.networking import Networking
 from gary.core.orphans import Orphans
 from gary.core.outbox import Outbox
 from gary.core.replication.manager import ReplicationManager
-from gary.core.retained_data import RetainedData
+from gary.core.retained_data import RetainedData, homes_to_retain
 from gary.core.rpc import Requests
 from gary.core.shared_networks import SharedNetworks
 from gary.core.stored_records import put_epoch
@@ -554,28 +552,12 @@ class Node:
         self.secrets.look_soon(deployment)
         self.evaluate(deployment)  # Update its shared networks, since its containers are gone.
         waiting = [] if dropped.pending_deploy is None else [stored_records.drop_waiting(deployment)]
-        data = self.retained_data.remember(deployment, self._homes_to_remember(dropped.state))
+        homes = homes_to_retain(dropped.state, self.node, self.cluster.expelled, self.cluster.display_name)
+        data = self.retained_data.remember(deployment, homes)
         self.persist([DropDocument(deployment), *waiting, *data, *writes])
         self.write_upgrade()
         self.advertising.publish()
         self.orphans.look_soon()
-
-    def _homes_to_remember(self, state: State) -> list[Home]:
-        """Return the volume locations to remember when this node drops a deployment's document.
-
-        These are the volumes on this host and, after a removal, those on other nodes, which may be down at the next
-        deploy. Some locations are known only from an operator's command or from an earlier deployment.
-        """
-        moved = [
-            Home(move.to, slot, move.turn, 0, (), self.cluster.display_name(move.to))
-            for slot, move in state.latest_moves.items()
-            if move.to and slot not in state.home_by_slot
-        ]
-        stated = [home for home in state.home_by_slot.values() if home.node != self.node]
-        others = [home for home in (*stated, *moved) if state.is_removed and home.node not in self.cluster.expelled]
-        elsewhere = {home.slot for home in others}
-        own = [replace(home, node="") for home in state.data_at(self.node).values() if home.slot not in elsewhere]
-        return [*own, *others]
 
     def evaluate(self, deployment: DeploymentId) -> None:
         """Schedule the deployment to be reconciled at the end of the current input, or soon after if many are."""

@@ -12,6 +12,7 @@ from gary import spec as specs
 from gary.core.commands import deploy_replication, deploy_warnings, networks, restored_specs, status_json, updates
 from gary.core.commands.backup_json import deploy_notes
 from gary.core.commands.command import Command, Json
+from gary.core.commands.deploy_data_check import check_data_stays_reachable
 from gary.core.commands.deploy_disk_estimate import DiskEstimate
 from gary.core.commands.deploy_host_check import add_host_warnings
 from gary.core.commands.deployment_lookup import DeploymentLookup
@@ -320,6 +321,7 @@ class DeploymentCommands:
             return
         cluster, old = self._node.cluster, state.spec
         deploy_replication.check_separate_homes(state, spec)
+        check_data_stays_reachable(self._node, state, spec)
         deploy_replication.check_exclusions(old, spec)
         rooms = deploy_replication.participants(map(cluster.profile, sorted(cluster.alive)))
         deploy_replication.check_failover_possible(old, spec, rooms)

@@ -16,6 +16,7 @@ from gary.core.deployments.assignment import SlotAssignment, is_believed_healthy
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.document import Draft
 from gary.core.deployments.home_nodes import HOMES_SINCE, home_of
+from gary.core.deployments.home_records import relocate
 from gary.core.deployments.placement import refusal, requirement
 from gary.core.deployments.state import Move, PromiseState, State
 from gary.errors import CommandError, ErrorCode
@@ -147,6 +148,11 @@ def release(draft: Draft, state: State, slot: Slot, to: NodeId = "") -> None:
     """Record in ``draft`` that ``slot`` is no longer bound to the node with its data. Bind it to ``to``, if given."""
     if slot in state.stopped_on:
         draft.release(state.stopped_on[slot], slot)
+    if (service := state.service(slot)) is not None:
+        locations = state.locations
+        for claim in locations.used_by(slot, service):
+            if claim.name in locations.names(specs.sources(service)) or not locations.is_written(claim.name):
+                relocate(state, draft, (claim.name,), claim.index, to)
     if state.format >= HOMES_SINCE and (state.has_data(slot) or slot in state.home_by_slot):
         draft.move(Move(slot, state.next_turn(slot), to))
         return

@@ -105,8 +105,12 @@ def slots_needing(state: State, node: NodeId, volume: Volume) -> list[Slot]:
         slot = "" if volume.labels is None else volume.labels.slot
         runs_here = state.wants(slot) and any(p.slot == slot for p in state.promises_of(node))
         return [slot] if runs_here or node in (state.stopped_on.get(slot), home_of(state, slot)) else []
-    return sorted(
-        slot
-        for slot, home in state.data_at(node).items()
-        if state.home_by_slot[slot] == home and volume.name in names_of(home.sources, state.name)
-    )
+    # A volume that no service mounts any more is still needed by the slots that wrote it last.
+    claims = [c for c in state.locations.newest() if c.node == node and volume.name in names_of((c.name,), state.name)]
+    homes = (home for home in state.homes if home.node == node and volume.name in names_of(home.sources, state.name))
+    former = {home.slot for home in homes if claims and state.home_by_slot.get(home.slot) == home}
+    needed = ((slot, claim) for slot in state.current_replicas for claim in state.locations.needed_by(slot))
+    users = {
+        slot for slot, claim in needed if claim.node == node and volume.name in names_of((claim.name,), state.name)
+    }
+    return sorted(users or former)

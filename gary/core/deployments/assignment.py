@@ -179,6 +179,8 @@ def reason_to_withdraw(state: State, view: ClusterView, own: Promise) -> Withdra
         has_run = is_believed_healthy(rival, view) or rival.reason_code is ReasonCode.NOT_COPIED
         if is_first and not rival.yielding and has_run:
             return Withdrawal("the replica runs on another node", rival.node)
+    if (state.homes or state.located) and (located := _volumes_elsewhere(state, view, own)):
+        return located
     if state.has_data(own.slot):
         return _data_elsewhere(state, view, own)
     if service_of(own.slot) not in state.sharing or own.once_healthy or own.state is PromiseState.HEALTHY:
@@ -223,6 +225,15 @@ def _partner_elsewhere(state: State, view: ClusterView, own: Promise) -> Withdra
     )
 
 
+def _volumes_elsewhere(state: State, view: ClusterView, own: Promise) -> Withdrawal | None:
+    """Return a withdrawal if the slot now mounts data of another node. An old version runs while that node is down."""
+    nodes = state.locations.nodes_of(own.slot)
+    if len(nodes) != 1 or own.node in nodes or (state.has_data(own.slot) and own.slot in state.home_by_slot):
+        return None
+    is_serving = own.state is PromiseState.HEALTHY and (state.is_current(own) or min(nodes) not in view.alive)
+    return None if is_serving else Withdrawal(DATA_ELSEWHERE, min(nodes))
+
+
 def _data_elsewhere(state: State, view: ClusterView, own: Promise) -> Withdrawal | None:
     """Return a withdrawal if a stateful slot's data is on another node.
 
@@ -230,7 +241,8 @@ def _data_elsewhere(state: State, view: ClusterView, own: Promise) -> Withdrawal
     operator has moved it and the target node is up.
     """
     home, moved = state.home_by_slot.get(own.slot), state.latest_moves.get(own.slot)
-    if home is None and moved is not None and moved.to not in ("", own.node) and moved.to in view.alive:
+    is_homeless = home is None and home_of(state, own.slot) != own.node
+    if is_homeless and moved is not None and moved.to != own.node and moved.to in view.alive:
         return Withdrawal("an operator moved the replica to another node", moved.to)
     has_run = own.once_healthy or own.state is PromiseState.HEALTHY or own.slot in state.data_at(own.node)
     if home is not None and home.node != own.node and not has_run:

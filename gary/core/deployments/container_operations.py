@@ -5,6 +5,7 @@ from __future__ import annotations
 from gary import spec as specs
 from gary.core.deployments.attachments import NetworkAttachments, network_attachments
 from gary.core.deployments.container_names import container_name
+from gary.core.deployments.data_check import missing_data
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.reconciler import (
     Start,
@@ -42,7 +43,7 @@ class ContainerOperations:
             case Start(slot, service):
                 promise = state.promise(self._node.node, slot)
                 runtime = self._node.engines.runtime_for(service)
-                if promise is None or runtime is None or self._node.replicator.lack(self._id, state, slot):
+                if promise is None or runtime is None or missing_data(self._node, self._id, state, slot, service):
                     return
                 self.busy.add(slot)
                 self.without_data.discard(slot)

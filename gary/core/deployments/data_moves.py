@@ -30,9 +30,10 @@ from gary.core.deployments.placement import AvailableResources, after, per_node_
 from gary.core.deployments.restores import unfinished
 from gary.core.deployments.state import Promise, PromiseState, State
 from gary.core.deployments.updates.replacements import wanted_fingerprint
+from gary.core.deployments.volume_locations import overlaps
 from gary.data.base import DataKind, DataMount
 from gary.identity import NodeId, Slot, service_of
-from gary.spec import Service
+from gary.spec import Service, sources
 from gary.spec.host_data import source_of
 
 PEER_DOWN_S_MAX = 600.0
@@ -90,15 +91,27 @@ def cancelled_stage(move: DataMove) -> MoveStage:
     return MoveStage.ENDED if move.stage is MoveStage.COPYING else MoveStage.CANCELLING
 
 
+def stopping_moves(state: State, node: NodeId) -> list[DataMove]:
+    """Return the moves whose target may take over data of ``node`` at any moment, or has just done that."""
+    moves = state.data_moves
+    own = (move for move in moves.open if move.source == node and move.stage is not MoveStage.COPYING)
+    return [move for move in own if moves.result(move) is not MoveResult.DECLINED]
+
+
 def paused_slots(state: State, node: NodeId) -> dict[Slot, str]:
     """Return the slots that ``node`` must stop and not start again, each with the reason for its promise."""
-    moves = state.data_moves
-    return {
-        slot: STOPPED_FOR_MOVE
-        for move in moves.open
-        if move.source == node and move.stage is not MoveStage.COPYING and moves.result(move) is not MoveResult.DECLINED
-        for slot in data_group(state, node, move.slots)
-    }
+    groups = (data_group(state, node, move.slots) for move in stopping_moves(state, node))
+    return {slot: STOPPED_FOR_MOVE for group in groups for slot in group}
+
+
+def moved_sources(state: State, move: DataMove, slot: Slot) -> tuple[str, ...]:
+    """Return the volumes and paths of ``slot`` that ``move`` has copied. The file may have changed since."""
+    service, home = state.service(slot), state.recorded_homes.get(slot)
+    if service is not None and digest_of(state, move.slots) == move.digest:
+        return sources(service)
+    names = state.locations.names
+    copied = names(found.mount.name for found in move.data if found.mount.kind is not DataKind.ANONYMOUS)
+    return () if home is None else tuple(source for source in home.sources if overlaps(names((source,)), copied))
 
 
 def as_paused(promise: Promise, boot_epoch: int, reason: str) -> Promise:

@@ -30,6 +30,7 @@ from gary.core.deployments.assignment import (
 )
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.connection_draining import Drains, Wait
+from gary.core.deployments.data_check import unheard_owners
 from gary.core.deployments.departure import Departure
 from gary.core.deployments.deploy_notices import DeployNotices
 from gary.core.deployments.document import Document, Draft
@@ -55,6 +56,7 @@ from gary.core.deployments.updates.rollbacks import rollback_plan
 from gary.core.deployments.volunteer_search import Placement, Recruitment
 from gary.core.effects import Alarm, SetAlarm
 from gary.core.messages import Acceptance, Dismissed, Gone, Invitation, OrphanQuery, Released, Snapshot, Sync, Without
+from gary.core.retained_data import report_retained
 from gary.core.write_queue import After
 from gary.formats import AUTOMATIC, BACKUPS
 from gary.identity import DeploymentId, NodeId, Slot, rendezvous, service_of
@@ -156,13 +158,9 @@ class Deployment:
 
     def view(self) -> ClusterView:
         """Return this node's view of the cluster, limited to what decisions about this deployment need."""
-        cluster, members, unheard = self._node.cluster, self.state.members, self.state.unheard
-        view, owners = cluster.view(self.state.before_removal), cluster.owners(self.id)
-        if not owners and not unheard:
-            return view
-        # A node that has been a member has already recorded its data in the document.
-        reported = {node for node in owners if node not in members or members[node].role is Role.INVITED}
-        return replace(view, owners=unheard - view.left | reported)
+        view = self._node.cluster.view(self.state.before_removal)
+        owners = unheard_owners(self._node, self.id, self.state)
+        return replace(view, owners=owners) if owners else view
 
     def write(self, draft: Draft, now: float, after: After | None = None) -> bytes:
         """Commit ``draft`` and write it to disk, then send it to the other members and call ``after``.
@@ -646,14 +644,7 @@ class Deployment:
         if state.format < HOMES_SINCE:
             return
         retained = self._node.retained_data.of(self.id)
-        for home in retained:
-            moved = state.latest_moves.get(home.slot)
-            if home.slot in state.home_by_slot or (moved is not None and (home.node or moved.turn != GUESSED_TURN)):
-                continue
-            if home.node:
-                draft.move(Move(home.slot, GUESSED_TURN, home.node))
-            else:
-                draft.settle(replace(home, node=here, turn=0))
+        report_retained(state, here, retained, draft)
         for slot in () if retained else slots_with_leftover_data(state, here):
             draft.move(Move(slot, GUESSED_TURN, here))
 

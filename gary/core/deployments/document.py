@@ -20,6 +20,7 @@ network. The facts are decoded into a ``state.State``.
   formats/<node>                         the format that <node> found all members can read; only by <node>
   homes/<node>/<slot>                    the slot's data is on <node>; only by <node>
   moves/<node>/<slot>                    an operator moved the slot; only by <node>, which received the command
+  volumes/<node>/<hash>                  see ``volume_locations``; only by <node>
   sends/<node>/<slot>, receives/<node>/<source>/<slot>
                                          see ``move_records``; only by <node>
   groups/<node>/<group>                  see ``failover.records``; only by <node>
@@ -39,6 +40,7 @@ For forward compatibility, a reader preserves and passes on unknown fields, stat
 
 from __future__ import annotations
 
+import hashlib
 import re
 from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from typing import Any, TypeVar
@@ -95,6 +97,7 @@ from gary.core.deployments.document_entries import (
     TRIALS,
     VERDICTS,
     VIRTUALS,
+    VOLUMES,
     Fact,
     Facts,
     Place,
@@ -123,6 +126,7 @@ from gary.core.deployments.state import (
     TerminalStatus,
     UpdateStatus,
 )
+from gary.core.deployments.volume_locations import Location
 from gary.core.failover.records import GroupEntry, decode_entry, encode_entry
 from gary.core.trust.credentials import KEY_SIZE_BYTES, VERIFICATION_SECRET_SIZE_BYTES
 from gary.identity import Claim, Generation, NodeId, Slot, is_instance, is_node_id, slot_order
@@ -274,6 +278,12 @@ class Draft:
         """Record that a slot's data is on this node."""
         assert home.node == self._node
         self._writes[HOMES, f"{home.node}/{home.slot}"] = _pack([home.turn, home.since, list(home.sources), home.host])
+
+    def locate(self, claim: Location) -> None:
+        key = hashlib.blake2b(_pack([claim.name, claim.index]), digest_size=8).hexdigest()
+        self._writes[VOLUMES, f"{self._node}/{key}"] = _pack(
+            [claim.name, claim.index, claim.node, claim.since, claim.turn]
+        )
 
     def move(self, move: Move) -> None:
         self._writes[MOVES, f"{self._node}/{move.slot}"] = _pack([move.turn, move.to])
@@ -498,6 +508,7 @@ class Document:
             superseded=frozenset(generation for generation, spec in known.items() if spec is None),
             numberings=tuple(registers(NUMBERS, lambda key, raw: decode_numbering(key, _unpack(raw)))),
             homes=tuple(registers(HOMES, _home)),
+            located=tuple(registers(VOLUMES, _location)),
             moves=tuple(registers(MOVES, _move)),
             sends=tuple(registers(SENDS, lambda key, raw: decode_move(key.partition("/")[0], _unpack(raw)))),
             receives=tuple(registers(RECEIVES, lambda key, raw: decode_reply(key.partition("/")[0], _unpack(raw)))),
@@ -671,6 +682,11 @@ def _home(key: str, raw: bytes) -> Home:
     node, _, slot = key.partition("/")
     turn, since, sources, host, *_ = _unpack(raw)
     return Home(_node(node), _slot(slot), _count(turn), _count(since), tuple(map(str, sources)), str(host))
+
+
+def _location(key: str, raw: bytes) -> Location:
+    name, index, node, since, turn, *_ = _unpack(raw)
+    return Location(str(name), str(index), _node(node) if node else "", _count(since), _count(turn))
 
 
 def _terminal_status(key: str, raw: bytes) -> TerminalStatus:

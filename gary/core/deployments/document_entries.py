@@ -20,6 +20,7 @@ and every reader passes them on, even if it does not know the kind:
   meta/formats/<node>              the format that this document may use; the highest value wins
   meta/homes/<node>/<slot>         the slot's data is on <node>
   meta/moves/<node>/<slot>         <node> received an operator command to move the slot
+  meta/volumes/<node>/<hash>       where <node> knows the newest data of a volume or path to be
   meta/sends/<node>/<slot>         <node> moves the slot's group and its data to another node
   meta/receives/<node>/<source>/<slot>
                                    the reply of <node>, which is the target of that move
@@ -86,6 +87,7 @@ SENDS = "sends"
 SUBNETS = "subnets"
 TRIALS = "trials"
 VIRTUALS = "virtuals"
+VOLUMES = "volumes"
 BREAKABLE = (ADDRESSES, GUESTS, PROMISES, SUBNETS)
 """The kinds of facts that become invalid when their node raises its ``breaks`` counter."""
 EPOCH = "epoch"

@@ -9,6 +9,8 @@ Both sides of a network partition may start a new slot, or deploy the same name.
 the older one wins. The container on the other node keeps running until the slot is healthy on the winner, and is not
 started there again.
 
+An edit of the file can give a slot data that is on another node (``volume_locations``). The slot then goes there.
+
 A service that uses another service's data runs on the same node. So does a *sidecar*, which uses the network namespace
 of another container, its *owner*.
 """
@@ -20,8 +22,9 @@ from dataclasses import replace
 from gary import formats
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.state import Home, Promise, PromiseState, State
+from gary.core.deployments.volume_locations import slots_together
 from gary.identity import NodeId, Slot, index_of, service_of
-from gary.spec import Partition, Service, sources
+from gary.spec import Partition, Service
 
 HOMES_SINCE = 2
 """The first document format that records which node has a slot's data."""
@@ -30,8 +33,10 @@ GUESSED_TURN = 0
 
 
 def uses_data(state: State, slot: Slot) -> bool:
-    """Whether ``slot`` writes data that is tied to its host, or uses data that another service writes."""
-    return state.has_data(slot) or service_of(slot) in state.sharing
+    """Whether ``slot`` writes data that is tied to its host, or uses data that another service has written."""
+    if state.has_data(slot) or service_of(slot) in state.sharing:
+        return True
+    return bool((state.homes or state.located) and state.locations.needed_by(slot))
 
 
 def home_of(state: State, slot: Slot) -> NodeId:
@@ -41,6 +46,8 @@ def home_of(state: State, slot: Slot) -> NodeId:
     stated, moved = state.home_by_slot.get(slot), state.latest_moves.get(slot)
     if stated is not None:
         return stated.node
+    if located := state.locations.nodes_of(slot):
+        return min(located)
     if moved is not None:
         return moved.to
     return next((promise.node for promise in state.active_promises.get(slot, ()) if _has_written(state, promise)), "")
@@ -118,22 +125,25 @@ def _places_of_data(state: State, view: ClusterView, slot: Slot) -> frozenset[No
     if home:
         return frozenset((home,))
     together = slots_on_same_host(state, slot)
+    if located := next(filter(None, map(state.locations.nodes_of, (slot, *together))), None):
+        return frozenset((min(located),))
     # Once data exists, the slots that only read it do not count. Two of them would keep each other away from it.
     has_home = any(home_of(state, companion) for companion in together)
     deciding = filter(state.has_data, together) if has_home else together
     nodes = {_node_with_data(state, view, companion) for companion in deciding} - {""}
     if not nodes and view.owners and any(_may_have_data(state, companion) for companion in together):
         return view.owners
-    if not nodes and state.has_data(slot):
-        nodes = _homes_of_former_services(state, slot)
     return frozenset(nodes)
 
 
 def _may_have_data(state: State, slot: Slot) -> bool:
     """Whether ``slot`` is stateful but has no confirmed home node, so a node with leftover data may have its data."""
     moved = state.latest_moves.get(slot)
-    is_guess = moved is not None and moved.turn == GUESSED_TURN and slot not in state.home_by_slot
-    return state.has_data(slot) and (is_guess or (moved is None and not home_of(state, slot)))
+    if not state.has_data(slot) or slot in state.home_by_slot:
+        return False
+    if moved is not None:
+        return moved.turn == GUESSED_TURN
+    return not any(_has_written(state, promise) for promise in state.active_promises.get(slot, ()))
 
 
 def slots_with_leftover_data(state: State, node: NodeId) -> tuple[Slot, ...]:
@@ -152,22 +162,8 @@ def slots_with_leftover_data(state: State, node: NodeId) -> tuple[Slot, ...]:
 
 
 def slots_on_same_host(state: State, slot: Slot) -> tuple[Slot, ...]:
-    """Return the other slots that must run on the same node as ``slot``, because their services share data.
-
-    The slots of these services are divided into groups, and each group runs on one node. The service with the fewest
-    replicas determines the number of groups. There is only one group if the replicas of one service also share data.
-    """
-    together = state.sharing.get(service_of(slot), frozenset())
-    wanted = [service for name in together if (service := state.services[name]).replicas]
-    if not wanted or not index_of(slot).isdecimal():
-        return ()
-    groups = 1 if any(service.share_data for service in wanted) else min(service.replicas for service in wanted)
-    group = (int(index_of(slot)) - 1) % groups
-    names = sorted(service.name for service in wanted)
-    slots = (
-        f"{name}/{index}" for name in names for index in range(group + 1, state.services[name].replicas + 1, groups)
-    )
-    return tuple(other for other in slots if other != slot)
+    """Return the other slots that must run on the same node as ``slot``, because their services share data."""
+    return slots_together(state.services, state.sharing.get(service_of(slot), ()), slot)
 
 
 def network_owner(state: State, slot: Slot, service: Service | None) -> Slot:
@@ -198,17 +194,3 @@ def _node_with_data(state: State, view: ClusterView, slot: Slot) -> NodeId:
     # Ignore a node that is giving up the slot: the rest of the group should move with the slot, not to that node.
     staying = (p.node for p in state.active_promises.get(slot, ()) if p.node in view.alive and not p.yielding)
     return next(staying, "")
-
-
-def _homes_of_former_services(state: State, slot: Slot) -> set[NodeId]:
-    """Return the nodes on which a renamed or replaced service wrote data that ``slot`` now uses."""
-    service = state.service(slot)
-    assert service is not None
-    wanted = set(sources(service))
-    return {
-        home.node
-        for home in state.home_by_slot.values()
-        if index_of(home.slot) == index_of(slot)
-        and service_of(home.slot) not in state.services
-        and not wanted.isdisjoint(home.sources)
-    }

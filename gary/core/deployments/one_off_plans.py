@@ -10,9 +10,9 @@ from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.home_nodes import slots_on_same_host
 from gary.core.deployments.replicated_groups import group_with
 from gary.core.deployments.state import State
+from gary.core.deployments.volume_locations import overlaps
 from gary.identity import NodeId, Slot, index_of, service_of, slot_order
 from gary.spec import EndpointMode, Healthcheck, Mode, Partition, Service, Update, has_home, sources
-from gary.spec.host_data import is_within
 from gary.spec.schedules import UTC_ZONE
 from gary.spec.stops import as_started
 
@@ -43,10 +43,13 @@ def place_of(state: State, view: ClusterView, service: Service, slot: Slot = "")
     """
     own = slot or f"{service.name}/1"
     used = (*sources(service), *sources(service, read_only=True))
-    writers = [other for other in state.services.values() if _overlap(sources(other), used)]
+    writers = [other for other in state.services.values() if overlaps(sources(other), used)]
     closest = (own, *slots_on_same_host(state, own))
     data = [home for other in writers if has_home(other) and (home := _slot_with_data(state, other, closest))]
     nodes = {each: state.home_by_slot[each].node for each in data}
+    for claim in state.locations.used_by(own, service):
+        if claim.node and not state.locations.is_written(claim.name):
+            nodes[claim.name] = claim.node
     owner = _running_slot(state, view, service.network_of, closest) if service.network_of else ""
     for bound in (owner, slot):
         if promises := live_promises(state, view, bound) if bound and bound not in nodes else ():
@@ -61,12 +64,8 @@ def place_of(state: State, view: ClusterView, service: Service, slot: Slot = "")
     running = sorted((each for each in state.active_promises if service_of(each) in names), key=slot_order)
     preferred = tuple(promise.node for each in running for promise in live_promises(state, view, each))
     kept = [other for other in writers if other.name in map(service_of, (*data, *running))]
-    homeless = tuple(item for item in sources(service) if not any(_overlap(sources(each), [item]) for each in kept))
+    homeless = tuple(item for item in sources(service) if not any(overlaps(sources(each), [item]) for each in kept))
     return Place(node, preferred, (*data, *_neighbours(state, node, data)), owner, homeless)
-
-
-def _overlap(written: Iterable[str], used: Iterable[str]) -> bool:
-    return any(is_within(one, other) or is_within(other, one) for one in written for other in used)
 
 
 def _ranked(slots: Iterable[Slot], closest: tuple[Slot, ...]) -> list[Slot]:

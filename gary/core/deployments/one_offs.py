@@ -18,6 +18,7 @@ from itertools import count
 
 from gary.core.deployments.attachments import NetworkAttachments, network_attachments, reason_to_decline
 from gary.core.deployments.container_operations import DEFAULT_GRACE_S, ContainerOperations
+from gary.core.deployments.data_check import missing_data
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode, MissingContent
 from gary.core.deployments.state import Promise, PromiseState, State
@@ -211,7 +212,7 @@ class OneOffs:
         if attached.missing:
             return MissingContent(attached.missing)
         addresses = None if run.plan.network_owner else run.addresses
-        lacks = (here.replicator.lack(self._id, state, slot, addresses) for slot in run.plan.data_slots)
+        lacks = (missing_data(here, self._id, state, slot, service, addresses) for slot in run.plan.data_slots)
         return here.supply.lack(self._id, service) or next(filter(None, lacks), None)
 
     def _request(self, state: State, run: OneOff, attached: NetworkAttachments) -> StartRequest:

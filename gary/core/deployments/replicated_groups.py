@@ -2,6 +2,7 @@
 
 A group is the slots that must run on one node because they share replicated data. Its ID depends on the services that
 write the data. If those change, the old group ends and a new one begins, so the data is exported and imported again.
+The same happens, under the same ID, when a group loses a volume or gains one that may already have data.
 """
 
 from __future__ import annotations
@@ -13,8 +14,10 @@ from dataclasses import dataclass
 from gary.core.deployments.data_mounts import uncopied_data
 from gary.core.deployments.home_nodes import home_of, slots_on_same_host
 from gary.core.deployments.state import State
+from gary.core.failover.records import GroupEntry
 from gary.identity import NodeId, Slot, index_of, service_of, slot_order
-from gary.spec import Partition, Service, has_home, sources
+from gary.spec import MountType, Partition, Service, has_home, sources
+from gary.spec.host_data import source_of, written_data
 from gary.spec.replication import Replicate
 
 
@@ -27,6 +30,7 @@ class GroupSpec:
     writers: tuple[Slot, ...]
     settings: Replicate
     mode: Partition
+    sources: tuple[str, ...] = ()
 
     @property
     def name(self) -> Slot:
@@ -61,9 +65,35 @@ def _find_groups(state: State) -> dict[str, GroupSpec]:
         id = hashlib.blake2b(repr((state.name, names, index_of(writers[0]))).encode(), digest_size=8).hexdigest()
         slots = (*writers, *(other for other in together if other not in writers))
         mode = Partition.HOLD if uncopied_data(map(state.service, slots)) else service.partition
-        found.setdefault(id, GroupSpec(id, slots, writers, service.replicate, mode))
+        written = tuple(sorted({source for name in names for source in sources(state.services[name])}))
+        group, entry = GroupSpec(id, slots, writers, service.replicate, mode, written), state.group_entries.get(id)
+        if (
+            entry is None
+            or entry.record.is_ended
+            or entry.sources is None
+            or can_continue(state, group, stored_sources(state, entry))
+        ):
+            found.setdefault(id, group)
         grouped.update(slots)
     return found
+
+
+def stored_sources(state: State, entry: GroupEntry) -> set[str]:
+    """Return the volumes and paths in a group's store. An elected home may not have seen the last entry before its own.
+
+    Gary 0.14 does not record them.
+    """
+    same = (each for each in state.groups if (each.group, each.record.term[:2]) == (entry.group, entry.record.term[:2]))
+    return {source for each in same for source in each.sources or ()}
+
+
+def can_continue(state: State, group: GroupSpec, stored: Collection[str]) -> bool:
+    """Whether a store with the sources ``stored`` has exactly the group's data. It may lack volumes that are new."""
+    if not (changed := set(group.sources).symmetric_difference(stored)):
+        return True
+    mounts = (mount for slot in group.writers for mount in written_data(state.services[service_of(slot)]))
+    plain = {source_of(m) for m in mounts if m.type is MountType.VOLUME and not (m.external_name or m.options)}
+    return changed <= plain and not state.locations.claims_to(changed, index_of(group.name))
 
 
 def group_with(state: State, slot: Slot) -> GroupSpec | None:

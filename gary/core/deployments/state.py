@@ -30,6 +30,7 @@ from gary.core.deployments.generation_numbers import Numbering
 from gary.core.deployments.history_records import HistoryRecord
 from gary.core.deployments.move_records import DataMove, DataMoves, MoveReply
 from gary.core.deployments.run_records import RunRecord
+from gary.core.deployments.volume_locations import Location, VolumeLocations
 from gary.core.failover.records import GroupEntry
 from gary.identity import Claim, Generation, NodeId, Slot, index_of, service_of, slot_order
 from gary.reasons import ReasonCode, code_of
@@ -245,6 +246,7 @@ class State:
     void_lamport: int = 0
     """The highest claim number among invalidated promises. A new claim must be higher, so that it differs from them."""
     numberings: tuple[Numbering, ...] = ()
+    located: tuple[Location, ...] = ()
 
     @cached_property
     def view_results(self) -> dict[object, tuple[object, object]]:
@@ -304,6 +306,13 @@ class State:
         return reserved + max((generation.clock for generation in self.specs), default=0)
 
     @cached_property
+    def first_clock(self) -> int:
+        """The clock of the first known generation since the last removal."""
+        return min(
+            (each.clock for each in (*self.specs, *self.superseded) if each.instance not in self.removed), default=0
+        )
+
+    @cached_property
     def lamport(self) -> int:
         return max((self.void_lamport, *(promise.claim.lamport for promise in self.promises)))
 
@@ -354,7 +363,24 @@ class State:
         return found
 
     @cached_property
+    def locations(self) -> VolumeLocations:
+        return VolumeLocations(self)
+
+    @cached_property
     def home_by_slot(self) -> Mapping[Slot, Home]:
+        """The ``recorded_homes``, except those of slots that an edit has given the data of another node."""
+        homes = self.recorded_homes
+        if not self.located and len({home.node for home in self.homes}) < 2:
+            return homes
+        stored = {slot for entry in self.group_entries.values() if not entry.record.is_ended for slot in entry.slots}
+        return {
+            slot: home
+            for slot, home in homes.items()
+            if slot in stored or not (nodes := self.locations.nodes_of(slot)) or home.node in nodes
+        }
+
+    @cached_property
+    def recorded_homes(self) -> Mapping[Slot, Home]:
         """The record of which node has each stateful slot's data.
 
         If several nodes claim a slot, the highest ``turn`` wins, and then the node where the slot started first.
@@ -400,11 +426,12 @@ class State:
 
     def data_at(self, node: NodeId) -> Mapping[Slot, Home]:
         """Return the slots that have valid data on ``node``, even if another node's copy takes precedence."""
-        return {home.slot: home for home in self.homes if home.node == node and home.turn >= self._turn(home.slot)}
+        own = (home for home in self.homes if home.node == node and home.slot in self.home_by_slot)
+        return {home.slot: home for home in own if home.turn >= self._turn(home.slot)}
 
     def next_turn(self, slot: Slot) -> int:
         """Return the version number for a move of ``slot`` that invalidates all its existing home node records."""
-        home = self.home_by_slot.get(slot)
+        home = self.recorded_homes.get(slot)
         return 1 + max(self._turn(slot), 0 if home is None else home.turn)
 
     def _turn(self, slot: Slot) -> int:

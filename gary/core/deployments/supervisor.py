@@ -28,6 +28,7 @@ from gary.core.deployments.attachments import reason_to_decline
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.connection_draining import Drains
 from gary.core.deployments.container_operations import ContainerOperations
+from gary.core.deployments.data_check import missing_data
 from gary.core.deployments.data_moves import as_paused, awaits_switch, paused_slots
 from gary.core.deployments.dependencies import awaited_before_start, is_start_awaited
 from gary.core.deployments.document import REASON_LENGTH_MAX, Draft
@@ -377,7 +378,13 @@ class SlotSupervisor:
             stated = mark_if_stopped(state, stated, self.handover.anonymous, draft)
             if containers.get(promise.slot) and not stated.yielding and stated.state is not PromiseState.WITHDRAWN:
                 record_home(
-                    self._node, state, promise, containers, draft, is_synced_with_all=self._is_synced_with_all()
+                    self._node,
+                    self._id,
+                    state,
+                    promise,
+                    containers,
+                    draft,
+                    is_synced_with_all=self._is_synced_with_all(),
                 )
             if stated != promise:
                 draft.promise(stated)
@@ -502,7 +509,7 @@ class SlotSupervisor:
             return replace(stated, state=PromiseState.STARTING, yielding=True, reason=obstacle)
         missing_content = self._node.supply.lack(self._id, service) if needs_start else None
         if needs_start and missing_content is None:
-            missing_content = self._node.replicator.lack(self._id, state, promise.slot)
+            missing_content = missing_data(self._node, self._id, state, promise.slot, service)
         if missing_content is not None and missing_content.is_failing:
             return replace(
                 stated, state=PromiseState.FAILING, yielding=True, reason=missing_content.reason[:REASON_LENGTH_MAX]
@@ -609,9 +616,9 @@ class SlotSupervisor:
         ):
             if isinstance(operation, Start) and self._is_start_blocked(state, view, operation.slot, operation.service):
                 continue
-            if isinstance(operation, Start) and self._must_record_home(state, operation.slot, durable_homes):
+            if isinstance(operation, Start) and self._must_record_home(state, operation, durable_homes):
                 if not containers.get(operation.slot):
-                    self._operations.create(state, operation, is_first=True)
+                    self._operations.create(state, operation, is_first=operation.slot not in durable_homes)
             elif isinstance(operation, Start) and operation.service.schedule:
                 self._schedules.operate(state, operation, seen[operation.slot], is_on_disk=is_on_disk)
             else:
@@ -696,9 +703,16 @@ class SlotSupervisor:
         else:
             self._updater.created(state, slot, error, now)
 
-    def _must_record_home(self, state: State, slot: Slot, durable_homes: frozenset[Slot]) -> bool:
+    def _must_record_home(self, state: State, start: Start, durable_homes: frozenset[Slot]) -> bool:
         """Whether this node must record on disk that it has the slot's data before it may start the container."""
-        return state.format >= HOMES_SINCE and state.has_data(slot) and slot not in durable_homes
+        if state.format < HOMES_SINCE or not state.has_data(start.slot):
+            return False
+        home = state.data_at(self._node.node).get(start.slot)
+        return (
+            start.slot not in durable_homes
+            or home is None
+            or not set(specs.sources(start.service)) <= set(home.sources)
+        )
 
     def _may_belong_elsewhere(self, state: State, slot: Slot) -> bool:
         """Whether the slot uses another service's data, and a member that has not synced yet may know its location."""
@@ -710,7 +724,7 @@ class SlotSupervisor:
         assert promise is not None
         if slot in self._reasons_to_pause(state) or awaits_switch(state, promise.node, slot):
             return True
-        if self._node.replicator.lack(self._id, state, slot) is not None:
+        if missing_data(self._node, self._id, state, slot, service) is not None:
             return True
         if self._may_belong_elsewhere(state, slot) or self._missing(state, view, promise, service):
             return True

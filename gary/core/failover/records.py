@@ -26,7 +26,8 @@ class GroupEntry:
     """A home's entry in the deployment's document. It reports the result of the protocol to all members.
 
     ``slots`` begins with the group's name. ``turn``: that of the home records that were written with the entry.
-    ``witness``: a node that the home invites so that it can become a voter.
+    ``witness``: a node that the home invites so that it can become a voter. ``sources``: the volumes and paths in
+    the store; None from Gary 0.14.
     """
 
     group: str
@@ -34,6 +35,7 @@ class GroupEntry:
     turn: int
     record: Record
     witness: NodeId = ""
+    sources: tuple[str, ...] | None = None
 
     @property
     def nodes(self) -> frozenset[NodeId]:
@@ -191,13 +193,16 @@ def decode_record(fields: object) -> Record:
 
 
 def encode_entry(entry: GroupEntry) -> list[object]:
-    return [entry.group, entry.slots, entry.turn, encode_record(entry.record), entry.witness]
+    return [entry.group, entry.slots, entry.turn, encode_record(entry.record), entry.witness, entry.sources]
 
 
 def decode_entry(author: str, fields: object) -> GroupEntry:
     match fields:
-        case [str(group), slots, turn, record, witness, *_]:
-            entry = GroupEntry(group, _slots(slots), _number(turn), decode_record(record), _optional_node(witness))
+        case [str(group), slots, turn, record, witness, *later]:
+            sources = tuple(map(str, later[0])) if later and isinstance(later[0], list | tuple) else None
+            entry = GroupEntry(
+                group, _slots(slots), _number(turn), decode_record(record), _optional_node(witness), sources
+            )
             if entry.slots and entry.record.home == author:
                 return entry
     raise ValueError("invalid entry of a replicated group")

@@ -6,10 +6,17 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from gary.core.data_requests import OfferData
-from gary.core.deployments.data_moves import PEER_DOWN_S_MAX, STOPPED_FOR_MOVE, as_paused, cancelled_stage, next_stage
+from gary.core.deployments.data_moves import (
+    PEER_DOWN_S_MAX,
+    STOPPED_FOR_MOVE,
+    as_paused,
+    cancelled_stage,
+    moved_sources,
+    next_stage,
+)
 from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.home_records import take_home
 from gary.core.deployments.move_records import ID_SIZE_BYTES, DataMove, MoveResult, MoveStage
-from gary.core.deployments.state import Move
 from gary.core.moves.node_interface import MovingNode, owner_of
 from gary.core.write_queue import After
 from gary.runtime.base import ContainerState
@@ -64,9 +71,7 @@ class Sender:
         state, draft = deployment.state, deployment.document.draft()
         for slot in move.slots:
             if (home := state.home_by_slot.get(slot)) is not None and home.node == move.source:
-                turn = state.next_turn(slot) + 1
-                draft.move(Move(slot, turn, move.source))
-                draft.settle(replace(home, turn=turn))
+                take_home(self._node, state, draft, slot, moved_sources(state, move, slot), state.next_turn(slot) + 1)
         deployment.write(draft, self._node.clock.now)
         self._record(deployment, replace(move, stage=MoveStage.ENDED, reason=FORCED, is_forced=True), after)
 

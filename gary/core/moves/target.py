@@ -15,6 +15,7 @@ from gary.core.deployments.data_moves import (
     former_data,
     has_expected_data,
     incoming_services,
+    moved_sources,
     obstacle,
     refusal_to_receive,
     services_of,
@@ -22,11 +23,12 @@ from gary.core.deployments.data_moves import (
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.document import Draft
 from gary.core.deployments.final_exits import inherit_completion
+from gary.core.deployments.home_records import take_home
 from gary.core.deployments.move_records import DataMove, MoveReply, MoveResult, MoveStage
 from gary.core.deployments.outages import ENGINE_FAILOVER_S
-from gary.core.deployments.state import Home, Move, PromiseState
+from gary.core.deployments.state import PromiseState
 from gary.core.moves.node_interface import REQUEST_TIMEOUT_S, MovingNode, owner_of
-from gary.spec import Service, sources
+from gary.spec import Service
 
 DATA_TICKET = "data_ticket"
 RETRIES_S = (1.0, 2.0, 4.0, 8.0, 15.0)
@@ -239,12 +241,9 @@ class Receiver:
         """Become the home node of the slots and promise to run them, in the same change as the final reply."""
         here, deployment = self._node, self.deployment
         state, view, draft = deployment.state, deployment.view(), deployment.document.draft()
-        assert state.effective is not None
-        for slot, service in services_of(state, move.slots).items():
-            if state.has_data(slot):
-                turn, name = state.next_turn(slot), here.cluster.display_name(here.node)
-                draft.move(Move(slot, turn, here.node))
-                draft.settle(Home(here.node, slot, turn, state.effective.clock, sources(service), name))
+        for slot in move.slots:
+            if (moved := moved_sources(state, move, slot)) or state.has_data(slot):
+                take_home(here, state, draft, slot, moved, state.next_turn(slot))
             if (before := state.promise(move.source, slot)) is not None and state.wants(slot):
                 deployment.slot_supervisor.claim(draft, state, view, slot, once_healthy=before.once_healthy)
                 inherit_completion(state, move.source, here.node, slot, draft)

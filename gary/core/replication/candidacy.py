@@ -5,7 +5,9 @@ from __future__ import annotations
 import math
 from dataclasses import replace
 
+from gary.core.deployments.data_check import misplaced_data
 from gary.core.deployments.data_mounts import data_mounts
+from gary.core.deployments.data_moves import services_of
 from gary.core.deployments.home_nodes import home_of
 from gary.core.deployments.replicated_groups import GroupSpec, is_released, is_replicating
 from gary.core.deployments.restores import unfinished
@@ -344,6 +346,9 @@ class Candidacy:
             homes = {home_of(state, slot) for slot in spec.writers} - {""}
             if is_replicating(state, spec.id):
                 return is_released(state, spec) and homes <= {node} and not self._has_newer_home()
+            services = services_of(state, spec.slots).items()
+            if any(misplaced_data(group.here, group.deployment.id, state, slot, each) for slot, each in services):
+                return False
             return homes == {node} and not state.data_moves.unanswered and not unfinished(state)
         return False
 

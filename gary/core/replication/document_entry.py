@@ -5,12 +5,13 @@ from __future__ import annotations
 from dataclasses import replace
 
 from gary.core.deployments.data_moves import services_of
+from gary.core.deployments.document import Draft
 from gary.core.deployments.final_exits import inherit_completion
-from gary.core.deployments.replicated_groups import is_released, turn_of
-from gary.core.deployments.state import Home, Move
-from gary.core.failover.records import GroupEntry
+from gary.core.deployments.home_records import relocate, take_home
+from gary.core.deployments.replicated_groups import GroupSpec, can_continue, is_released, stored_sources, turn_of
+from gary.core.failover.records import GroupEntry, Stage
 from gary.core.replication.participant import Participant
-from gary.identity import NodeId
+from gary.identity import NodeId, index_of
 from gary.spec import sources
 
 
@@ -20,28 +21,59 @@ def publish(group: Participant, witness: NodeId = "") -> None:
     before, draft = state.group_entries.get(group.id), deployment.document.draft()
     if group.is_dropped or (before is not None and before.record.rank > record.rank):
         return
-    turn = 0 if before is None else before.turn
-    if spec is not None and state.effective is not None and group.voter.is_home:
-        homes = [state.home_by_slot.get(slot) for slot in spec.writers]
-        turn = turn_of(state, spec)
-        if is_released(state, spec) or not all(home and (home.node, home.turn) == (here.node, turn) for home in homes):
-            turn, host = turn + 1, group.name(here.node)
-            for slot, service in services_of(state, spec.writers).items():
-                draft.move(Move(slot, turn, here.node))
-                draft.settle(Home(here.node, slot, turn, state.effective.clock, sources(service), host))
-            for slot in filter(state.wants, spec.slots):
-                old = next((p for p in state.by_slot.get(slot, ()) if before and p.node == before.record.home), None)
-                once_healthy = old is not None and old.once_healthy
-                deployment.slot_supervisor.claim(draft, state, deployment.view(), slot, once_healthy=once_healthy)
-                if old is not None and old.node != here.node:
-                    inherit_completion(state, old.node, here.node, slot, draft)
-    entry = GroupEntry(group.id, group.slots, turn, record, witness)
+    turn, stored = 0 if before is None else before.turn, _stored(group, before)
+    if state.effective is not None and group.voter.is_home:
+        if spec is not None and can_continue(state, spec, stored):
+            turn, stored = _take_slots(group, spec, before, draft), set(spec.sources)
+        elif before is not None and not before.record.is_ended and before.record.home != here.node:
+            relocate(state, draft, sorted(stored), index_of(group.saved.store.name), here.node)
+    entry = GroupEntry(group.id, group.slots, turn, record, witness, tuple(sorted(stored)))
     if before is None or _essentials(before) != _essentials(entry):
         draft.report_group(entry)
     if draft:
         deployment.write(draft, group.now)
         here.advertising.publish_soon()
         here.evaluate(deployment.id)
+
+
+def _stored(group: Participant, before: GroupEntry | None) -> set[str]:
+    """Return the volumes and paths in the store. After a removal, only the home records tell."""
+    state, spec = group.state, group.spec
+    is_active = before is not None and not before.record.is_ended
+    if before is not None and before.sources is not None and (is_active or not group.voter.is_home):
+        return stored_sources(state, before)
+    if spec is not None and (is_active or (group.saved.stage is Stage.IMPORTING and not group.store.has_live_data)):
+        return set(spec.sources)
+    homes = (state.recorded_homes.get(slot) for slot in group.slots)
+    return {source for home in homes if home is not None for source in home.sources}
+
+
+def _take_slots(group: Participant, spec: GroupSpec, before: GroupEntry | None, draft: Draft) -> int:
+    """Record that the group's slots and data are on this node, unless the document has that. Return the turn."""
+    here, deployment, state = group.here, group.deployment, group.state
+    turn, services = turn_of(state, spec), services_of(state, spec.writers)
+    # The first writer also claims the data of writers that are stopped, because it is in the same store.
+    unclaimed = set(spec.sources).difference(*map(sources, services.values()))
+    written = {slot: {*sources(each), *(unclaimed if slot == spec.name else ())} for slot, each in services.items()}
+    own = [
+        home
+        for slot in services
+        if (home := state.home_by_slot.get(slot)) and (home.node, home.turn) == (here.node, turn)
+    ]
+    if len(own) == len(services) and not is_released(state, spec):
+        for home in own:
+            if not written[home.slot].issubset(home.sources):
+                draft.settle(replace(home, sources=tuple(sorted(written[home.slot].union(home.sources)))))
+        return turn
+    for slot in services:
+        take_home(here, state, draft, slot, tuple(sorted(written[slot])), turn + 1)
+    for slot in filter(state.wants, spec.slots):
+        old = next((p for p in state.by_slot.get(slot, ()) if before and p.node == before.record.home), None)
+        once_healthy = old is not None and old.once_healthy
+        deployment.slot_supervisor.claim(draft, state, deployment.view(), slot, once_healthy=once_healthy)
+        if old is not None and old.node != here.node:
+            inherit_completion(state, old.node, here.node, slot, draft)
+    return turn + 1
 
 
 def _essentials(entry: GroupEntry) -> GroupEntry:

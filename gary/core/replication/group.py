@@ -314,7 +314,7 @@ class Group:
             return MissingContent(failure)
         if local.store.contents is None or local.durable.voter.live is None:
             return MissingContent("opening its replicated storage")
-        if not local.deployment.replication.is_synced_with_all:
+        if not local.deployment.replication.is_synced_with_all or not is_replicating(local.state, local.id):
             return MissingContent("checking that no other node has taken over its data")
         if not local.saved.is_fenced:
             return None

@@ -6,6 +6,7 @@ import math
 from collections import deque
 from dataclasses import replace
 
+from gary.core.deployments.data_check import unheard_owners
 from gary.core.deployments.data_mounts import data_mounts
 from gary.core.deployments.data_moves import STOPPED_FOR_MOVE, services_of
 from gary.core.deployments.outages import ENGINE_FAILOVER_S, ENGINE_NOTICE_S
@@ -116,7 +117,20 @@ class Home:
         return replica_with_same_paths(self._group.state, self._group.slots)
 
     def _is_exporting(self) -> bool:
-        return self._group.spec is None and not self._group.saved.is_fenced
+        """An export that is running ends the group, even if a later deploy has it again."""
+        group = self._group
+        return group.store.running is ExportData or (group.spec is None and not group.saved.is_fenced)
+
+    @property
+    def awaited_owners(self) -> frozenset[NodeId]:
+        """The nodes that may have taken over before the application was removed, and have not reported that yet."""
+        group, state = self._group, self._group.state
+        home = state.recorded_homes.get(group.saved.store.name)
+        if home is not None and home.since >= state.first_clock:
+            return frozenset()
+        return (unheard_owners(group.here, group.deployment.id, state) & group.record.holders) - set(
+            group.here.cluster.expelled
+        )
 
     def _is_restoring(self) -> bool:
         asked = self.restoration
@@ -133,7 +147,7 @@ class Home:
         group.scrubs_asked = {handover.target: handover.scrub_number} if handover and is_copying else {}
         self._flush_last_writes()
         self._keep_lease(is_candidate=is_candidate)
-        if group.deployment.replication.is_synced and group.is_durable and not is_candidate:
+        if group.deployment.replication.is_synced and group.is_durable and not is_candidate and not self.awaited_owners:
             if is_replicating(group.state, group.id) or group.deployment.replication.is_synced_with_all:
                 self._keep_record()
             if group.store.contents is not None and group.is_durable:

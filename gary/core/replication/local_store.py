@@ -23,7 +23,7 @@ class LocalStore:
 
     A kind of request that has failed is not sent again until its backoff is over. ``wake`` sets a timer.
     ``term`` returns that of the node's record. ``accepts_damage``: an operator is starting from a damaged copy.
-    ``size_bytes``: that of the last ``open``.
+    ``size_bytes``: that of the last ``open``. ``running``: the kind of the request in progress.
     """
 
     def __init__(
@@ -36,13 +36,18 @@ class LocalStore:
         self.contents: StoreContents | None = None
         self.snapshots: tuple[Snapshot, ...] = ()
         self.errors: dict[type, str] = {}
-        self.is_busy = self.accepts_damage = False
+        self.running: type | None = None
+        self.accepts_damage = False
         self.size_bytes = 0
         self._node = here
         self._wake = wake
         self._report = report
         self._term = term
         self._retries: dict[type, tuple[float, float]] = {}
+
+    @property
+    def is_busy(self) -> bool:
+        return self.running is not None
 
     @property
     def newest(self) -> Position | None:
@@ -100,17 +105,17 @@ class LocalStore:
         kind, clock = type(request), self._node.clock
 
         def succeeded(result: T) -> None:
-            self.is_busy = False
+            self.running = None
             self.forget_failure(kind)
             answered(result)
             self._wake(clock.now)
 
         def failed(reason: str) -> None:
-            self.is_busy = False
+            self.running = None
             self.record_failure(kind, reason)
 
         if self.is_ready_for(kind):
-            self.is_busy = True
+            self.running = kind
             self._node.questions.ask(request, succeeded, failed)
 
     def record_failure(self, kind: type, reason: str, first_pause_s: float = RETRY_S) -> None:

@@ -12,7 +12,7 @@ from gary.core import stored_records
 from gary.core.deployments.data_mounts import data_mounts
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.node_interface import MissingContent, UncopiedResult
-from gary.core.deployments.replicated_groups import group_with, replicated_groups
+from gary.core.deployments.replicated_groups import group_with, is_replicating, replicated_groups
 from gary.core.deployments.state import State
 from gary.core.failover.protocol import Voter, step_down
 from gary.core.failover.records import SavedGroup, Stage, decode_report, decode_saved, encode_saved
@@ -138,9 +138,17 @@ class ReplicationManager:
         return self.reasons_to_stop(deployment.id), waits, leased
 
     def _has_former_data(self, deployment: DeploymentId) -> bool:
-        """Whether a group that the spec no longer has must still move its data back to ordinary volumes."""
+        """Whether a group that the spec or the document no longer has may have to move its data to ordinary volumes."""
         groups = self.groups(deployment).values()
-        former = (group.local for group in groups if group.local.spec is None and not group.home.export_conflict)
+        former = (
+            group.local
+            for group in groups
+            if not (
+                group.home.export_conflict
+                if group.local.spec is None
+                else is_replicating(group.local.state, group.local.id)
+            )
+        )
         return any(local.voter.live is not None or local.durable.voter.live is not None for local in former)
 
     def received(self, sender: NodeId, message: GroupReport) -> None:
@@ -200,6 +208,11 @@ class ReplicationManager:
         group = None if spec is None else groups[spec.id]
         is_former = any(slot in g.local.slots for g in groups.values() if g.local.spec is None and g.local.voter.live)
         may_use_it = is_former or (service is not None and bool(service.mounts))
+        if may_use_it and (
+            owners := [n for g in groups.values() if g.local.voter.is_home for n in g.home.awaited_owners]
+        ):
+            name = self._node.cluster.display_name(min(owners))
+            return MissingContent(f"waiting for {name}, which may have newer data; if it is lost for good, expel it")
         if may_use_it and self._has_former_data(deployment) and not (group and group.local.voter.is_home):
             return MissingContent("waiting until data is moved out of replicated storage")
         if any(slot in former.local.slots and former.is_home_outdated for former in groups.values()):

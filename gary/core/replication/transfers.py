@@ -41,7 +41,7 @@ class Transfers:
             return
 
         def failed(reason: str) -> None:
-            store.is_busy = False
+            store.running = None
             if not (reason := reason if source in here.cluster.alive else ""):
                 group.wake(group.now)
                 return
@@ -53,7 +53,7 @@ class Transfers:
             failed(reason)
 
         def pulled(result: PulledSnapshot) -> None:
-            store.is_busy, self._failures = False, 0
+            store.running, self._failures = None, 0
             self.last_bytes = result.transferred_bytes
             self.total_bytes += result.transferred_bytes
             here.counters["snapshot_bytes_pulled"] += result.transferred_bytes
@@ -77,7 +77,7 @@ class Transfers:
         # Increments and whole snapshots alternate, because the cause may also be the network.
         is_whole = self._failures % (INCREMENT_ATTEMPTS + 1) == INCREMENT_ATTEMPTS
         held = [] if is_whole else [s.name for s in store.snapshots if not store.is_damaged(s.position)]
-        store.is_busy = True
+        store.running = PullSnapshot
         here.requests.ask_once(
             source,
             SNAPSHOT_TICKET,

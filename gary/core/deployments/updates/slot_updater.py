@@ -15,6 +15,7 @@ from gary.core.deployments.assignment import (
 )
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.container_operations import ContainerOperations, stop_grace_period_s
+from gary.core.deployments.data_check import misplaced_data, missing_data
 from gary.core.deployments.dependencies import awaited
 from gary.core.deployments.document import Draft
 from gary.core.deployments.next_evaluation import WakeUp
@@ -38,7 +39,7 @@ from gary.core.deployments.updates.replica_order import waits_for
 from gary.core.deployments.updates.start_first import StartFirst
 from gary.identity import DeploymentId, Slot, service_of
 from gary.reasons import ReasonCode, not_updated, update_waiting, waiting_for
-from gary.runtime.base import Container
+from gary.runtime.base import Container, ContainerState
 
 SLOW_STOP_S = 1.5
 """If the old container takes longer than this to stop, the slot's status reports that it is stopping."""
@@ -117,6 +118,10 @@ class SlotUpdater:
     ) -> Promise | UpdateDelay:
         """Return ``promise`` moved to the current generation, or the reason why the old container must stay for now."""
         slot, container = promise.slot, promised_container(state, containers, promise)
+        is_running = container is not None and container.state is ContainerState.RUNNING
+        service = state.services[service_of(slot)]
+        if is_running and (data := misplaced_data(self._node, self._id, state, slot, service)):
+            return UpdateDelay(data.reason) if data.is_failing else UpdateDelay(waiting=data.reason)
         if slot not in self._start_first and (
             delay := self._replacements.delay(state, containers, promise, now, wake_up)
         ):
@@ -270,7 +275,8 @@ class SlotUpdater:
             if outdated
             else self._start_first.next_operation(slot, present, now)
         )
-        if isinstance(due, Start) and self._operations.may_start(service, attached):
+        has_data = not missing_data(self._node, self._id, state, slot, service)
+        if isinstance(due, Start) and has_data and self._operations.may_start(service, attached):
             self._operations.busy.add(slot)
             self._node.supply.launch(runtime, self._operations.request(state, slot, service, state.effective))
         elif isinstance(due, Stop):

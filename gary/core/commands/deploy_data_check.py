@@ -1,0 +1,55 @@
+"""Refuse an edit of the file after which a service could not run with all its data."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from gary import formats
+from gary.core.commands.node_interface import CommandedNode
+from gary.core.commands.node_names import listed
+from gary.core.deployments.data_check import described
+from gary.core.deployments.replicated_groups import can_continue, replicated_groups
+from gary.core.deployments.state import State
+from gary.errors import CommandError, ErrorCode
+from gary.identity import Generation, Slot
+from gary.shell_commands import shell_command
+from gary.spec import Spec
+
+
+def check_data_stays_reachable(here: CommandedNode, state: State, spec: Spec) -> None:
+    """Raise ``CommandError`` if ``spec`` needs data from two hosts in one place, or a group that cannot be rebuilt."""
+    retained = here.retained_data.of(here.enrolment.id_of(spec.name)) if state.spec is None else ()
+    homes = (*state.homes, *(replace(home, node=home.node or here.node) for home in retained))
+    if not homes and not state.located:
+        return
+    after = replace(state, specs={Generation("", 0, here.node): spec}, homes=homes, groups=())
+    for slot in after.current_replicas:
+        _check_one_host(here, state, after, slot)
+    for id, group in replicated_groups(after).items():
+        before, entry = replicated_groups(state).get(id), state.group_entries.get(id)
+        if before is None or entry is None or can_continue(after, group, before.sources):
+            continue
+        if older := [node for node in entry.nodes if here.cluster.reads(node) < formats.VOLUME_LOCATIONS]:
+            names = listed(sorted(map(here.cluster.display_name, older)))
+            message = f"cannot change the replicated volumes of {group.name}: Gary is too old on {names}"
+            raise CommandError(ErrorCode.REFUSED, message, "upgrade Gary on those nodes, and deploy again")
+
+
+def _check_one_host(here: CommandedNode, state: State, after: State, slot: Slot) -> None:
+    needed, nodes, name_of = after.locations.needed_by(slot), after.locations.nodes_of(slot), here.cluster.display_name
+    if nodes <= state.locations.nodes_of(slot):
+        return
+    data = described(needed, name_of)
+    for promise in state.active_promises.get(slot, ())[:1]:
+        if promise.has_anonymous_data and promise.node not in nodes:
+            nodes, data = nodes | {promise.node}, f"{data}, anonymous volumes on {name_of(promise.node)}"
+    if len(nodes) < 2:
+        return
+    names = {claim.name for claim in needed}
+    users = ((each, claim) for each in state.current_replicas for claim in state.locations.needed_by(each))
+    movable = ((each, c.node) for each, c in users if c.name in names and c.node in nodes and state.has_data(each))
+    hint = "first deploy a file in which separate services mount them, and use 'gary move' to bring those to one host"
+    if found := next(movable, None):
+        target = name_of(min(nodes - {found[1]}))
+        hint = shell_command("first bring the data to one host: gary move {}/{} --to {}", after.name, found[0], target)
+    raise CommandError(ErrorCode.REFUSED, f"cannot deploy {slot}: its data is on several hosts ({data})", hint)
