@@ -53,9 +53,9 @@ def misplaced_data(
 
 
 def _is_in_other_store(state: State, node: NodeId, slot: Slot, names: list[str]) -> bool:
-    """Whether a replicated group has some of the data, and would not give it to the container of ``slot``."""
+    """Whether a replicated group on ``node`` has some of the data, and would not give it to the container of ``slot``."""
     for entry in state.group_entries.values():
-        if entry.record.is_ended or not (entry.record.home == node or index_of(slot) in map(index_of, entry.slots)):
+        if entry.record.is_ended or entry.record.home != node:
             continue
         stored, group = state.locations.names(stored_sources(state, entry)), replicated_groups(state).get(entry.group)
         is_outside = group is not None and service_of(slot) not in map(service_of, group.slots)

@@ -123,6 +123,25 @@ def is_released(state: State, group: GroupSpec) -> bool:
     return is_replicating(state, group.id) and turn_of(state, group) > max(turns)
 
 
+def is_former_released(state: State, entry: GroupEntry) -> bool:
+    """Whether an operator has released all the data that services still want from a group that the spec lacks."""
+    locations, index = state.locations, index_of(entry.slots[0])
+    wanted = filter(locations.is_written, locations.names(stored_sources(state, entry)))
+    if claims := [claim for name in wanted if (claim := locations.find(name, index))]:
+        return all(claim.node != entry.record.home for claim in claims)
+    return state.next_turn(entry.slots[0]) > entry.turn + 1
+
+
+def mode_of(state: State, group: str) -> Partition:
+    """Return the mode of a group that has begun. One that the spec lacks has that of its data's present writers."""
+    if (spec := replicated_groups(state).get(group)) is not None:
+        return spec.mode
+    stored = stored_sources(state, state.group_entries[group])
+    writers = (service for service in state.services.values() if not stored.isdisjoint(sources(service)))
+    modes = {Partition.HOLD if service.replicate is None else service.partition for service in writers}
+    return modes.pop() if len(modes) == 1 else Partition.HOLD
+
+
 def belongs_elsewhere(state: State, group: GroupSpec, node: NodeId) -> bool:
     """Whether the document has placed the group away from ``node`` without an election."""
     home = home_of(state, group.name)

@@ -9,7 +9,7 @@ from gary.core.deployments.data_check import misplaced_data
 from gary.core.deployments.data_mounts import data_mounts
 from gary.core.deployments.data_moves import services_of
 from gary.core.deployments.home_nodes import home_of
-from gary.core.deployments.replicated_groups import GroupSpec, is_released, is_replicating
+from gary.core.deployments.replicated_groups import GroupSpec, is_former_released, is_released, is_replicating, mode_of
 from gary.core.deployments.restores import unfinished
 from gary.core.failover.protocol import (
     RENEW_S,
@@ -126,19 +126,26 @@ class Candidacy:
                 self._run_election(accepts_loss=False)
             else:
                 self.election = None
-        elif spec is not None and self._may_take_over(spec) and (is_forced := self._is_due(spec)) is not None:
+        elif self._may_take_over(spec) and (is_forced := self._is_due()) is not None:
             self._take_over(is_forced=is_forced)
         else:
             self.election, self._due_since, self.waiting = None, None, ""
 
     # When
 
-    def _may_take_over(self, spec: GroupSpec) -> bool:
-        group = self._group
-        is_active = is_replicating(group.state, spec.id) and not is_released(group.state, spec)
+    def _may_take_over(self, spec: GroupSpec | None) -> bool:
+        """A group that an edit is ending needs a home too, because only a home can export its data."""
+        group, state = self._group, self._group.state
+        if not is_replicating(state, group.id):
+            return False
+        if spec is None:
+            is_wanted = bool(group.record.successor) or mode_of(state, group.id) is not Partition.HOLD
+            is_active = is_wanted and not is_former_released(state, state.group_entries[group.id])
+        else:
+            is_active = not is_released(state, spec)
         return is_active and group.voter.live is None and not group.record.is_ended
 
-    def _is_due(self, spec: GroupSpec) -> bool | None:
+    def _is_due(self) -> bool | None:
         """Return whether to take over by force or by an election, or None if this node must not take over now."""
         group, record, here = self._group, self._group.record, self._group.here
         if here.node in record.all_voters:
@@ -147,7 +154,11 @@ class Candidacy:
             return False if is_due else None
         responsible = record.successor or record.home
         is_down = responsible not in here.cluster.alive and responsible not in here.cluster.awaited
-        may_heal = spec.mode is Partition.HEAL and here.node in record.nodes and len(record.all_voters) == 1
+        may_heal = (
+            mode_of(group.state, group.id) is Partition.HEAL
+            and here.node in record.nodes
+            and len(record.all_voters) == 1
+        )
         if not may_heal or not is_down or not group.is_due(group.wait_until):
             return None
         missing_since = here.cluster.missing_since(responsible)
@@ -326,8 +337,7 @@ class Candidacy:
         if group.spec is not None or entry is None or entry.record.is_ended or group.voter.live is not None:
             return
         is_lost = group.record.home not in group.here.cluster.alive and not group.record.is_ended
-        is_released = state.next_turn(entry.slots[0]) > entry.turn + 1
-        if is_lost and is_released and group.deployment.replication.is_synced_with_all:
+        if is_lost and is_former_released(state, entry) and group.deployment.replication.is_synced_with_all:
             voter = force(group.voter, self._force_count(), ())
             voter = step_down(revise(voter, replace(voter.record, is_ended=True)))
             group.save(replace(group.saved, voter=voter, slots=entry.slots))

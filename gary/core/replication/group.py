@@ -31,6 +31,7 @@ from gary.core.failover.protocol import (
 )
 from gary.core.failover.records import Kind, Report, SavedGroup, Snapshot, Stage
 from gary.core.replication.candidacy import Candidacy
+from gary.core.replication.document_entry import publish
 from gary.core.replication.history import kept_snapshots, replaced, surplus
 from gary.core.replication.home import Home
 from gary.core.replication.job_results import JobResults
@@ -140,6 +141,8 @@ class Group:
         local = self.local
         if (entry := local.state.group_entries.get(local.id)) is not None:
             self._learn(entry.record)
+            if local.record.is_ended and local.record.home == local.here.node and not entry.record.is_ended:
+                publish(local)  # A node that missed the end has brought the group into the document again.
         size_bytes = 0 if local.spec is None else local.spec.settings.size_bytes
         if (local.store.contents is None or local.store.size_bytes != size_bytes) and self._needs_store():
             local.store.open(local.saved.store, size_bytes, lambda: local.save(replace(local.saved, has_store=True)))
@@ -279,7 +282,7 @@ class Group:
         local, home, nodes = self.local, self.home, self.local.record.nodes
         restoring = None if home.restoration is None or home.restoration.is_over else home.restoration.position
         needed = {local.saved.start_from, restoring, *(hold.position for hold in home.holds if not hold.is_over)}
-        needed.add(local.store.newest)
+        needed.update((local.store.newest, *self._scrubs.needed()))
         # The other holders may be one snapshot behind when they have to copy from each other.
         needed.update(snapshot.position for snapshot in local.store.snapshots[-2:])
         needed.update(local.record.ancestors[-1:] if local.store.newest and local.store.newest.sequence < 2 else ())
