@@ -53,13 +53,16 @@ def misplaced_data(
 
 
 def _is_in_other_store(state: State, node: NodeId, slot: Slot, names: list[str]) -> bool:
-    """Whether a replicated group on ``node`` has some of the data, and would not give it to the container of ``slot``."""
+    """Whether a replicated group on ``node`` has some of the data, and would not give it to ``slot``."""
     for entry in state.group_entries.values():
         if entry.record.is_ended or entry.record.home != node:
             continue
         stored, group = state.locations.names(stored_sources(state, entry)), replicated_groups(state).get(entry.group)
-        is_outside = group is not None and service_of(slot) not in map(service_of, group.slots)
-        if (group is None and overlaps(names, stored)) or (is_outside and not set(names).isdisjoint(stored)):
+        if group is None:
+            is_other_replica = slot not in entry.slots and service_of(slot) in map(service_of, entry.slots)
+            if overlaps(names, stored) and not is_other_replica:
+                return True
+        elif service_of(slot) not in map(service_of, group.slots) and not set(names).isdisjoint(stored):
             return True
     return False
 

@@ -7,11 +7,11 @@ from dataclasses import replace
 from gary.core.deployments.data_moves import services_of
 from gary.core.deployments.document import Draft
 from gary.core.deployments.final_exits import inherit_completion
-from gary.core.deployments.home_records import relocate, take_home
+from gary.core.deployments.home_records import take_home
 from gary.core.deployments.replicated_groups import GroupSpec, can_continue, is_released, stored_sources, turn_of
 from gary.core.failover.records import GroupEntry, Stage
 from gary.core.replication.participant import Participant
-from gary.identity import NodeId, index_of
+from gary.identity import NodeId
 from gary.spec import sources
 
 
@@ -26,7 +26,10 @@ def publish(group: Participant, witness: NodeId = "") -> None:
         if spec is not None and can_continue(state, spec, stored):
             turn, stored = _take_slots(group, spec, before, draft), set(spec.sources)
         elif before is not None and not before.record.is_ended and before.record.home != here.node:
-            relocate(state, draft, sorted(stored), index_of(group.saved.store.name), here.node)
+            homes = [home for slot in before.slots if (home := state.recorded_homes.get(slot))]
+            turn = max(map(state.next_turn, before.slots))
+            for home in homes:
+                take_home(here, state, draft, home.slot, tuple(sorted(stored.intersection(home.sources))), turn)
     entry = GroupEntry(group.id, group.slots, turn, record, witness, tuple(sorted(stored)))
     if before is None or _essentials(before) != _essentials(entry):
         draft.report_group(entry)

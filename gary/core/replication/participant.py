@@ -86,7 +86,10 @@ class Participant:
 
     @property
     def slots(self) -> tuple[Slot, ...]:
-        return self.saved.slots if self.spec is None else self.spec.slots
+        if (spec := self.spec) is not None:
+            return spec.slots
+        entry = self.state.group_entries.get(self.id)
+        return self.saved.slots if entry is None or entry.record.is_ended or self.voter.live else entry.slots
 
     @property
     def voter(self) -> Voter:
