@@ -212,13 +212,13 @@ class Node:
         )
         self.supply = ContentManager(self)
         self.backups = BackupManager(self)
+        self.replicator = ReplicationManager(self, stored.records[Table.DEPLOYMENT])
         self.moves = MoveManager(
             self,
             lambda: self.backups.copies,
             lambda: self.backups.slots,
             lambda: {g.local.deployment.id for g in self.replicator.all_groups() if g.local.is_converting},
         )
-        self.replicator = ReplicationManager(self, stored.records[Table.DEPLOYMENT])
         self.commands = Commands(self)
         self._told_too_old = RateLimit(TOO_OLD_AGAIN_S)
 

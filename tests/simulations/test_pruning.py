@@ -16,10 +16,12 @@ from tests.simulations.replicated import Replicated, database
 
 pytestmark = pytest.mark.long
 
+IMAGE_BYTES = 10**9
+
 
 def built_everywhere(world: Replicated, spec: Spec) -> Spec:
     """No node downloads such an image, so none gets it into its blob store as a side effect."""
-    pin = make_image("img")
+    pin = make_image("img", size_bytes=IMAGE_BYTES)
     for host in world.cluster.hosts:
         world.cluster.transfer_service.give(host, "img", pin)
     return replace(spec, services=(replace(spec.services[0], pin=pin),))
@@ -27,6 +29,7 @@ def built_everywhere(world: Replicated, spec: Spec) -> Spec:
 
 def prune_once_stopped(cluster: Cluster) -> None:
     assert cluster.run_until(lambda: not cluster.running(), 60.0, 0.01)
+    assert any(IMAGE_BYTES in host.content_store.stored.values() for host in cluster.live())
     for host in cluster.hosts:
         assert host.content_store.prune(())
 

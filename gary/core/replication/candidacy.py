@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from dataclasses import replace
 
+from gary.core.content.artifacts import services_to_run
 from gary.core.deployments.data_check import misplaced_data
 from gary.core.deployments.data_mounts import data_mounts
 from gary.core.deployments.data_moves import services_of
@@ -382,6 +383,10 @@ class Candidacy:
 
         if not self._is_store_settled() or group.saved.stage is Stage.RELEASED or group.here.advertising.is_leaving:
             return
+        due, own = services_to_run(group.state, group.here.node), services_of(group.state, group.slots).values()
+        lacks = (group.here.supply.lack(group.deployment.id, service) for service in own if service in due)
+        if any(lack is not None and not lack.is_failing for lack in lacks):
+            return  # Until an image is stored, only the running container keeps it from a prune.
         if is_replicating(group.state, group.id) and store.newest and not store.has_live_data:
             self._force()
         elif store.newest and not store.has_live_data and not group.record.is_ended:
