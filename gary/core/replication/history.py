@@ -34,6 +34,12 @@ def is_in_lineage(record: Record, position: Position) -> bool:
     return position.term == record.term or descends(Position(record.term), record.ancestors, position)
 
 
+def sources_at(snapshots: Sequence[Snapshot], position: Position) -> tuple[str, ...] | None:
+    """Return the volumes and paths of the data that developed from ``position``, or None if no snapshot has them."""
+    later = (s for s in reversed(snapshots) if s.sources is not None and descends(s.position, s.ancestors, position))
+    return next((snapshot.sources for snapshot in later), None)
+
+
 def kept_snapshots(snapshots: Sequence[Snapshot], record: Record, node: NodeId) -> list[Snapshot]:
     """Return the snapshots that stay until an operator removes them: diverged ones, and those that were set aside."""
     last = last_of_each_line(snapshots)

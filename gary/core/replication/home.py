@@ -15,6 +15,7 @@ from gary.core.failover.protocol import RENEW_S, Position, Record, hand_over, re
 from gary.core.failover.records import Kind, Stage, name_of
 from gary.core.replication.document_entry import publish
 from gary.core.replication.flushes import Flush
+from gary.core.replication.history import is_in_lineage, sources_at
 from gary.core.replication.lease import Lease, next_renewal_at
 from gary.core.replication.operations import DATA_MISSING, Handover, Restoration, RestoredImport, SnapshotHold
 from gary.core.replication.participant import Participant
@@ -50,6 +51,8 @@ class Home:
         self.restoration: Restoration | None = None
         self.restored_import: RestoredImport | None = None
         self.holds: list[SnapshotHold] = []
+        self.may_export = True
+        """False while a group with a path around one of this group's has yet to export it."""
         self._group = group
         self._lease = lease
         self._transfers = transfers
@@ -217,7 +220,7 @@ class Home:
         group, saved = self._group, self._group.saved
         if self._is_exporting():
             self.end_operations("the service is no longer replicated")
-            if not self.export_conflict:
+            if not self.export_conflict and self.may_export:
                 self._export()
         elif saved.stage is Stage.IMPORTING:
             if group.has_stopped():
@@ -358,6 +361,8 @@ class Home:
                 restoration.end(error)
             else:
                 self._transfers.pull(restoration.source, restoration.position)
+        elif conflict := self._conflict_with(restoration.position):
+            restoration.end(conflict)
         elif not restoration.is_verified:
             restoration.step = "verifying the snapshot"
         elif not group.has_stopped():
@@ -369,6 +374,16 @@ class Home:
             restoration.end(error)
         else:
             group.take_snapshot(group.record.term, start_from_snapshot, "the state before a restore")
+
+    def _conflict_with(self, position: Position) -> str:
+        """Return why a snapshot cannot be restored. It would empty a volume, or bring back one that has left."""
+        then, now = sources_at(self._group.store.snapshots, position), self._group.sources
+        if then is None or now is None or then == now or is_in_lineage(self._group.record, position):
+            return ""
+        return (
+            f"the snapshot is from when the service had other volumes ({', '.join(then) or 'only anonymous ones'}); "
+            "first deploy a file in which it has exactly those"
+        )
 
     def _import_restored(self, operation: RestoredImport) -> None:
         group, store = self._group, self._group.store

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
@@ -22,6 +22,7 @@ from gary.core.replication.node_interface import ReplicatingNode
 from gary.data.snapshots import ReplicatedMounts, Store
 from gary.identity import DeploymentId, NodeId, Slot
 from gary.runtime.base import Container
+from gary.spec.host_data import is_within
 
 if TYPE_CHECKING:
     from gary.core.replication.group import Group
@@ -125,6 +126,7 @@ class ReplicationManager:
             if deployment is None or deployment.state.spec is None or id in self._removals:
                 continue
             for group in groups.values():
+                group.home.may_export = group.local.spec is not None or self._may_export(id, group)
                 group.advance(may_begin=not self._has_former_data(id))
             if (decided := self._decisions(deployment)) != self._decided.get(id):
                 self._decided[id] = decided
@@ -150,6 +152,16 @@ class ReplicationManager:
             )
         )
         return any(local.voter.live is not None or local.durable.voter.live is not None for local in former)
+
+    def _may_export(self, deployment: DeploymentId, group: Group) -> bool:
+        """Gary 0.14 gave nested paths separate stores. The outer one goes first, or it would set the inner aside."""
+        former = (g for g in self.groups(deployment).values() if g.local.spec is None and not g.home.export_conflict)
+        stored = [each.local.sources or () for each in former]
+
+        def depth(own: Sequence[str]) -> int:
+            return sum(any(is_within(a, b) for a in own for b in other) for other in stored if other != own)
+
+        return all(depth(group.local.sources or ()) <= depth(other) for other in stored if other)
 
     def received(self, sender: NodeId, message: GroupReport) -> None:
         here, deployment = self._node, self._node.deployments.get(message.deployment)

@@ -11,7 +11,7 @@ from gary.core.data_requests import DataOwner
 from gary.core.deployments.data_mounts import uncopied_data
 from gary.core.deployments.data_moves import services_of
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.replicated_groups import GroupSpec, is_replicating, replicated_groups
+from gary.core.deployments.replicated_groups import GroupSpec, is_replicating, replicated_groups, stored_sources
 from gary.core.deployments.state import State
 from gary.core.failover.protocol import BOOT_WAIT_S, NO_TERM, WAIT_S, Election, Position, Record, Term, Voter
 from gary.core.failover.records import (
@@ -29,7 +29,7 @@ from gary.core.messages import GroupReport
 from gary.core.moves.node_interface import owner_of
 from gary.core.replication.local_store import LocalStore
 from gary.core.replication.node_interface import ReplicatingNode
-from gary.core.snapshot_requests import OpenStore, PullSnapshot, ScrubSnapshot, TakeSnapshot
+from gary.core.snapshot_requests import ExportData, OpenStore, PullSnapshot, ScrubSnapshot, TakeSnapshot
 from gary.identity import NodeId, Slot
 from gary.spec import Service
 
@@ -92,6 +92,16 @@ class Participant:
         return self.saved.slots if entry is None or entry.record.is_ended or self.voter.live else entry.slots
 
     @property
+    def sources(self) -> tuple[str, ...] | None:
+        """The named volumes and paths in the live data, sorted, or None if the document does not have them."""
+        entry = self.state.group_entries.get(self.id)
+        if entry is None or entry.sources is None or self.voter.live is None:
+            return None
+        return (
+            tuple(sorted(stored_sources(self.state, entry))) if entry.record.term[:2] == self.voter.live[:2] else None
+        )
+
+    @property
     def voter(self) -> Voter:
         return self.saved.voter
 
@@ -122,7 +132,7 @@ class Participant:
         if self.is_dropped:
             return False
         if self.voter.live is not None:
-            return self.spec is None or self.saved.stage is Stage.IMPORTING
+            return self.spec is None or self.saved.stage is Stage.IMPORTING or self.store.running is ExportData
         is_new = self.spec is not None and not is_replicating(self.state, self.id)
         return is_new and any(promise.slot in self.slots for promise in self.state.promises_of(self.here.node))
 
@@ -278,4 +288,5 @@ class Participant:
         earlier = (snapshot.ancestors for snapshot in self.store.snapshots if snapshot.position.term == term)
         ancestors = self.record.ancestors if self.record.term == term else next(earlier, ())
         snapshot = Snapshot(position, ancestors, float(self.here.clock.wall_s()), kept_for and self.here.node, kept_for)
-        self.store.change(TakeSnapshot(self.saved.store, snapshot.name, note_of(snapshot)), lambda: done(position))
+        note = note_of(replace(snapshot, sources=self.sources))
+        self.store.change(TakeSnapshot(self.saved.store, snapshot.name, note), lambda: done(position))
