@@ -315,7 +315,7 @@ class Sequence:
 
     def _status(self) -> Mapping[str, Any] | None:
         try:
-            return self.cluster.command(HOSTS[0], "status")
+            return self.cluster.command(next(host for host in HOSTS if host != self.off), "status")
         except (Refused, Unanswered):
             return None
 

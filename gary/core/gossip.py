@@ -112,6 +112,8 @@ class Gossip:
             here.restart_grace.consider(node)
         if change is not NodeChange.NONE:
             here.members_changed(node, change)
+            if (profile := here.cluster.profile(node)) is not None and profile.keeps:
+                here.record_peer_data(node, profile.keeps)
 
     def _detect_previous_id(self, node: NodeId) -> None:
         """Take over the containers of ``node`` if it has this node's address.

@@ -382,9 +382,10 @@ class Node:
             self.advertising.publish_soon()
 
     def record_peer_data(self, node: NodeId, deployments: Sequence[DeploymentId]) -> None:
-        """Record the deployments for which peer ``node`` reports leftover volumes (none, if the peer was forgotten)."""
+        """Record the deployments for which peer ``node`` reports leftover volumes, unless it is down."""
         before = self.retained_data.deployments
-        writes = self.retained_data.record_peer_data(node, deployments, is_forgotten=not self.cluster.knows(node))
+        is_down = node not in self.cluster.alive and node not in self.cluster.left - self.cluster.expelled
+        writes = self.retained_data.record_peer_data(node, () if is_down else deployments, is_forgotten=is_down)
         if writes:
             self.persist(writes)
         if self.retained_data.deployments != before:

@@ -5,7 +5,7 @@ deploy under the same name finds them: this node advertises the opaque deploymen
 in the new document.
 
 After a removal, the node also remembers where other nodes have volumes. It advertises those as long as their owners do
-not, because the owners have not learned of the removal yet or were down so long that gossip has forgotten them.
+not, because the owners have not learned of the removal yet or are down. A later deploy then also finds its copies.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from dataclasses import replace
 
 from gary.core.deployments.document import Draft
 from gary.core.deployments.home_nodes import GUESSED_TURN
+from gary.core.deployments.replicated_groups import replicated_slots
 from gary.core.deployments.state import Home, Move, State
 from gary.core.deployments.volume_locations import Location
 from gary.core.stored_records import drop_homes, put_homes, read_homes
@@ -51,7 +52,8 @@ def homes_to_retain(
         for claim in locations.newest()
         if claim.node and claim not in listed
     ]
-    others = [home for home in homes if state.is_removed and home.node != node and home.node not in expelled]
+    copied = replicated_slots(last)  # These wait for a promotion if their home is expelled.
+    others = [h for h in homes if state.is_removed and h.node != node and (h.node not in expelled or h.slot in copied)]
     return [*(replace(home, node="") for home in homes if home.node == node), *others]
 
 
@@ -124,7 +126,7 @@ class RetainedData:
     ) -> list[Write]:
         """Record the ``deployments`` for which peer ``node`` advertises leftover volumes. Return the disk writes.
 
-        Volumes that the peer stops advertising count as deleted, unless gossip has merely forgotten the peer.
+        Volumes that the peer stops advertising count as deleted, unless the peer is merely down or forgotten.
         """
         before, now = self._advertised_by.pop(node, frozenset()), frozenset(deployments)
         if now:

@@ -18,7 +18,7 @@ from tests.engines.requirement import require_btrfs, require_programs
 from tests.volume_files import APP, File
 from tests.volume_sequences import HOSTS, Container, Refused, Sequence, Unanswered, run_random
 
-pytestmark = [pytest.mark.engine, pytest.mark.soak]
+pytestmark = pytest.mark.engine
 
 
 class OnEngines:
@@ -150,6 +150,7 @@ def test_data_survives_a_change_of_service_and_a_redeploy_on_the_former_home(on_
     it.finish()
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("seed", range(20))
 def test_a_random_sequence_keeps_all_data(on_engines: OnEngines, seed: int) -> None:
     run_random(lambda _: Sequence(on_engines.fresh()), seed)

@@ -7,10 +7,11 @@ import pytest
 from tests.simulations.marked_cluster import Simulated
 from tests.volume_sequences import MissingMarks, Sequence, run_random
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.long
+SEEDS = [pytest.param(seed, marks=() if seed < 20 else pytest.mark.soak) for seed in range(2020)]
 
 
-@pytest.mark.parametrize("seed", range(2000), ids=lambda seed: f"part{seed // 500 + 1}-{seed}")
+@pytest.mark.parametrize("seed", SEEDS, ids=lambda seed: f"part{seed % 4 + 1}-{seed}")
 def test_a_random_sequence_keeps_all_data(seed: int) -> None:
     run_random(lambda cluster_seed: Sequence(Simulated(cluster_seed)), seed)
 

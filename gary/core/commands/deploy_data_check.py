@@ -8,20 +8,24 @@ from gary import formats
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.deployments.data_check import described
+from gary.core.deployments.data_mounts import data_without_writer
 from gary.core.deployments.replicated_groups import can_continue, replicated_groups
 from gary.core.deployments.state import State
 from gary.errors import CommandError, ErrorCode
-from gary.identity import Generation, Slot
+from gary.identity import Generation, Slot, service_of
 from gary.shell_commands import shell_command
 from gary.spec import Spec
 
 
-def check_data_stays_reachable(here: CommandedNode, state: State, spec: Spec) -> None:
-    """Raise ``CommandError`` if ``spec`` needs data from two hosts in one place, or a group that cannot be rebuilt."""
+def check_data_stays_reachable(here: CommandedNode, state: State, spec: Spec) -> dict[str, str]:
+    """Raise ``CommandError`` if ``spec`` needs data from two hosts in one place, or a group that cannot be rebuilt.
+
+    Return the services that data without a writer keeps on its host, each with the reason.
+    """
     retained = here.retained_data.of(here.enrolment.id_of(spec.name)) if state.spec is None else ()
     homes = (*state.homes, *(replace(home, node=home.node or here.node) for home in retained))
     if not homes and not state.located:
-        return
+        return {}
     after = replace(state, specs={Generation("", 0, here.node): spec}, homes=homes, groups=())
     for slot in after.current_replicas:
         _check_one_host(here, state, after, slot)
@@ -33,6 +37,8 @@ def check_data_stays_reachable(here: CommandedNode, state: State, spec: Spec) ->
             names = listed(sorted(map(here.cluster.display_name, older)))
             message = f"cannot change the replicated volumes of {group.name}: Gary is too old on {names}"
             raise CommandError(ErrorCode.REFUSED, message, "upgrade Gary on those nodes, and deploy again")
+    reasons = ((slot, data_without_writer(after, (slot,))) for slot in after.current_replicas)
+    return {service_of(slot): reason for slot, reason in reasons if reason}
 
 
 def _check_one_host(here: CommandedNode, state: State, after: State, slot: Slot) -> None:

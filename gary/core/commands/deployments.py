@@ -321,13 +321,16 @@ class DeploymentCommands:
             return
         cluster, old = self._node.cluster, state.spec
         deploy_replication.check_separate_homes(state, spec)
-        check_data_stays_reachable(self._node, state, spec)
+        bound = check_data_stays_reachable(self._node, state, spec)
+        planned["warnings"] += [
+            f"{name} waits for its host if that is lost: {reason}" for name, reason in bound.items()
+        ]
         deploy_replication.check_exclusions(old, spec)
         rooms = deploy_replication.participants(map(cluster.profile, sorted(cluster.alive)))
         deploy_replication.check_failover_possible(old, spec, rooms)
         planned["notes"] += deploy_replication.replication_notes(old, spec)
         planned["warnings"] += deploy_replication.replication_warnings(spec)
-        planned["host_loss"] = deploy_replication.host_loss(spec, rooms, seeding.waiting)
+        planned["host_loss"] = deploy_replication.host_loss(spec, rooms, {*seeding.waiting, *bound})
 
     def _hosts_without_network(self, spec: Spec) -> list[str]:
         """Return the names of the hosts without private networks, if the services of ``spec`` need such a network.

@@ -17,7 +17,7 @@ from gary.core.commands.replication.group_json import GroupJson
 from gary.core.commands.replication.survey import Survey, survey_for
 from gary.core.deployments.assignment import assignment_of, current_assignments, live_members
 from gary.core.deployments.cluster_view import ClusterView
-from gary.core.deployments.data_mounts import uncopied_data
+from gary.core.deployments.data_mounts import data_left_behind
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.home_nodes import group_of, network_owner
 from gary.core.deployments.placement import NO_NETWORKS, per_node_max, refusal, requirement
@@ -109,5 +109,5 @@ def _group(state: State, json: GroupJson, survey: Survey) -> Json:
         "home": record.home,
         "voters": voters,
         "copies": copies,
-        "uncopied": uncopied_data(map(state.service, survey.slots)),
+        "uncopied": data_left_behind(state, survey.slots),
     }

@@ -5,7 +5,7 @@ Anonymous volumes are not listed here, because an image can declare them: only t
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
 from gary.core.deployments.home_nodes import home_of, slots_on_same_host
@@ -63,6 +63,23 @@ def uncopied_data(services: Iterable[Service | None]) -> str:
         for mount in written_data(service):
             if _reason_to_omit(service, mount) == _HAS_DRIVER:
                 return f"the volume {source_of(mount)} of {service.name} is not copied, because {_HAS_DRIVER}"
+    return ""
+
+
+def data_left_behind(state: State, slots: Sequence[Slot]) -> str:
+    """Return a sentence about data that ``slots`` would lack on another host, or an empty string if there is none."""
+    return uncopied_data(map(state.service, slots)) or data_without_writer(state, slots)
+
+
+def data_without_writer(state: State, slots: Iterable[Slot]) -> str:
+    """Return a sentence about data that one of ``slots`` reads, and that only an earlier version has written."""
+    for slot in slots:
+        for claim in state.locations.needed_by(slot):
+            if not state.locations.is_covered(claim.name):
+                return (
+                    f"{claim.name} is not copied, because it is only mounted read-only; list it in the reader's "
+                    "x-gary.include_data, or in x-gary.same_everywhere"
+                )
     return ""
 
 

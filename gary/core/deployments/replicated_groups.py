@@ -11,7 +11,7 @@ import hashlib
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
-from gary.core.deployments.data_mounts import uncopied_data
+from gary.core.deployments.data_mounts import data_left_behind
 from gary.core.deployments.home_nodes import home_of, slots_on_same_host
 from gary.core.deployments.state import State
 from gary.core.failover.records import GroupEntry
@@ -64,7 +64,7 @@ def _find_groups(state: State) -> dict[str, GroupSpec]:
         names = sorted(name for name in sharing if has_home(state.services[name]))
         id = hashlib.blake2b(repr((state.name, names, index_of(writers[0]))).encode(), digest_size=8).hexdigest()
         slots = (*writers, *(other for other in together if other not in writers))
-        mode = Partition.HOLD if uncopied_data(map(state.service, slots)) else service.partition
+        mode = Partition.HOLD if data_left_behind(state, slots) else service.partition
         written = tuple(sorted({source for name in names for source in sources(state.services[name])}))
         group, entry = GroupSpec(id, slots, writers, service.replicate, mode, written), state.group_entries.get(id)
         if (

@@ -78,6 +78,16 @@ class VolumeLocations:
         claims = (*self._claims_of_homes(state), *state.located)
         for claim in sorted(claims, key=lambda claim: (-claim.since, -claim.turn, not claim.node, claim.node)):
             self._claims.setdefault(claim.index, []).append(claim)
+        self._caches.update(self._paths_on_other_hosts(state))
+
+    def _paths_on_other_hosts(self, state: State) -> Iterator[str]:
+        """Yield the formerly written paths that Gary 0.14 has let a service read on a host that has its own copy."""
+        claims = [claim for claims in self._claims.values() for claim in claims]
+        paths = {claim.name for claim in claims if claim.name.startswith("/") and not self.is_covered(claim.name)}
+        hosts = {home.node for home in state.homes} | {claim.node for claim in claims}
+        for promise in state.promises if paths else ():
+            if promise.once_healthy and promise.node not in hosts and state.is_current(promise):
+                yield from paths.intersection(sources(state.services[service_of(promise.slot)], read_only=True))
 
     def _claims_of_homes(self, state: State) -> Iterator[Location]:
         """Yield each slot's latest claim to each volume. Gary 0.14 records a release only as a move of the slot."""
@@ -103,6 +113,10 @@ class VolumeLocations:
 
     def is_written(self, name: str) -> bool:
         return any(name in written for written in self._written.values())
+
+    def is_covered(self, name: str) -> bool:
+        """Whether a service writes ``name``, or a path inside or around it."""
+        return any(overlaps((name,), written) for written in self._written.values())
 
     def newest(self) -> list[Location]:
         """Return the winning claim to every volume and path."""

@@ -10,7 +10,7 @@ from typing import Any
 from gary import formats
 from gary.core.data_requests import FindData
 from gary.core.deployments.data_affinity import are_counterparts
-from gary.core.deployments.data_mounts import data_group, data_mounts, omitted_mounts
+from gary.core.deployments.data_mounts import data_group, data_mounts, data_without_writer, omitted_mounts
 from gary.core.deployments.data_moves import digest_of, obstacle, refusal_to_receive, services_of
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.home_nodes import HOMES_SINCE
@@ -210,7 +210,7 @@ def reason_not_to_begin(deployment: Deployment, move: DataMove) -> str:
     for promise in state.promises_of(move.source):
         if promise.slot in move.slots and not (state.is_current(promise) and state.is_understood(promise.slot)):
             return f"{promise.slot} is not up to date; wait until the update has finished, or deploy again"
-    return obstacle(state, deployment.view(), move)
+    return data_without_writer(state, move.slots) or obstacle(state, deployment.view(), move)
 
 
 def _refused(move: DataMove, reason: str) -> CommandError:

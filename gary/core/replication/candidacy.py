@@ -113,7 +113,7 @@ class Candidacy:
         self._connected_at = math.inf if is_cut_off else min(self._connected_at, group.now)
         self._alone_at = group.now if group.here.cluster.is_isolated else self._alone_at
         promotion = self.promotion if self.is_promoting else None
-        if promotion is not None and spec is None:
+        if promotion is not None and spec is None and not is_replicating(group.state, group.id):
             promotion.end("the service is no longer replicated")
         elif promotion is not None:
             self._promote(promotion)

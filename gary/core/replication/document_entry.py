@@ -11,7 +11,7 @@ from gary.core.deployments.home_records import take_home
 from gary.core.deployments.replicated_groups import GroupSpec, can_continue, is_released, stored_sources, turn_of
 from gary.core.failover.records import GroupEntry, Stage
 from gary.core.replication.participant import Participant
-from gary.identity import NodeId
+from gary.identity import NodeId, index_of
 from gary.spec import sources
 
 
@@ -47,8 +47,13 @@ def _stored(group: Participant, before: GroupEntry | None) -> set[str]:
         return stored_sources(state, before)
     if spec is not None and (is_active or (group.saved.stage is Stage.IMPORTING and not group.store.has_live_data)):
         return set(spec.sources)
-    homes = (state.recorded_homes.get(slot) for slot in group.slots)
-    return {source for home in homes if home is not None for source in home.sources}
+    homes = [home for slot in group.slots if (home := state.recorded_homes.get(slot))]
+    if homes or spec is None:
+        return {source for home in homes for source in home.sources}
+    # The home is lost, and a copy was promoted. It cannot have data that is on another live node.
+    claims = ((source, state.locations.find(source, index_of(spec.name))) for source in spec.sources)
+    others = group.here.cluster.alive.keys() - {group.here.node}
+    return {source for source, claim in claims if claim is None or claim.node not in others}
 
 
 def _take_slots(group: Participant, spec: GroupSpec, before: GroupEntry | None, draft: Draft) -> int:

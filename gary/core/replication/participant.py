@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from gary.core import stored_records
 from gary.core.data_requests import DataOwner
-from gary.core.deployments.data_mounts import uncopied_data
+from gary.core.deployments.data_mounts import data_left_behind
 from gary.core.deployments.data_moves import services_of
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.replicated_groups import GroupSpec, is_replicating, replicated_groups, stored_sources
@@ -260,7 +260,7 @@ class Participant:
             return "it is shutting down or leaving the cluster"
         if self.engine_away_since() is not None:
             return "its container engine is down"
-        if self.record.home != here.node and (uncopied := uncopied_data(map(self.state.service, self.slots))):
+        if self.record.home != here.node and (uncopied := data_left_behind(self.state, self.slots)):
             return uncopied
         lacks = (here.supply.lack(self.deployment.id, s) for s in services_of(self.state, self.slots).values())
         return next((lack.reason for lack in lacks if lack is not None), "")

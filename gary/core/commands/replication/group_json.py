@@ -11,7 +11,7 @@ from gary.core.commands.replication.member_reports import MOVE, ListedSnapshot, 
 from gary.core.commands.replication.stores import store_name
 from gary.core.commands.replication.survey import Survey
 from gary.core.commands.status_json import with_last_known_names
-from gary.core.deployments.data_mounts import uncopied_data
+from gary.core.deployments.data_mounts import data_left_behind
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.home_nodes import home_of
 from gary.core.failover.protocol import reaches_minimum
@@ -151,7 +151,7 @@ class GroupJson:
         if len(record.all_voters) > 1 and not record.has_majority(survey.reports.keys()):
             absent = listed(sorted(map(self.names, record.all_voters - survey.reports.keys())))
             return "no_majority", f"the voters have no majority without {absent}"
-        if uncopied := uncopied_data(map(self._state.service, survey.slots)):
+        if uncopied := data_left_behind(self._state, survey.slots):
             return "held", f"{cause}, and {uncopied}"
         if len(record.all_voters) == 1 and (spec.mode is not Partition.HEAL or home is not None):
             return "held", cause

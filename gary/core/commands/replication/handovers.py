@@ -10,7 +10,7 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.replication.group_json import GroupJson
 from gary.core.commands.replication.member_reports import MOVE, operation_id
 from gary.core.commands.replication.survey import STATUS_HINT, Survey
-from gary.core.deployments.data_mounts import uncopied_data
+from gary.core.deployments.data_mounts import data_left_behind
 from gary.core.deployments.data_moves import refusal_to_receive
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.replicated_groups import group_with
@@ -84,7 +84,7 @@ def _reason_not_to_begin(here: CommandedNode, group: Group) -> str:
         return "a backup of the application is running; try again when it has ended"
     if failure := local.deployment.replication.failure:
         return f"its node cannot write to disk: {failure}"
-    return group.home.failure() or uncopied_data(map(local.state.service, local.slots))
+    return group.home.failure() or data_left_behind(local.state, local.slots)
 
 
 def _target(here: CommandedNode, group: Group, to: NodeId) -> NodeId:

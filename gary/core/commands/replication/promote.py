@@ -17,10 +17,11 @@ from gary.core.commands.replication.survey import (
     STATUS_HINT,
     Survey,
     active_survey,
+    ending_survey,
     local_group,
     survey_for,
 )
-from gary.core.deployments.data_mounts import uncopied_data
+from gary.core.deployments.data_mounts import data_left_behind
 from gary.core.deployments.data_moves import services_of
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.placement import refusal, requirement
@@ -49,7 +50,8 @@ class PromoteCommands:
         check_not_expelled(here)
 
         def surveyed(surveys: Sequence[Survey]) -> None:
-            survey, json = active_survey(surveys, deployment.name, name), GroupJson(here, deployment)
+            survey = ending_survey(deployment.state, surveys, name) or active_survey(surveys, deployment.name, name)
+            json = GroupJson(here, deployment)
             plan = self._plan(command, deployment, survey, json)
             row = _plan_row(survey, plan, json)
             if command.has_flag("dry_run"):
@@ -85,7 +87,7 @@ class PromoteCommands:
                 raise CommandError(ErrorCode.REFUSED, message, f"the reachable nodes with a copy are: {hosts}")
         left = cluster.left - cluster.expelled
         plan = plan_promotion(survey, to, is_forced=is_forced, left=left, unfit=unfit, names=json.names)
-        if plan.target != home and (uncopied := uncopied_data(map(deployment.state.service, survey.slots))):
+        if plan.target != home and (uncopied := data_left_behind(deployment.state, survey.slots)):
             loss = f"{uncopied}, so it may be EMPTY on {json.names(plan.target)}"
             return replace(plan, risk="; ".join(filter(None, (loss, plan.risk))))
         return plan

@@ -13,11 +13,12 @@ from gary.core.commands.replication.member_reports import ListedSnapshot, Member
 from gary.core.commands.scatter_gather import gather
 from gary.core.deployments.assignment import live_members
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.replicated_groups import GroupSpec, is_replicating, replicated_groups
+from gary.core.deployments.replicated_groups import GroupSpec, is_replicating, replicated_groups, stored_sources
 from gary.core.deployments.state import State
 from gary.core.failover.protocol import Record
 from gary.errors import CommandError, ErrorCode
-from gary.identity import NodeId, Slot, service_of
+from gary.identity import NodeId, Slot, index_of, service_of
+from gary.spec import sources
 
 if TYPE_CHECKING:
     from gary.core.replication.group import Group
@@ -169,6 +170,18 @@ def active_survey(surveys: Sequence[Survey], application: str, name: str) -> Sur
         hint = "to use its copies, first deploy it with replicate again" if found.is_active else STATUS_HINT
         raise CommandError(ErrorCode.CONFLICT, f"the data of {found.name} is not replicated now", hint)
     return found
+
+
+def ending_survey(state: State, surveys: Sequence[Survey], name: str) -> Survey | None:
+    """Return a group that an edit is ending, if it has data of the replicated ``SERVICE`` or ``SERVICE/INDEX``."""
+    service, index = state.service(name), name.partition("/")[2]
+    if service is None or service.replicate is None or (service.replicas > 1 and not index):
+        return None
+    ending = (
+        each for each in surveys if each.spec is None and each.is_active and index_of(each.name) == (index or "1")
+    )
+    written = set(sources(service))
+    return next((each for each in ending if written & stored_sources(state, state.group_entries[each.id])), None)
 
 
 def local_group(here: CommandedNode, command: Command, deployment: Deployment) -> Group:

@@ -1,0 +1,63 @@
+"""Tests of where the newest data of a volume is, for any records."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from gary.core.deployments.home_nodes import places
+from gary.core.deployments.state import Home, Move, State
+from gary.core.deployments.volume_locations import Location, since_after
+from gary.spec import Mount, MountType, Partition
+from tests.gary.facts import G1, A, B, C, promise, service, spec, state, view
+
+NUMBERS = st.integers(0, 4)
+CLAIMS = st.lists(st.builds(Location, st.just("/srv"), st.just("1"), st.sampled_from([A, B, ""]), NUMBERS, NUMBERS))
+
+
+def mounting(*homes: Home, read_only: bool = False, **paths: str) -> State:
+    mounts = {name: (Mount(MountType.BIND, path, "/data", read_only=read_only),) for name, path in paths.items()}
+    services = (service(name, mounts=own, partition=Partition.HOLD) for name, own in mounts.items())
+    return state(specs={G1: spec(*services)}, homes=homes, format=2)
+
+
+def home(node: str, slot: str, path: str, *, turn: int = 0, since: int = 1) -> Home:
+    return Home(node, slot, turn, since, (path,), "host")
+
+
+@given(CLAIMS, NUMBERS, st.integers(1, 4))
+def test_a_node_that_takes_data_over_wins_whatever_its_clock_shows(known, clock: int, turn: int) -> None:
+    taken = home(C, "old/1", "/srv", turn=turn, since=since_after(known, clock, turn))
+    assert places(replace(mounting(taken, db="/srv"), located=tuple(known)), view(), "db/1") == {C}
+
+
+@given(CLAIMS, st.data())
+def test_the_order_of_the_claims_does_not_matter(claims, data) -> None:
+    shuffled = data.draw(st.permutations(claims))
+    assert State(located=tuple(claims)).locations.newest() == State(located=tuple(shuffled)).locations.newest()
+
+
+def test_a_path_has_the_data_of_former_paths_inside_and_around_it() -> None:
+    homes = home(A, "old/1", "/srv/a"), home(B, "older/1", "/srv/b")
+    assert mounting(*homes, db="/srv/a/sub").locations.nodes_of("db/1") == {A}
+    assert mounting(*homes, db="/srv").locations.nodes_of("db/1") == {A, B}
+    assert mounting(*homes, home(C, "new/1", "/srv", since=2), db="/srv").locations.nodes_of("db/1") == {C}
+
+
+def test_a_first_start_elsewhere_takes_no_data_from_a_slot_but_a_move_does() -> None:
+    own, other = home(A, "db/1", "/srv"), home(B, "old/1", "/srv", since=2)
+    assert places(mounting(own, other, db="/srv"), view(), "db/1") == {A}
+    assert places(mounting(own, replace(other, turn=1), db="/srv"), view(), "db/1") == {B}
+
+
+def test_a_release_by_gary_0_14_also_releases_the_volume() -> None:
+    known = replace(mounting(home(A, "db/1", "/srv"), db="/srv"), moves=(Move("db/1", 1, B),))
+    assert places(known, view(), "db/1") == {B}
+
+
+def test_a_reader_stays_with_formerly_written_data_unless_it_already_runs_on_another_copy() -> None:
+    known = mounting(home(A, "web/1", "/srv"), web="/srv", read_only=True)
+    assert places(known, view(), "web/1") == {A}
+    assert places(replace(known, promises=(promise(B, "web/1", once_healthy=True),)), view(), "web/1") == set()

@@ -1,0 +1,191 @@
+"""An edit of the file keeps each volume's data, or is refused. ``Sequence`` checks the data at every step."""
+
+from __future__ import annotations
+
+import pytest
+
+from gary.spec import Partition
+from tests.simulations.marked_cluster import Simulated
+from tests.simulations.replicated import Replicated, database, live_data
+from tests.simulations.support import replace_with_release
+from tests.volume_files import APP, File
+from tests.volume_sequences import HOSTS, MissingMarks, Sequence
+
+pytestmark = pytest.mark.long
+
+
+def deployed(mode: str, release: str = "", **services: str) -> Sequence:
+    it = Sequence(Simulated(1, release))
+    assert it.deploy("h1", File(mode, services))
+    it.settle()
+    return it
+
+
+def other_than(*hosts: str) -> str:
+    return next(host for host in HOSTS if host not in hosts)
+
+
+def apart(mode: str) -> Sequence:
+    it = deployed(mode, web="state", media="uploads")
+    it.move("h1", "media", other_than(it.host_of("web")))
+    it.settle()
+    assert it.host_of("web") != it.host_of("media")
+    return it
+
+
+def give_volume_to_new_service(release: str) -> None:
+    it = deployed("failover", release, web="state uploads")
+    assert it.deploy("h1", File("failover", {"web": "state", "media": "uploads"}))
+    it.finish()
+
+
+def redeploy_on_former_home(release: str) -> None:
+    it = deployed("failover", release, db="state")
+    it.power_off(former := it.host_of("db"))
+    it.wait(25)
+    it.remove(it.host_of("db"))
+    it.wait(8)
+    it.settle()
+    assert it.deploy(former, File("off", {"db": "state"}))
+    it.finish()
+
+
+@pytest.mark.parametrize("steps", [give_volume_to_new_service, redeploy_on_former_home])
+def test_data_that_gary_0_14_lost_track_of_is_found(steps) -> None:
+    steps("")
+    with pytest.raises(MissingMarks, match="has no data"):
+        steps("0.14.0")
+
+
+@pytest.mark.parametrize("mode", ["off", "failover"])
+def test_services_that_swap_their_volumes_swap_their_hosts(mode: str) -> None:
+    it = apart(mode)
+    before = it.host_of("web"), it.host_of("media")
+    assert it.deploy("h1", File(mode, {"web": "uploads", "media": "state"}))
+    it.finish()
+    assert (it.host_of("media"), it.host_of("web")) == before
+
+
+@pytest.mark.parametrize("mode", ["off", "failover"])
+def test_joining_data_from_two_hosts_is_refused_until_it_is_moved(mode: str) -> None:
+    it, joined = apart(mode), File(mode, {"web": "state uploads"})
+    assert not it.deploy("h1", joined)
+    assert f"state on {it.host_of('web')}, uploads on {it.host_of('media')}" in it.steps[-1]
+    it.move("h1", "media", it.host_of("web"))
+    it.settle()
+    assert it.deploy("h1", joined)
+    it.finish()
+
+
+def test_a_volume_that_stays_behind_is_found_after_its_service_has_moved_away_and_back() -> None:
+    it = deployed("off", web="state uploads")
+    first = it.host_of("web")
+    assert it.deploy("h1", File("off", {"web": "state"}))
+    for host in (other_than(first), first, other_than(first)):
+        it.settle()
+        it.move("h1", "web", host)
+    it.finish()
+    assert it.host_of("check-uploads") == first != it.host_of("web")
+
+
+@pytest.mark.parametrize("mode", ["failover", "heal"])
+def test_an_edit_just_after_the_loss_of_the_home_does_not_prevent_the_failover(mode: str) -> None:
+    it = deployed(mode, web="state uploads")
+    it.power_off(it.host_of("web"))
+    assert it.deploy(other_than(it.off), File(mode, {"web": "state", "media": "uploads"}))
+    it.wait_for_services()
+    it.finish()
+
+
+def test_a_copy_can_be_promoted_after_an_edit() -> None:
+    it = deployed("hold", web="state uploads")
+    it.power_off(it.host_of("web"))
+    assert it.deploy(other_than(it.off), File("hold", {"web": "state", "media": "uploads"}))
+    it.wait(20)
+    assert not it.cluster.containers()
+    it.promote(other_than(it.off), "media")
+    it.wait_for_services()
+    it.finish()
+
+
+def test_a_new_service_waits_for_the_host_of_its_volume_until_it_is_released() -> None:
+    it = deployed("off", web="state")
+    it.power_off(it.host_of("web"))
+    host = other_than(it.off)
+    assert it.deploy(host, File("off", {"web": "", "db": "state"}))
+    it.wait(20)
+    assert "db" not in [each.service for each in it.cluster.containers()]
+    it.cluster.cluster.answer(it.cluster.hosts[host], "release", {"app": APP, "slot": "db/1"})
+    with pytest.raises(MissingMarks, match=r"db on h. has no data"):
+        it.wait(10)
+
+
+def test_data_that_is_now_only_read_keeps_its_service_from_failing_over_and_moving() -> None:
+    it, file = deployed("failover", web="state uploads"), File("failover", {"web": "state uploads:ro"})
+    home = it.host_of("web")
+    assert it.deploy("h1", file)
+    assert it.cluster.deploy("h1", file)["host_loss"] == [{"service": "web", "outcome": "waits"}]
+    it.settle()
+    it.move("h1", "web", other_than(home))
+    assert "uploads is not copied, because it is only mounted read-only" in it.steps[-1]
+    it.power_off(home)
+    it.wait(30)
+    it.finish()
+    assert it.host_of("web") == home
+
+
+def test_a_new_volume_joins_a_replicated_group_without_a_new_copy_of_the_others() -> None:
+    it = deployed("failover", web="state")
+    home = it.cluster.hosts[it.host_of("web")]
+    assert it.deploy("h1", File("failover", {"web": "state uploads"}))
+    it.settle()
+    assert not home.data.set_aside
+    it.power_off(home.name)
+    it.wait_for_services()
+
+
+def test_the_volumes_of_a_group_change_only_once_its_nodes_are_upgraded_and_the_upgrade_restarts_nothing() -> None:
+    it, split = deployed("failover", "0.14.0", web="state uploads"), File("failover", {"web": "state", "db": "uploads"})
+    (before,) = it.cluster.containers()
+    for host in HOSTS:
+        if host != "h1":
+            assert not it.deploy("h1", split)
+            assert "Gary is too old on" in it.steps[-1]
+        replace_with_release(it.cluster.cluster, it.cluster.hosts[host], "")
+        it.wait(5)
+    assert [each.id for each in it.cluster.containers()] == [before.id]
+    assert it.deploy("h1", split)
+    it.finish()
+
+
+@pytest.mark.parametrize("loss", ["expelled before", "expelled after", "state lost"])
+def test_a_redeploy_does_not_start_empty_when_the_home_was_lost_around_the_removal(loss: str) -> None:
+    world = Replicated(6)
+    cluster, home = world.cluster, world.deploy(spec := database(Partition.HOLD))
+    cluster.run(10)
+    written, holder = live_data(home), next(host for host in world.holders() if host is not home)
+    stranger = next(host for host in reversed(cluster.hosts) if host not in world.holders())
+
+    def expel() -> None:
+        cluster.kill(home)
+        cluster.run(5)
+        cluster.answer(holder, "expel", {"node": home.name})
+        cluster.run(5)
+
+    if loss == "expelled before":
+        expel()
+    cluster.answer(holder, "remove", {"app": APP})
+    cluster.run(5)
+    if loss == "expelled after":
+        expel()
+    elif loss == "state lost":
+        cluster.kill(home, with_host=False)
+        home.storage.wipe()
+        cluster.start(home)
+        assert cluster.join(home, holder).error is None
+    cluster.run(10)
+    assert cluster.deploy(stranger, spec).error is None
+    cluster.run(30)
+    if not world.serving():
+        cluster.answer(stranger, "promote", {"app": APP, "slot": "web", "force": True})
+    assert live_data(world.until_served())[0].started_s == written[0].started_s
