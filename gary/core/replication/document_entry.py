@@ -52,7 +52,7 @@ def _stored(group: Participant, before: GroupEntry | None) -> set[str]:
         return {source for home in homes for source in home.sources}
     # The home is lost, and a copy was promoted. It cannot have data that is on another live node.
     claims = ((source, state.locations.find(source, index_of(spec.name))) for source in spec.sources)
-    others = group.here.cluster.alive.keys() - {group.here.node}
+    others = set(group.here.cluster.alive) - {group.here.node}
     return {source for source, claim in claims if claim is None or claim.node not in others}
 
 
