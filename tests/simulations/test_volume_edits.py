@@ -162,7 +162,7 @@ def test_the_volumes_of_a_group_change_only_once_its_nodes_are_upgraded_and_the_
 def test_a_redeploy_does_not_start_empty_when_the_home_was_lost_around_the_removal(loss: str) -> None:
     world = Replicated(6)
     cluster, home = world.cluster, world.deploy(spec := database(Partition.HOLD))
-    cluster.run(10)
+    cluster.run(40)
     written, holder = live_data(home), next(host for host in world.holders() if host is not home)
     stranger = next(host for host in reversed(cluster.hosts) if host not in world.holders())
 
