@@ -131,7 +131,7 @@ class Sequence:
         self._generations: dict[int, File] = {}
         self._stopped: set[str] = set()
         self._booted: set[str] = set()
-        self._is_removed = False
+        self._is_removed = self._was_removed = False
         self._is_certain = True
         """Whether the answers so far determine what should run."""
         self._is_settled = False
@@ -153,7 +153,7 @@ class Sequence:
     def remove(self, host: str) -> None:
         with self._step("remove", host):
             if self._change(host, "remove") is not None:
-                self._is_removed = True
+                self._is_removed = self._was_removed = True
 
     def rollback(self, host: str) -> None:
         with self._step("rollback", host):
@@ -262,8 +262,10 @@ class Sequence:
             answer = None
         self._files.append(file)
         self._oracle.may_use_copy |= file.failing_over()
+        # A host that has just booted may not know of a removal, which then wins.
+        may_be_removed = host in self._booted and answer is not None and not answer["created"] and self._was_removed
         self.file, self._stopped, self._is_removed = file, set(), False
-        self._is_certain = answer is not None
+        self._is_certain = answer is not None and not may_be_removed
         if answer is not None:
             self._generations[answer["generation"]] = file
         return answer is not None
@@ -304,6 +306,7 @@ class Sequence:
         self._boot()
         if self._booted:
             self._wait(3.0)
+        self._was_removed = False
         if not self._is_certain:
             self._redeploy()
         self._until(lambda: self._runs() and self._is_idle() and self._runs(), "the services do not run as deployed")
