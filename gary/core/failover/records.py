@@ -260,8 +260,8 @@ def decode_report(fields: object) -> Report:
             copy, candidacy = _optional_position(newest), _election(election, known)
             since = _term(later[0]) if later else NO_TERM
             scrub = _scrub(later[1]) if len(later) > 1 else None
-            added = since, scrub, later[2:3] == [True]
-            return Report(Kind(kind), _number(number), _term(term), known, copy, *texts, candidacy, *added)
+            rest = *texts, candidacy, since, scrub, later[2:3] == [True]
+            return Report(Kind(kind), _number(number), _term(term), known, copy, *rest)
     raise ValueError("invalid report about a replicated group")
 
 
