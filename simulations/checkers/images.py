@@ -184,6 +184,7 @@ def _running(cluster: Cluster, hosts: Sequence[Host]) -> Iterator[tuple[Host, Co
 
 
 def _blob(cluster: Cluster, service: Service, platform: str) -> Blob | None:
+    platform = service.platform or platform
     return None if service.pin is None else cluster.registry.identify(Image(service.image, service.pin, platform))
 
 

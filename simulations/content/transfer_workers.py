@@ -136,7 +136,7 @@ class TransferWorkers:
         """
         name, content_store = service.image, host.content_store
         if service.pin is not None:
-            id = self.registry.identify(Image(name, service.pin, host.platform)).digest
+            id = self.registry.identify(Image(name, service.pin, service.platform or host.platform)).digest
             if id not in content_store.loaded:
                 raise ImageMissing(name, "the pinned image is not loaded")
             return id
