@@ -120,6 +120,11 @@ def _remedy(prediction: Prediction) -> dict[str, str] | None:
                 "command": shell_command("gary promote {}/{}", app, slot),
                 "effect": "starts it from the newest data that is left",
             }
+        case Remedy.PROMOTE_PARTIAL:
+            return {
+                "command": shell_command("gary promote {}/{} --force", app, slot),
+                "effect": "starts it elsewhere, where the volume that is not copied may be EMPTY",
+            }
         case Remedy.RELEASE:
             return {"command": shell_command("gary release {}/{}", app, slot), "effect": "starts it EMPTY elsewhere"}
         case Remedy.DEPLOY:

@@ -32,6 +32,7 @@ class Remedy(StrEnum):
     """The command that starts a replica which stays down."""
 
     PROMOTE = "promote"
+    PROMOTE_PARTIAL = "promote_partial"
     RELEASE = "release"
     DEPLOY = "deploy"
 
@@ -156,9 +157,9 @@ class _Application:
                 self._name, slot, Outcome.STAYS_DOWN, "no copy of its data survives", remedy=Remedy.RELEASE
             )
         newest = min(copies, key=lambda copy: (not copy["is_recent"], copy["age_s"]))
-        if group.get("uncopied"):
-            reason = group["uncopied"]
-        elif group["mode"] == Partition.HOLD:
+        if reason := group.get("uncopied"):
+            return Prediction(self._name, slot, Outcome.STAYS_DOWN, reason, remedy=Remedy.PROMOTE_PARTIAL)
+        if group["mode"] == Partition.HOLD:
             reason = "partition: hold waits for its host"
         elif group["mode"] == Partition.FAILOVER and not self._has_majority(group):
             reason = "too few of its voters survive"

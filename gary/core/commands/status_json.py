@@ -8,7 +8,7 @@ is shown as unknown.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from gary import frozen_text
@@ -30,7 +30,8 @@ from gary.core.deployments.assignment import (
 )
 from gary.core.deployments.assignment import assignment_of as keeping_of
 from gary.core.deployments.cluster_view import ClusterView
-from gary.core.deployments.home_nodes import home_of
+from gary.core.deployments.data_mounts import uncopied_data
+from gary.core.deployments.home_nodes import home_of, slots_on_same_host
 from gary.core.deployments.network_services import attached_applications
 from gary.core.deployments.replicated_groups import replicated_slots
 from gary.core.deployments.restart_backoff import RestartState
@@ -400,7 +401,7 @@ def status(
             view,
             names,
             reports,
-            replicated_slots(state),
+            state,
         ),
         "data": data(state, names, reports),
         "waiting": [
@@ -447,10 +448,11 @@ def missing(
     view: ClusterView,
     names: Naming,
     reports: Mapping[NodeId, Json],
-    replicated: Collection[Slot] = (),
+    state: State,
 ) -> list[Json]:
     """Return a status row for each unassigned or failing replica, with the reasons why nodes declined it."""
     found: list[Json] = []
+    replicated = replicated_slots(state)
     for slot, assignment in situation.items():
         if assignment.holder is not None and assignment.holder.state is not PromiseState.FAILING:
             continue
@@ -464,6 +466,8 @@ def missing(
         elif assignment.held and slot in replicated:
             where = ", ".join(map(names, sorted(assignment.places)))
             detail = f"waiting for {where}, which has the replica's data; 'gary promote' starts {slot} from a copy"
+            if uncopied := uncopied_data(map(state.service, (slot, *slots_on_same_host(state, slot)))):
+                detail += f", but {uncopied}, so it may be EMPTY there"
         elif assignment.held:
             where = ", ".join(map(names, sorted(assignment.places)))
             detail = (
