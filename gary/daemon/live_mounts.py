@@ -27,6 +27,7 @@ from gary.identity import is_one_off
 from gary.mounts.write_secrets_and_files import create_empty_directory
 from gary.runtime.base import HELPER_VOLUME_PREFIX, StartRequest, is_helper_volume
 from gary.runtime.docker_api import is_anonymous
+from gary.runtime.errors import VolumeMissing
 from gary.runtime.volume_store import VolumeStore
 from gary.spec import Mount, MountType, Service
 from gary.spec.host_data import belongs_to_system, has_initial_contents
@@ -115,6 +116,8 @@ class LiveMounts:
 
     def _create(self, mount: Mount, path: Path) -> None:
         is_bind = mount.type is MountType.BIND
+        if mount.is_external:
+            raise VolumeMissing(mount.external_name)
         if is_bind and CREATE_HOST_PATH not in mount.flags and (mount.read_only or belongs_to_system(mount)):
             raise DataError(f"{mount.source} does not exist in the replicated data")
         make_parents(path)

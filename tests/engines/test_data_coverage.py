@@ -20,6 +20,7 @@ pytestmark = pytest.mark.engine
 TIMEOUT_S = 180.0
 WRITTEN = {"db/1": "/rows/mark", "fetcher/1": "/new/mark", "sorter/1": "/library/films/mark", "offline/1": "/disk/mark"}
 READ = (*WRITTEN.items(), ("sorter/1", "/library/new/mark"), ("player/1", "/films/mark"))
+EARLIER = ("offline/1", "/disk/earlier"), ("player/1", "/films/earlier")
 
 
 def application(own: Path, disk: Path) -> dict[str, Any]:
@@ -53,7 +54,7 @@ def test_image_volumes_nested_paths_a_data_disk_and_a_drop_folder_survive_a_powe
             return live[0].agent.ask("/v1/deployments/shop")
 
         def check() -> None:
-            assert {Inside(host_of(slot), slot).run("cat", path).strip() for slot, path in READ} == {"kept"}
+            assert {Inside(host_of(slot), slot).run("cat", path).strip() for slot, path in READ + EARLIER} == {"kept"}
             home = host_of("sorter/1")
             home.machine.run(["touch", f"{own}/consume/{home.name}"])
             assert Inside(home, "sorter/1").run("ls", "/in").split() == [home.name]
@@ -66,6 +67,8 @@ def test_image_volumes_nested_paths_a_data_disk_and_a_drop_folder_survive_a_powe
         monkeypatch.setenv("DOCKER_HOST", live[0].agent.docker_environment["DOCKER_HOST"])
         (tmp_path / "Dockerfile").write_text(f"FROM {IMAGE}\nVOLUME /rows\n")
         (file := tmp_path / "compose.yaml").write_text(json.dumps(application(own, disk)))
+        live[2].machine.run(["sh", "-c", f"echo kept > {disk}/earlier"])
+        live[2].machine.run(["sh", "-c", f"mkdir -p {own}/library/films && echo kept > {own}/library/films/earlier"])
         User(live[0], tmp_path / "key").output("deploy", file)
         for slot, path in WRITTEN.items():
             Inside(host_of(slot), slot).run("sh", "-c", f"echo kept > {path}")

@@ -14,6 +14,7 @@ from gary.compose import load
 from gary.core.client.local_artifacts import LocalArtifacts
 from gary.errors import CommandError
 from gary.spec import Origin, Spec, needed_format, to_json
+from gary.spec.host_data import EMPTY
 from simulations.commands import run
 from simulations.content.host_data import mount_key
 from simulations.content.image_builder import DeclaredImage, ImageBuilder
@@ -26,6 +27,7 @@ from tests.simulations.test_what_if import facts_of
 
 pytestmark = pytest.mark.long
 
+BOUND = {"type": "none", "o": "bind", "device": "/srv/paper"}
 PROJECT = """
 name: shop
 x-gary: {replicate: {every: 10s}, partition: failover}
@@ -51,7 +53,7 @@ def compose(**services: list[str] | dict[str, Any]) -> Spec:
         "name": "shop",
         "x-gary": {"replicate": {"every": "5s"}, "partition": "failover"},
         "services": {name: {"image": name, **keys} for name, keys in written.items()},
-        "volumes": {"data": {}, "more": {}, "far": {"driver": "ceph"}},
+        "volumes": {"data": {}, "more": {}, "far": {"driver": "ceph"}, "disk": {"driver_opts": BOUND}},
     }
     return filled(load(None, {}, text=json.dumps(file)))
 
@@ -162,12 +164,14 @@ def test_a_service_with_a_volume_driver_waits_for_its_host(upgraded: str | None)
     if upgraded in (None, "all"):
         assert upgraded or outcomes(answer) == {"db": "waits"}
         assert "far of db" in it.prediction("db")["reason"]
+        assert "EMPTY" in it.prediction("db")["remedy"]["effect"]
         with pytest.raises(CommandError, match="far of db"):
             it.ask("move", slot="db/1")
     it.lose_host_of("db")
     assert not it.serving()
     if upgraded != "home":
         assert "far of db" in it.ask("status")["replication"][0]["waiting"]["reason"]
+        assert "EMPTY" in it.ask("status")["missing"][0]["detail"]
         with pytest.raises(CommandError, match="far of db"):
             it.ask("promote", slot="db/1")
     it.cluster.start(home)
@@ -249,3 +253,57 @@ def test_an_application_whose_data_cannot_be_replicated_is_degraded() -> None:
     assert (it.ask("status")["state"], it.ask("ps")["deployments"][0]["state"]) == ("degraded", "degraded")
     it.host_of("db").lacks_btrfs = False
     assert it.becomes_whole()
+
+
+@pytest.mark.parametrize(("index", "source"), [(1, "/srv/paper"), (2, "disk")])
+def test_paths_that_only_one_host_has_fail_over_and_cause_no_warning(index: int, source: str) -> None:
+    it = Shop()
+    home = it.cluster.hosts[index]
+    home.files.own |= dict.fromkeys(("/srv/paper", "/srv/consume"), "tree:theirs")
+    answer = it.up(compose(paper=[f"{source}:/data", "/srv/consume:/in"]))
+    assert it.lose_host_of("paper") is home
+    assert home.name in it.writers("paper", "/data")
+    assert not answer["warnings"]
+
+
+def test_a_group_begins_on_the_data_disk_that_is_not_empty() -> None:
+    it = Shop()
+    for host, imprint in zip(it.cluster.hosts, (EMPTY, "tree:theirs", EMPTY), strict=True):
+        host.files.own["/srv/paper"] = imprint
+    it.up(compose(index=["data:/data"], paper=["data:/data", "disk:/disk"]))
+    assert it.host_of("paper") is it.cluster.hosts[1]
+
+
+def test_a_new_path_is_refused_while_only_another_host_has_it() -> None:
+    it, spec = Shop(), compose(paper=["data:/data", "disk:/disk"])
+    it.up(compose(paper=["data:/data"]))
+    home = it.host_of("paper")
+    other = next(host for host in it.cluster.hosts if host is not home)
+    other.files.own["/srv/paper"] = "tree:theirs"
+    with pytest.raises(CommandError, match=f"/srv/paper has data on {other.name}, but"):
+        it.up(spec)
+    with pytest.raises(CommandError, match=f"renamed/1 needs it on {home.name}"):
+        it.up(compose(paper=[], renamed=["data:/data", "disk:/disk"]))
+    it.cluster.kill(other)
+    it.cluster.run(20.0)
+    with pytest.raises(CommandError, match=f"cannot check whether /srv/paper has data on {other.name}"):
+        it.up(spec)
+    home.files.own["/srv/paper"] = EMPTY
+    it.up(spec)
+
+
+def test_a_writer_that_starts_after_its_group_began_gets_its_uploaded_directory() -> None:
+    it = Shop()
+    it.up(compose(php=["data:/data"], web={"volumes": ["data:/data", "./site:/site"], "depends_on": ["php"]}))
+    assert it.lose_host_of("web").name in it.writers("web", "/site")
+
+
+def test_the_image_volume_of_a_service_whose_network_another_uses_fails_over() -> None:
+    it, spec = Shop(), compose(db=[], side={"volumes": ["data:/data"], "network_mode": "service:db"})
+    it.up(spec, DeclaredImage("db", "public", volumes=("/rows",)))
+    assert it.lose_host_of("db").name in it.writers("db", "/rows")
+
+
+def test_a_simulated_host_runs_the_platform_that_the_service_asks_for() -> None:
+    image = DeclaredImage("db", "public", platforms=("linux/amd64", "linux/386"))
+    Shop().up(compose(db={"platform": "linux/386"}), image)

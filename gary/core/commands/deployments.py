@@ -115,6 +115,10 @@ class DeploymentCommands:
         seeding = MountPlan()
         if writable_relative_mounts(spec):
             spec, seeding = plan_initial_contents(state, spec, found or PathSearchResult(), self._hosts(id, command))
+        if judged and found is not None:
+            from gary.core.commands.mounts.existing_paths import place_at_existing_paths
+
+            place_at_existing_paths(state, spec, found, self._hosts(id, command), seeding)
         if absolute and found is not None:
             hosts = self._hosts(id, command)
             spec = with_new_directories(state, spec, found, hosts, seeding, is_dry_run=is_dry_run)

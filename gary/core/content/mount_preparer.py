@@ -8,14 +8,14 @@ from dataclasses import replace
 from gary.core.content.io_requests import CountUnpacked, GuardFiles, KeepFiles, PrepareMounts
 from gary.core.content.node_interface import ContentNode
 from gary.core.deployments.initial_contents import enclosing_mounts, seedable, with_versions
-from gary.core.deployments.missing_mount_directories import creatable
+from gary.core.deployments.missing_mount_directories import creatable, excluded_directories
 from gary.core.deployments.state import State
 from gary.data.base import DataKind
 from gary.identity import DeploymentId, Slot, service_of
 from gary.runtime.base import StartRequest
 from gary.spec import Mount, RuntimeName, Service
 from gary.spec.files import shown_path
-from gary.spec.host_data import belongs_to_system, has_initial_contents, host_sources, is_within
+from gary.spec.host_data import has_initial_contents, is_within
 from gary.spec.limits import CREATE_HOST_PATH
 
 RETRY_S = 30.0
@@ -117,11 +117,9 @@ class MountPreparer:
         """Return the missing bind mount directories that may be created for a new container.
 
         There are none for an existing container, which already had its directories even if it was never healthy.
-        An excluded directory holds no data, so any host may create it.
         """
         here, labels, service = self._node, request.labels, request.service
-        excluded = {m.source for m in service.mounts if m.target in service.exclude_data and not belongs_to_system(m)}
-        empty = dict.fromkeys(sorted((excluded & host_sources(service)).difference(service.same_everywhere)), "/")
+        empty = dict.fromkeys(sorted(excluded_directories(service)), "/")
         new = tuple((empty | dict(creatable(state, here.node, labels.slot, service))).items())
         present = here.engines.containers(labels.deployment) if new else ()
         return () if any(container.labels.fingerprint == labels.fingerprint for container in present) else new

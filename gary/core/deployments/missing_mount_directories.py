@@ -12,7 +12,7 @@ from dataclasses import replace
 from gary.core.deployments.state import State
 from gary.identity import NodeId, Slot
 from gary.spec import Mode, Service, Spec
-from gary.spec.host_data import host_sources, is_within
+from gary.spec.host_data import belongs_to_system, host_sources, is_within
 
 
 def mounts_new_directory(state: State, service: Service) -> bool:
@@ -42,6 +42,12 @@ def creatable(state: State, node: NodeId, slot: Slot, service: Service) -> tuple
         (path, max((outer for outer in required if is_within(path, outer)), key=len))
         for path in sorted(allowed & host_sources(service))
     )
+
+
+def excluded_directories(service: Service) -> set[str]:
+    """Return the host paths in ``exclude_data``. They hold no data, so any host may create them at any time."""
+    excluded = {m.source for m in service.mounts if m.target in service.exclude_data and not belongs_to_system(m)}
+    return (excluded & host_sources(service)).difference(service.same_everywhere)
 
 
 def known_paths(state: State) -> set[str]:

@@ -42,6 +42,7 @@ def paths_to_judge(state: State, spec: Spec) -> list[Mount]:
         return []
     mounts = (mount for service in spec.services for mount in _undecided(service))
     paths = {host_path_of(mount) for mount in mounts if not is_system_path(mount) or may_hold_data(mount.source)}
+    paths.update(path for service in spec.services for path in _written_paths(service))
     return [Mount(MountType.BIND, path, path) for path in sorted(paths) if not is_replicated_path(state, path)]
 
 

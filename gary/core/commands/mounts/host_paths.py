@@ -9,10 +9,10 @@ from gary.core.commands.mounts.initial_contents import Hosts, MountPlan
 from gary.core.commands.mounts.path_search import PathSearchResult
 from gary.core.commands.node_names import listed
 from gary.core.deployments.data_mounts import is_replicated_path
-from gary.core.deployments.missing_mount_directories import known_paths, without_used_directories
+from gary.core.deployments.missing_mount_directories import excluded_directories, known_paths, without_used_directories
 from gary.core.deployments.placement import is_suitable
 from gary.core.deployments.state import State
-from gary.identity import NodeId, service_of
+from gary.identity import Generation, NodeId, service_of
 from gary.spec import Mode, Mount, MountType, NewDirectory, Service, Spec
 from gary.spec.host_data import belongs_to_system, host_sources, is_within
 from gary.spec.limits import CREATE_HOST_PATH
@@ -34,6 +34,11 @@ class _PathPresence:
     @property
     def mounts(self) -> list[Mount]:
         return [mount for service in self.services for mount in service.mounts if mount.source == self.path]
+
+    @property
+    def is_excluded(self) -> bool:
+        """Whether every service excludes the path from its data, so that each host creates it."""
+        return all(self.path in excluded_directories(service) for service in self.services)
 
     @property
     def users(self) -> str:
@@ -61,6 +66,7 @@ def with_new_directories(
     """
     asked = {directory.path for directory in spec.new_directories}
     earlier, new = known_paths(state) - _unused(state), list[NewDirectory]()
+    coming = State(specs={Generation("", 0, "0"): spec})
     for mount in host_paths_to_search(state, spec, is_dry_run=is_dry_run):
         presence = _presence(mount.source, spec, found, hosts)
         is_old = presence.path in found.used or any(is_within(path, presence.path) for path in earlier)
@@ -70,6 +76,10 @@ def with_new_directories(
             ] * is_dry_run
         elif all(CREATE_HOST_PATH in bind.flags for bind in presence.mounts):
             plan.notes.append(f"{presence.path} will be created on any host that lacks it (create_host_path: true)")
+        elif presence.is_excluded:
+            plan.notes.append(f"{presence.path} will be created on any host that lacks it, because it is excluded")
+        elif presence.having and not is_old and is_replicated_path(coming, presence.path):
+            plan.notes.append(f"{presence.path} exists on {hosts.named(presence.having)}; other hosts use a copy")
         elif obstacle := _obstacle(presence, hosts, is_old=is_old, is_asked=presence.path in asked):
             _report_obstacle(state, presence, obstacle, hosts, plan)
             new += [] if is_old or presence.having else [NewDirectory(presence.path)]
