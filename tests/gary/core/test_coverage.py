@@ -6,7 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from gary import formats
@@ -120,6 +120,8 @@ MOUNTS = st.dictionaries(st.sampled_from(PATHS), st.sampled_from(["ro", "rw"]), 
 
 
 @given(st.lists(MOUNTS, min_size=1, max_size=3), st.booleans(), st.booleans())
+@example(mounts=[{"/srv/a/b": "rw"}, {"/srv/a": "ro", "/srv/a/consume": "rw"}], exist=False, may_select=True)
+@example(mounts=[{"/etc/letsencrypt": "ro"}, {"/etc/letsencrypt/live": "rw"}], exist=False, may_select=True)
 def test_all_users_of_a_replicated_path_share_its_store_and_a_redeploy_changes_nothing(
     mounts: list[dict[str, str]], exist: bool, may_select: bool
 ) -> None:

@@ -77,6 +77,8 @@ class _Planner:
         services = [self._with_own_paths(service) for service in self.given.values() if _can_replicate(service)]
         written = {path for service in services for path in _written_paths(service)}
         services = [self._with_paths_near(service, written) for service in services]
+        written = {path for service in services for path in _written_paths(service)}
+        services = [self._without_drop_folders_in(service, written) for service in services]
         shared = _sharing(services)
         services = [_with_ties(each, [s for s in services if s.name not in shared[each.name]]) for each in services]
         groups = sorted({tuple(sorted(names)) for names in _sharing(services).values()})
@@ -104,11 +106,17 @@ class _Planner:
         """Include the system paths inside ``written`` data, and the directories around it that nobody else has."""
 
         def is_needed(mount: Mount) -> bool:
-            if is_system_path(mount):
-                return any(is_within(mount.source, outer) for outer in written)
+            if is_system_path(mount) and any(is_within(mount.source, outer) for outer in written):
+                return True
             return _reads_around(mount, written) and self._is_free(mount)
 
         return _including(service, filter(is_needed, _undecided(service)))
+
+    def _without_drop_folders_in(self, service: Service, written: set[str]) -> Service:
+        """Treat a drop folder as data after all if a directory around it has become data."""
+        inside = {m.target for m in service.mounts if any(is_within(host_path_of(m), outer) for outer in written)}
+        inside.difference_update(self.given[service.name].exclude_data)
+        return replace(service, exclude_data=tuple(target for target in service.exclude_data if target not in inside))
 
     def _is_free(self, mount: Mount) -> bool:
         return self._owners.is_nowhere(mount) and not self._owners.why_shared(mount)
@@ -240,7 +248,8 @@ def _written_paths(service: Service) -> list[str]:
 def _reads_around(mount: Mount, written: set[str]) -> bool:
     """Whether ``mount`` only reads a directory that has ``written`` data inside, but is not part of such data."""
     path = host_path_of(mount)
-    is_reader = mount.read_only and not is_system_path(mount) and not any(is_within(path, outer) for outer in written)
+    may_be_data = not is_system_path(mount) or may_hold_data(path)
+    is_reader = mount.read_only and may_be_data and not any(is_within(path, outer) for outer in written)
     return is_reader and any(is_within(inner, path) for inner in written)
 
 
