@@ -189,3 +189,29 @@ def test_a_redeploy_does_not_start_empty_when_the_home_was_lost_around_the_remov
     if not world.serving():
         cluster.answer(stranger, "promote", {"app": APP, "slot": "web", "force": True})
     assert live_data(world.until_served())[0].started_s == written[0].started_s
+
+
+def test_a_copy_from_before_the_group_began_again_does_not_take_over() -> None:
+    it = apart("heal")
+    home, cluster = it.host_of("media"), it.cluster.cluster
+    assert it.deploy("h1", File("heal", {"web": "uploads", "media": "state"}))
+    (deployment,) = it.cluster.hosts[other_than(home)].agent.deployments.values()
+
+    def has_holders() -> bool:
+        entries = deployment.state.group_entries.values()
+        return any((e.slots, e.sources) == (("web/1",), ("uploads",)) and len(e.nodes) == 3 for e in entries)
+
+    assert cluster.run_until(has_holders, 10, 0.01)
+    it.power_off(home)
+    it.wait(25)
+    it.promote(other_than(home), "web")
+    it.wait(5)
+    it.finish()
+
+
+def test_a_node_does_not_leave_with_data_that_a_service_only_reads() -> None:
+    it = deployed("off", web="state")
+    assert it.deploy("h1", File("off", {"web": "state:ro"}))
+    it.settle()
+    cluster, host = it.cluster.cluster, it.cluster.hosts[it.host_of("web")]
+    assert "shop/web/1 would be left behind" in cluster.command(host, "leave", {}).error["message"]

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from gary import formats
+from gary.core.commands.command import Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.deployments.data_check import described
@@ -17,15 +18,15 @@ from gary.shell_commands import shell_command
 from gary.spec import Spec
 
 
-def check_data_stays_reachable(here: CommandedNode, state: State, spec: Spec) -> dict[str, str]:
+def check_data_stays_reachable(here: CommandedNode, state: State, spec: Spec, planned: Json) -> set[str]:
     """Raise ``CommandError`` if ``spec`` needs data from two hosts in one place, or a group that cannot be rebuilt.
 
-    Return the services that data without a writer keeps on its host, each with the reason.
+    Add the consequences to ``planned``, and return the services that data without a writer keeps on its host.
     """
     retained = here.retained_data.of(here.enrolment.id_of(spec.name)) if state.spec is None else ()
     homes = (*state.homes, *(replace(home, node=home.node or here.node) for home in retained))
     if not homes and not state.located:
-        return {}
+        return set()
     after = replace(state, specs={Generation("", 0, here.node): spec}, homes=homes, groups=())
     for slot in after.current_replicas:
         _check_one_host(here, state, after, slot)
@@ -37,8 +38,11 @@ def check_data_stays_reachable(here: CommandedNode, state: State, spec: Spec) ->
             names = listed(sorted(map(here.cluster.display_name, older)))
             message = f"cannot change the replicated volumes of {group.name}: Gary is too old on {names}"
             raise CommandError(ErrorCode.REFUSED, message, "upgrade Gary on those nodes, and deploy again")
+        planned["notes"].append(f"replication begins again for {group.name}, because its volumes change: one restart")
     reasons = ((slot, data_without_writer(after, (slot,))) for slot in after.current_replicas)
-    return {service_of(slot): reason for slot, reason in reasons if reason}
+    bound = {service_of(slot): reason for slot, reason in reasons if reason}
+    planned["warnings"] += [f"{name} waits for its host if that is lost: {reason}" for name, reason in bound.items()]
+    return set(bound)
 
 
 def _check_one_host(here: CommandedNode, state: State, after: State, slot: Slot) -> None:

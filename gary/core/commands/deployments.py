@@ -325,10 +325,7 @@ class DeploymentCommands:
             return
         cluster, old = self._node.cluster, state.spec
         deploy_replication.check_separate_homes(state, spec)
-        bound = check_data_stays_reachable(self._node, state, spec)
-        planned["warnings"] += [
-            f"{name} waits for its host if that is lost: {reason}" for name, reason in bound.items()
-        ]
+        bound = check_data_stays_reachable(self._node, state, spec, planned)
         deploy_replication.check_exclusions(old, spec)
         rooms = deploy_replication.participants(map(cluster.profile, sorted(cluster.alive)))
         deploy_replication.check_failover_possible(old, spec, rooms)

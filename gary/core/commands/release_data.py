@@ -13,6 +13,7 @@ from gary.core.commands.preconditions import check_not_expelled
 from gary.core.commands.replication.survey import Survey, survey_for
 from gary.core.commands.slot_names import find_slot
 from gary.core.deployments.assignment import SlotAssignment, is_believed_healthy
+from gary.core.deployments.data_mounts import data_without_writer
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.document import Draft
 from gary.core.deployments.home_nodes import HOMES_SINCE, home_of
@@ -183,7 +184,10 @@ def slots_with_data_on(deployment: Deployment, node: NodeId) -> list[Slot]:
     stopped = {slot for slot, host in state.stopped_on.items() if host == node}
     promised = {promise.slot for promise in state.promises_of(node)}
     stated = {slot for slot, home in state.home_by_slot.items() if home.node == node}
-    return sorted(stopped | {slot for slot in promised | stated if home_of(state, slot) == node or slot in anonymous})
+    readers = {slot for slot in promised if data_without_writer(state, (slot,))}
+    return sorted(
+        stopped | readers | {slot for slot in promised | stated if home_of(state, slot) == node or slot in anonymous}
+    )
 
 
 def check_no_data_left_behind(deployments: Collection[Deployment], node: NodeId) -> None:

@@ -31,7 +31,8 @@ SHUTTING_DOWN = "the host is shutting down"
 
 def is_stateful(state: State, slot: Slot, anonymous: Container[Slot]) -> bool:
     """Whether ``slot`` cannot move without leaving data behind. ``anonymous``: the slots with anonymous volumes."""
-    return any(state.has_data(each) or each in anonymous for each in (slot, *slots_on_same_host(state, slot)))
+    together = (slot, *slots_on_same_host(state, slot))
+    return any(state.has_data(each) or each in anonymous or state.locations.needed_by(each) for each in together)
 
 
 def recorded_anonymous(state: State) -> set[Slot]:

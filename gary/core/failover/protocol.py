@@ -310,6 +310,13 @@ def hand_over(voter: Voter, successor: NodeId, final: int) -> Voter:
 # Lineage
 
 
+def first_term(record: Record) -> Term:
+    """Return the term in which the group last began, or ``NO_TERM`` if the record no longer tells."""
+    if len(record.ancestors) >= ANCESTORS_MAX:
+        return NO_TERM
+    return record.ancestors[0].term if record.ancestors else record.term
+
+
 def descends(position: Position, ancestors: Collection[Position], earlier: Position) -> bool:
     """Whether the data at ``position``, which has these ``ancestors``, developed from the snapshot ``earlier``."""
     return any(earlier.term == end.term and earlier.sequence <= end.sequence for end in (position, *ancestors))

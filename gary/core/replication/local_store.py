@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TypeVar
 
-from gary.core.failover.protocol import NO_TERM, Position, Term
+from gary.core.failover.protocol import NO_TERM, Position, Record, first_term
 from gary.core.failover.records import Snapshot, name_of, read_snapshot
 from gary.core.io_requests import IoRequest
 from gary.core.replication.node_interface import ReplicatingNode
@@ -22,7 +22,7 @@ class LocalStore:
     """``contents`` is None until the store is open. ``errors``: why each kind of request failed the last time.
 
     A kind of request that has failed is not sent again until its backoff is over. ``wake`` sets a timer.
-    ``term`` returns that of the node's record. ``accepts_damage``: an operator is starting from a damaged copy.
+    ``record`` returns the node's record. ``accepts_damage``: an operator is starting from a damaged copy.
     ``size_bytes``: that of the last ``open``. ``running``: the kind of the request in progress.
     """
 
@@ -31,7 +31,7 @@ class LocalStore:
         here: ReplicatingNode,
         wake: Callable[[float], None],
         report: Callable[[str], None],
-        term: Callable[[], Term],
+        record: Callable[[], Record],
     ) -> None:
         self.contents: StoreContents | None = None
         self.snapshots: tuple[Snapshot, ...] = ()
@@ -42,7 +42,7 @@ class LocalStore:
         self._node = here
         self._wake = wake
         self._report = report
-        self._term = term
+        self._record = record
         self._retries: dict[type, tuple[float, float]] = {}
 
     @property
@@ -53,11 +53,15 @@ class LocalStore:
     def newest(self) -> Position | None:
         """The newest snapshot, except those of a term that the agent has lost its record of. No node continues that.
 
+        One from before the group last began does not count either: it may be very old, or of other volumes.
         A damaged one counts only beside live data: the holders need its changes, which are verified as they are sent.
         """
-        term, is_any = self._term(), self.has_live_data or self.accepts_damage
+        record, is_any = self._record(), self.has_live_data or self.accepts_damage
         positions = (s.position for s in reversed(self.snapshots) if is_any or not self.is_damaged(s.position))
-        return next((position for position in positions if position.term <= term or term == NO_TERM), None)
+        return next(
+            (each for each in positions if first_term(record) <= each.term <= record.term or record.term == NO_TERM),
+            None,
+        )
 
     @property
     def damage(self) -> str:

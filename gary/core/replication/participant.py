@@ -56,7 +56,7 @@ class Participant:
         self.here = here
         self.deployment = deployment
         self.saved = self.durable = saved
-        self.store = LocalStore(here, self.wake, self.tell, lambda: self.record.term)
+        self.store = LocalStore(here, self.wake, self.tell, lambda: self.record)
         self.reports: dict[NodeId, tuple[Report, float]] = {}
         self.has_booted = here.advertising.host_epoch == here.boot_epoch and saved.voter.record != Record()
         self.wait_until = here.clock.now + (BOOT_WAIT_S if self.has_booted else WAIT_S)

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 from gary.core.commands.command import Json
 from gary.core.commands.status_json import validate_report
 from gary.core.deployments.state import PromiseState
-from gary.core.failover.protocol import Position, Record
+from gary.core.failover.protocol import Position, Record, first_term
 from gary.core.failover.records import Stage, decode_position, decode_record, encode_record, name_of
 from gary.core.replication.history import kept_snapshots
 from gary.core.replication.operations import DATA_MISSING, Operation
@@ -92,7 +92,8 @@ class MemberReport:
 
     @property
     def newest(self) -> ListedSnapshot | None:
-        return next((each for each in reversed(self.snapshots) if not each.is_damaged), None)
+        intact = (each for each in reversed(self.snapshots) if not each.is_damaged)
+        return next((each for each in intact if each.position.term >= first_term(self.record)), None)
 
     @property
     def is_serving(self) -> bool:

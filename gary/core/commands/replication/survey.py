@@ -61,7 +61,7 @@ class Survey:
         found = [
             (node, it.snapshots[-1])
             for node, it in sorted(self.reports.items())
-            if it.snapshots and not (it.newest or it.is_home)
+            if it.snapshots and it.snapshots[-1].is_damaged and not (it.newest or it.is_home)
         ]
         return sorted(found, key=lambda copy: copy[1].position, reverse=True)
 
