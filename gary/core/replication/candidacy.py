@@ -35,7 +35,7 @@ from gary.core.replication.operations import Promotion
 from gary.core.replication.participant import Participant
 from gary.core.replication.transfers import Transfers
 from gary.core.snapshot_requests import PullSnapshot, ReserveSpace, StartFromSnapshot
-from gary.identity import NodeId, rendezvous
+from gary.identity import NodeId, rendezvous, service_of
 from gary.runtime.base import ContainerState
 from gary.spec import Partition
 
@@ -383,8 +383,8 @@ class Candidacy:
 
         if not self._is_store_settled() or group.saved.stage is Stage.RELEASED or group.here.advertising.is_leaving:
             return
-        due, own = services_to_run(group.state, group.here.node), services_of(group.state, group.slots).values()
-        lacks = (group.here.supply.lack(group.deployment.id, service) for service in own if service in due)
+        due, own = services_to_run(group.state, group.here.node), set(map(service_of, group.slots))
+        lacks = (group.here.supply.lack(group.deployment.id, service) for service in due if service.name in own)
         if any(lack is not None and not lack.is_failing for lack in lacks):
             return  # Until an image is stored, only the running container keeps it from a prune.
         if is_replicating(group.state, group.id) and store.newest and not store.has_live_data:
