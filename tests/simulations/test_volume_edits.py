@@ -214,4 +214,4 @@ def test_a_node_does_not_leave_with_data_that_a_service_only_reads() -> None:
     assert it.deploy("h1", File("off", {"web": "state:ro"}))
     it.settle()
     cluster, host = it.cluster.cluster, it.cluster.hosts[it.host_of("web")]
-    assert "shop/web/1 would be left behind" in cluster.command(host, "leave", {}).error["message"]
+    assert "shop/web/1 would be left behind" in cluster.command(host, "leave", {}).error["error"]["message"]

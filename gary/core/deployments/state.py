@@ -30,7 +30,9 @@ from gary.core.deployments.generation_numbers import Numbering
 from gary.core.deployments.history_records import HistoryRecord
 from gary.core.deployments.move_records import DataMove, DataMoves, MoveReply
 from gary.core.deployments.run_records import RunRecord
+from gary.core.deployments.volume_locations import Home as Home
 from gary.core.deployments.volume_locations import Location, VolumeLocations
+from gary.core.deployments.volume_locations import Move as Move
 from gary.core.failover.records import GroupEntry
 from gary.identity import Claim, Generation, NodeId, Slot, index_of, service_of, slot_order
 from gary.reasons import ReasonCode, code_of
@@ -104,35 +106,6 @@ class Promise:
         """The sort key for competing promises on one slot. The higher generation wins, then the lower claim."""
         clock, author, _ = self.generation.order
         return (-clock, -author, self.claim.lamport, self.claim.node)
-
-
-@dataclass(frozen=True, slots=True)
-class Home:
-    """A node's record that it has a slot's data (volumes and directories), which makes it the slot's home node.
-
-    ``turn``: how many home nodes the slot had before. ``since``: the clock of the generation at which the slot first
-    started there. It tells older data from newer data, even if two sides of a partition deployed independently.
-    ``sources``: the volumes and directories. ``host``: the node's name, for display after the cluster has forgotten it.
-    """
-
-    node: NodeId
-    slot: Slot
-    turn: int
-    since: int
-    sources: tuple[str, ...]
-    host: str
-
-
-@dataclass(frozen=True, slots=True)
-class Move:
-    """An operator command that moves a stateful slot to another node. Home records before ``turn`` become invalid.
-
-    ``to``: the node that must run the slot. If it is empty, the slot may start on any node.
-    """
-
-    slot: Slot
-    turn: int
-    to: NodeId
 
 
 @dataclass(frozen=True, slots=True)
@@ -364,7 +337,8 @@ class State:
 
     @cached_property
     def locations(self) -> VolumeLocations:
-        return VolumeLocations(self)
+        proven = ((p.node, service_of(p.slot)) for p in self.promises if p.once_healthy and self.is_current(p))
+        return VolumeLocations(self, proven)
 
     @cached_property
     def home_by_slot(self) -> Mapping[Slot, Home]:

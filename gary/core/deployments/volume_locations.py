@@ -10,14 +10,40 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from gary.identity import NodeId, Slot, index_of, service_of
 from gary.spec import Service, has_home, sources
 from gary.spec.host_data import is_within
 
-if TYPE_CHECKING:
-    from gary.core.deployments.state import Home, State
+
+@dataclass(frozen=True, slots=True)
+class Home:
+    """A node's record that it has a slot's data (volumes and directories), which makes it the slot's home node.
+
+    ``turn``: how many home nodes the slot had before. ``since``: the clock of the generation at which the slot first
+    started there. It tells older data from newer data, even if two sides of a partition deployed independently.
+    ``sources``: the volumes and directories. ``host``: the node's name, for display after the cluster has forgotten it.
+    """
+
+    node: NodeId
+    slot: Slot
+    turn: int
+    since: int
+    sources: tuple[str, ...]
+    host: str
+
+
+@dataclass(frozen=True, slots=True)
+class Move:
+    """An operator command that moves a stateful slot to another node. Home records before ``turn`` become invalid.
+
+    ``to``: the node that must run the slot. If it is empty, the slot may start on any node.
+    """
+
+    slot: Slot
+    turn: int
+    to: NodeId
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,10 +90,29 @@ def slots_together(services: Mapping[str, Service], names: Iterable[str], slot: 
     return tuple(other for other in slots if other != slot)
 
 
-class VolumeLocations:
-    """The claims of one ``State``. It keeps no reference to the state, which caches it."""
+class Records(Protocol):
+    """The parts of a deployment's ``State`` that locate its data."""
 
-    def __init__(self, state: State) -> None:
+    @property
+    def name(self) -> str: ...
+    @property
+    def services(self) -> Mapping[str, Service]: ...
+    @property
+    def sharing(self) -> Mapping[str, frozenset[str]]: ...
+    @property
+    def homes(self) -> tuple[Home, ...]: ...
+    @property
+    def recorded_homes(self) -> Mapping[Slot, Home]: ...
+    @property
+    def latest_moves(self) -> Mapping[Slot, Move]: ...
+    @property
+    def located(self) -> tuple[Location, ...]: ...
+
+
+class VolumeLocations:
+    """The claims of one state. ``proven``: the nodes on which the current version of a service has been healthy."""
+
+    def __init__(self, state: Records, proven: Iterable[tuple[NodeId, str]]) -> None:
         self._prefix = f"{state.name}_"
         self._services, self._sharing, self._homes = state.services, state.sharing, state.recorded_homes
         self._written = {name: self.names(sources(service)) for name, service in state.services.items()}
@@ -78,18 +123,18 @@ class VolumeLocations:
         claims = (*self._claims_of_homes(state), *state.located)
         for claim in sorted(claims, key=lambda claim: (-claim.since, -claim.turn, not claim.node, claim.node)):
             self._claims.setdefault(claim.index, []).append(claim)
-        self._caches.update(self._paths_on_other_hosts(state))
+        self._caches.update(self._paths_on_other_hosts(state, proven))
 
-    def _paths_on_other_hosts(self, state: State) -> Iterator[str]:
+    def _paths_on_other_hosts(self, state: Records, proven: Iterable[tuple[NodeId, str]]) -> Iterator[str]:
         """Yield the formerly written paths that Gary 0.14 has let a service read on a host that has its own copy."""
         claims = [claim for claims in self._claims.values() for claim in claims]
         paths = {claim.name for claim in claims if claim.name.startswith("/") and not self.is_covered(claim.name)}
         hosts = {home.node for home in state.homes} | {claim.node for claim in claims}
-        for promise in state.promises if paths else ():
-            if promise.once_healthy and promise.node not in hosts and state.is_current(promise):
-                yield from paths.intersection(sources(state.services[service_of(promise.slot)], read_only=True))
+        for node, service in proven if paths else ():
+            if node not in hosts:
+                yield from paths.intersection(sources(state.services[service], read_only=True))
 
-    def _claims_of_homes(self, state: State) -> Iterator[Location]:
+    def _claims_of_homes(self, state: Records) -> Iterator[Location]:
         """Yield each slot's latest claim to each volume. Gary 0.14 records a release only as a move of the slot."""
         latest: dict[tuple[Slot, str], Home] = {}
         for home in sorted(state.homes, key=lambda home: (-home.turn, home.since, home.node)):
