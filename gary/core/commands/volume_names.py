@@ -13,6 +13,10 @@ def names_of(sources: Iterable[str], application: str) -> Mapping[str, str]:
     return {name: source for source in sources for name in (source, f"{application}_{source}")}
 
 
+def store_name(application: str, id: str) -> str:
+    return f"{application}@{id[:8]}"
+
+
 def sizes_of(deployment: Deployment, node: NodeId, sizes: Mapping[str, int]) -> dict[str, int]:
     """Return the size in bytes of each volume that holds the deployment's data on ``node``, keyed by mount source."""
     state = deployment.state

@@ -8,9 +8,9 @@ from gary.core.commands.command import Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.commands.replication.member_reports import MOVE, ListedSnapshot, MemberReport, OperationProgress
-from gary.core.commands.replication.stores import store_name
 from gary.core.commands.replication.survey import Survey
 from gary.core.commands.status_json import with_last_known_names
+from gary.core.commands.volume_names import store_name
 from gary.core.deployments.data_mounts import data_left_behind
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.home_nodes import home_of

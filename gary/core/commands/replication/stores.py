@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
+from gary.core.commands.volume_names import store_name
 from gary.core.snapshot_requests import ListStores, RemoveStore
 from gary.data.snapshots import ListedStore, Store
 from gary.errors import CommandError, ErrorCode
@@ -18,10 +19,6 @@ _NAME = re.compile(r".+@[0-9a-f]{8}")
 
 def is_store_name(name: str) -> bool:
     return _NAME.fullmatch(name) is not None
-
-
-def store_name(application: str, id: str) -> str:
-    return f"{application}@{id[:8]}"
 
 
 def list_stores(here: CommandedNode, done: Callable[[Json], None]) -> None:
