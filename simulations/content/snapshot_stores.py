@@ -155,7 +155,8 @@ class SnapshotStores:
     def _change(
         self, apply: Callable[[Host, SimulatedStore, Any], None], host: Host, request: SnapshotRequest
     ) -> Steps[StoreContents]:
-        yield CHANGE_S + host.timing.write()
+        uses_engine = isinstance(request, ImportData | ExportData)
+        yield CHANGE_S + host.timing.write() + (host.timing.engine_late_s if uses_engine else 0.0)
         apply(host, _opened(host, request.store), request)
         self._changed(host, request)
         listing = self._listing(host, request.store)

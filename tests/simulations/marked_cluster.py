@@ -22,6 +22,8 @@ from tests.volume_sequences import HOSTS, Container, Refused, Unanswered
 
 _PATH = "/srv/shop/files"
 _EFFECTS_PER_S_MAX = 3000
+_ENGINE_DELAYS_S = (1.0, 0.0, 0.3)
+"""With a slow engine, the next step arrives during a start, an import or an export."""
 _MARK = "mark"
 """Simulated data is a list of runs, so a mark is stored as a run on a host of this name."""
 
@@ -40,6 +42,8 @@ class Simulated:
         self.cluster.join_all()
         assert self.cluster.run_until(self.cluster.sees_all, 30.0)
         self.cluster.run(FORMING_S)
+        for host in self.cluster.hosts:
+            host.timing.engine_late_s = _ENGINE_DELAYS_S[seed % len(_ENGINE_DELAYS_S)]
         self.cluster.driver.watch_starts(lambda host, request: self._started.append(_container(host, "", request)))
         self._second, self._effects = 0, 0
         for kind in (Send, Persist, RequestIo, SetAlarm):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from gary.core.effects import RequestIo
 from gary.spec import Partition
 from tests.simulations.marked_cluster import Simulated
 from tests.simulations.replicated import Replicated, database, live_data
@@ -215,3 +216,14 @@ def test_a_node_does_not_leave_with_data_that_a_service_only_reads() -> None:
     it.settle()
     cluster, host = it.cluster.cluster, it.cluster.hosts[it.host_of("web")]
     assert "shop/web/1 would be left behind" in cluster.command(host, "leave", {}).error["error"]["message"]
+
+
+def test_an_edit_during_an_import_keeps_the_data() -> None:
+    it = deployed("off", web="state")
+    home = it.cluster.hosts[it.host_of("web")]
+    home.timing.engine_late_s, imports = 1.0, []
+    it.cluster.cluster.driver.watch(RequestIo, lambda host, effect: imports.append("ImportData" in repr(effect)))
+    assert it.deploy("h1", File("hold", {"web": "state"}))
+    assert it.cluster.cluster.run_until(lambda: any(imports), 20)
+    assert it.deploy("h1", File("off", {"web": "state"}))
+    it.finish()

@@ -519,7 +519,8 @@ class Home:
         if group.saved.stage is Stage.STARTING and group.saved.start_from is not None:
             store.change(StartFromSnapshot(group.saved.store, name_of(group.saved.start_from)), self._prepared)
         elif not store.has_live_data:
-            end()
+            if not store.is_busy and not store.may_have_imported:
+                end()
         elif ExportData in store.errors:
             store.change(ExportData(group.saved.store, group.owner), end)
         else:

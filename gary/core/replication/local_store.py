@@ -9,7 +9,7 @@ from gary.core.failover.protocol import NO_TERM, Position, Record, first_term
 from gary.core.failover.records import Snapshot, name_of, read_snapshot
 from gary.core.io_requests import IoRequest
 from gary.core.replication.node_interface import ReplicatingNode
-from gary.core.snapshot_requests import OpenStore
+from gary.core.snapshot_requests import ImportData, OpenStore
 from gary.data.snapshots import LIVE, Store, StoreContents
 
 RETRY_S = 5.0
@@ -24,6 +24,7 @@ class LocalStore:
     A kind of request that has failed is not sent again until its backoff is over. ``wake`` sets a timer.
     ``record`` returns the node's record. ``accepts_damage``: an operator is starting from a damaged copy.
     ``size_bytes``: that of the last ``open``. ``running``: the kind of the request in progress.
+    ``may_have_imported``: an import is running or has failed, so there may be live data that ``contents`` lacks.
     """
 
     def __init__(
@@ -37,7 +38,7 @@ class LocalStore:
         self.snapshots: tuple[Snapshot, ...] = ()
         self.errors: dict[type, str] = {}
         self.running: type | None = None
-        self.accepts_damage = False
+        self.accepts_damage = self.may_have_imported = False
         self.size_bytes = 0
         self._node = here
         self._wake = wake
@@ -120,6 +121,7 @@ class LocalStore:
 
         if self.is_ready_for(kind):
             self.running = kind
+            self.may_have_imported |= kind is ImportData
             self._node.questions.ask(request, succeeded, failed)
 
     def record_failure(self, kind: type, reason: str, first_pause_s: float = RETRY_S) -> None:
@@ -136,6 +138,7 @@ class LocalStore:
         self._retries.pop(kind, None)
 
     def update(self, contents: StoreContents | None) -> None:
+        self.may_have_imported = False
         before, self.contents = self.contents, contents
         if before is not None and contents is not None and before.snapshots == contents.snapshots:
             return
