@@ -5,6 +5,7 @@ This module imports nothing from Gary. It keeps writing numbered *marks* through
 1. Every running container sees every mark of the volumes that it mounts.
 2. A refused deploy changes nothing.
 3. With all hosts on, exactly the deployed services run, and their copies become current. The cluster is then *settled*.
+   If Gary says that a service needs data from several hosts, that must be true, and its hint must work.
 
 Replication is asynchronous, so the first rule has one exception. A mark may be missing if its host lost power before
 the cluster settled again, and either the file or a promotion allowed the volume to continue from a copy.
@@ -234,7 +235,7 @@ class Sequence:
     @contextlib.contextmanager
     def _step(self, name: str, *arguments: object) -> Iterator[None]:
         self.steps.append(f"it.{name}({', '.join(map(repr, arguments))})  # at {self.cluster.now_s():.1f} s")
-        self._is_settled = False
+        self._is_settled, self._step_began_s = False, self.cluster.now_s()
         try:
             yield
             self._observe()
@@ -309,7 +310,24 @@ class Sequence:
         self._was_removed = False
         if not self._is_certain:
             self._redeploy()
-        self._until(lambda: self._runs() and self._is_idle() and self._runs(), "the services do not run as deployed")
+        self._until(lambda: self._is_converged() or self._is_split(), "the services do not run as deployed")
+        if not self._runs() and self._is_split():
+            self._separate_volumes()
+
+    def _is_converged(self) -> bool:
+        return self._runs() and self._is_idle() and self._runs()
+
+    def _is_split(self) -> bool:
+        """Whether Gary asks for help, because an edit has joined volumes just as they went to different hosts."""
+        return self.cluster.now_s() > self._step_began_s + FAILOVER_S and "on several hosts" in str(self._status())
+
+    def _separate_volumes(self) -> None:
+        """Follow the hint, and require that it was needed."""
+        volumes = sorted({volume_of(mount) for _, mount in self.file.mounts()})
+        file = File(self.file.mode, dict.fromkeys(self.file.services, "") | {f"only-{each}": each for each in volumes})
+        assert self._deploy(HOSTS[0], file)
+        self._until(self._is_converged, "the separate services do not run")
+        assert len({each.host for each in self.cluster.containers() if each.marks}) > 1, "the data is on one host"
 
     def _runs(self) -> bool:
         services = {} if self._is_removed else self.file.services

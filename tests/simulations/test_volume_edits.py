@@ -227,3 +227,32 @@ def test_an_edit_during_an_import_keeps_the_data() -> None:
     assert it.cluster.cluster.run_until(lambda: any(imports), 20)
     assert it.deploy("h1", File("off", {"web": "state"}))
     it.finish()
+
+
+def test_a_group_that_begins_while_a_writer_is_stopped_gets_its_data_too() -> None:
+    it = deployed("hold", db="path state uploads")
+    assert it.deploy("h1", File("failover", {"db": "path state uploads", "media": "uploads:ro", "api": "state"}))
+    it.stop("h1", "db")
+    it.settle()
+    it.stop("h1", "api")
+    it.settle()
+    it.power_off(it.host_of("media"))
+    it.wait_for_services()
+    it.finish()
+
+
+def test_an_edit_that_joins_the_groups_of_a_lost_host_fails_over_only_after_a_rollback() -> None:
+    it = deployed("heal", web="state", db="uploads")
+    it.power_off(it.host_of("web"))
+    host = other_than(it.off)
+    assert it.deploy(host, File("heal", {"web": "state uploads"}))
+    it.wait(15)
+    it.promote(host, "web")
+    assert "also needs data that is not in this copy" in it.steps[-1]
+    it.rollback(host)
+    it.wait_for_services()
+
+
+def test_a_sequence_fails_if_gary_wrongly_claims_that_data_is_on_several_hosts() -> None:
+    with pytest.raises(AssertionError, match="the data is on one host"):
+        deployed("off", web="state uploads")._separate_volumes()

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 
 from gary.core.deployments.data_moves import stopping_moves
 from gary.core.deployments.node_interface import MemberNode, MissingContent
-from gary.core.deployments.replicated_groups import replicated_groups, stored_sources
+from gary.core.deployments.replicated_groups import group_with, replicated_groups, stored_sources
 from gary.core.deployments.state import Role, State
 from gary.core.deployments.volume_locations import Location, overlaps
 from gary.identity import DeploymentId, NodeId, Slot, index_of, service_of
@@ -62,8 +62,10 @@ def _is_in_other_store(state: State, node: NodeId, slot: Slot, names: list[str])
             is_other_replica = slot not in entry.slots and service_of(slot) in map(service_of, entry.slots)
             if overlaps(names, stored) and not is_other_replica:
                 return True
-        elif service_of(slot) not in map(service_of, group.slots) and not set(names).isdisjoint(stored):
-            return True
+        elif not set(names).isdisjoint(stored):
+            own = group_with(state, slot)
+            if own is None or set(own.sources).isdisjoint(group.sources):
+                return True
     return False
 
 

@@ -31,6 +31,8 @@ class GroupSpec:
     settings: Replicate
     mode: Partition
     sources: tuple[str, ...] = ()
+    stopped: tuple[Slot, ...] = ()
+    """The slots of stopped writers. Their data is in the store too."""
 
     @property
     def name(self) -> Slot:
@@ -58,7 +60,8 @@ def _find_groups(state: State) -> dict[str, GroupSpec]:
         service = state.service(slot)
         if slot in grouped or service is None or service.replicate is None or not has_home(service):
             continue
-        together = sorted({slot, *slots_on_same_host(state, slot)}, key=slot_order) if state.wants(slot) else [slot]
+        has_company = state.wants(slot) or index_of(slot) == "1"  # Readers may run while the writers are stopped.
+        together = sorted({slot, *slots_on_same_host(state, slot)}, key=slot_order) if has_company else [slot]
         writers = tuple(other for other in together if has_home(state.services[service_of(other)]))
         sharing = state.sharing.get(service.name, {service.name})
         names = sorted(name for name in sharing if has_home(state.services[name]))
@@ -66,7 +69,9 @@ def _find_groups(state: State) -> dict[str, GroupSpec]:
         slots = (*writers, *(other for other in together if other not in writers))
         mode = Partition.HOLD if data_left_behind(state, slots) else service.partition
         written = tuple(sorted({source for name in names for source in sources(state.services[name])}))
-        group, entry = GroupSpec(id, slots, writers, service.replicate, mode, written), state.group_entries.get(id)
+        stopped = tuple(f"{name}/{index_of(writers[0])}" for name in names if name not in map(service_of, writers))
+        group = GroupSpec(id, slots, writers, service.replicate, mode, written, stopped)
+        entry = state.group_entries.get(id)
         if (
             entry is None
             or entry.record.is_ended
@@ -97,7 +102,9 @@ def can_continue(state: State, group: GroupSpec, stored: Collection[str]) -> boo
 
 
 def group_with(state: State, slot: Slot) -> GroupSpec | None:
-    return next((group for group in replicated_groups(state).values() if slot in group.slots), None)
+    return next(
+        (group for group in replicated_groups(state).values() if slot in group.slots or slot in group.stopped), None
+    )
 
 
 def turn_of(state: State, group: GroupSpec) -> int:
@@ -139,7 +146,14 @@ def mode_of(state: State, group: str) -> Partition:
     stored = stored_sources(state, state.group_entries[group])
     writers = (service for service in state.services.values() if not stored.isdisjoint(sources(service)))
     modes = {Partition.HOLD if service.replicate is None else service.partition for service in writers}
-    return modes.pop() if len(modes) == 1 else Partition.HOLD
+    return modes.pop() if len(modes) == 1 and not would_split(state, group) else Partition.HOLD
+
+
+def would_split(state: State, group: str) -> bool:
+    """Whether a service needs the data of a group that an edit is ending, together with other data."""
+    stored = state.locations.names(stored_sources(state, state.group_entries[group]))
+    needs = map(state.locations.needed_by, state.current_replicas)
+    return any(len({claim.name in stored for claim in needed}) > 1 for needed in needs)
 
 
 def belongs_elsewhere(state: State, group: GroupSpec, node: NodeId) -> bool:

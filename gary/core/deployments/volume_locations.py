@@ -185,7 +185,8 @@ class VolumeLocations:
         lowest, written = min(map(index_of, together), key=int), self.names(sources(service))
         found: list[Location] = []
         for name in names:
-            fallback = lowest if name in written or self.is_written(name) else "1"
+            has_writer = any(name in self._written.get(service_of(each), ()) for each in together)
+            fallback = lowest if name in written or has_writer else "1"
             first = index_of(slot) if name in written else lowest
             found += self._parts(name, first, together) or self._parts(name, fallback, together)
         return found
@@ -217,7 +218,8 @@ class VolumeLocations:
             if service is not None and service.name in self._sharing and has_home(service):
                 known = [claim.name for claim in found if claim.node]
                 if service.replicate or not all(overlaps((name,), known) for name in self._written[service.name]):
-                    for other in self._together(slot):
+                    stopped = sorted(name for name in self._sharing[service.name] if not self._services[name].replicas)
+                    for other in (*self._together(slot), *(f"{name}/{index_of(slot)}" for name in stopped)):
                         found += self.used_by(other, self._services[service_of(other)])
             self._needed[slot] = tuple(claim for claim in found if claim.node)
         return self._needed[slot]

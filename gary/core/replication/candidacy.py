@@ -7,7 +7,6 @@ from dataclasses import replace
 
 from gary.core.content.artifacts import services_to_run
 from gary.core.deployments.data_check import misplaced_data
-from gary.core.deployments.data_mounts import data_mounts
 from gary.core.deployments.data_moves import services_of
 from gary.core.deployments.home_nodes import home_of
 from gary.core.deployments.replicated_groups import GroupSpec, is_former_released, is_released, is_replicating, mode_of
@@ -357,7 +356,7 @@ class Candidacy:
             homes = {home_of(state, slot) for slot in spec.writers} - {""}
             if is_replicating(state, spec.id):
                 return is_released(state, spec) and homes <= {node} and not self._has_newer_home()
-            services = services_of(state, spec.slots).items()
+            services = services_of(state, group.data_slots).items()
             if any(misplaced_data(group.here, group.deployment.id, state, slot, each) for slot, each in services):
                 return False
             return homes == {node} and not state.data_moves.unanswered and not unfinished(state)
@@ -393,4 +392,4 @@ class Candidacy:
             # An earlier deploy left only this copy. The import replaces the mounts of which the host has ordinary ones.
             store.change(StartFromSnapshot(group.saved.store, name_of(store.newest)))
         else:
-            store.change(ReserveSpace(group.saved.store, group.owner, data_mounts(group.state, group.slots)), reserved)
+            store.change(ReserveSpace(group.saved.store, group.owner, group.mounts), reserved)

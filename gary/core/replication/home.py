@@ -7,7 +7,6 @@ from collections import deque
 from dataclasses import replace
 
 from gary.core.deployments.data_check import unheard_owners
-from gary.core.deployments.data_mounts import data_mounts
 from gary.core.deployments.data_moves import STOPPED_FOR_MOVE, services_of
 from gary.core.deployments.outages import ENGINE_FAILOVER_S, ENGINE_NOTICE_S
 from gary.core.deployments.replicated_groups import is_replicating, replica_with_same_paths
@@ -223,8 +222,8 @@ class Home:
             if not self.export_conflict and self.may_export:
                 self._export()
         elif saved.stage is Stage.IMPORTING:
-            if group.has_stopped():
-                request = ImportData(saved.store, group.owner, data_mounts(group.state, group.slots))
+            if group.spec is not None and group.has_stopped():
+                request = ImportData(saved.store, group.owner, group.mounts)
                 group.store.change(request, self._prepared)
         elif saved.stage is Stage.STARTING:
             if group.has_stopped() and saved.start_from is not None and not self.failure():

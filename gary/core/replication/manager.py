@@ -9,7 +9,6 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from gary.core import stored_records
-from gary.core.deployments.data_mounts import data_mounts
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.node_interface import MissingContent, UncopiedResult
 from gary.core.deployments.replicated_groups import group_with, is_replicating, replicated_groups
@@ -236,4 +235,4 @@ class ReplicationManager:
         local = None if spec is None else self.groups(deployment)[spec.id].local
         if local is None or local.voter.live is None:
             return None
-        return ReplicatedMounts(local.saved.store, data_mounts(state, local.slots))
+        return ReplicatedMounts(local.saved.store, local.mounts)

@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from gary.core import stored_records
 from gary.core.data_requests import DataOwner
-from gary.core.deployments.data_mounts import data_left_behind
+from gary.core.deployments.data_mounts import data_left_behind, data_mounts
 from gary.core.deployments.data_moves import services_of
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.replicated_groups import GroupSpec, is_replicating, replicated_groups, stored_sources
@@ -30,6 +30,7 @@ from gary.core.moves.node_interface import owner_of
 from gary.core.replication.local_store import LocalStore
 from gary.core.replication.node_interface import ReplicatingNode
 from gary.core.snapshot_requests import ExportData, OpenStore, PullSnapshot, ScrubSnapshot, TakeSnapshot
+from gary.data.base import DataMount
 from gary.identity import NodeId, Slot
 from gary.spec import Service
 
@@ -115,7 +116,15 @@ class Participant:
 
     @property
     def owner(self) -> DataOwner:
-        return owner_of(self.here, self.deployment, self.slots)
+        return owner_of(self.here, self.deployment, self.data_slots)
+
+    @property
+    def data_slots(self) -> tuple[Slot, ...]:
+        return self.slots if self.spec is None else (*self.slots, *self.spec.stopped)
+
+    @property
+    def mounts(self) -> tuple[DataMount, ...]:
+        return data_mounts(self.state, self.data_slots)
 
     @property
     def is_dropped(self) -> bool:

@@ -13,11 +13,18 @@ from gary.core.commands.replication.member_reports import ListedSnapshot, Member
 from gary.core.commands.scatter_gather import gather
 from gary.core.deployments.assignment import live_members
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.replicated_groups import GroupSpec, is_replicating, replicated_groups, stored_sources
+from gary.core.deployments.replicated_groups import (
+    GroupSpec,
+    is_replicating,
+    replicated_groups,
+    stored_sources,
+    would_split,
+)
 from gary.core.deployments.state import State
 from gary.core.failover.protocol import Record
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, Slot, index_of, service_of
+from gary.shell_commands import shell_command
 from gary.spec import sources
 
 if TYPE_CHECKING:
@@ -181,7 +188,11 @@ def ending_survey(state: State, surveys: Sequence[Survey], name: str) -> Survey 
         each for each in surveys if each.spec is None and each.is_active and index_of(each.name) == (index or "1")
     )
     written = set(sources(service))
-    return next((each for each in ending if written & stored_sources(state, state.group_entries[each.id])), None)
+    found = next((each for each in ending if written & stored_sources(state, state.group_entries[each.id])), None)
+    if found is not None and would_split(state, found.id):
+        message = f"cannot promote {name}: since the last deploy, a service also needs data that is not in this copy"
+        raise CommandError(ErrorCode.CONFLICT, message, shell_command("first run: gary rollback {}", state.name))
+    return found
 
 
 def local_group(here: CommandedNode, command: Command, deployment: Deployment) -> Group:
