@@ -218,13 +218,17 @@ def test_a_node_does_not_leave_with_data_that_a_service_only_reads() -> None:
     assert "shop/web/1 would be left behind" in cluster.command(host, "leave", {}).error["error"]["message"]
 
 
-def test_an_edit_during_an_import_keeps_the_data() -> None:
-    it = deployed("off", web="state")
+def begin_import(it: Sequence, file: File) -> None:
     home = it.cluster.hosts[it.host_of("web")]
     home.timing.engine_late_s, imports = 1.0, []
     it.cluster.cluster.driver.watch(RequestIo, lambda host, effect: imports.append("ImportData" in repr(effect)))
-    assert it.deploy("h1", File("hold", {"web": "state"}))
+    assert it.deploy("h1", file)
     assert it.cluster.cluster.run_until(lambda: any(imports), 20)
+
+
+def test_an_edit_during_an_import_keeps_the_data() -> None:
+    it = deployed("off", web="state")
+    begin_import(it, File("hold", {"web": "state"}))
     assert it.deploy("h1", File("off", {"web": "state"}))
     it.finish()
 
@@ -256,3 +260,11 @@ def test_an_edit_that_joins_the_groups_of_a_lost_host_fails_over_only_after_a_ro
 def test_a_sequence_fails_if_gary_wrongly_claims_that_data_is_on_several_hosts() -> None:
     with pytest.raises(AssertionError, match="the data is on one host"):
         deployed("off", web="state uploads")._separate_volumes()
+
+
+def test_a_removal_during_an_import_and_a_redeploy_with_fewer_volumes_keep_the_data() -> None:
+    it = deployed("off", web="state uploads")
+    begin_import(it, File("hold", {"web": "state uploads"}))
+    it.remove("h1")
+    assert it.deploy("h1", File("hold", {"web": "state"}))
+    it.finish()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import math
+from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 from typing import NamedTuple
@@ -59,6 +60,7 @@ class SavedGroup:
     """This node's durable state for one group. ``is_fenced``: its containers may run only under a lease.
 
     ``job_terms``: the ``run_id`` of each job's container on this node, with the term in which it began.
+    ``sources``: the volumes and paths in its live data, if they are known. They outlive the document.
     """
 
     store: Store
@@ -69,6 +71,7 @@ class SavedGroup:
     is_fenced: bool = False
     has_store: bool = False
     job_terms: tuple[tuple[str, Term], ...] = ()
+    sources: tuple[str, ...] | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -160,7 +163,7 @@ def read_snapshot(stored: StoredSnapshot) -> Snapshot:
         raise ValueError("invalid note in a snapshot: it is nested too deeply") from error
     match fields:
         case [position, ancestors, float(taken_s), str(kept_on), str(reason), *more] if math.isfinite(taken_s):
-            sources = tuple(map(str, more[0])) if more and isinstance(more[0], list) else None
+            sources = _sources(more)
             contents = stored.size_bytes, stored.written_bytes, sources
             snapshot = Snapshot(decode_position(position), _positions(ancestors), taken_s, kept_on, reason, *contents)
             if snapshot.name == stored.name:
@@ -199,7 +202,7 @@ def encode_entry(entry: GroupEntry) -> list[object]:
 def decode_entry(author: str, fields: object) -> GroupEntry:
     match fields:
         case [str(group), slots, turn, record, witness, *later]:
-            sources = tuple(map(str, later[0])) if later and isinstance(later[0], list | tuple) else None
+            sources = _sources(later)
             entry = GroupEntry(
                 group, _slots(slots), _number(turn), decode_record(record), _optional_node(witness), sources
             )
@@ -213,7 +216,7 @@ def encode_saved(saved: SavedGroup) -> list[object]:
     return [
         [store.application, store.name, saved.slots],
         [voter.node, voter.term, voter.attempt, voter.grantee, encode_record(voter.record), voter.live, voter.was_down],
-        [saved.stage, saved.start_from, saved.is_fenced, saved.has_store, saved.job_terms],
+        [saved.stage, saved.start_from, saved.is_fenced, saved.has_store, saved.job_terms, saved.sources],
     ]
 
 
@@ -230,7 +233,8 @@ def decode_saved(deployment: DeploymentId, group: str, fields: object) -> SavedG
             voter = Voter(node, *promised, decode_record(record), live_term, flags[:1] == [True])
             job_terms = tuple(map(_job_term, _list(later[0]))) if later else ()
             store, start = Store(deployment, application, group, name), _optional_position(start_from)
-            return SavedGroup(store, voter, _slots(slots), Stage(stage), start, is_fenced, has_store, job_terms)
+            rest = is_fenced, has_store, job_terms, _sources(later[1:])
+            return SavedGroup(store, voter, _slots(slots), Stage(stage), start, *rest)
     raise ValueError("invalid state of a replicated group")
 
 
@@ -280,6 +284,10 @@ def _election(fields: object, record: Record) -> Election | None:
             awaits_home, accepts_loss = flags[:1] == [True], flags[1:2] == [True]
             return Election(_term(term), record, decode_position(copy), _nodes(votes), awaits_home, accepts_loss)
     raise ValueError("invalid election")
+
+
+def _sources(trailing: Sequence[object]) -> tuple[str, ...] | None:
+    return tuple(map(str, trailing[0])) if trailing and isinstance(trailing[0], list | tuple) else None
 
 
 def _job_term(fields: object) -> tuple[str, Term]:

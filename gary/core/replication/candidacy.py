@@ -315,7 +315,8 @@ class Candidacy:
             assert base is not None
             age_s = max(0.0, group.here.clock.wall_s() - base.taken_s)
             group.tell(f"{how}; starting from a snapshot that is {age_s:.0f} s old")
-            saved = replace(saved, stage=Stage.STARTING, start_from=base.position)
+            sources = None if is_replicating(group.state, group.id) else base.sources  # The entry may have new ones.
+            saved = replace(saved, stage=Stage.STARTING, start_from=base.position, sources=sources)
             is_handed_over = group.record.successor and reaches_minimum(group.record, base.position)
             group.continued_terms = {group.record.term} if is_handed_over else set()
         else:
@@ -373,10 +374,11 @@ class Candidacy:
         group, store = self._group, self._group.store
 
         def reserved() -> None:
-            if self.is_founder():
+            if group.spec is not None and self.is_founder():
                 voter = force(group.voter, self._force_count(), ())
                 self._lease.begin()
-                group.save(replace(group.saved, voter=voter, slots=group.slots, stage=Stage.IMPORTING))
+                begun = replace(group.saved, voter=voter, slots=group.slots, sources=group.spec.sources)
+                group.save(replace(begun, stage=Stage.IMPORTING))
                 publish(group)
                 group.tell("moving the data into replicated storage")
 

@@ -9,7 +9,7 @@ from gary.core.deployments.document import Draft
 from gary.core.deployments.final_exits import inherit_completion
 from gary.core.deployments.home_records import take_home
 from gary.core.deployments.replicated_groups import GroupSpec, can_continue, is_released, stored_sources, turn_of
-from gary.core.failover.records import GroupEntry, Stage
+from gary.core.failover.records import GroupEntry
 from gary.core.replication.participant import Participant
 from gary.identity import NodeId, index_of
 from gary.spec import sources
@@ -30,6 +30,8 @@ def publish(group: Participant, witness: NodeId = "") -> None:
             turn = max(map(state.next_turn, before.slots))
             for home in homes:
                 take_home(here, state, draft, home.slot, tuple(sorted(stored.intersection(home.sources))), turn)
+        if group.saved.sources is None or stored != set(group.saved.sources):
+            group.save(replace(group.saved, sources=tuple(sorted(stored))))
     entry = GroupEntry(group.id, group.slots, turn, record, witness, tuple(sorted(stored)))
     if before is None or _essentials(before) != _essentials(entry):
         draft.report_group(entry)
@@ -40,12 +42,15 @@ def publish(group: Participant, witness: NodeId = "") -> None:
 
 
 def _stored(group: Participant, before: GroupEntry | None) -> set[str]:
-    """Return the volumes and paths in the store. After a removal, only the home records tell."""
+    """Return the volumes and paths in the store. For one of Gary 0.14, the spec or the home records tell."""
     state, spec = group.state, group.spec
     is_active = before is not None and not before.record.is_ended
+    if group.voter.is_home and group.saved.sources is not None:
+        is_own = before is not None and before.record.term == group.record.term
+        return set(group.saved.sources).union(stored_sources(state, before) if before and is_own else ())
     if before is not None and before.sources is not None and (is_active or not group.voter.is_home):
         return stored_sources(state, before)
-    if spec is not None and (is_active or (group.saved.stage is Stage.IMPORTING and not group.store.has_live_data)):
+    if spec is not None and is_active:
         return set(spec.sources)
     homes = [home for slot in group.slots if (home := state.recorded_homes.get(slot))]
     if homes or spec is None:

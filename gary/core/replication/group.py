@@ -129,7 +129,8 @@ class Group:
             # The agent's state is older than this term, as after a restore. The store still has the term's live data.
             voter, is_fenced = replace(voter, live=record.term), local.saved.is_fenced or len(record.all_voters) > 1
             self.lease.begin()
-            local.save(replace(local.saved, voter=voter, stage=Stage.READY, start_from=None, is_fenced=is_fenced))
+            ready = replace(local.saved, stage=Stage.READY, start_from=None, sources=None)
+            local.save(replace(ready, voter=voter, is_fenced=is_fenced))
         local.save_voter(voter)
         if not was_voter and local.here.node in local.record.all_voters:
             local.wait_until = max(local.wait_until, local.now + WAIT_S)  # The home has had no time to renew with it.

@@ -152,7 +152,7 @@ class Home:
         if group.deployment.replication.is_synced and group.is_durable and not is_candidate and not self.awaited_owners:
             if is_replicating(group.state, group.id) or group.deployment.replication.is_synced_with_all:
                 self._keep_record()
-            if group.store.contents is not None and group.is_durable:
+            if group.store.contents is not None and group.is_durable and is_replicating(group.state, group.id):
                 self._keep_data()
         if group.voter.is_home:
             self._announce()

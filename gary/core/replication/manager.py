@@ -37,6 +37,8 @@ class ReplicationManager:
         """The state of the groups that have no ``Group``, because this node does not have their deployment."""
         self._removals: Counter[DeploymentId] = Counter()
         """The stores that are being removed. The groups of a deployment that returns meanwhile wait for that."""
+        self._dropped: list[Group] = []
+        """Dropped groups whose import may still be running. Their deployment's groups wait for that too."""
         self._touched: dict[DeploymentId, None] = {}
         self._decided: dict[DeploymentId, object] = {}
         for deployment, group, raw in stored_records.read_groups(records):
@@ -80,6 +82,8 @@ class ReplicationManager:
         self._decided.pop(deployment, None)
         for id, group in self._groups.pop(deployment).items():
             group.home.end_operations("the application was removed")
+            if group.local.store.may_have_imported:
+                self._dropped.append(group)
             if group.candidacy.promotion is not None and group.candidacy.is_promoting:
                 group.candidacy.promotion.end("the application was removed")
             self._saved.setdefault(deployment, {})[id] = group.local.saved
@@ -122,7 +126,9 @@ class ReplicationManager:
             id = next(iter(self._touched))
             del self._touched[id]
             groups, deployment = self.groups(id), self._node.deployments.get(id)
-            if deployment is None or deployment.state.spec is None or id in self._removals:
+            self._dropped = [group for group in self._dropped if group.local.store.is_busy]
+            is_changing = id in self._removals or any(group.local.deployment.id == id for group in self._dropped)
+            if deployment is None or deployment.state.spec is None or is_changing:
                 continue
             for group in groups.values():
                 group.home.may_export = group.local.spec is not None or self._may_export(id, group)

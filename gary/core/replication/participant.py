@@ -11,7 +11,7 @@ from gary.core.data_requests import DataOwner
 from gary.core.deployments.data_mounts import data_left_behind, data_mounts
 from gary.core.deployments.data_moves import services_of
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.replicated_groups import GroupSpec, is_replicating, replicated_groups, stored_sources
+from gary.core.deployments.replicated_groups import GroupSpec, is_replicating, replicated_groups
 from gary.core.deployments.state import State
 from gary.core.failover.protocol import BOOT_WAIT_S, NO_TERM, WAIT_S, Election, Position, Record, Term, Voter
 from gary.core.failover.records import (
@@ -95,12 +95,7 @@ class Participant:
     @property
     def sources(self) -> tuple[str, ...] | None:
         """The named volumes and paths in the live data, sorted, or None if the document does not have them."""
-        entry = self.state.group_entries.get(self.id)
-        if entry is None or entry.sources is None or self.voter.live is None:
-            return None
-        return (
-            tuple(sorted(stored_sources(self.state, entry))) if entry.record.term[:2] == self.voter.live[:2] else None
-        )
+        return None if self.voter.live is None else self.saved.sources
 
     @property
     def voter(self) -> Voter:
