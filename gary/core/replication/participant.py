@@ -94,7 +94,7 @@ class Participant:
 
     @property
     def sources(self) -> tuple[str, ...] | None:
-        """The named volumes and paths in the live data, sorted, or None if the document does not have them."""
+        """The named volumes and paths in the live data, sorted, or None if they are unknown."""
         return None if self.voter.live is None else self.saved.sources
 
     @property
