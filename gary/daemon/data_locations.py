@@ -24,7 +24,7 @@ from gary.runtime.docker_api import is_anonymous
 from gary.runtime.errors import StartRefused
 from gary.runtime.volume_store import EngineStorage
 from gary.spec import Mount, MountType, Service
-from gary.spec.host_data import has_initial_contents
+from gary.spec.host_data import belongs_to_system, has_initial_contents
 from gary.spec.limits import CREATE_HOST_PATH
 
 _ENGINE_DIRS = ("/var/lib/docker", "/var/lib/containerd", "/var/lib/containers")
@@ -156,6 +156,12 @@ class DataLocator:
                     )
                 if CREATE_HOST_PATH in mount.flags or mount.payload or has_initial_contents(service, mount):
                     continue
+                if (
+                    mount.type is MountType.BIND
+                    and mount.target in service.exclude_data
+                    and not belongs_to_system(mount)
+                ):
+                    continue  # The start creates it.
                 for path in host_paths(replace(service, mounts=(mount,))):
                     is_coming = any(Path(path).is_relative_to(c) or Path(c).is_relative_to(path) for c in copied)
                     if not is_coming and not Path(path).exists():

@@ -6,7 +6,6 @@ import contextlib
 import http.client
 import json
 import os
-import shutil
 import signal
 import subprocess
 import time
@@ -149,11 +148,9 @@ class Agent:
         if self._machine.is_on and (self.directory / "replication").exists():
             self._machine.run(["sh", "-c", UNMOUNT_BELOW, "-", str(self.directory)])
         if self.directory.exists():
-            for entry in self.directory.iterdir():
-                if entry.is_dir():
-                    shutil.rmtree(entry)
-                else:
-                    entry.unlink()
+            # A killed agent's transfer worker may write for another moment.
+            delete = 'for _ in 1 2 3 4 5; do find "$1" -mindepth 1 -delete && exit; sleep 1; done; exit 1'
+            subprocess.run(["sh", "-c", delete, "-", str(self.directory)], check=True)
 
     def answers(self) -> bool:
         try:

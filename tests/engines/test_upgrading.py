@@ -145,8 +145,10 @@ def test_the_replicated_data_the_schedule_and_the_backup_of_0_14_are_usable(host
         assert diary.run_in_db(hosts, host, "cat", "/data/page") == diary.BACKED_UP
 
 
-@pytest.mark.soak
-@pytest.mark.parametrize("format", range(formats.BACKUPS, formats.READS + 1))
+@pytest.mark.parametrize(
+    "format",
+    [*(pytest.param(old, marks=pytest.mark.soak) for old in range(formats.BACKUPS, formats.READS)), formats.READS],
+)
 def test_a_backup_in_each_format_is_restored_on_a_new_cluster(hosts: Cluster, format: int) -> None:
     require_btrfs()
     with diary.mounted_disk(hosts.hosts[0]) as disk:
