@@ -13,6 +13,7 @@ from pathlib import Path
 from posixpath import normpath
 
 from gary.core.data_requests import DataOwner
+from gary.core.deployments.missing_mount_directories import excluded_directories
 from gary.core.host_policy import HostUse, Policy, host_paths
 from gary.daemon.host_access import check_links
 from gary.data import paths
@@ -24,7 +25,7 @@ from gary.runtime.docker_api import is_anonymous
 from gary.runtime.errors import StartRefused
 from gary.runtime.volume_store import EngineStorage
 from gary.spec import Mount, MountType, Service
-from gary.spec.host_data import belongs_to_system, has_initial_contents
+from gary.spec.host_data import has_initial_contents
 from gary.spec.limits import CREATE_HOST_PATH
 
 _ENGINE_DIRS = ("/var/lib/docker", "/var/lib/containerd", "/var/lib/containers")
@@ -156,11 +157,7 @@ class DataLocator:
                     )
                 if CREATE_HOST_PATH in mount.flags or mount.payload or has_initial_contents(service, mount):
                     continue
-                if (
-                    mount.type is MountType.BIND
-                    and mount.target in service.exclude_data
-                    and not belongs_to_system(mount)
-                ):
+                if mount.source in excluded_directories(service):
                     continue  # The start creates it.
                 for path in host_paths(replace(service, mounts=(mount,))):
                     is_coming = any(Path(path).is_relative_to(c) or Path(c).is_relative_to(path) for c in copied)

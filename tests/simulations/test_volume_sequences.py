@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from tests.simulations.marked_cluster import Simulated
@@ -16,7 +18,22 @@ def test_a_random_sequence_keeps_all_data(seed: int) -> None:
     run_random(lambda cluster_seed: Sequence(Simulated(cluster_seed)), seed)
 
 
-@pytest.mark.parametrize("seed", [509, 1401], ids=lambda seed: f"part1-{seed}")
-def test_random_sequences_find_that_gary_0_14_starts_empty_after_a_failover_and_a_removal(seed: int) -> None:
-    with pytest.raises(MissingMarks, match=r"(?s)has no data.*power_off.*remove.*File\('off'"):
-        run_random(lambda cluster_seed: Sequence(Simulated(cluster_seed, "0.14.0")), seed)
+@pytest.mark.soak
+@pytest.mark.parametrize(
+    ("seed", "steps"),
+    [
+        pytest.param(263, "deploy settle deploy wait", id="part1-a volume changes its service"),
+        pytest.param(509, "deploy settle power_off wait remove wait boot wait deploy settle", id="part1-a redeploy"),
+    ],
+)
+def test_random_sequences_find_that_gary_0_14_starts_services_empty(seed: int, steps: str) -> None:
+    """The result also depends on the hosts' IDs, so the sequence runs on several clusters."""
+
+    def steps_to_failure(cluster_seed: int) -> list[str]:
+        try:
+            run_random(lambda _: Sequence(Simulated(cluster_seed, "0.14.0")), seed)
+        except MissingMarks as error:
+            return re.findall(r"it\.(\w+)\(", error.__notes__[0]) if "has no data" in str(error) else []
+        return []
+
+    assert steps.split() in map(steps_to_failure, range(1, 20))
