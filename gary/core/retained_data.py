@@ -68,14 +68,13 @@ def report_retained(state: State, node: NodeId, retained: Iterable[Home], draft:
         recorded, moved = state.recorded_homes.get(slot), state.latest_moves.get(slot)
         if service_of(slot) == _NO_SERVICE:
             continue
-        if home.node:
-            if recorded is None and moved is None:
-                draft.move(Move(slot, GUESSED_TURN, home.node))
-        elif (
-            (moved is None or moved.turn == GUESSED_TURN)
-            if recorded is None
-            else (home.turn > recorded.turn and home.since >= recorded.since)
-        ):
+        if recorded is None:
+            is_news = moved is None or (moved.turn == GUESSED_TURN and not home.node)
+        else:
+            is_news = not home.node and home.turn > recorded.turn and home.since >= recorded.since
+        if is_news and home.node:
+            draft.move(Move(slot, GUESSED_TURN, home.node))
+        elif is_news:
             draft.settle(replace(home, node=node))
 
 

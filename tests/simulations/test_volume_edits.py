@@ -268,3 +268,31 @@ def test_a_removal_during_an_import_and_a_redeploy_with_fewer_volumes_keep_the_d
     it.remove("h1")
     assert it.deploy("h1", File("hold", {"web": "state"}))
     it.finish()
+
+
+def test_a_volume_that_gary_0_14_left_in_a_store_is_mounted_again_only_after_an_export() -> None:
+    it, split = deployed("hold", "0.14.0", web="state uploads"), File("hold", {"web": "state", "db": "uploads"})
+    assert it.deploy("h1", File("hold", {"web": "state"}))
+    it.settle()
+    for host in HOSTS:
+        replace_with_release(it.cluster.cluster, it.cluster.hosts[host], "")
+        it.wait(4)
+    assert not it.deploy("h1", split)
+    assert it.deploy("h1", File("off", {"web": "state"}))
+    it.settle()
+    assert it.deploy("h1", split)
+    it.finish()
+
+
+def test_a_released_slot_that_also_reads_old_data_records_its_new_home_once() -> None:
+    it = deployed("off", web="state uploads")
+    assert it.deploy("h1", File("off", {"web": "state uploads:ro"}))
+    it.settle()
+    it.power_off(it.host_of("web"))
+    it.wait(8)
+    cluster, host = it.cluster.cluster, it.cluster.hosts[other_than(it.off)]
+    cluster.answer(host, "release", {"app": APP, "slot": "web/1"})
+    cluster.run(10)
+    (deployment,) = host.agent.deployments.values()
+    assert deployment.state.home_by_slot["web/1"].turn == 1
+    assert it.host_of("web") != it.off

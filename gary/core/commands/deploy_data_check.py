@@ -13,7 +13,7 @@ from gary.core.deployments.data_mounts import data_without_writer
 from gary.core.deployments.replicated_groups import can_continue, replicated_groups
 from gary.core.deployments.state import State
 from gary.errors import CommandError, ErrorCode
-from gary.identity import Generation, Slot, service_of
+from gary.identity import Generation, Slot, index_of, service_of
 from gary.shell_commands import shell_command
 from gary.spec import Spec
 
@@ -30,6 +30,7 @@ def check_data_stays_reachable(here: CommandedNode, state: State, spec: Spec, pl
     after = replace(state, specs={Generation("", 0, here.node): spec}, homes=homes, groups=())
     for slot in after.current_replicas:
         _check_one_host(here, state, after, slot)
+    _check_old_stores(here, state, after)
     for id, group in replicated_groups(after).items():
         before, entry = replicated_groups(state).get(id), state.group_entries.get(id)
         if before is None or entry is None or can_continue(after, group, before.sources):
@@ -43,6 +44,24 @@ def check_data_stays_reachable(here: CommandedNode, state: State, spec: Spec, pl
     bound = {service_of(slot): reason for slot, reason in reasons if reason}
     planned["warnings"] += [f"{name} waits for its host if that is lost: {reason}" for name, reason in bound.items()]
     return set(bound)
+
+
+def _check_old_stores(here: CommandedNode, state: State, after: State) -> None:
+    """Refuse a new mount of a volume that Gary 0.14 may have left in a store."""
+    locations = state.locations
+    added = {name for each in after.services.values() for name in after.locations.names_used(each)}
+    added.difference_update(*map(locations.names_used, state.services.values()))
+    for entry in state.group_entries.values():
+        homes = () if entry.record.is_ended or entry.has_no_others else state.homes
+        had = {name for home in homes if home.slot in entry.slots for name in locations.names(home.sources)}
+        for name in sorted(added & had.difference(locations.names(entry.sources or ()))):
+            claim = locations.find(name, index_of(entry.slots[0]))
+            if claim is None or claim.node not in {each.record.home for each in state.groups}:
+                continue
+            host, slot = here.cluster.display_name(claim.node), entry.slots[0]
+            message = f"cannot mount {name} again: its data may still be in the replicated storage of {slot}"
+            hint = f"first deploy with 'replicate: false' while {slot} runs on {host}, which puts the data back"
+            raise CommandError(ErrorCode.REFUSED, message, hint)
 
 
 def _check_one_host(here: CommandedNode, state: State, after: State, slot: Slot) -> None:

@@ -31,14 +31,15 @@ def missing_data(
 def misplaced_data(
     here: MemberNode, id: DeploymentId, state: State, slot: Slot, service: Service
 ) -> MissingContent | None:
-    """The part of ``missing_data`` that the document decides. It also guards the record that data is on this node."""
+    """The part of ``missing_data`` that the document decides."""
     if not service.mounts or not index_of(slot).isdecimal() or not (names := state.locations.names_used(service)):
         return None
     locations, name_of = state.locations, here.cluster.display_name
     is_current = state.service(slot) == service
     needed = locations.needed_by(slot) if is_current else [c for c in locations.used_by(slot, service) if c.node]
     may_be_old = not needed or any(claim.since < state.first_clock for claim in needed)
-    if may_be_old and (owners := [node for node in unheard_owners(here, id, state) if node in here.cluster.alive]):
+    unheard = unheard_owners(here, id, state) if may_be_old else ()
+    if owners := [node for node in unheard if node in here.cluster.alive and here.cluster.reads(node) >= state.format]:
         return MissingContent(f"waiting for {name_of(min(owners))} to report its data from an earlier deploy")
     if _is_in_other_store(state, here.node, slot, names):
         return MissingContent("waiting until data is moved out of replicated storage")

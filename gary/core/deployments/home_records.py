@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from gary import spec as specs
-from gary.core.deployments.data_check import misplaced_data
+from gary.core.deployments.data_check import missing_data
 from gary.core.deployments.document import Draft
 from gary.core.deployments.home_nodes import HOMES_SINCE
 from gary.core.deployments.missing_mount_directories import mounts_new_directory
@@ -46,16 +46,11 @@ def record_home(
         return  # Wait for the container: once the home is recorded, missing mount paths are no longer created.
     home, moved = state.home_by_slot.get(slot), state.latest_moves.get(slot)
     written, locations = specs.sources(service), state.locations
-    is_released = any(not claim.node for claim in locations.used_by(slot, service))
+    released = (claim.name for claim in locations.used_by(slot, service) if not claim.node)
+    is_released = not set(locations.names(written)).isdisjoint(released)
     if home is not None and (home.node != node or (set(written) <= set(home.sources) and not is_released)):
         return
-    if (
-        not is_synced_with_all
-        or misplaced_data(here, id, state, slot, service)
-        or here.replicator.lack(id, state, slot)
-    ):
-        return
-    if locations.nodes_of(slot) - {node}:
+    if not is_synced_with_all or missing_data(here, id, state, slot, service) or locations.nodes_of(slot) - {node}:
         return
     if home is None and slot not in state.recorded_homes and (moved is None or moved.to in ("", node)):
         turn = 0 if moved is None else moved.turn

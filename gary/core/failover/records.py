@@ -28,7 +28,8 @@ class GroupEntry:
 
     ``slots`` begins with the group's name. ``turn``: that of the home records that were written with the entry.
     ``witness``: a node that the home invites so that it can become a voter. ``sources``: the volumes and paths in
-    the store; None from Gary 0.14.
+    the store; None from Gary 0.14. ``has_no_others``: false if that version has used the store, because it left a
+    volume there when its mount was removed.
     """
 
     group: str
@@ -37,6 +38,7 @@ class GroupEntry:
     record: Record
     witness: NodeId = ""
     sources: tuple[str, ...] | None = None
+    has_no_others: bool = False
 
     @property
     def nodes(self) -> frozenset[NodeId]:
@@ -196,15 +198,16 @@ def decode_record(fields: object) -> Record:
 
 
 def encode_entry(entry: GroupEntry) -> list[object]:
-    return [entry.group, entry.slots, entry.turn, encode_record(entry.record), entry.witness, entry.sources]
+    volumes = entry.sources, entry.has_no_others
+    return [entry.group, entry.slots, entry.turn, encode_record(entry.record), entry.witness, *volumes]
 
 
 def decode_entry(author: str, fields: object) -> GroupEntry:
     match fields:
         case [str(group), slots, turn, record, witness, *later]:
-            sources = _sources(later)
+            volumes = _sources(later), later[1:2] == [True]
             entry = GroupEntry(
-                group, _slots(slots), _number(turn), decode_record(record), _optional_node(witness), sources
+                group, _slots(slots), _number(turn), decode_record(record), _optional_node(witness), *volumes
             )
             if entry.slots and entry.record.home == author:
                 return entry

@@ -32,7 +32,8 @@ def publish(group: Participant, witness: NodeId = "") -> None:
                 take_home(here, state, draft, home.slot, tuple(sorted(stored.intersection(home.sources))), turn)
         if group.saved.sources is None or stored != set(group.saved.sources):
             group.save(replace(group.saved, sources=tuple(sorted(stored))))
-    entry = GroupEntry(group.id, group.slots, turn, record, witness, tuple(sorted(stored)))
+    has_no_others = before is None or before.record.is_ended or before.has_no_others
+    entry = GroupEntry(group.id, group.slots, turn, record, witness, tuple(sorted(stored)), has_no_others)
     if before is None or _essentials(before) != _essentials(entry):
         draft.report_group(entry)
     if draft:
