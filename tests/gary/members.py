@@ -229,6 +229,7 @@ class _Collaborator:
 class _Cluster(_Collaborator):
     owners = staticmethod(lambda deployment: ())
     advertised = room = staticmethod(lambda node: None)
+    left = frozenset()
     knows = staticmethod(lambda node: True)
 
     @property

@@ -387,8 +387,8 @@ MUTATIONS = (
         check="copies",
         bug="locally built images are not replicated",
         file="gary/core/content/deployment_content.py",
-        old="is not Origin.PUBLIC",
-        new="is Origin.PRIVATE",
+        old="artifact.origin is not Origin.PUBLIC",
+        new="artifact.origin is Origin.PRIVATE",
         scenario="local-image",
     ),
     Mutation(
@@ -491,8 +491,8 @@ MUTATIONS = (
         check="current data",
         bug="hold heals",
         file="gary/core/replication/candidacy.py",
-        old="spec.mode is Partition.HEAL and",
-        new="spec.mode is not Partition.FAILOVER and",
+        old="is Partition.HEAL",
+        new="is not Partition.FAILOVER",
         scenario="held-home-lost",
     ),
     Mutation(

@@ -63,6 +63,7 @@ def test_a_database_started_without_its_data_is_detected(monkeypatch: pytest.Mon
     (home,) = cluster.running()["web/1"]
     # From here on, no agent knows that the slot has data or must wait for a node that is down.
     monkeypatch.setattr(State, "has_data", lambda state, slot: False)
+    monkeypatch.setattr("gary.core.deployments.volume_locations.VolumeLocations.needed_by", lambda self, slot: ())
     monkeypatch.setattr("gary.core.deployments.assignment.reserved_for", lambda state, view, slot: frozenset())
     others = [host for host in cluster.hosts if host.name != home]
     cluster.kill(next(host for host in cluster.hosts if host.name == home))

@@ -10,6 +10,8 @@ import pytest
 from gary.runtime.base import NO_FILES
 from gary.runtime.memory import DEFAULT_CAPACITY
 from gary.spec import File, FileKind, Mount, MountType, Order, Partition, Payload, Update
+from gary.spec.replication import Replicate
+from simulations.checkers.mounts import Mounts
 from simulations.cluster import Cluster
 from simulations.host import Host
 from tests.simulations.support import app, cluster_of, growth, runs, settled
@@ -108,3 +110,17 @@ def test_files_are_kept_while_a_slow_engine_starts_an_outdated_container() -> No
     assert cluster.run_until(lambda: bool(host.files.mounted), 60.0, 0.001)
     assert first <= host.files.laid.keys()
     assert cluster.run_until(lambda: first.isdisjoint(host.files.laid) and runs(cluster, 1), 60.0)
+
+
+@pytest.mark.parametrize("replicate", [None, Replicate()])
+def test_the_checker_detects_a_start_without_initial_contents(replicate) -> None:
+    def lose_contents(host, request) -> None:
+        del host.imprints_for(request, "/srv/site")["/srv/site"]
+
+    cluster = cluster_of(1, 1)
+    cluster.driver.watch_starts(lose_contents)
+    cluster.watch(checker := Mounts(cluster))
+    deploy(cluster, ONE, read_only=False, partition=Partition.HOLD, replicate=replicate)
+    store_blob(cluster, ONE)
+    assert cluster.run_until(lambda: runs(cluster, 1), 60.0)
+    assert [finding.said for finding in checker.findings] == ["n0 started web/1 without /site"]
