@@ -296,3 +296,28 @@ def test_a_released_slot_that_also_reads_old_data_records_its_new_home_once() ->
     (deployment,) = host.agent.deployments.values()
     assert deployment.state.home_by_slot["web/1"].turn == 1
     assert it.host_of("web") != it.off
+
+
+def test_the_document_of_a_host_that_missed_a_removal_does_not_undo_later_home_records() -> None:
+    it = Sequence(Simulated(9, ""))
+    it.deploy("h1", File("heal", {"web": "state", "db": "path uploads"}))
+    it.settle()
+    it.power_off("h1")
+    it.wait(8)
+    it.wait(8)
+    it.remove("h3")
+    it.wait(4)
+    it.boot()
+    it.settle()
+    it.deploy("h1", File("heal", {"db": "state", "web": "path uploads"}))
+    it.wait(4)
+    it.move("h2", "web", "h1")
+    it.settle()
+    it.power_off("h1")
+    it.wait(8)
+    it.wait(4)
+    it.remove("h2")
+    it.deploy("h3", File("off", {"db": "state", "web": "path uploads"}))
+    it.wait(4)
+    it.wait(4)
+    it.finish()

@@ -20,6 +20,7 @@ network. The facts are decoded into a ``state.State``.
   formats/<node>                         the format that <node> found all members can read; only by <node>
   homes/<node>/<slot>                    the slot's data is on <node>; only by <node>
   moves/<node>/<slot>                    an operator moved the slot; only by <node>, which received the command
+  redeployed/<node>/<instance>/<slot>    a copy of the home record, see ``Draft.settle``; only by <node>
   volumes/<node>/<hash>                  see ``volume_locations``; only by <node>
   sends/<node>/<slot>, receives/<node>/<source>/<slot>
                                          see ``move_records``; only by <node>
@@ -85,6 +86,7 @@ from gary.core.deployments.document_entries import (
     PROMISES,
     RANGES,
     RECEIVES,
+    REDEPLOYED,
     RELEASES,
     REMOVED,
     RESTORES,
@@ -156,7 +158,7 @@ class Draft:
     It only offers the writes that this node is allowed to make.
     """
 
-    def __init__(self, node: NodeId, breaks: int = 0) -> None:
+    def __init__(self, node: NodeId, breaks: int = 0, state: State | None = None) -> None:
         """Create an empty draft. ``breaks``: how often the node has invalidated its earlier promises.
 
         That number is appended to the node's subnets, addresses and shared endpoints. Without it an invalidated value
@@ -164,6 +166,8 @@ class Draft:
         """
         self._node = node
         self._breaks = breaks
+        self._instance = state.effective.instance if state and state.effective else ""
+        self._is_redeployed = bool(state and (state.removed or state.located))
         self._writes: dict[Place, bytes] = {}
 
     def __bool__(self) -> bool:
@@ -275,12 +279,19 @@ class Draft:
         )
 
     def settle(self, home: Home) -> None:
-        """Record that a slot's data is on this node."""
+        """Record that a slot's data is on this node.
+
+        A node that missed a removal returns with the old document, whose entry may win the merge. So the record also
+        gets a key that only this instance uses.
+        """
         assert home.node == self._node
-        self._writes[HOMES, f"{home.node}/{home.slot}"] = _pack([home.turn, home.since, list(home.sources), home.host])
+        value = _pack([home.turn, home.since, list(home.sources), home.host])
+        self._writes[HOMES, f"{home.node}/{home.slot}"] = value
+        if self._is_redeployed:
+            self._writes[REDEPLOYED, f"{home.node}/{self._instance}/{home.slot}"] = value
 
     def locate(self, claim: Location) -> None:
-        key = hashlib.blake2b(_pack([claim.name, claim.index]), digest_size=8).hexdigest()
+        key = hashlib.blake2b(_pack([self._instance, claim.name, claim.index]), digest_size=8).hexdigest()
         self._writes[VOLUMES, f"{self._node}/{key}"] = _pack(
             [claim.name, claim.index, claim.node, claim.since, claim.turn]
         )
@@ -401,7 +412,7 @@ class Document:
 
     def draft(self) -> Draft:
         breaks = self.facts.get((BREAKS, self.node))
-        return Draft(self.node, 0 if breaks is None else decode_number(breaks.value) or 0)
+        return Draft(self.node, 0 if breaks is None else decode_number(breaks.value) or 0, self.state)
 
     def commit(self, draft: Draft) -> bytes:
         """Apply ``draft`` to the document. Return the new change, or empty bytes if the draft changed nothing.
@@ -507,7 +518,7 @@ class Document:
             specs={generation: spec for generation, spec in known.items() if spec is not None},
             superseded=frozenset(generation for generation, spec in known.items() if spec is None),
             numberings=tuple(registers(NUMBERS, lambda key, raw: decode_numbering(key, _unpack(raw)))),
-            homes=tuple(registers(HOMES, _home)),
+            homes=_latest_homes([*registers(HOMES, _home), *registers(REDEPLOYED, _copy_of_home)]),
             located=tuple(registers(VOLUMES, _location)),
             moves=tuple(registers(MOVES, _move)),
             sends=tuple(registers(SENDS, lambda key, raw: decode_move(key.partition("/")[0], _unpack(raw)))),
@@ -682,6 +693,16 @@ def _home(key: str, raw: bytes) -> Home:
     node, _, slot = key.partition("/")
     turn, since, sources, host, *_ = _unpack(raw)
     return Home(_node(node), _slot(slot), _count(turn), _count(since), tuple(map(str, sources)), str(host))
+
+
+def _copy_of_home(key: str, raw: bytes) -> Home:
+    node, _, slot = key.split("/", 2)
+    return _home(f"{node}/{slot}", raw)
+
+
+def _latest_homes(homes: Sequence[Home]) -> tuple[Home, ...]:
+    ordered = sorted(homes, key=lambda home: (home.node, home.slot, home.turn, home.since, len(home.sources)))
+    return tuple({(home.node, home.slot): home for home in ordered}.values())
 
 
 def _location(key: str, raw: bytes) -> Location:

@@ -20,6 +20,8 @@ and every reader passes them on, even if it does not know the kind:
   meta/formats/<node>              the format that this document may use; the highest value wins
   meta/homes/<node>/<slot>         the slot's data is on <node>
   meta/moves/<node>/<slot>         <node> received an operator command to move the slot
+  meta/redeployed/<node>/<instance>/<slot>
+                                   a copy of the home record, which no removed instance can overwrite
   meta/volumes/<node>/<hash>       where <node> knows the newest data of a volume or path to be
   meta/sends/<node>/<slot>         <node> moves the slot's group and its data to another node
   meta/receives/<node>/<source>/<slot>
@@ -78,6 +80,7 @@ HISTORY = "history"
 HOMES = "homes"
 MOVES = "moves"
 NUMBERS = "numbers"
+REDEPLOYED = "redeployed"
 RANGES = "ranges"
 RECEIVES = "receives"
 RESTORES = "restores"
