@@ -13,6 +13,7 @@ import pytest
 
 from gary.cli.client import UnixConnection
 from gary.core.trust.tokens import read
+from gary.errors import CommandError
 from tests.gary.real_agents import WAIT_S, RealAgent
 
 pytestmark = pytest.mark.long
@@ -36,6 +37,15 @@ def name(agent: RealAgent) -> str:
 
 def alive(agent: RealAgent) -> set[str]:
     return {str(node["name"]) for node in agent.client.call("nodes")["nodes"] if node["status"] == "alive"}
+
+
+def is_notified(expelled: RealAgent) -> bool:
+    try:
+        return any("expelled this node" in message for message in events(expelled, "expelled"))
+    except CommandError as error:
+        if "was expelled" not in error.message:
+            raise
+        return False  # The notification ends the requests that are in progress.
 
 
 def events(agent: RealAgent, kind: str) -> list[str]:
@@ -116,7 +126,7 @@ def test_an_expelled_node_is_disconnected_quickly_and_notified(agents: list[Real
         lambda: all(alive(agent) == remaining for agent in agents[:3]), "a node still sees the expelled node"
     )
     agents[0].until(
-        lambda: any("expelled this node" in message for message in events(expelled, "expelled")),
+        lambda: is_notified(expelled),
         "the node was not notified",
     )
     agents[0].until(lambda: alive(expelled) == {name(expelled)}, "the expelled node still sees the others")
@@ -140,7 +150,7 @@ def test_a_node_expelled_while_down_is_notified_when_it_returns(agents: list[Rea
     )
     expelled.start()
     one.until(
-        lambda: any("expelled this node" in message for message in events(expelled, "expelled")),
+        lambda: is_notified(expelled),
         "the node was not notified",
     )
     assert sum(metrics(agent)["gary_transport_farewells_total"] for agent in agents[:3]) >= 1
