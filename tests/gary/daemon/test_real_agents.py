@@ -223,7 +223,7 @@ def test_doctor_finds_no_problems_on_two_agents(observed: Observations) -> None:
     reliable = set(names) - {"disk", "health"}  # Disk usage and load depend on the test machine.
     assert {one[check].partition(":")[0] for check in reliable} == {"ok"}
     assert one["address"] == f"ok: {min(observed.expected['one'])} is reachable from two"
-    assert one["clock"] == "ok: the clock is within 0.1 s of two"
+    assert one["clock"].startswith("ok: the clock is within ")  # The bound includes the round trip.
     assert two["members"] == "ok: the other node is alive"
 
 
