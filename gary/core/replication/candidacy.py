@@ -369,6 +369,14 @@ class Candidacy:
         is_newer = record.term > group.state.group_entries[group.id].record.term
         return is_newer and record.home != group.here.node and record.home in group.here.cluster.alive
 
+    def _older_copy(self) -> Position | None:
+        """Return a snapshot of the same volumes from before the group last began, unless an operator released it."""
+        group, store, spec = self._group, self._group.store, self._group.spec
+        if spec is None or is_replicating(group.state, group.id):
+            return None
+        same = (each.position for each in reversed(store.snapshots) if each.sources in (None, spec.sources))
+        return next((each for each in same if each.term <= group.record.term and not store.is_damaged(each)), None)
+
     def found(self) -> None:
         """Begin the group with this node's data. A released group continues from this node's copy, if it has one."""
         group, store = self._group, self._group.store
@@ -390,8 +398,8 @@ class Candidacy:
             return  # Until an image is stored, only the running container keeps it from a prune.
         if is_replicating(group.state, group.id) and store.newest and not store.has_live_data:
             self._force()
-        elif store.newest and not store.has_live_data and not group.record.is_ended:
+        elif not store.has_live_data and not group.record.is_ended and (left := store.newest or self._older_copy()):
             # An earlier deploy left only this copy. The import replaces the mounts of which the host has ordinary ones.
-            store.change(StartFromSnapshot(group.saved.store, name_of(store.newest)))
+            store.change(StartFromSnapshot(group.saved.store, name_of(left)))
         else:
             store.change(ReserveSpace(group.saved.store, group.owner, group.mounts), reserved)

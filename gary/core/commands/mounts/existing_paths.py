@@ -24,7 +24,7 @@ from gary.spec.limits import CREATE_HOST_PATH
 
 def place_at_existing_paths(state: State, spec: Spec, found: PathSearchResult, hosts: Hosts, plan: MountPlan) -> None:
     """Add homes to ``plan``. Raises ``CommandError`` if a group would begin without data that another host may have."""
-    coming = replace(state, specs={Generation("", 0, "0"): spec})
+    coming = replace(state, specs={Generation("", 0, "0"): spec}, groups=())  # Also those that must begin again.
     known = {host_path_of(mount) for service in state.services.values() for mount in written_data(service)} | found.used
     taken: dict[str, set[NodeId]] = {}
     for group in replicated_groups(coming).values():
