@@ -8,6 +8,7 @@ from ipaddress import IPv4Network
 
 from gary import formats
 from gary.core.capabilities import Capabilities, capabilities_of
+from gary.core.conditions import Conditions
 from gary.core.deployments.addresses import SPACE
 from gary.core.deployments.document_compaction import CHANGES_PER_EPOCH
 from gary.core.deployments.placement import AvailableResources, objection, requirement, supports
@@ -85,9 +86,11 @@ class Advertising:
         emit: Callable[[Sequence[SetAlarm]], None],
         upgrade: Upgrade,
         retained_data: RetainedData,
+        conditions: Conditions,
         host_epoch: int = 0,
     ) -> None:
         self.name = settings.name
+        self.conditions = conditions
         self.host_epoch = host_epoch
         self.is_drained = False
         self.is_shutting_down = False
@@ -170,6 +173,8 @@ class Advertising:
             tunnel_port=self._settings.tunnel_port,
             host_epoch=self.host_epoch,
             is_drained=self.is_drained and not self.is_leaving,
+            faults=self.conditions.faults,
+            unreachable=self.conditions.unreachable,
         )
 
     def publish_soon(self) -> None:

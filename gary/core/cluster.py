@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from enum import Enum, auto
 
 from gary import formats
 from gary.core.advertising import Advertising
+from gary.core.conditions import Conditions
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.placement import AvailableResources, is_suitable, supports, unmet_constraint
 from gary.core.deployments.state import PromiseState, State
 from gary.core.engines import Engines
 from gary.core.node_profile import Profile
+from gary.host_faults import HostFault
 from gary.identity import DeploymentId, NodeId
 from gary.spec import Mode, Service, has_template
 from gossip import Layered, Status, Swim
@@ -43,6 +45,7 @@ class Cluster:
 
     ``alive`` maps every node that is considered alive to its boot epoch, in order of arrival. ``revision`` grows
     with every change other than of free capacity, so that results derived from ``view`` can be cached.
+    ``faults`` and ``unreachable``: see ``ClusterView``.
     """
 
     def __init__(
@@ -57,6 +60,8 @@ class Cluster:
         self.alive: Layered[NodeId, int] = Layered()
         self.alive[node] = boot_epoch
         self.revision = 0
+        self.faults: Mapping[NodeId, tuple[HostFault, ...]] = {}
+        self.unreachable: Mapping[NodeId, tuple[NodeId, ...]] = {}
         self._node = node
         self._swim = swim
         self._engines = engines
@@ -141,6 +146,7 @@ class Cluster:
         """Store a peer's profile, and return how it changed."""
         before, host_epoch = self._profiles.get(node), self.host_epoch(node)
         self._profiles[node] = profile
+        self.update_conditions(node, profile)
         if self._profile_epoch(node) >= (self.alive.get(node) or 0):
             self._returned.discard(node)
         self._update_owners(node, () if before is None else before.keeps, profile.keeps)
@@ -155,6 +161,14 @@ class Cluster:
             self.revision += 1
             return NodeChange.OFFERS
         return NodeChange.NONE if before.room == profile.room else NodeChange.CAPACITY
+
+    def update_conditions(self, node: NodeId, report: Profile | Conditions | None) -> None:
+        """Store what ``node`` reports about its host and its paths. Views share the mappings, so they are replaced."""
+        faults, unreachable = ((), ()) if report is None else (report.faults, report.unreachable)
+        if (faults, unreachable) != (self.faults.get(node, ()), self.unreachable.get(node, ())):
+            self.revision += 1
+            self.faults = {each: found for each, found in {**self.faults, node: faults}.items() if found}
+            self.unreachable = {each: found for each, found in {**self.unreachable, node: unreachable}.items() if found}
 
     def _profile_epoch(self, node: NodeId) -> int:
         """Return the boot epoch (agent start count) in which ``node`` last published its profile, or 0."""
@@ -212,6 +226,7 @@ class Cluster:
         self._vanished.pop(node, None)
         self._known_before -= {node}
         profile = self._profiles.pop(node)
+        self.update_conditions(node, None)
         self._update_owners(node, () if profile is None else profile.keeps, ())
         self._draining -= {node}
         self._older -= {node}
@@ -382,6 +397,8 @@ class Cluster:
             node_names=self._node_names(state),
             host_epoch=self.host_epoch,
             drained=frozenset(filter(self.is_drained, draining)),
+            faults=self.faults,
+            unreachable=self.unreachable,
         )
 
     def is_drained(self, node: NodeId) -> bool:
@@ -428,4 +445,12 @@ class Cluster:
 def _features(profile: Profile) -> tuple[object, ...]:
     """Return the parts of a profile that can affect a deployment whose slots are all assigned."""
     room = replace(profile.room, free_cpus=0.0, free_memory_bytes=0, free_containers=0)
-    return room, profile.reads, profile.tunnel_port, profile.keeps, profile.is_drained
+    return (
+        room,
+        profile.reads,
+        profile.tunnel_port,
+        profile.keeps,
+        profile.is_drained,
+        profile.faults,
+        profile.unreachable,
+    )

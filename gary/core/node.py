@@ -20,6 +20,7 @@ from gary.core.boot import EPOCH_RAISED_MAX, Boot
 from gary.core.clock import Clock
 from gary.core.cluster import Cluster, NodeChange
 from gary.core.commands.dispatch import Commands
+from gary.core.conditions import Conditions
 from gary.core.content.manager import ContentManager
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.document import Document
@@ -119,6 +120,7 @@ class Node:
         """The ``burst_factor`` of the latest burst, and the time at which it ends."""
         self.clock = Clock(self.emit, self.next_number)
         self.events = EventLog(self.clock, self.emit)
+        self.conditions = Conditions(self._announce_conditions)
         self.write_queue = WriteQueue(self.next_number, self.emit)
         self.questions = IoRequests(self.next_number, self.emit)
         self.enrolment = Enrolment(boot)
@@ -166,6 +168,7 @@ class Node:
             self.emit,
             self.upgrade,
             self.retained_data,
+            self.conditions,
             boot.host_epoch,
         )
         self.advertising.is_drained = stored_records.read_drained(stored.records[Table.NODE])
@@ -406,6 +409,12 @@ class Node:
 
     def announce_draining(self) -> None:
         """Tell the cluster and this node's deployments that a reason to drain has begun or ended."""
+        self.advertising.publish()
+        self.members_changed(self.node, NodeChange.OFFERS)
+        self.evaluate_all()
+
+    def _announce_conditions(self) -> None:
+        self.cluster.update_conditions(self.node, self.conditions)
         self.advertising.publish()
         self.members_changed(self.node, NodeChange.OFFERS)
         self.evaluate_all()

@@ -16,7 +16,8 @@ from gary import formats
 from gary.core.deployments.placement import AvailableResources
 from gary.core.messages import decode_resources, encode_resources
 from gary.core.trust.keys import is_key
-from gary.identity import DeploymentId
+from gary.host_faults import HostFault
+from gary.identity import DeploymentId, NodeId
 
 MEMORY_STEP_BYTES = 256 * 1024 * 1024
 CPU_STEP = 0.5
@@ -25,8 +26,9 @@ CPU_DIGITS = 6
 """Sums of CPUs are rounded to this many decimal places, which removes floating-point errors."""
 EXACT_CONTAINERS = 8
 PROTOCOL = 1
+UNREACHABLE_MAX = 128
 _PROFILES_REMEMBERED_MAX = 2048
-_DEFAULTS: tuple[Any, ...] = (formats.FIRST, formats.FIRST, (), 0, 0, False)
+_DEFAULTS: tuple[Any, ...] = (formats.FIRST, formats.FIRST, (), 0, 0, False, (), ())
 """Defaults for the fields that older Gary versions do not send."""
 
 
@@ -52,6 +54,7 @@ class Profile:
     - ``tunnel_port``: the port through which other hosts reach its containers; 0 if it has no private networks.
     - ``host_epoch``: see ``Boot``. Sent since Gary 0.14.
     - ``is_drained``: an operator has drained the node, which is why ``room`` is not accepting. Sent since Gary 0.14.
+    - ``faults``, ``unreachable``: see ``Conditions``. Sent since Gary 0.15.
 
     Gary 0.1 does not send ``reads``, ``settled``, ``keeps`` or ``tunnel_port``.
     """
@@ -73,6 +76,8 @@ class Profile:
     tunnel_port: int = 0
     host_epoch: int = 0
     is_drained: bool = False
+    faults: tuple[HostFault, ...] = ()
+    unreachable: tuple[NodeId, ...] = ()
 
     def total(self) -> Amounts:
         return Amounts(self.containers_max, self.cpus, self.memory_bytes)
@@ -99,7 +104,14 @@ class Profile:
 
 
 def encode_profile(profile: Profile) -> bytes:
-    optional = [list(map(bytes.fromhex, profile.keeps)), profile.tunnel_port, profile.host_epoch, profile.is_drained]
+    optional = [
+        list(map(bytes.fromhex, profile.keeps)),
+        profile.tunnel_port,
+        profile.host_epoch,
+        profile.is_drained,
+        [fault.code for fault in profile.faults],
+        list(map(bytes.fromhex, profile.unreachable[:UNREACHABLE_MAX])),
+    ]
     while optional and not optional[-1]:
         optional.pop()
     packed: bytes = msgpack.packb(
@@ -131,8 +143,11 @@ def decode_profile(body: bytes) -> Profile | None:
         protocol, name, key, room, cpus, memory, containers, containers_max, version, cell, vouches = fields[:11]
         if not is_key(key):
             return None
-        later: list[Any] = fields[11:17]
-        reads, settled, keeps, tunnel_port, host_epoch, is_drained = (*later, *_DEFAULTS[len(later) :])
+        later: list[Any] = fields[11:19]
+        reads, settled, keeps, tunnel_port, host_epoch, is_drained, faults, unreachable = (
+            *later,
+            *_DEFAULTS[len(later) :],
+        )
         return Profile(
             str(name)[:64],
             key,
@@ -151,6 +166,8 @@ def decode_profile(body: bytes) -> Profile | None:
             _port(tunnel_port),
             int(host_epoch),
             is_drained is True,
+            tuple(fault for fault in HostFault if fault.code in faults),
+            tuple(bytes.hex(node) for node in unreachable[:UNREACHABLE_MAX]),
         )
     except (ValueError, TypeError, LookupError, OverflowError, RecursionError, msgpack.UnpackException):
         return None

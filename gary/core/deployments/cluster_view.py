@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Protocol
 
+from gary.host_faults import HostFault
 from gary.identity import NodeId
 
 
@@ -38,6 +39,8 @@ class ClusterView:
     - ``entries``: for each service that selects the nodes that publish its ports, the sorted live ones.
     - ``node_names``: the names of the nodes that run slots, if a hostname in the deployment uses a template.
     - ``host_epoch(node)``: the node's first boot epoch since its host booted, or 0 if no reboot is known.
+    - ``faults``: what each node, up or down, last reported to be wrong with its host. Only nodes with a fault appear.
+    - ``unreachable``: likewise, the peers that each node's container traffic does not reach.
     """
 
     node: NodeId
@@ -52,6 +55,8 @@ class ClusterView:
     node_names: Mapping[NodeId, str] = field(default_factory=dict)
     host_epoch: Callable[[NodeId], int] = field(default=lambda node: 0, compare=False, repr=False)
     drained: frozenset[NodeId] = frozenset()
+    faults: Mapping[NodeId, tuple[HostFault, ...]] = field(default_factory=dict)
+    unreachable: Mapping[NodeId, tuple[NodeId, ...]] = field(default_factory=dict)
 
     @property
     def departing(self) -> frozenset[NodeId]:

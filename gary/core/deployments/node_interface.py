@@ -12,6 +12,7 @@ from typing import Protocol
 from gary.core.advertising import Advertising, Settings
 from gary.core.clock import Clock
 from gary.core.cluster import Cluster
+from gary.core.conditions import Conditions
 from gary.core.deployments.addresses import SharedEndpoint
 from gary.core.deployments.document import Document
 from gary.core.deployments.external_secret_values import Value
@@ -191,6 +192,7 @@ class MemberNode(Protocol):
     """How many slots of any deployment this node has given to each node since the agent started."""
     clock: Clock
     cluster: Cluster
+    conditions: Conditions
     engines: Engines
     failures: Failures
     outbox: Outbox

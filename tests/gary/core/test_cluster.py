@@ -8,6 +8,7 @@ import pytest
 
 from gary.core.advertising import Advertising, Settings
 from gary.core.cluster import Cluster, NodeChange
+from gary.core.conditions import Conditions
 from gary.core.engines import Engines
 from gary.core.node_profile import Profile
 from gary.core.retained_data import RetainedData
@@ -48,6 +49,7 @@ class Observer:
             lambda effects: None,
             Upgrade(Stored(), is_founded=True),
             RetainedData({}),
+            Conditions(lambda: None),
         )
         self.cluster = Cluster(
             A, 1, make_swim(node=A), engines, self.advertising, lambda kind, message: self.logged.append(message)
