@@ -57,7 +57,8 @@ class CommandResult:
 class Agent:
     """One ``gary agent`` process, and the ``gary`` CLI of the same version.
 
-    ``directory`` is the state directory. It persists across restarts until ``wipe`` is called.
+    ``directory`` is the state directory. It persists across restarts until ``wipe`` is called. With
+    ``detects_address``, the agent is not told its address, as in a default installation.
     """
 
     def __init__(self, machine: Machine, engine: Engine, directory: Path, number: int, name: str) -> None:
@@ -66,7 +67,8 @@ class Agent:
         self._number = number
         self._name = name
         self._process: Process | None = None
-        self._release = PRESENT
+        self.release = PRESENT
+        self.detects_address = False
         self.directory = directory
         self.log = directory.with_name(f"{directory.name}.log")
 
@@ -98,12 +100,12 @@ class Agent:
     def start(self, *, release: Release = PRESENT, arguments: Sequence[str] = (), clock_ahead_s: float = 0.0) -> None:
         """Start the agent as ``release`` and wait until its API responds. Raises ``AgentError`` with its log."""
         assert not self.runs, "the agent is already running"
-        self._release = release
+        self.release = release
         self.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        fixed_address = {"--bind": self.address, "--advertise": self.address}
         options = {
             "--state-dir": str(self.directory),
-            "--bind": self.address,
-            "--advertise": self.address,
+            **({"--bind": f"0.0.0.0:{PORT}"} if self.detects_address else fixed_address),
             "--name": self._name,
             "--runtime": "docker",
             "--docker-host": self._engine.url,
@@ -176,7 +178,7 @@ class Agent:
     def run(self, *command: str, stdin: str = "", timeout_s: float = CLI_TIMEOUT_S) -> CommandResult:
         """Run ``gary command`` on the agent's machine and return the result, even if it fails."""
         environment = {"GARY_SOCKET": str(self.directory / "agent.sock"), "NO_COLOR": "1", **self.docker_environment}
-        entering = self._machine.entering(self._release.command(*command), environment)
+        entering = self._machine.entering(self.release.command(*command), environment)
         done = subprocess.run(entering, input=stdin, capture_output=True, text=True, timeout=timeout_s, check=False)
         return CommandResult(done.returncode, done.stdout, done.stderr)
 

@@ -119,6 +119,7 @@ class Engine:
         self._cgroup = cgroup
         self._process: Process | None = None
         self.socket = directory / "docker.sock"
+        self.data = directory / "data"
 
     @property
     def url(self) -> str:
@@ -141,7 +142,7 @@ class Engine:
                 [
                     "dockerd",
                     f"--host={self.url}",
-                    f"--data-root={self._directory / 'data'}",
+                    f"--data-root={self.data}",
                     "--exec-root=/run/docker/exec",
                     "--pidfile=/run/docker/dockerd.pid",
                     f"--config-file={self._configuration()}",
@@ -194,7 +195,7 @@ class Engine:
         """Replace the engine with ``docker``, starting from an empty disk that has only the image ``IMAGE``."""
         self.stop()
         self.machine.run(["sh", "-c", UNMOUNT_BELOW, "-", str(self._directory)])
-        shutil.rmtree(self._directory / "data")
+        shutil.rmtree(self.data)
         self.docker = docker
         self.start()
         self.import_image(image_archive())
@@ -211,7 +212,7 @@ class Engine:
     def forget_swarm(self) -> None:
         """Delete the Docker Swarm state of a stopped engine."""
         assert self._process is None, "the engine is still running"
-        shutil.rmtree(self._directory / "data" / "swarm", ignore_errors=True)
+        shutil.rmtree(self.data / "swarm", ignore_errors=True)
 
     def gone(self) -> None:
         """Reap the ``dockerd`` process after its machine was powered off."""

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from tests.engines.agents import CLI_TIMEOUT_S, PORT, Agent, AgentError
+from tests.engines.disks import Disk
 from tests.engines.dockers import DEFAULT, buildx
 from tests.engines.engines import MACHINE_SETUP, Engine, EngineError, RunningContainer, image_archive, request
 from tests.engines.loop_devices import losing_writes
@@ -66,13 +67,17 @@ class Placed:
 class Host:
     """One host of the cluster: ``h1``, ``h2``, ..."""
 
-    def __init__(self, switch: Switch, directory: Path, cgroup: str, number: int) -> None:
-        self._switch = switch
+    def __init__(self, switch: Switch, directory: Path, cgroup: str, number: int, name: str = "") -> None:
+        self.switch = switch
         self.number = number
-        self.name = f"h{number}"
+        self.name = name or f"h{number}"
+        self.ip = address(number)
+        self.directory = directory / f"h{number}"
+        self.cgroup = cgroup
+        self.disk: Disk | None = None
         self.machine = Machine(MACHINE_SETUP)
-        self.engine = Engine(self.machine, directory / self.name / "engine", cgroup)
-        self.agent = Agent(self.machine, self.engine, directory / self.name / "gary", number, self.name)
+        self.engine = Engine(self.machine, self.directory / "engine", cgroup)
+        self.agent = Agent(self.machine, self.engine, self.directory / "gary", number, self.name)
         self._link_is_up = True
         self._mounts: dict[Path, Path] = {}
 
@@ -86,11 +91,18 @@ class Host:
     def power_on(self) -> None:
         """Boot the host's network and engine. The engine's data and the agent's state are preserved."""
         self.machine.power_on()
-        self._switch.plug_in(self.machine, self.number)
+        self.switch.plug_in(self.machine, self.number, self.ip)
         self._link_is_up = True
         for path in self._mounts:
             self._mount(path)
+        if self.disk:
+            self.disk.mount(self.engine.data, self.agent.directory)
         self.engine.start()
+
+    def boot(self) -> None:
+        """Power on, and start the agent in the version that ran last."""
+        self.power_on()
+        self.agent.start(release=self.agent.release)
 
     def _mount(self, path: Path) -> None:
         self.machine.run(["mount", "--bind", str(self._mounts[path]), str(path)])
@@ -113,18 +125,21 @@ class Host:
 
     def power_off_losing_writes(self) -> None:
         """Like ``power_off``, and the images of replicated data also lose all writes that were not synced."""
-        mounts = [self.machine.outside(path) for path in self.agent.directory.glob("replication/*/groups")]
-        with losing_writes(mounts):
+        with losing_writes(self.replicated_mounts()):
             self.power_off()
+
+    def replicated_mounts(self) -> list[Path]:
+        """Return the mount points of the images of replicated data, as seen from outside."""
+        return list(self.machine.outside(self.agent.directory).glob("replication/*/groups"))
 
     def cut(self) -> None:
         """Take the host's network link down."""
-        self._switch.cut(self.number)
+        self.switch.cut(self.number)
         self._link_is_up = False
 
     def restore(self) -> None:
         if not self._link_is_up:
-            self._switch.restore(self.number)
+            self.switch.restore(self.number)
             self._link_is_up = True
 
     def lose_all_from(self, other: Host) -> None:
@@ -176,7 +191,7 @@ class Host:
 
     def bytes_carried(self) -> int:
         """Return the bytes sent and received on the host's link."""
-        return self._switch.bytes_carried([self.number])[self.number]
+        return self.switch.bytes_carried([self.number])[self.number]
 
     def reset_docker_client(self) -> None:
         """Reset the Docker CLI to no credentials and no settings, with buildx as its only plugin."""
@@ -222,14 +237,14 @@ class Cluster:
 
     def __init__(self, directory: Path, size: int) -> None:
         self._directory = directory
-        self._switch = Switch()
-        self.hosts = [Host(self._switch, directory, directory.name, number) for number in range(1, size + 1)]
+        self.switch = Switch()
+        self.hosts = [Host(self.switch, directory, directory.name, number) for number in range(1, size + 1)]
         self.replay = ""
         self.is_used = False
 
     def power_on(self) -> None:
         """Boot all hosts and load the test image on each. No agent is started."""
-        self._switch.start()
+        self.switch.start()
         archive = image_archive()
 
         def boot(host: Host) -> None:
@@ -241,7 +256,7 @@ class Cluster:
 
     def power_off(self) -> None:
         power_off(self.hosts)
-        self._switch.stop()
+        self.switch.stop()
 
     def reset(self) -> None:
         """Power on and reconnect all hosts, and remove all agents, containers, networks and state."""
@@ -252,6 +267,7 @@ class Cluster:
                 host.power_on()
             host.restore()
             host.agent.kill()
+            host.agent.detects_address = False
             if host.engine.docker != DEFAULT:
                 host.engine.reinstall(DEFAULT)
             if not host.engine.answers():
@@ -317,11 +333,11 @@ class Cluster:
 
     def divide(self, *sides: Sequence[Host]) -> None:
         """Partition the network into ``sides``. All remaining hosts form one more side."""
-        self._switch.separate([[host.number for host in side] for side in sides])
+        self.switch.separate([[host.number for host in side] for side in sides])
 
     def unite(self) -> None:
         """Undo ``divide``."""
-        self._switch.unite([host.number for host in self.hosts if host.is_on])
+        self.switch.unite([host.number for host in self.hosts if host.is_on])
 
     def deploy(self, host: Host, file: Mapping[str, Any], *flags: str) -> Any:
         """Run ``gary deploy`` on ``host`` and return its JSON output. Raises ``GaryCommandError``."""
@@ -452,10 +468,16 @@ def _state(host: Host) -> str:
 
 
 @contextlib.contextmanager
-def cluster(size: int) -> Iterator[Cluster]:
-    """Yield ``size`` hosts with engines, and remove them afterwards, even after an error."""
+def cluster(size: int, *, has_disks: bool = False) -> Iterator[Cluster]:
+    """Yield ``size`` hosts with engines, and remove them afterwards, even after an error.
+
+    With ``has_disks``, each host has its own ``Disk``. Such a cluster cannot be ``reset``.
+    """
     with workspace() as directory:
         hosts = Cluster(directory, size)
+        for host in hosts.hosts if has_disks else ():
+            host.disk = Disk(host.machine, host.directory)
+            host.disk.format()
         try:
             hosts.power_on()
             yield hosts

@@ -30,11 +30,16 @@ def losing_writes(mounts: Iterable[Path]) -> Iterator[None]:
             devices.append(btrfs.device(mount).path)
         yield
         for device in devices:
-            with device.open("r+b") as loop:
-                status = bytearray(_STATUS_BYTES)
-                fcntl.ioctl(loop, _LOOP_GET_STATUS64, status)
-                struct.pack_into("=Q", status, _SIZE_LIMIT_OFFSET, 4096)
-                fcntl.ioctl(loop, _LOOP_SET_STATUS64, status)
+            break_device(device)
+
+
+def break_device(device: Path) -> None:
+    """Shrink a loop device to one block, so that its reads and writes fail with EIO until it is detached."""
+    with device.open("r+b") as loop:
+        status = bytearray(_STATUS_BYTES)
+        fcntl.ioctl(loop, _LOOP_GET_STATUS64, status)
+        struct.pack_into("=Q", status, _SIZE_LIMIT_OFFSET, 4096)
+        fcntl.ioctl(loop, _LOOP_SET_STATUS64, status)
 
 
 def damage_image(image: Path, marker: bytes) -> None:

@@ -19,12 +19,14 @@ import shutil
 import signal
 import subprocess
 import tempfile
+import uuid
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import IO
 
 NAME_PREFIX = "gary-engines-"
 NETWORK = "10.77.0"
+GATEWAY = f"{NETWORK}.254"
 COMMAND_TIMEOUT_S = 30.0
 _NEW_NETWORK = 0x40000000  # CLONE_NEWNET
 
@@ -199,8 +201,8 @@ class Switch:
     def stop(self) -> None:
         self._machine.power_off()
 
-    def plug_in(self, machine: Machine, number: int) -> None:
-        """Give the machine an ``eth0`` with the address of ``number``."""
+    def plug_in(self, machine: Machine, number: int, ip: str = "") -> None:
+        """Give the machine an ``eth0`` with the address ``ip``, by default that of ``number``."""
         # The old veth pair disappears with the machine's old namespace, but not immediately.
         with contextlib.suppress(CommandError):
             self._ip(f"link del p{number}")
@@ -212,9 +214,9 @@ class Switch:
         )
         machine.run(
             ["ip", "-batch", "-"],
-            stdin=f"link set lo up\naddr add {address(number)}/24 dev eth0\nlink set eth0 up\n"
+            stdin=f"link set lo up\naddr add {ip or address(number)}/24 dev eth0\nlink set eth0 up\n"
             # dockerd and many other programs need a default route. This gateway does not exist.
-            f"route add default via {NETWORK}.254\n",
+            f"route add default via {GATEWAY}\n",
         )
 
     def cut(self, number: int) -> None:
@@ -223,6 +225,18 @@ class Switch:
 
     def restore(self, number: int) -> None:
         self._ip(f"link set p{number} up")
+
+    @contextlib.contextmanager
+    def dropping(self, *matches: str) -> Iterator[None]:
+        """Silently drop the packets that fit one of these nftables matches. Machine N is on the port ``pN``."""
+        table = f"table bridge drop-{uuid.uuid4().hex}"
+        rules = "".join(f"{match} drop\n" for match in matches)
+        chain = f"chain forward {{\ntype filter hook forward priority 0\n{rules}}}"
+        self._machine.run(["nft", f"{table} {{\n{chain}\n}}"])
+        try:
+            yield
+        finally:
+            self._machine.run(["nft", f"delete {table}"])
 
     def bytes_carried(self, numbers: Sequence[int]) -> dict[int, int]:
         """Return the bytes sent and received on each machine's link since it was connected, including headers."""

@@ -1,0 +1,102 @@
+"""A test host's own disk: an ext4 image that a test can fill, break and copy."""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+import threading
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+from tests.engines.loop_devices import break_device
+from tests.engines.namespaces import COMMAND_TIMEOUT_S, Machine, run
+
+SIZE = "24G"
+"""The image is sparse. Preallocated files in it take no space on the real disk."""
+REFILL_INTERVAL_S = 0.2
+# The open descriptor lets the script thaw the file system even if the machine is powered off meanwhile.
+_COPY = """
+exec 3<"$1"
+trap 'fsfreeze --unfreeze /proc/self/fd/3' EXIT
+fsfreeze --freeze /proc/self/fd/3
+timeout 100 cp "$2" "$3"
+"""
+
+
+class Disk:
+    """An image in ``directory`` that is mounted only inside ``machine``."""
+
+    def __init__(self, machine: Machine, directory: Path) -> None:
+        self._machine = machine
+        self._image = directory / "disk.img"
+        self._root = directory / "disk"
+        self._root.mkdir(parents=True)
+
+    def format(self) -> None:
+        run(["mkfs.ext4", "-q", "-m0", "-N100000", "-Jsize=16", "-Elazy_journal_init=1", str(self._image), SIZE])
+
+    def mount(self, *directories: Path) -> None:
+        """Put ``directories`` on the disk, in a machine that has just been powered on."""
+        deadline = time.monotonic() + COMMAND_TIMEOUT_S
+        while self._devices():  # The kernel unmounts the file systems of the previous boot in the background.
+            assert time.monotonic() < deadline, f"{self._image} is still in use"
+            time.sleep(0.1)  # polling interval
+        # The real machine's page cache survives a test host's power loss, so barriers would only cost time.
+        lines = [f"mount -o loop,nobarrier,noinit_itable {self._image} {self._root}"]
+        for directory in directories:
+            source = self._root / directory.name
+            lines += [f"mkdir -p -m 700 {source} {directory}", f"mount --bind {source} {directory}"]
+        self._machine.run(["sh", "-ec", "\n".join(lines)])
+
+    def copy_to(self, other: Disk) -> None:
+        """Copy the mounted disk as of one moment, like a snapshot of a virtual machine. Writes wait meanwhile."""
+        paths = map(str, (self._mounted(), self._image, other._image))
+        run(["setsid", "--wait", "sh", "-ec", _COPY, "-", *paths], timeout_s=120)
+
+    def fail(self) -> None:
+        """Make all reads and writes that reach the disk fail with EIO, until the next boot."""
+        run(["sync", "--file-system", str(self._mounted())])  # Docker does not sync the images that it unpacks.
+        (device,) = self._devices()
+        break_device(device)
+
+    @contextlib.contextmanager
+    def full(self) -> Iterator[None]:
+        """Take all free space, and also any space that is freed during the block. The machine must stay on."""
+        filler, is_over = self._mounted() / "filler", threading.Event()
+
+        def refill() -> None:
+            while not is_over.wait(REFILL_INTERVAL_S):
+                fill(filler)
+
+        fill(filler)
+        thread = threading.Thread(target=refill)
+        thread.start()
+        try:
+            yield
+        finally:
+            is_over.set()
+            thread.join()
+            filler.unlink()
+
+    def _mounted(self) -> Path:
+        root = self._machine.outside(self._root)
+        assert root.stat().st_dev != self._image.stat().st_dev, "this is the real machine's disk"
+        return root
+
+    def _devices(self) -> list[Path]:
+        return list(map(Path, run(["losetup", "-nO", "NAME", "--associated", str(self._image)]).split()))
+
+
+def fill(filler: Path) -> None:
+    """Grow the file ``filler`` until its file system is full."""
+    with filler.open("ab") as file:
+        size_bytes = 2**30
+        while size_bytes >= 4096:
+            try:
+                os.posix_fallocate(file.fileno(), os.fstat(file.fileno()).st_size, size_bytes)
+            except OSError as error:
+                if error.errno != errno.ENOSPC:
+                    raise
+                size_bytes //= 2

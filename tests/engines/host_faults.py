@@ -1,0 +1,170 @@
+"""Real faults of a host that stays alive. Each context manager injects one, and repairs it as an operator would.
+
+They affect only the test's own namespaces, image files and processes. Packets are dropped in the switch, so a host
+neither sees the rules nor gets an error. ``full_disk``, ``failing_disk`` and ``clone`` need hosts with disks.
+"""
+
+from __future__ import annotations
+
+import json
+import shutil
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager
+from urllib.parse import urlencode
+
+from gary.data import btrfs
+from tests.engines.disks import Disk
+from tests.engines.hosts import Host
+from tests.engines.loop_devices import break_device
+from tests.engines.namespaces import GATEWAY, address
+from tests.engines.networked import TUNNEL_PORT
+
+_NEW_ADDRESS_OFFSET, _CLONE_OFFSET = 50, 100
+
+
+def blocked_tunnel(host: Host, port: int = TUNNEL_PORT) -> AbstractContextManager[None]:
+    """Drop the tunnel's UDP packets to and from ``host``."""
+    return _dropping(host, f"udp dport {port}")
+
+
+def broken_path(one: Host, other: Host) -> AbstractContextManager[None]:
+    """Drop all packets between two hosts. Both still reach all others."""
+    ports = f"{{ p{one.number}, p{other.number} }}"
+    return one.switch.dropping(f"iifname {ports} oifname {ports}")
+
+
+def small_mtu(host: Host, mtu: int = 1280) -> AbstractContextManager[None]:
+    """Drop fragments and larger packets to and from ``host``. TCP passes, as it does where a router clamps its MSS."""
+    return _dropping(host, f"ip protocol != tcp ip length > {mtu}", "ip frag-off & 0x3fff != 0")
+
+
+def _dropping(host: Host, *matches: str) -> AbstractContextManager[None]:
+    return host.switch.dropping(*(f"{way} p{host.number} {each}" for way in ("iifname", "oifname") for each in matches))
+
+
+def full_disk(host: Host) -> AbstractContextManager[None]:
+    """Keep the disk of the agent and the engine full."""
+    return _disk(host).full()
+
+
+@contextmanager
+def failing_disk(host: Host) -> Iterator[None]:
+    """Make the disk of the agent and the engine return EIO. The repair is a power cycle."""
+    _disk(host).fail()
+    try:
+        yield
+    finally:
+        host.power_off()
+    host.boot()
+
+
+@contextmanager
+def failing_volumes(host: Host) -> Iterator[None]:
+    """Make only the images of replicated data return EIO. The repair is a power cycle."""
+    devices = [btrfs.device(mount).path for mount in host.replicated_mounts() if btrfs.is_btrfs(mount)]
+    assert devices, f"{host} has no replicated data"
+    for device in devices:
+        break_device(device)
+    try:
+        yield
+    finally:
+        host.power_off()
+    host.boot()
+
+
+@contextmanager
+def hung_engine(host: Host) -> Iterator[None]:
+    """Freeze dockerd, and with it the DNS server at 127.0.0.11. The containers keep running."""
+    host.engine.hang()
+    try:
+        yield
+    finally:
+        if host.is_on:
+            host.engine.go_on()
+
+
+@contextmanager
+def stopped_engine(host: Host) -> Iterator[None]:
+    """Stop dockerd, which stops its containers."""
+    host.engine.stop()
+    yield
+    host.engine.start()
+
+
+@contextmanager
+def failing_runc(host: Host) -> Iterator[None]:
+    """Make every call of runc fail. Containers keep running, but cannot be started, signalled or health-checked."""
+    runc = shutil.which("runc")
+    assert runc is not None, "runc is not installed"
+    host.machine.run(["mount", "--bind", "/bin/false", runc])
+    try:
+        yield
+    finally:
+        if host.is_on:
+            host.machine.run(["umount", "--lazy", runc])
+
+
+@contextmanager
+def flushed_firewall(host: Host) -> Iterator[None]:
+    """Delete all rules, Docker's too, as ``systemctl restart nftables`` does. The repair restarts dockerd."""
+    host.machine.run(["nft", "flush", "ruleset"])
+    try:
+        yield
+    finally:
+        host.engine.stop()
+    host.engine.start()
+
+
+@contextmanager
+def changed_address(host: Host) -> Iterator[None]:
+    """Give the running host another address, as a DHCP server might. The repair changes it back."""
+    _set_address(host, address(host.number + _NEW_ADDRESS_OFFSET))
+    try:
+        yield
+    finally:
+        _set_address(host, address(host.number))
+
+
+def _set_address(host: Host, ip: str) -> None:
+    lines = f"addr del {host.ip}/24 dev eth0\naddr add {ip}/24 dev eth0\nroute replace default via {GATEWAY}\n"
+    host.ip = ip
+    if host.is_on:
+        host.machine.run(["ip", "-batch", "-"], stdin=lines)
+
+
+@contextmanager
+def clone(host: Host) -> Iterator[Host]:
+    """Yield a copy of the running host, ready to ``boot``. The repair deletes it.
+
+    It has the same name, paths and disk contents, and its own IP address, MAC address and boot ID.
+    """
+    copy = Host(host.switch, host.directory.parent, f"{host.cgroup}/clone", host.number + _CLONE_OFFSET, host.name)
+    copy.engine.data, copy.engine.docker = host.engine.data, host.engine.docker
+    copy.agent.directory, copy.agent.release = host.agent.directory, host.agent.release
+    copy.agent.detects_address = host.agent.detects_address
+    copy.disk = Disk(copy.machine, copy.directory)
+    try:
+        _disk(host).copy_to(copy.disk)
+        yield copy
+    finally:
+        copy.power_off()
+        shutil.rmtree(copy.directory)
+
+
+def prune(host: Host) -> None:
+    """Do what ``docker system prune --all --force`` does."""
+    host.engine.ask("POST", "/containers/prune")
+    host.engine.ask("POST", "/networks/prune")
+    host.engine.ask("POST", "/images/prune?" + urlencode({"filters": json.dumps({"dangling": ["false"]})}))
+
+
+def crash(host: Host, label: str) -> None:
+    """Kill the main process of each running container with ``label``, such as ``gary.slot=web/1``, without runc."""
+    for container in host.engine.containers(label):
+        if pid := host.engine.ask("GET", f"/containers/{container.id}/json")["State"]["Pid"]:
+            host.machine.run(["kill", "-KILL", str(pid)])
+
+
+def _disk(host: Host) -> Disk:
+    assert host.disk is not None, "this fault needs cluster(has_disks=True)"
+    return host.disk
