@@ -22,6 +22,8 @@ KEY_SIZE_BYTES = 32
 LABEL_LENGTH_MAX: Final = 63
 """Maximum length of a DNS label, the part of a name between two dots."""
 MTU_MIN = 1280
+PATH_MTU_MIN: Final = 576
+"""A path that does not carry packets of this size counts as broken."""
 SEARCH_DOMAIN: Final = "gary.internal"
 """The DNS search domain of containers. With some settings, the engine forwards only names that contain a dot."""
 

@@ -21,7 +21,7 @@ from gary.core.deployments.address_keys import address_keys, version
 from gary.core.deployments.addresses import networks_of
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.container_names import compose_name, host_name
-from gary.core.deployments.network_services import Addresses, NetworkService
+from gary.core.deployments.network_services import Addresses, NetworkService, best_addresses
 from gary.core.deployments.state import State
 from gary.core.deployments.traffic_targets import is_reachable
 from gary.identity import Slot, index_of
@@ -141,7 +141,7 @@ def _all_of(services: Sequence[NetworkService]) -> tuple[str, ...]:
 
 def _available(services: Sequence[NetworkService]) -> tuple[str, ...]:
     """Return the addresses of the healthy replicas of ``services``, or of the starting ones if none is healthy."""
-    healthy = tuple(address for connected in services for address in connected.healthy)
+    healthy = best_addresses([replica for connected in services for replica in connected.replicas if replica.is_healthy])
     return healthy or tuple(address for connected in services for address in connected.starting)
 
 

@@ -6,7 +6,7 @@ applications only from the endpoints in the shared network's document.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 
@@ -17,7 +17,7 @@ from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.container_names import host_name
 from gary.core.deployments.routing import routing_of
 from gary.core.deployments.state import Promise, PromiseState, State
-from gary.core.deployments.traffic_targets import may_run, reachable, serves
+from gary.core.deployments.traffic_targets import host_rank, may_run, reachable, serves
 from gary.core.deployments.view_cache import cached_per_view
 from gary.identity import DeploymentId, NodeId, Slot, service_of, slot_order
 from gary.reasons import ReasonCode
@@ -31,13 +31,20 @@ Addresses = Mapping[tuple[NodeId, Slot], str]
 class Replica:
     """The container that receives a slot's traffic. ``address`` is empty if there is none.
 
-    ``is_starting``: the container is not healthy, but is running or being started.
+    ``is_starting``: the container is not healthy, but is running or being started. ``rank``: see ``host_rank``.
     """
 
     slot: Slot
     address: str
     is_healthy: bool
     is_starting: bool = False
+    rank: int = 0
+
+
+def best_addresses(replicas: Sequence[Replica]) -> tuple[str, ...]:
+    """Return the addresses of the replicas on the best hosts. If all hosts are equally bad, that is all of them."""
+    best = min((replica.rank for replica in replicas if replica.address), default=0)
+    return tuple(replica.address for replica in replicas if replica.address and replica.rank == best)
 
 
 @dataclass(frozen=True)
@@ -54,11 +61,11 @@ class NetworkService:
 
     @cached_property
     def healthy(self) -> tuple[str, ...]:
-        return tuple(replica.address for replica in self.replicas if replica.is_healthy and replica.address)
+        return best_addresses([replica for replica in self.replicas if replica.is_healthy])
 
     @cached_property
     def starting(self) -> tuple[str, ...]:
-        return tuple(replica.address for replica in self.replicas if replica.is_starting and replica.address)
+        return best_addresses([replica for replica in self.replicas if replica.is_starting])
 
     @property
     def available(self) -> tuple[str, ...]:
@@ -127,7 +134,8 @@ def _replicas(state: State, view: ClusterView, network: str, addresses: Addresse
             replica = Replica(slot, "", is_healthy=False)
         else:
             address, is_healthy = addresses.get((promise.node, address_key(slot, service)), ""), serves(promise)
-            replica = Replica(slot, address, is_healthy, not is_healthy and _is_starting(state, promise))
+            is_starting = not is_healthy and _is_starting(state, promise)
+            replica = Replica(slot, address, is_healthy, is_starting, host_rank(view, promise.node))
         found.setdefault(service_of(slot), []).append(replica)
     return found
 
@@ -180,9 +188,8 @@ def _shared_replicas(state: State, view: ClusterView) -> Mapping[str, list[Repli
     for endpoint in sorted(
         by_slot_and_node.values(), key=lambda endpoint: (slot_order(slot_at(endpoint.slot)), endpoint.node)
     ):
-        replica = Replica(
-            slot_at(endpoint.slot), addresses.get((endpoint.node, endpoint.slot), ""), endpoint.is_healthy
-        )
+        address = addresses.get((endpoint.node, endpoint.slot), "")
+        replica = Replica(slot_at(endpoint.slot), address, endpoint.is_healthy, rank=host_rank(view, endpoint.node))
         found.setdefault(service_of(endpoint.slot), []).append(replica)
     return found
 

@@ -85,8 +85,8 @@ _Found = Iterator[tuple[NetworkService, Labels, Iterable[_Replica]]]
 def _own(network: ProxyNetwork) -> _Found:
     state, view = network.state, network.view
     for connected in services_in(state, view, network.name).values():
-        replicas, service = [], connected.service
-        for replica in (each for each in connected.replicas if each.is_healthy and each.address):
+        replicas, service, healthy = [], connected.service, set(connected.healthy)
+        for replica in (each for each in connected.replicas if each.address in healthy):
             promise = reachable(state, view, replica.slot)
             assert promise is not None
             routing = routing_of(state.promised(promise) or service, service, promise.exposed)

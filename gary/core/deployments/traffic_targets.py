@@ -20,8 +20,16 @@ def reachable(state: State, view: ClusterView, slot: Slot) -> Promise | None:
     if state.groups:
         candidates = [promise for promise in candidates if not state.is_superseded(promise)]
     if not state.has_data(slot):
-        candidates.sort(key=lambda promise: not serves(promise))
+        candidates.sort(key=lambda promise: (not serves(promise), host_rank(view, promise.node)))
     return next(iter(candidates), None)
+
+
+def host_rank(view: ClusterView, node: NodeId) -> int:
+    """Rank a host as a target of this node's traffic: 0 if it works, 1 if it has a fault, 2 if no packet reaches it.
+
+    A node with a fault may be unable to see or to report that a container has stopped.
+    """
+    return 2 if node in view.unreachable.get(view.node, ()) else int(node in view.faults)
 
 
 def may_run(state: State, view: ClusterView, report: Promise | SharedEndpoint) -> bool:
