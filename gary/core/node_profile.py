@@ -15,6 +15,7 @@ import msgpack
 from gary import formats
 from gary.core.deployments.placement import AvailableResources
 from gary.core.messages import decode_resources, encode_resources
+from gary.core.path_reports import NO_REPORT, PathReport, decode_report, encode_report
 from gary.core.trust.keys import is_key
 from gary.host_faults import HostFault
 from gary.identity import DeploymentId, NodeId
@@ -28,7 +29,7 @@ EXACT_CONTAINERS = 8
 PROTOCOL = 1
 UNREACHABLE_MAX = 128
 _PROFILES_REMEMBERED_MAX = 2048
-_DEFAULTS: tuple[Any, ...] = (formats.FIRST, formats.FIRST, (), 0, 0, False, (), ())
+_DEFAULTS: tuple[Any, ...] = (formats.FIRST, formats.FIRST, (), 0, 0, False, (), (), ())
 """Defaults for the fields that older Gary versions do not send."""
 
 
@@ -54,7 +55,7 @@ class Profile:
     - ``tunnel_port``: the port through which other hosts reach its containers; 0 if it has no private networks.
     - ``host_epoch``: see ``Boot``. Sent since Gary 0.14.
     - ``is_drained``: an operator has drained the node, which is why ``room`` is not accepting. Sent since Gary 0.14.
-    - ``faults``, ``unreachable``: see ``Conditions``. Sent since Gary 0.15.
+    - ``faults``, ``unreachable``, ``paths``: see ``Conditions``. Sent since Gary 0.15.
 
     Gary 0.1 does not send ``reads``, ``settled``, ``keeps`` or ``tunnel_port``.
     """
@@ -78,6 +79,7 @@ class Profile:
     is_drained: bool = False
     faults: tuple[HostFault, ...] = ()
     unreachable: tuple[NodeId, ...] = ()
+    paths: PathReport = NO_REPORT
 
     def total(self) -> Amounts:
         return Amounts(self.containers_max, self.cpus, self.memory_bytes)
@@ -111,6 +113,7 @@ def encode_profile(profile: Profile) -> bytes:
         profile.is_drained,
         [fault.code for fault in profile.faults],
         list(map(bytes.fromhex, profile.unreachable[:UNREACHABLE_MAX])),
+        encode_report(profile.paths),
     ]
     while optional and not optional[-1]:
         optional.pop()
@@ -143,8 +146,8 @@ def decode_profile(body: bytes) -> Profile | None:
         protocol, name, key, room, cpus, memory, containers, containers_max, version, cell, vouches = fields[:11]
         if not is_key(key):
             return None
-        later: list[Any] = fields[11:19]
-        reads, settled, keeps, tunnel_port, host_epoch, is_drained, faults, unreachable = (
+        later: list[Any] = fields[11:20]
+        reads, settled, keeps, tunnel_port, host_epoch, is_drained, faults, unreachable, paths = (
             *later,
             *_DEFAULTS[len(later) :],
         )
@@ -168,6 +171,7 @@ def decode_profile(body: bytes) -> Profile | None:
             is_drained is True,
             tuple(fault for fault in HostFault if fault.code in faults),
             tuple(bytes.hex(node) for node in unreachable[:UNREACHABLE_MAX]),
+            decode_report(paths),
         )
     except (ValueError, TypeError, LookupError, OverflowError, RecursionError, msgpack.UnpackException):
         return None

@@ -141,7 +141,9 @@ def _all_of(services: Sequence[NetworkService]) -> tuple[str, ...]:
 
 def _available(services: Sequence[NetworkService]) -> tuple[str, ...]:
     """Return the addresses of the healthy replicas of ``services``, or of the starting ones if none is healthy."""
-    healthy = best_addresses([replica for connected in services for replica in connected.replicas if replica.is_healthy])
+    healthy = best_addresses(
+        [replica for connected in services for replica in connected.replicas if replica.is_healthy]
+    )
     return healthy or tuple(address for connected in services for address in connected.starting)
 
 
