@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 from prometheus_client import CollectorRegistry, ProcessCollector, generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
-Sample = tuple[str, str, bool, float]
+from gary.api.metrics import Value
+
+Sample = tuple[str, str, bool, Value]
 """One metric: its name, its help text, whether it is a counter (otherwise a gauge), and its current value."""
 
 
@@ -26,5 +28,7 @@ class _SampleCollector(Collector):
 
     def collect(self) -> Iterable[Metric]:
         for name, help_text, is_counter, value in self._samples:
-            family = CounterMetricFamily if is_counter else GaugeMetricFamily
-            yield family(name, help_text, value)
+            family = (CounterMetricFamily if is_counter else GaugeMetricFamily)(name, help_text)
+            for labels, number in sorted(value.items()) if isinstance(value, Mapping) else [((), value)]:
+                family.add_sample(family.name + "_total" * is_counter, dict(labels), number)
+            yield family

@@ -1,6 +1,6 @@
 """The registry of the agent's Prometheus metrics, which are read from the subsystems on each scrape.
 
-Each subsystem defines its own metrics as a mapping from names to plain numbers. Nothing is copied, locked or computed
+Each subsystem defines its own metrics as a mapping from names to numbers. Nothing is copied, locked or computed
 until a scrape. ``Daemon._register_metrics`` in ``gary/daemon/daemon.py`` lists the subsystems, and
 ``docs/reference/metrics.md`` describes every metric.
 """
@@ -11,7 +11,10 @@ import re
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 
-Provider = Callable[[], Mapping[str, int | float]]
+Labels = tuple[tuple[str, str], ...]
+Value = float | Mapping[Labels, float]
+"""A number, or a number for each combination of labels."""
+Provider = Callable[[], Mapping[str, Value]]
 
 _INVALID_IN_NAMES = re.compile(r"[^a-z0-9_]+")
 
@@ -45,7 +48,7 @@ class Metrics:
 
         return render_samples(self._samples())
 
-    def _samples(self) -> Iterator[tuple[str, str, bool, float]]:
+    def _samples(self) -> Iterator[tuple[str, str, bool, Value]]:
         """Yield each metric's name, help text, counter flag and value. Name and help text come from its key."""
         for source in self._sources:
             for key, value in sorted(source.provider().items()):

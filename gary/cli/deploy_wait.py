@@ -14,12 +14,14 @@ from typing import TYPE_CHECKING, Protocol
 from gary.cli import failed_container_logs, rolling_update_status
 from gary.cli.client import Answer, Client, brief_status
 from gary.cli.exit_codes import TRANSIENT_ERRORS, AgentUnreachable, JobFailed, NotConverged
-from gary.cli.output.cells import cell, reason_cell
+from gary.cli.output.cells import cell, reason_cell, rows_of
 from gary.cli.output.deploy_progress import progress_page, service_summaries
 from gary.cli.output.networks import network_warnings
+from gary.cli.output.problems import causes_with_fixes
 from gary.cli.output.replica_table import REASON_LENGTH_MAX, problem_lines, reason_code, slot_line
 from gary.cli.terminal import print_stderr, stderr_console, stderr_is_terminal, wrapped
 from gary.errors import CommandError, ErrorCode, GaryError
+from gary.problem_codes import ProblemCode
 from gary.reasons import ReasonCode
 from gary.shell_commands import shell_command
 
@@ -72,7 +74,7 @@ class DeployWatch:
 
         ``status`` is None if the request failed. If requests keep failing, the deploy counts as stuck.
         """
-        if status is not None and status.get("state") == "whole" and self.is_awaited(status):
+        if status is not None and _is_deployed(status) and self.is_awaited(status):
             return Progress.WHOLE
         if status is not None and not self.is_awaited(status) and self.is_later(status.get("generation")):
             return Progress.REPLACED
@@ -93,6 +95,12 @@ class DeployWatch:
 
     def is_later(self, generation: object) -> bool:
         return isinstance(generation, int) and isinstance(self._generation, int) and generation > self._generation
+
+
+def _is_deployed(status: Answer) -> bool:
+    """Whether the deployment is whole, apart from scheduled runs. A deploy does not wait for those."""
+    codes = {row.get("code") for row in rows_of(status, "problems")}
+    return status.get("state") == "whole" or (status.get("converged") is True and codes == {ProblemCode.RUN_OVERDUE})
 
 
 def _jobs(status: Answer, progress: str) -> list[Answer]:
@@ -285,13 +293,15 @@ def _not_converged_message(
     why = f"nothing has changed for {STALL_TIMEOUT_S:.0f} s" if is_stuck else f"timed out after {waited_s:.0f} s"
     if progress is Progress.JOB_FAILED:
         why = f"job {_jobs(status, 'failed')[0].get('slot')} failed"
-    details = [f"  {line}" for line in (*rolling_update_status.lines(status), *problem_lines(status))]
+    causes = (*causes_with_fixes(status), *rolling_update_status.lines(status), *problem_lines(status))
+    details = [f"  {line}" for line in causes]
     unreplicated = (group for group in status.get("replication", ()) if not group.get("is_replicated"))
     details += [
         f"  {cell(group.get('name'))}: {cell(why)}" for group in unreplicated for why in group.get("problems", ())
     ]
     details += ["Running replicas:", *(f"  {line}" for line in service_summaries(status)), *network_warnings(status)]
-    lines = [f"{app} did not converge: {why}.", *(part for line in details for part in wrapped(line)), *evidence]
+    outcome = "was deployed, but is degraded" if status.get("converged") else "did not converge"
+    lines = [f"{app} {outcome}: {why}.", *(part for line in details for part in wrapped(line)), *evidence]
     failing = [
         slot.get("slot")
         for slot in status.get("slots", ())

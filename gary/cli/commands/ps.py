@@ -30,9 +30,10 @@ def ps(
     HEALTHY counts healthy and desired replicas. MEMBERS are the nodes that store the deployment. STATE is one of:
 
       \b
-      whole       all replicas are healthy and up to date
+      whole       all replicas are healthy and up to date, and clients can reach them
       converging  replicas are starting, updating or stopping
-      degraded    a replica is failing or has no node, or its data cannot be replicated
+      degraded    a replica is failing or has no node, a host that it needs has a fault,
+                  a scheduled run is overdue, or data cannot be replicated
     """
     if app is not None:
         status(context, app, as_json=as_json)
@@ -41,11 +42,12 @@ def ps(
     if as_json:
         print_json(answer)
         return
+    from gary.cli.output.problems import degraded_lines
     from gary.cli.output.ps import ps_table
     from gary.cli.output.replication import summary_lines
 
     show(ps_table(answer))
-    print_stdout(*summary_lines(answer))
+    print_stdout(*degraded_lines(answer), *summary_lines(answer))
     if unanswered := answer.get("unanswered"):
         print_stderr(f"{len(unanswered)} more not shown: their nodes did not respond in time")
     if withheld := answer.get("withheld"):

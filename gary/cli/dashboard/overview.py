@@ -7,6 +7,7 @@ from gary.cli.client import Answer
 from gary.cli.dashboard.elements import Command, Node, actions, badge, link, meter, note, section, table, tag
 from gary.cli.dashboard.page_data import PageData
 from gary.cli.output.cells import as_mapping, rows_of
+from gary.cli.output.problems import first_causes
 from gary.cli.output.sizes import format_size
 from gary.cli.what_if import unlisted_lines
 from gary.core.commands.node_names import counted, listed
@@ -21,7 +22,7 @@ def overview_page(data: PageData) -> list[Node]:
         return [data.placeholder("ps")]
     applications = sorted(filter(is_application, rows_of(listing, "deployments")), key=_application_rank)
     hosts = [node for node in data.nodes if node["status"] not in ("left", "expelled")]
-    hosts.sort(key=lambda node: (node["status"] == "alive", not node.get("drained")))
+    hosts.sort(key=lambda node: (node["status"] == "alive", not node.get("problems"), not node.get("drained")))
     loads = {row["node"]: row for row in rows_of(stats or {}, "hosts")}
     headings = ("Host", "State", "Zone", "CPU", "Memory", "Containers", "If it dies")
     return [
@@ -50,6 +51,8 @@ def _totals(applications: list[Answer], hosts: list[Answer]) -> Node:
         state = badge("whole", "all fine") if good == total else badge("degraded", f"{total - good} {others}")
         return tag("div", tag("strong", f"{good} of {total}"), tag("span", what), state)
 
+    alive = sum(node["status"] == "alive" for node in hosts)
+    faulty = sum(node["status"] == "alive" and bool(node.get("problems")) for node in hosts)
     return tag(
         "div.totals",
         tile(
@@ -61,13 +64,14 @@ def _totals(applications: list[Answer], hosts: list[Answer]) -> Node:
             "replicas healthy",
             "unhealthy",
         ),
-        tile(sum(node["status"] == "alive" for node in hosts), len(hosts), "hosts alive", "down"),
+        tile(alive - faulty, len(hosts), *(("hosts working", "faulty or down") if faulty else ("hosts alive", "down"))),
     )
 
 
 def _attention(row: Answer) -> list[str]:
     replication = as_mapping(row.get("replication"))
     return [
+        *first_causes(row),
         *(f"{slot} waits for you to promote a copy" for slot in replication.get("waiting", ())),
         *(f"{slot} is not replicated" for slot in replication.get("not_replicated", ())),
         *(f"{slot} has damaged data" for slot in replication.get("damaged", ())),
@@ -89,6 +93,8 @@ def _row(row: Answer) -> list[Node]:
 def _host_row(node: Answer, load: Answer) -> list[Node]:
     name, is_live = node["name"], node["status"] in _LIVE
     state = badge("drained" if is_live and node.get("drained") else node["status"])
+    if problems := rows_of(node, "problems"):
+        state = tag("span", badge("degraded", "faulty"), tag("small", "; ".join(row["cause"] for row in problems)))
     cpu: Node = None
     memory: Node = None
     if is_live and load.get("cpu_percent") is not None:

@@ -9,8 +9,9 @@ from rich.console import Group, RenderableType
 from rich.text import Text
 
 from gary.cli.output.cells import as_mapping, as_strings, cell, ratio, rows_of, short_id
+from gary.cli.output.problems import causes_with_fixes
 from gary.cli.output.sizes import format_size
-from gary.cli.output.styles import DIM, node_label, styled_state
+from gary.cli.output.styles import BAD, DIM, GOOD, node_label, styled_state
 from gary.cli.output.tables import TextTable
 from gary.core.commands.node_names import listed
 
@@ -26,14 +27,15 @@ def nodes_table(answer: Answer) -> RenderableType:
     nodes = rows_of(answer, "nodes")
     labels = ["LABELS"] if any(as_mapping(node.get("labels")) for node in nodes) else []
     table = TextTable(
-        *("NAME", "STATUS", "ADDRESS", "CONTAINERS", "CPUS", "MEMORY", "RUNTIMES", *labels, "NODE"),
+        *("NAME", "STATUS", "CONDITIONS", "ADDRESS", "CONTAINERS", "CPUS", "MEMORY", "RUNTIMES", *labels, "NODE"),
         prose=labels,
-        spare=("NODE", "RUNTIMES", *labels, "ADDRESS", "CPUS", "MEMORY", "CONTAINERS"),
+        spare=("NODE", "RUNTIMES", *labels, "CONDITIONS", "ADDRESS", "CPUS", "MEMORY", "CONTAINERS"),
     )
     for node in nodes:
         table.add(
             node_label(node),
             _status(node),
+            _conditions(node),
             cell(node.get("address")),
             ratio(node.get("containers"), node.get("containers_max")),
             ratio(node["cpus_reserved"], node.get("cpus")) if "cpus_reserved" in node else cell(node.get("cpus")),
@@ -43,7 +45,7 @@ def nodes_table(answer: Answer) -> RenderableType:
             short_id(node.get("node")),
         )
     legend = [Text(_LEGEND, DIM)] if any("cpus_reserved" in node for node in nodes) else []
-    lines = _capability_lines(nodes)
+    lines = [*(line for node in nodes for line in causes_with_fixes(node)), *_capability_lines(nodes)]
     return Group(table, *legend, *([""] if lines else []), *map(Text, lines))
 
 
@@ -58,9 +60,19 @@ def _status(node: Answer) -> Text:
         status.append(", drained", DIM)
     elif _is_described(node) and node.get("accepting") is False:
         status.append(", draining", DIM)
+    if rows_of(node, "problems"):
+        status.append(", faulty", BAD)
     if missed_by := len(list(as_strings(node.get("missed_by")))):
         status.append(f", missed by {missed_by}", DIM)
     return status
+
+
+def _conditions(node: Answer) -> Text:
+    """Return ``ok``, or which of the engine, the storage and the network have failed."""
+    conditions = as_mapping(node.get("conditions"))
+    if failed := [cell(name) for name, is_met in conditions.items() if not is_met]:
+        return Text(f"{', '.join(failed)} failed", BAD)
+    return Text("ok", GOOD) if conditions else Text("-")
 
 
 def _labels(node: Answer) -> str:

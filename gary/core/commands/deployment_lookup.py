@@ -119,6 +119,10 @@ class DeploymentLookup:
         holders = command_recipients(self._node, self._others(id))
         return {"deployment": id, "holders": holders, "removed": id in self._node.tombstones}
 
+    def locate_others(self) -> list[Json]:
+        """Locate each deployment that only other nodes store."""
+        return [self.locate(id) for id in self._node.swim.directory.names() if id not in self._node.deployments]
+
     def _others(self, id: DeploymentId) -> list[NodeId]:
         return [node for node in self._node.cluster.responsible(id) if node != self._node.node]
 

@@ -11,6 +11,7 @@ from gary.core.advertising import Advertising, Settings
 from gary.core.backups.manager import BackupManager
 from gary.core.clock import Clock
 from gary.core.cluster import Cluster
+from gary.core.conditions import Conditions
 from gary.core.content.manager import ContentManager
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.document import Document
@@ -55,6 +56,7 @@ class CommandedNode(Protocol):
     write_queue: WriteQueue
     swim: Swim
     cluster: Cluster
+    conditions: Conditions
     advertising: Advertising
     enrolment: Enrolment
     upgrade: Upgrade

@@ -4,9 +4,15 @@ from __future__ import annotations
 
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
+from gary.core.commands.problem_json import host_problem_rows
 from gary.core.deployments.placement import AvailableResources
 from gary.core.node_profile import PROTOCOL, Amounts
+from gary.host_faults import Condition
+from gary.problem_codes import ProblemCode
 from gossip import Member
+
+CONDITIONS_SINCE = 7
+"""Nodes that read this format check their conditions."""
 
 
 class NodeCommands:
@@ -28,9 +34,22 @@ class NodeCommands:
             {"node": node, "name": statements[0].name, "status": "expelled"}
             for node, statements in self._node.standing.ledger.expulsions.items()
         ]
-        command.responder.end({"nodes": [*(self._describe(member) for member in members), *expelled]})
+        problems: dict[str, list[Json]] = {}
+        for row in host_problem_rows(self._node):
+            problems.setdefault(row["node"], []).append(row)
+        described = (self._describe(member, problems.get(member.node, [])) for member in members)
+        command.responder.end({"nodes": [*described, *expelled]})
 
-    def _describe(self, member: Member) -> Json:
+    def _conditions(self, member: Member, problems: list[Json]) -> Json | None:
+        """Return whether each condition is met, or None if the node is down or too old to check them."""
+        cluster = self._node.cluster
+        if member.node not in cluster.alive or cluster.reads(member.node) < CONDITIONS_SINCE:
+            return None
+        failed = {fault.condition for fault in cluster.faults.get(member.node, ())}
+        failed |= {Condition.NETWORK for row in problems if row["code"] == ProblemCode.UNREACHABLE}
+        return {condition.value: condition not in failed for condition in Condition}
+
+    def _describe(self, member: Member, problems: list[Json]) -> Json:
         here = self._node
         profile = here.cluster.profile(member.node)
         room = None if profile is None else profile.room
@@ -44,6 +63,8 @@ class NodeCommands:
             "address": member.address,
             "status": member.status.value,
             "missed_by": [here.cluster.display_name(node) for node in missed_by],
+            "conditions": self._conditions(member, problems),
+            "problems": problems,
             "self": member.node == here.node,
             "accepting": room is not None and room.accepting,
             "drained": here.cluster.is_drained(member.node),

@@ -12,6 +12,7 @@ from gary.core.commands.command import Command, Json
 from gary.core.commands.deployment_lookup import DeploymentLookup
 from gary.core.commands.move_json import move_row
 from gary.core.commands.node_interface import CommandedNode
+from gary.core.commands.problem_json import problem_rows
 from gary.core.commands.rebalance import violation_rows
 from gary.core.commands.replica_addresses import all_replicas, local_replicas
 from gary.core.commands.replication.group_json import GroupJson
@@ -42,8 +43,7 @@ class StatusCommands:
         here = self._node
         held = (deployment for deployment in here.deployments.values() if deployment.state.effective is not None)
         own = [self._summarise(deployment, surveys.get(deployment, ())) for deployment in held]
-        foreign = [id for id in here.swim.directory.names() if id not in here.deployments]
-        elsewhere = [self._lookup.locate(id) for id in foreign]
+        elsewhere = self._lookup.locate_others()
         unanswered = [place["deployment"] for place in elsewhere if not place["holders"] and not place["removed"]]
         return {
             "deployments": sorted(own, key=lambda summary: str(summary["name"])),
@@ -59,8 +59,16 @@ class StatusCommands:
 
     def _summarise(self, deployment: Deployment, surveys: Sequence[Survey]) -> Json:
         row = status_json.summary(deployment.state, deployment.view(), deployment.id, self._node.cluster.display_name)
-        row["state"] = _with_replication(row["state"], deployment, surveys)
+        row |= self._verdict(row["state"], deployment, surveys)
         return row | GroupJson(self._node, deployment).summary(surveys) if surveys else row
+
+    def _verdict(self, condition: str, deployment: Deployment, surveys: Sequence[Survey]) -> Json:
+        """Return the overall state with its causes. ``condition`` is the state according to the document alone."""
+        condition = _with_replication(condition, deployment, surveys)
+        if condition == "whole" and not deployment.replication.is_synced:
+            condition = "converging"  # The document may be outdated.
+        found = problem_rows(self._node, deployment, surveys)
+        return {"state": "degraded" if found else condition, "converged": condition == "whole", "problems": found}
 
     # One deployment
 
@@ -78,7 +86,7 @@ class StatusCommands:
             command.responder.end(
                 {
                     **status,
-                    "state": _with_replication(status["state"], deployment, surveys),
+                    **self._verdict(status["state"], deployment, surveys),
                     "images": content.images(state, view, names, reports),
                     "moves": [move_row(state, view, names, move) for move in state.data_moves.unanswered],
                     "schedules": schedules(state, view, names, self._node.clock.wall_s()),

@@ -186,7 +186,7 @@ def _validate(data: Any, schema: Any) -> Any:
 
 
 def is_converged(state: State, view: ClusterView) -> bool:
-    """Whether the deployment has converged, which the API calls ``whole``.
+    """Whether the deployment has converged. The API calls it ``whole`` if it also has no problems.
 
     Every desired replica runs exactly once, is healthy and is up to date. There are no extra replicas, all jobs and
     updates have completed, and enough members store the document. The run of a scheduled job is not waited for, even

@@ -45,6 +45,7 @@ from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.pending_deploy import PendingDeploy
 from gary.core.deployments.placement import Requirement, requirement
+from gary.core.deployments.problem_log import ProblemLog
 from gary.core.deployments.reconciler import Containers
 from gary.core.deployments.removal import LOOK_AGAIN_S, Removal
 from gary.core.deployments.renumbering import Renumbering
@@ -111,6 +112,7 @@ class Deployment:
         self._node = here
         self._notices = DeployNotices(here, document.state)
         self._losses = MemberLosses(here)
+        self._problems = ProblemLog(here)
         self._propagation = SecretPropagation(here)
         self._network_state = NetworkState()
         self._removed_at: float | None = None
@@ -452,6 +454,7 @@ class Deployment:
         self._operate(containers, now, wake_up)
         if self.state is not state:  # A one-off container may have got its addresses.
             self.slot_supervisor.one_offs.advance(self.state, now, wake_up)
+        self._problems.consider(self.state, view, wake_up)
         self.departure.consider(view, containers, now, wake_up, has_pending_deploy=self.pending_deploy is not None)
 
     def _record_membership(self, state: State, draft: Draft) -> None:

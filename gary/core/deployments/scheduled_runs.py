@@ -18,6 +18,9 @@ from gary.identity import NodeId, Slot, index_of, service_of
 from gary.spec import Mode, Spec
 from gary.spec.schedules import CATCH_UP_S, due_time_s, next_time_s
 
+OVERDUE_S_MIN = 60.0
+"""A run that began late, just before the next scheduled time, does not count as overdue at once."""
+
 
 def is_scheduled(state: State, promise: Promise) -> bool:
     """Whether the promised version of the service is a scheduled job."""
@@ -104,6 +107,16 @@ def result_of(state: State, view: ClusterView, run: Run) -> RunResult:
     """Return the result of ``run``. An unfinished run on a host that is down counts as interrupted."""
     is_lost = run.result is RunResult.RUNNING and not _is_running(state, view, run)
     return RunResult.INTERRUPTED if is_lost else run.result
+
+
+def overdue_times(state: State, view: ClusterView) -> Iterator[tuple[NodeId, Slot, float]]:
+    """Yield the node and the slot of each run in progress, and the time from which it makes later runs be skipped."""
+    for slot, records in state.runs_by_slot.items():
+        service = state.service(slot)
+        for run in (run for record in records for run in record.runs[-1:] if _is_running(state, view, run)):
+            if service is not None and service.schedule:
+                skipped_s = next_time_s(service.schedule, int(run.started_s), service.timezone)
+                yield run.node, slot, max(skipped_s, run.started_s + OVERDUE_S_MIN)
 
 
 def due_at_s(state: State, view: ClusterView, record: RunRecord, now_s: float) -> float:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from gary.core.commands.doctor import capacity, certificates, deployments, host, networks, peers, versions
+from gary.core.commands.doctor import capacity, certificates, conditions, deployments, host, networks, peers, versions
 from gary.core.commands.doctor.facts import HostFacts
 from gary.core.commands.doctor.findings import Finding
 
@@ -18,6 +18,8 @@ Check = Callable[[HostFacts], Iterable[Finding]]
 CHECKS: tuple[Check, ...] = (
     host.agent,
     host.settings,
+    conditions.conditions,
+    conditions.applications,
     host.engines,
     host.disk,
     host.logs,

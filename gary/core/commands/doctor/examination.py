@@ -11,6 +11,7 @@ from typing import Any
 from gary import formats
 from gary.core.backups import history
 from gary.core.certificate_requests import YEARS
+from gary.core.commands.deployment_lookup import DeploymentLookup
 from gary.core.commands.doctor.checks import examine
 from gary.core.commands.doctor.facts import (
     BackupFacts,
@@ -32,11 +33,13 @@ from gary.core.commands.doctor.facts import (
     UpgradeFacts,
 )
 from gary.core.commands.node_interface import CommandedNode
+from gary.core.commands.problem_json import host_problem_rows, problem_rows
 from gary.core.commands.replication.group_json import GroupJson, needs_operator
 from gary.core.commands.replication.survey import Survey, survey_all
 from gary.core.commands.status_json import with_last_known_names
 from gary.core.commands.upgrade import formats_by_node
 from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.problems import of_fault
 from gary.core.io_requests import DiskFacts, InspectDisk, ListRoutes, MeasureLogs, ProbePort, ProbeTunnel
 from gary.core.node_profile import PROTOCOL
 from gary.identity import NodeId, service_of
@@ -72,6 +75,7 @@ class Examination:
         self._tunnel: TunnelFacts | None = None
         self._ranges: RangeFacts | None = None
         self._replication: list[ReplicationFacts] = []
+        self._applications: list[Mapping[str, Any]] = []
         self._promotable: set[str] = set()
         self._pending_steps = 0
         self._is_finished = False
@@ -166,6 +170,10 @@ class Examination:
 
     def _on_surveys(self, surveys: Mapping[Deployment, Sequence[Survey]]) -> None:
         for deployment, found in surveys.items():
+            if deployment.state.effective is not None:
+                self._applications.append(
+                    {"name": deployment.name, "problems": problem_rows(self._node, deployment, found)}
+                )
             for row in GroupJson(self._node, deployment).groups(found):
                 late = tuple(copy["node_name"] for copy in row["copies"] if copy["is_late"])
                 arrived = (copy["node_name"] for copy in row["copies"] if copy["age_s"] is not None)
@@ -215,7 +223,15 @@ class Examination:
         if not self._is_finished:
             self._is_finished = True
             self._node.clock.forget(self._deadline)
-            self._done({"findings": [finding.to_json() for finding in examine(self._facts())]})
+            findings = [finding.to_json() for finding in examine(self._facts())]
+            elsewhere = [place for place in DeploymentLookup(self._node).locate_others() if place["holders"]]
+            self._done({"findings": findings, "elsewhere": elsewhere})
+
+    def _host_problems(self) -> Iterator[Mapping[str, Any]]:
+        here = self._node
+        errors = {of_fault(here.node, fault).code: error for fault, error in here.conditions.errors.items()}
+        for row in host_problem_rows(here):
+            yield {**row, "error": errors.get(row["code"])} if row["node"] == here.node else row
 
     def _facts(self) -> HostFacts:
         here = self._node
@@ -224,6 +240,8 @@ class Examination:
             *(deployment.replication.failure for deployment in here.deployments.values()),
         ]
         return HostFacts(
+            host_problems=tuple(self._host_problems()),
+            applications=tuple(sorted(self._applications, key=lambda summary: summary["name"])),
             disk=self._disk,
             write_failure=next(filter(None, failures), ""),
             engines=here.engines.facts(),

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 from ipaddress import IPv4Network
+from typing import Any
 
 from gary.core.engines import EngineFacts
 from gary.core.io_requests import DiskFacts
@@ -233,6 +235,10 @@ class HostFacts:
     socket: SocketFacts | None = None
     settings: tuple[str, ...] | None = None
     """The errors in the agent's settings."""
+    host_problems: tuple[Mapping[str, Any], ...] | None = None
+    """The problems of all live hosts. Those of this host also have the text of their ``error``."""
+    applications: tuple[Mapping[str, Any], ...] = ()
+    """The ``name`` and the ``problems`` of each application that this node is a member of."""
     disk: DiskFacts | None = None
     write_failure: str | None = None
     """The error of the last disk write, or empty if the write succeeded."""

@@ -1,0 +1,37 @@
+"""Log an event when a problem of a deployment begins or ends."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from gary.core.deployments.cluster_view import ClusterView
+from gary.core.deployments.next_evaluation import WakeUp
+from gary.core.deployments.node_interface import MemberNode
+from gary.core.deployments.scheduled_runs import overdue_times
+from gary.core.deployments.state import State
+from gary.problem_codes import ROUTINE
+
+if TYPE_CHECKING:
+    from gary.core.deployments.problems import Problem
+
+
+class ProblemLog:
+    def __init__(self, here: MemberNode) -> None:
+        self._node = here
+        self._logged: list[Problem] = []
+
+    def consider(self, state: State, view: ClusterView, wake_up: WakeUp) -> None:
+        if not (self._logged or view.faults or view.unreachable or view.entries or state.runs):
+            return
+        from gary.core.deployments.problems import problems
+
+        clock, names = self._node.clock, self._node.cluster.display_name
+        for _, _, overdue_s in overdue_times(state, view):
+            if overdue_s > clock.wall_s():
+                wake_up.by(overdue_s - clock.wall_offset_s)
+        before = self._logged
+        self._logged = [each for each in problems(state, view, names, clock.wall_s()) if each.code not in ROUTINE]
+        for change, listed, others in (("ended", before, self._logged), ("began", self._logged, before)):
+            for problem in (each for each in listed if each not in others):
+                where = f" on {names(problem.node)}" if problem.node else ""
+                self._node.events.tell("problem", f"{change}{where}: {problem.cause}", deployment=state.name)
