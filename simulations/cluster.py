@@ -28,7 +28,7 @@ from gary.core.trust.keys import SEED_SIZE_BYTES, KeyPair, node_id_of, wireguard
 from gary.core.trust.state import found, founding_writes
 from gary.errors import CommandError, ErrorCode, StorageFailed, error_in
 from gary.identity import NodeId
-from gary.network.memory import MemoryNetwork, MemoryWire
+from gary.network.memory import MemoryNetwork
 from gary.runtime.base import Capacity, Container, ContainerState
 from gary.runtime.memory import DEFAULT_CAPACITY, MemoryEngine
 from gary.spec import Spec, to_json
@@ -45,6 +45,7 @@ from simulations.network import Endpoint, Link, Network
 from simulations.releases.agent import create_released_agent
 from simulations.releases.release import format_of
 from simulations.timing import Timing
+from simulations.tunnels import Tunnels
 from simulations.visibility import ViewChecker
 
 FORMING_S = 2.0
@@ -103,7 +104,7 @@ class Cluster:
         self._swim = swim or SwimConfig()
         self._changes_per_epoch = changes_per_epoch
         self._agent_wait_s = agent_wait_s
-        self.wire = MemoryWire() if has_private_networks else None
+        self.wire = Tunnels(self.clock, self.network) if has_private_networks else None
         self._commands = 0
         self.resolving: set[int] = set()
         """The numbers of the ``resolve`` commands, in which an operator shows a spec to an agent before deploying it.
@@ -242,6 +243,7 @@ class Cluster:
                 self.wire.take_out(host.private_network)
             host.public_key = public_key
             host.private_network = MemoryNetwork(wireguard_public(public_key), self.wire)
+            self.wire.addresses[host.private_network] = host.address
 
     def form(self, hosts: Sequence[Host] | None = None) -> None:
         """Start ``hosts`` (default: all) as an established cluster in which all members already know each other."""

@@ -174,6 +174,7 @@ class Network:
         self._impairments: dict[int, Impairment] = {}
         self._impaired = 0
         self._version = 0
+        self.on_change: Callable[[], None] = lambda: None
         self._sources: dict[str, _Source] = {}
 
     # Configuration
@@ -191,6 +192,7 @@ class Network:
     def changed(self) -> None:
         """Invalidate the cached connectivity between hosts, for example after a node's certificates have changed."""
         self._version += 1
+        self.on_change()
 
     @property
     def is_cut(self) -> bool:
@@ -273,7 +275,7 @@ class Network:
 
     def connect_error(self, source: str, target: str) -> str:
         """Return the error of connecting from ``source`` to ``target``, or an empty string if it would succeed."""
-        if self._is_cut(source, target) or self._is_cut(target, source) or target in self._silent | self._shut:
+        if self.blocks(source, target) or self.blocks(target, source) or target in self._silent | self._shut:
             return SILENT
         return "" if target in self._endpoints else REFUSED
 
@@ -400,7 +402,7 @@ class Network:
     def _refresh_path(self, path: _Path, source: str, to: str) -> None:
         path.version = self._version
         path.origin, path.target = self._endpoints.get(source), self._endpoints.get(to)
-        path.is_cut = self._is_cut(source, to) or to in self._silent
+        path.is_cut = self.blocks(source, to) or to in self._silent
         if path.is_cut:
             path.connected_origin = path.connected_target = None
         path.refusal = None
@@ -416,7 +418,8 @@ class Network:
                 link = impairment.worsen(link)
         return link
 
-    def _is_cut(self, source: str, to: str) -> bool:
+    def blocks(self, source: str, to: str) -> bool:
+        """Whether all traffic from the address ``source`` to the address ``to`` is lost."""
         if self._sides.get(source, 0) != self._sides.get(to, 0) or (source, to) in self._blocked_directions:
             return True
         return any(i.worsen is None and i.affects(source, to) for i in self._impairments.values())
@@ -440,7 +443,7 @@ class Network:
         to = self._joining[peer.node][0] if peer.node in self._joining else peer.address
         link = self.link_between(source, to)
         delay_s = self._delay_s(link)
-        if self._is_cut(source, to) or to in self._silent:
+        if self.blocks(source, to) or to in self._silent:
             self.counters["cut"] += 1
             return
         if link.loss and self._rng.random() < link.loss:

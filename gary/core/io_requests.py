@@ -196,6 +196,13 @@ class ProbeTunnel(IoRequest[Mapping[bytes, int]]):
 
 
 @dataclass(frozen=True, slots=True)
+class WatchPaths(IoRequest[Mapping[str, int] | None]):
+    """Request for ``ProbingNetwork.watch_paths``, which may take for ever. Returns None if the driver cannot probe."""
+
+    known: Mapping[str, int] | None
+
+
+@dataclass(frozen=True, slots=True)
 class ListRoutes(IoRequest[Sequence[Taken]]):
     """Request to list the IP ranges that this host already uses or has routes to."""
 

@@ -26,13 +26,14 @@ from gary.core.io_requests import (
     RemoveVolume,
     SendJoinRequest,
     VolumesSeen,
+    WatchPaths,
 )
 from gary.daemon.certificate_issuer import CertificateIssuer, IssuerFailed
 from gary.daemon.host_diagnostics import dial, inspect_disk, try_port
 from gary.daemon.join_transport import JoinConnectionFailed, send_join_request
 from gary.daemon.peer_addresses import Endpoints
 from gary.daemon.usage import measure_usage
-from gary.network.base import HostNetwork, NetworkFailed, Wanted
+from gary.network.base import HostNetwork, NetworkFailed, ProbingNetwork, Wanted
 from gary.runtime.base import ContainerRuntime, LogFileRuntime, NetworkRuntime, Volume, VolumeRuntime
 from gary.runtime.errors import RuntimeFailure
 from gossip import GossipError, Transport, TransportFactory
@@ -101,6 +102,8 @@ class IoHandler:
                 case ProbeTunnel(wanted):
                     assert self._network is not None
                     return await self._network.carried(replace(wanted, peers=self._endpoints.of(wanted.peers)))
+                case WatchPaths(known):
+                    return await self._network.watch_paths(known) if isinstance(self._network, ProbingNetwork) else None
                 case ListRoutes():
                     assert self._network is not None
                     return await self._network.taken()

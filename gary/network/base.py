@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from importlib.metadata import entry_points
 from ipaddress import IPv4Network
-from typing import Final, Protocol
+from typing import Final, Protocol, runtime_checkable
 
 ENTRY_POINT_GROUP = "gary.networks"
 KEY_SIZE_BYTES = 32
@@ -73,13 +73,27 @@ class Peer:
     - ``key``: the peer's public key.
     - ``endpoint``: the peer's ``address:port``.
     - ``subnets``: the subnets of its containers in all networks, such as ``10.130.16.16/28``.
-    - ``is_lost``: the host itself, not only its agent, is known to be down. Open connections to it are reset.
+    - ``is_lost``: the host is known to be down or cut off, not only its agent. Open connections to it are reset.
+
+    Only a ``ProbingNetwork`` needs the other fields. Its peers may also relay other hosts' subnets, or have no subnets.
+
+    - ``probe_address``: the peer's address for probes, which is always routed directly to it.
+    - ``is_probed``: this host must probe that address.
+    - ``mtus``: the subnets that only packets below the configured MTU reach, each with the largest size that does.
     """
 
     key: bytes
     endpoint: str
     subnets: tuple[str, ...]
     is_lost: bool = False
+    probe_address: str = ""
+    is_probed: bool = False
+    mtus: tuple[tuple[str, int], ...] = ()
+
+    @property
+    def routed(self) -> tuple[str, ...]:
+        """All IP ranges that are routed to the peer."""
+        return (*self.subnets, f"{self.probe_address}/32") if self.probe_address else self.subnets
 
 
 @dataclass(frozen=True, slots=True)
@@ -151,18 +165,22 @@ class Wanted:
     """The complete desired network state of this host: its private networks and its tunnel peers.
 
     ``unheard`` has the subnets of hosts whose agents have not been in contact since this agent started. These subnets
-    stay routed to their current peers.
+    stay routed to their current peers. ``probe_address`` is where this host sends probes from and answers them.
     """
 
     networks: tuple[PrivateNetwork, ...] = ()
     peers: tuple[Peer, ...] = ()
     unheard: tuple[str, ...] = ()
+    probe_address: str = ""
 
     def keeping(self, present: Iterable[Peer]) -> Wanted:
         """Return this state plus the currently configured peers, from ``present``, that route an ``unheard`` subnet."""
         keys = {peer.key for peer in self.peers}
-        kept = (replace(peer, subnets=tuple(net for net in peer.subnets if net in self.unheard)) for peer in present)
-        return Wanted(self.networks, (*self.peers, *(peer for peer in kept if peer.subnets and peer.key not in keys)))
+        kept = (
+            Peer(peer.key, peer.endpoint, tuple(net for net in peer.routed if net in self.unheard)) for peer in present
+        )
+        peers = (*self.peers, *(peer for peer in kept if peer.subnets and peer.key not in keys))
+        return replace(self, peers=peers, unheard=())
 
 
 @dataclass(frozen=True, slots=True)
@@ -231,6 +249,21 @@ class HostNetwork(Protocol):
 
     async def close(self) -> None:
         """Close the driver's sockets and background tasks. Containers can still reach each other."""
+
+
+@runtime_checkable
+class ProbingNetwork(Protocol):
+    """An optional extension of ``HostNetwork``, with which Gary detects and repairs broken paths.
+
+    The driver answers probes even without networks, obeys ``Peer.mtus``, and forwards between peers of one network.
+    """
+
+    async def watch_paths(self, known: Mapping[str, int] | None) -> Mapping[str, int]:
+        """Wait until the results of the probes differ from ``known``, and return them. A fault must show within 7 s.
+
+        A result is the size of the largest packet that makes a round trip, or 0, by the peer's probe address. Peers
+        without a result yet are omitted.
+        """
 
 
 NetworkFactory = Callable[[NetworkSettings], HostNetwork]

@@ -31,7 +31,8 @@ def checked(wanted: Wanted) -> tuple[Wanted, list[str]]:
             peers.append(peer)
         except ValueError as error:
             errors.append(f"ignoring the invalid peer at {peer.endpoint!r:.60}: {error}")
-    return Wanted(tuple(_without_duplicate_ports(networks.values(), errors)), tuple(peers)), errors
+    valid = tuple(_without_duplicate_ports(networks.values(), errors))
+    return Wanted(valid, tuple(peers), probe_address=wanted.probe_address), errors
 
 
 def _without_duplicate_ports(networks: Iterable[PrivateNetwork], errors: list[str]) -> Iterator[PrivateNetwork]:
@@ -109,7 +110,7 @@ def _check_peer(peer: Peer) -> None:
             "invalid endpoint: expected an IP address and a port, such as 192.0.2.1:51820 or [2001:db8::1]:51820"
         )
     ip_address(endpoint[1] or endpoint[2])
-    if not peer.subnets:
+    if not peer.routed:
         raise ValueError("the peer has no subnets")
-    for subnet in peer.subnets:
+    for subnet in (*peer.routed, *dict(peer.mtus)):
         IPv4Network(subnet)

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from ipaddress import IPv4Address, IPv4Interface, IPv4Network
 from typing import Any, Final
 
-from gary.network.base import NetworkSettings, PrivateNetwork, Taken, network_at, router_of
+from gary.network.base import NetworkSettings, PrivateNetwork, Taken, Wanted, network_at, router_of
 
 _VETH_PREFIX: Final = "n-"
 HOST_VETH: Final = f"{_VETH_PREFIX}host"
@@ -105,6 +105,13 @@ def wanted_devices(networks: Sequence[PrivateNetwork], tunnel: str, mtu: int, to
             ]
         ),
     )
+
+
+def with_paths(devices: Devices, wanted: Wanted, tunnel: str, mtu: int) -> Devices:
+    """Return ``devices`` plus this host's probe address, and a route for each subnet whose path has a lower MTU."""
+    addresses = {f"{wanted.probe_address}/32 dev {tunnel}"} if wanted.probe_address else set()
+    routes = {f"{to} dev {tunnel} mtu lock {size}" for peer in wanted.peers for to, size in peer.mtus if size < mtu}
+    return replace(devices, addresses=devices.addresses | addresses, routes=devices.routes | routes)
 
 
 def present_devices(listed_addresses: str, listed_routes: str) -> Devices:

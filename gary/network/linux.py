@@ -12,7 +12,7 @@ import logging
 import shutil
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from ipaddress import IPv4Network
 from pathlib import Path
@@ -34,6 +34,7 @@ from gary.network.devices import (
     router_veth,
     taken,
     wanted_devices,
+    with_paths,
 )
 from gary.network.dns.resolver import Table
 from gary.network.dns.supervisor import DnsSupervisor, table
@@ -44,6 +45,7 @@ from gary.network.load_balancing_and_isolation import marked, marks, ruleset
 from gary.network.local_agents import is_local_peer, rules, with_local_peers
 from gary.network.mtu_probe import largest_echo
 from gary.network.namespace import Namespace
+from gary.network.path_watch import PathWatch
 from gary.network.system_tools import PACKAGES, ip, missing
 from gary.network.wireguard import Tunnel, host_links
 
@@ -87,6 +89,7 @@ class LinuxNetwork:
         self._bridges = BridgeWatch(self._plug_in_soon)
         self._ingress = HostIngress(settings)
         self._dns = DnsSupervisor(self._namespace)
+        self._paths = PathWatch(self._namespace, settings.mtu)
         self._namespace_id = 0
         """The inode number of the network namespace that was last set up."""
         self._marks: frozenset[int] | None = None
@@ -133,7 +136,7 @@ class LinuxNetwork:
             if wanted != self._plan.requested:
                 self._plan = _plan(wanted)
             failures = [*self._plan.errors]
-            if self._plan.valid.networks:
+            if self._plan.valid.networks or any(peer.is_probed for peer in self._plan.valid.peers):
                 await self._ensure_namespace()
                 failures += await self._set_up()
             else:
@@ -152,11 +155,15 @@ class LinuxNetwork:
             await self._update_dns()
 
     async def carried(self, wanted: Wanted) -> Mapping[bytes, int]:
-        valid = _plan(wanted).valid
-        probes = (largest_echo(self._namespace, valid.networks, peer, self._settings.mtu) for peer in valid.peers)
+        valid = replace(_plan(wanted).valid, probe_address=self._plan.valid.probe_address)
+        probes = (largest_echo(self._namespace, valid, peer, self._settings.mtu) for peer in valid.peers)
         return dict(zip((peer.key for peer in valid.peers), await asyncio.gather(*probes), strict=True))
 
+    async def watch_paths(self, known: Mapping[str, int] | None) -> Mapping[str, int]:
+        return await self._paths.changed(known)
+
     async def close(self) -> None:
+        self._paths.close()
         self._bridges.close()
         self._ingress.close()
         await asyncio.gather(*self._plugging)
@@ -175,8 +182,12 @@ class LinuxNetwork:
             (self._guard_bridges, layout),
             (partial(allow_fragments, self._host_tables, self._namespace.name, self._settings.mtu), True),
             (self._update_dns, plan.names),
-            (self._set_devices, layout),
+            (
+                self._set_devices,
+                (layout, plan.valid.probe_address, [peer.mtus for peer in plan.valid.peers if peer.mtus]),
+            ),
             (self._set_peers, (layout, plan.valid.peers)),
+            (partial(self._paths.probe, plan.valid), plan.valid.peers),
             (self._plug_in_all, layout),
             (partial(self._ingress.publish, plan.valid.networks), ports),
         )
@@ -195,6 +206,7 @@ class LinuxNetwork:
         """Create and configure the router's network namespace if it is missing or was removed externally."""
         if not self._namespace_id or self._namespace_id != self._namespace.identity:
             if self._namespace_id:
+                self._paths.close()
                 await self._dns.stop()
             self._done.clear()
             self._router_tables = FirewallTables(self._namespace)
@@ -226,6 +238,7 @@ class LinuxNetwork:
         wanted = self._plan.valid
         present = await self._list_devices()
         desired = wanted_devices(wanted.networks, self._tunnel.name, self._settings.mtu, self._ingress.router)
+        desired = with_paths(desired, wanted, self._tunnel.name, self._settings.mtu)
         if self._tunnel.name not in present.links:
             await self._tunnel.create()
         new = [network.id for network in wanted.networks if router_veth(network.id) not in present.links]
@@ -277,6 +290,7 @@ class LinuxNetwork:
         Devices are deleted before the namespace, because open sockets in the namespace would keep them alive.
         """
         self._bridges.close()
+        await self._paths.probe(Wanted())
         await self._dns.stop()
         await self._ingress.take_down()
         await guard(self._host_tables, self._namespace.name, ())

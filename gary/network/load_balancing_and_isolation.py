@@ -138,7 +138,10 @@ def _forward_rules(wanted: Wanted, idle: Sequence[str]) -> list[str]:
     unassigned = f"ip daddr != {_set(_merged(assigned))} reject with icmp type host-unreachable"
     replies = f"oifname {HOST_VETH} ct state established,related accept"
     cross_network = f"iifname != {HOST_VETH} ip saddr . ip daddr != {pairs} drop"
-    return [replies, cross_network, *refusals, unassigned, "accept"]
+    # Clients outside the cluster may never get the ICMP error that reports a lower MTU.
+    clamp = "tcp flags & syn == syn tcp option maxseg size set rt mtu"
+    clamping = [clamp] if any(peer.mtus for peer in wanted.peers) else []
+    return [*clamping, replies, cross_network, *refusals, unassigned, "accept"]
 
 
 def _postrouting_rules(networks: Sequence[PrivateNetwork]) -> list[str]:

@@ -46,7 +46,9 @@ def with_local_peers(wanted: Wanted, neighbours: Sequence[Peer]) -> Wanted:
     for network in wanted.networks:
         theirs = [str(subnet) for subnet in subnets if subnet.subnet_of(IPv4Network(network.addresses))]
         networks.append(replace(network, subnets=(*network.subnets, *theirs)))
-    return Wanted(tuple(networks), tuple(peer for peer in wanted.peers if peer not in neighbours))
+    return replace(
+        wanted, networks=tuple(networks), peers=tuple(peer for peer in wanted.peers if peer not in neighbours)
+    )
 
 
 def rules(wanted: Wanted, neighbours: Sequence[Peer]) -> str:

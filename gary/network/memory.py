@@ -6,12 +6,15 @@ configuration of the hosts at both ends.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+import asyncio
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from ipaddress import IPv4Address, IPv4Network
 
-from gary.network.base import Client, NetworkFailed, Peer, PrivateNetwork, Taken, Wanted, router_of
+from gary.network.base import PATH_MTU_MIN, Client, NetworkFailed, Peer, PrivateNetwork, Taken, Wanted, router_of
 from gary.network.checks import checked
+
+_MTU = 1420
 
 
 @dataclass
@@ -23,6 +26,16 @@ class MemoryWire:
     def take_out(self, network: MemoryNetwork) -> None:
         """Disconnect a host, as if it had crashed. It reconnects when its network is next configured."""
         self.hosts = {key: host for key, host in self.hosts.items() if host is not network}
+        self.changed()
+
+    def size_bytes_max(self, source: MemoryNetwork, target: MemoryNetwork) -> int:
+        """Return the size of the largest packet that gets from one host to another, before encryption."""
+        return min(source.size_bytes_max, target.size_bytes_max)
+
+    def changed(self) -> None:
+        """Let the hosts probe their peers again. Call it after changing a path."""
+        for host in self.hosts.values():
+            host.report(host.probe())
 
     def reaches(self, source: str, target: str) -> str:
         """Return the address of the container that a connection from ``source`` to ``target`` reaches, or empty if
@@ -44,9 +57,13 @@ class MemoryNetwork:
         """
         self.routes: tuple[str, ...] = ()
         """IP ranges that the simulated host uses for something other than Gary."""
-        self.size_bytes_max = 1420
+        self.size_bytes_max = _MTU
         """The simulated path MTU to and from this host. 0 means that its tunnel port is blocked."""
         self.questions: Mapping[str, int] = {}
+        self.measured: Mapping[str, int] = {}
+        """The results that ``watch_paths`` reports."""
+        self._on_measured: Callable[[Mapping[str, int]], None] | None = None
+        self._peers: Mapping[bytes, Peer] = {}
         self._key = key
         self._wire = wire
 
@@ -68,6 +85,9 @@ class MemoryNetwork:
         """Apply the desired network state. The synchronous form of ``apply``."""
         self.applied, failures = checked(wanted.keeping(self._present().peers))
         self._wire.hosts[self._key] = self
+        self._peers = {peer.key: peer for peer in self.applied.peers}
+        self.report(self.measured)
+        self._wire.changed()
         if failures:
             raise NetworkFailed("; ".join(failures))
 
@@ -98,9 +118,39 @@ class MemoryNetwork:
         return {peer.key: self._carried_to(self._wire.hosts.get(peer.key)) for peer in wanted.peers}
 
     def _carried_to(self, other: MemoryNetwork | None) -> int:
-        if other is None or all(peer.key != self._key for peer in other.applied.peers):
+        if other is None or self._key not in other._peers:
             return 0
-        return min(self.size_bytes_max, other.size_bytes_max)
+        size_bytes = min(self._wire.size_bytes_max(self, other), self._wire.size_bytes_max(other, self))
+        return size_bytes if size_bytes >= PATH_MTU_MIN else 0
+
+    def probe(self) -> Mapping[str, int]:
+        """Return what probes would measure now, by probe address."""
+        probed = (
+            (peer.probe_address, self._wire.hosts.get(key)) for key, peer in self._peers.items() if peer.is_probed
+        )
+        return {to: self._carried_to(host) if host and host.applied.probe_address == to else 0 for to, host in probed}
+
+    def report(self, sizes: Mapping[str, int]) -> None:
+        """Store the results for the peers that are still probed, and pass them on if they have changed."""
+        probed = (peer.probe_address for peer in self.applied.peers if peer.is_probed)
+        before, self.measured = self.measured, {address: sizes[address] for address in probed if address in sizes}
+        if self._on_measured is not None:
+            self.watch(before, self._on_measured)
+
+    async def watch_paths(self, known: Mapping[str, int] | None) -> Mapping[str, int]:
+        changed = asyncio.Event()
+        self.watch(known, lambda sizes: changed.set())
+        await changed.wait()
+        return self.measured
+
+    def watch(self, known: Mapping[str, int] | None, changed: Callable[[Mapping[str, int]], None]) -> None:
+        """Call ``changed`` once. The synchronous form of ``watch_paths``. A new agent starts without results."""
+        if known is None:
+            self.measured = {}
+            self._wire.changed()
+        self._on_measured = changed if self.measured == known else None
+        if self.measured != known:
+            changed(self.measured)
 
     async def close(self) -> None:
         return None
@@ -118,7 +168,7 @@ class MemoryNetwork:
         if network is None or self not in self._wire.hosts.values():
             return ""
         virtual = {address.address: address.replicas for address in network.virtual}
-        return next((end for end in virtual.get(target, (target,)) if self._is_routable(network, source, end)), "")
+        return next((end for end in virtual.get(target, (target,)) if self.delivers(source, end)), "")
 
     def enters(self, protocol: str, host_port: int) -> str:
         """Return the address of the container that answers on this host's published port, or empty if
@@ -131,17 +181,32 @@ class MemoryNetwork:
             if (port.protocol, port.host_port) == (protocol, host_port)
             for replica in port.replicas
         ]
-        return next(
-            (end for network, end in found if self._is_routable(network, router_of(network.subnets[0]), end)), ""
-        )
+        return next((end for network, end in found if self.delivers(router_of(network.subnets[0]), end)), "")
 
-    def _is_routable(self, network: PrivateNetwork, source: str, target: str) -> bool:
-        """Whether a host has ``target`` in the same network, and both hosts have a route to each other's address."""
-        for other in self._wire.hosts.values():
-            there = other.network_of(target)
-            if there is not None and there.id == network.id:
-                return other is self or (self.knows(other, target) and other.knows(self, source))
-        return False
+    def delivers(self, source: str, target: str, size_bytes: int = 1) -> bool:
+        """Whether a request and a response of this size pass between the local ``source`` and ``target``."""
+        other = self._destination(source, target, size_bytes)
+        return other is not None and other._destination(target, source, size_bytes) is self
+
+    def _destination(self, source: str, target: str, size_bytes: int) -> MemoryNetwork | None:
+        """Follow packets through at most one relay. Return the host that has ``target``, or None if they are lost."""
+        host, network = self, self.network_of(source)
+        if network is None:
+            return None
+        for _ in range(3):
+            local = next((each for each in host.applied.networks if each.id == network.id), None)
+            if local is not None and _holds(local, target):
+                return host
+            peer = next((peer for peer in host.applied.peers if not peer.is_lost and _holds(peer, target)), None)
+            following = None if peer is None else self._wire.hosts.get(peer.key)
+            if local is None or peer is None or following is None or not following.knows(host, source):
+                return None
+            lowered = (mtu for subnet, mtu in peer.mtus if IPv4Address(target) in IPv4Network(subnet))
+            size_bytes = min(size_bytes, _MTU, *lowered)
+            if size_bytes > self._wire.size_bytes_max(host, following):
+                return None
+            host = following
+        return None
 
     def knows(self, other: MemoryNetwork, address: str) -> bool:
         """Whether this host routes ``address`` to the host ``other``."""

@@ -147,7 +147,7 @@ def configuration(settings: NetworkSettings, peers: Sequence[Peer], connected_ke
     lines = ["[Interface]", f"PrivateKey = {key_text(settings.key)}", f"ListenPort = {settings.port}"]
     for peer in peers:
         key = key_text(peer.key)
-        lines += ["[Peer]", f"PublicKey = {key}", f"AllowedIPs = {', '.join(peer.subnets)}"]
+        lines += ["[Peer]", f"PublicKey = {key}", f"AllowedIPs = {', '.join(peer.routed)}"]
         lines += [f"PersistentKeepalive = {_KEEPALIVE_S}"]
         lines += [] if key in connected_keys else [f"Endpoint = {peer.endpoint}"]
     return "\n".join([*lines, ""])

@@ -1,4 +1,4 @@
-"""Network faults: partitions, packet loss, latency, duplication, reordering and low bandwidth."""
+"""Network faults: partitions, packet loss, latency, duplication, reordering, low bandwidth and broken tunnels."""
 
 from __future__ import annotations
 
@@ -143,6 +143,46 @@ class Narrowness:
         return world.cluster.network.impair(
             Impairment(lambda a, b: a in narrow, lambda link: replace(link, bytes_per_s=self.uplink_bytes_per_s))
         )
+
+
+@dataclass(frozen=True, slots=True)
+class PairCut:
+    """A fault that blocks all traffic between the first selected host and the second, or else a random other one."""
+
+    about: ClassVar[str] = "two hosts cannot reach each other, but both reach all others"
+    evidence: ClassVar[tuple[str, ...]] = ("cut",)
+
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
+        others = hosts[1:2] or [host for host in world.cluster.hosts if host not in hosts]
+        if not hosts or not others:
+            return None
+        pair = _addresses([hosts[0], world.rng.choice(others)])
+        return world.cluster.network.impair(Impairment(lambda a, b: {a, b} == pair, None))
+
+
+@dataclass(frozen=True, slots=True)
+class TunnelBlocked:
+    """A fault that drops the tunnel's packets to the hosts. Gossip still works."""
+
+    about: ClassVar[str] = "a firewall blocks the WireGuard port"
+    evidence: ClassVar[tuple[str, ...]] = ()
+
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
+        wire, blocked = world.cluster.wire, _addresses(hosts)
+        return wire.limit((lambda a, b: b in blocked, 0)) if wire and blocked else None
+
+
+@dataclass(frozen=True, slots=True)
+class SmallMtu:
+    """A fault that drops tunnel packets to and from the hosts if they exceed ``mtu`` bytes before encryption."""
+
+    mtu: int = 1200
+    about: ClassVar[str] = "the path MTU is low, and fragments are dropped"
+    evidence: ClassVar[tuple[str, ...]] = ()
+
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
+        wire, affected = world.cluster.wire, _addresses(hosts)
+        return wire.limit((lambda a, b: a in affected or b in affected, self.mtu)) if wire and affected else None
 
 
 def _addresses(hosts: Sequence[Host]) -> frozenset[str]:
