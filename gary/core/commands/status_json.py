@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from typing import Any
 
 from gary import frozen_text
@@ -22,6 +23,7 @@ from gary.core.deployments.assignment import (
     SlotAssignment,
     assignments,
     current_assignments,
+    current_slots,
     is_believed_healthy,
     live_members,
     live_promises,
@@ -37,6 +39,7 @@ from gary.core.deployments.replicated_groups import replicated_slots
 from gary.core.deployments.restart_backoff import RestartState
 from gary.core.deployments.scheduled_runs import is_update_after_run
 from gary.core.deployments.state import Promise, PromiseState, Role, State
+from gary.core.deployments.traffic_targets import host_rank, reachable
 from gary.identity import Generation, NodeId, Slot, service_of
 from gary.reasons import ReasonCode, code_of, exit_code_of
 from gary.runtime.base import Container, ContainerState
@@ -607,14 +610,20 @@ def promises(state: State, names: Naming, reports: Mapping[NodeId, Json], member
     }
 
 
+def _traffic_targets(state: State, view: ClusterView) -> list[Promise]:
+    """Return each service's healthy replicas on the best hosts, as load balancing chooses them."""
+    live = replace(view, awaited=frozenset())  # Only a running agent reports ports.
+    chosen = filter(None, (reachable(state, live, slot) for slot in current_slots(state, view)))
+    ranked = [(host_rank(view, each.node), each) for each in chosen if is_believed_healthy(each, view)]
+    best = {service_of(each.slot): rank for rank, each in sorted(ranked, key=lambda pair: -pair[0])}
+    return [each for rank, each in ranked if rank == best[service_of(each.slot)]]
+
+
 def endpoints(state: State, view: ClusterView, names: Naming, reports: Mapping[NodeId, Json]) -> Json:
-    """Build the output of ``gary endpoints``: the addresses and published ports of healthy replicas."""
+    """Build the output of ``gary endpoints``: the addresses and published ports of the replicas that get traffic."""
     found: list[Json] = []
-    for slot, assignment in current_assignments(state, view).items():
-        holder = assignment.holder
-        if holder is None or not is_believed_healthy(holder, view):
-            continue
-        address = str(reports.get(holder.node, {}).get("address", ""))
+    for holder in _traffic_targets(state, view):
+        slot, address = holder.slot, str(reports.get(holder.node, {}).get("address", ""))
         for port in _reported_container(slot, holder.node, reports).get("ports", []):
             host_ip = port.get("host_ip", "")
             found.append(
