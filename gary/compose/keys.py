@@ -541,6 +541,10 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
             "`@daily`, `@weekly` or `@monthly`."
         ),
         "timezone": Supported("The time zone of `schedule`, such as `Europe/Berlin`. Default: `UTC`."),
+        "timeout": Supported(
+            "How long a job may run, such as `30m`. Then it is [stopped and has "
+            "failed](../operating/schedules.md#time-limits). Default: `0`, no limit."
+        ),
         "docker_socket": Supported(
             "`cluster`: the mount of Docker's socket becomes a read-only socket that shows a "
             "[reverse proxy](../operating/proxies.md) the containers on all hosts. Default: `engine`."

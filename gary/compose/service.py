@@ -217,6 +217,7 @@ _SIMPLE: Final[Mapping[str, tuple[str, Reader]]] = {
 }
 """Maps each Compose key that sets a single ``Service`` field to that field and its parser."""
 _X_GARY_FIELDS: Final[Mapping[str, tuple[str, Reader]]] = {
+    "timeout": ("timeout_s", parsed(values.duration_s)),
     "runtime": ("runtime", parsed(_runtime)),
     "share_data": ("share_data", parsed(values.flag)),
 }

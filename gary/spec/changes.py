@@ -156,6 +156,7 @@ _TITLES: Final[Mapping[str, str]] = {
     "working_dir": "working directory",
     "healthcheck": "health check",
     "restart": "restart policy",
+    "timeout_s": "timeout (s)",
     "stop_grace_period_s": "stop grace period (s)",
     "stop_signal": "stop signal",
     "read_only": "read-only",

@@ -6,7 +6,17 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import Final
 
-from gary.formats import BACKUPS, DATA_SELECTION, FIRST, OFFLINE_FAILOVER, PROXIES, REPLICATION, SCHEDULES, STORE_SIZE
+from gary.formats import (
+    BACKUPS,
+    DATA_SELECTION,
+    FIRST,
+    JOB_TIMEOUTS,
+    OFFLINE_FAILOVER,
+    PROXIES,
+    REPLICATION,
+    SCHEDULES,
+    STORE_SIZE,
+)
 from gary.spec.model import Partition, PullPolicy, Service, Spec
 from gary.spec.readers import join
 from gary.spec.replication_faults import replicated_groups
@@ -72,6 +82,7 @@ _SINCE: Final[Mapping[str, tuple[int, str]]] = {
     "routing_labels": (PROXIES, "x-gary.routing_labels"),
     "include_data": (DATA_SELECTION, "x-gary.include_data"),
     "exclude_data": (DATA_SELECTION, "x-gary.exclude_data"),
+    "timeout_s": (JOB_TIMEOUTS, "x-gary.timeout"),
 }
 """For each service field added after the first format: the format that introduced it, and its Compose key."""
 NEW_DIRECTORIES_SINCE: Final = 3

@@ -352,6 +352,7 @@ class Service:
     - ``files``: the secrets and configs, sorted by target.
     - ``replicate``: how the data that the service writes is copied to other hosts, or None if it is not.
     - ``schedule``: a cron expression in ``timezone``. If it is set, the containers run only at those times.
+    - ``timeout_s``: how long the container of a job may run, or 0 for no limit.
     - ``docker_socket``: the path in the container of a socket that lists the containers in the service's networks.
     - ``routing_labels``: further prefixes of the labels that such sockets show for this service.
     - ``include_data``, ``exclude_data``: the targets of mounts that do, or do not, hold the service's data, whatever
@@ -451,6 +452,7 @@ class Service:
     routing_labels: tuple[str, ...] = ()
     include_data: tuple[str, ...] = ()
     exclude_data: tuple[str, ...] = ()
+    timeout_s: float = 0.0
 
     @property
     def fixed_ports(self) -> tuple[Port, ...]:

@@ -1,15 +1,16 @@
-"""Validate ``x-gary.schedule`` against the other settings of a spec."""
+"""Validate ``x-gary.schedule`` and ``x-gary.timeout`` against the other settings of a spec."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
-from gary.spec.model import Fault, RestartCondition, Spec
+from gary.spec.model import Condition, Fault, RestartCondition, Spec
 
 
 def schedule_faults(spec: Spec) -> Iterator[Fault]:
-    """Yield the settings that need a scheduled job to keep running."""
+    """Yield the settings that need a scheduled job to keep running, and the timeouts of services that are no jobs."""
     scheduled = {service.name for service in spec.services if service.schedule}
+    awaited = {d.service for each in spec.services for d in each.depends_on if d.condition is Condition.COMPLETED}
     for service in spec.services:
         keys = "services", service.name
         for name in sorted(scheduled.intersection(dependency.service for dependency in service.depends_on)):
@@ -19,6 +20,9 @@ def schedule_faults(spec: Spec) -> Iterator[Fault]:
         if service.network_of in scheduled:
             reason = f"cannot use the network of service {service.network_of}, which runs only on a schedule"
             yield Fault((*keys, "network_mode"), reason, "Remove network_mode")
+        if service.timeout_s and not (service.is_job or service.schedule or service.name in awaited):
+            hint = "Set x-gary.schedule or deploy.mode: replicated-job, or remove the timeout"
+            yield Fault((*keys, "x-gary", "timeout"), "only a job can have a timeout", hint)
         if not service.schedule:
             continue
         if service.ingress:

@@ -92,6 +92,8 @@ def operations(
             todo.extend(Stop(c, "replaced") for c in surplus)
             continue
         restart_state = restart_states.get(slot, RestartState())
+        if restart_state.is_timed_out and running and now >= restart_state.retry_at_s:
+            todo.append(Stop(running[0], restart_state.reason))
         if restart_state.completed or now < restart_state.retry_at_s:
             continue
         if keep is None or keep.state is not ContainerState.RUNNING:

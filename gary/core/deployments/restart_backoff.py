@@ -50,6 +50,10 @@ class RestartState:
     """The container has exited and will not be restarted: successfully, or given up because of ``reason``."""
     completed_at_s: float = -math.inf
     """When the container was seen to exit with code 0 under the ``on-failure`` restart policy."""
+    began: tuple[str, float] = ("", 0.0)
+    """The last ``run_id`` and when that run started, which may be before the agent did."""
+    is_timed_out: bool = False
+    """The run has exceeded the job's timeout, so its container must be stopped."""
 
 
 def backoff_s(policy: RestartPolicy, failures: int) -> float:

@@ -130,6 +130,8 @@ class ScheduledSlots:
         exited = next((container for container in present if container.state is ContainerState.EXITED), None)
         if exited is not None and not restart_state.restarts:  # The agent may have been down when it exited.
             now_s = min(now_s, run.started_s + max(0.0, exited.finished_at_s - exited.started_at_s))
+        if restart_state.is_timed_out:
+            return replace(run, ended_s=now_s, result=RunResult.FAILED, reason=restart_state.reason)
         if uncopied is not None and not uncopied.is_stalled:
             return replace(interrupted, reason=uncopied.reason) if uncopied.is_in_doubt else None
         if exited is not None and exited.exit_code == 0:

@@ -338,5 +338,6 @@ SERVICE = Record(
         "routing_labels": set_of(NON_EMPTY),
         "include_data": set_of(WORD),
         "exclude_data": set_of(WORD),
+        "timeout_s": SECONDS,
     }
 )

@@ -151,6 +151,7 @@ EVERYTHING = replace(
     routing_labels=("homepage.",),
     include_data=("/kept",),
     exclude_data=("/scratch",),
+    timeout_s=90.0,
     pin=Pin(Origin.PRIVATE, (Variant("linux/amd64", "sha256:" + "a" * 64, 1024),), "sha256:" + "b" * 64),
     edition="0123456789ab",
     files=(File(FileKind.SECRET, "key", "/key", 1, 2, 0o400, Payload.of(b"\0\xff"), version="a"),),
