@@ -14,6 +14,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
+from gary.core.agent import Agent
 from gary.core.commands.doctor.host import FREE_BYTES_LOW
 from gary.core.effects import (
     Alarm,
@@ -32,6 +33,7 @@ from gary.core.effects import (
     StopContainer,
     StopLogs,
 )
+from gary.core.host_checks import StartCanary
 from gary.core.io_requests import (
     AnswerNames,
     ApplyNetwork,
@@ -55,6 +57,7 @@ from gary.core.io_requests import (
 )
 from gary.daemon.host_diagnostics import DIAL_TIMEOUT_S
 from gary.errors import StorageFailed
+from gary.host_faults import HostFault
 from gary.identity import NodeId
 from gary.network.base import NetworkFailed, Wanted
 from gary.network.memory import MemoryNetwork
@@ -93,6 +96,10 @@ UNANSWERED = "the docker engine does not answer: no answer within"
 OPERATE_S_MAX = 120.0
 LOOK_S_MAX = 30.0
 """How long the real Docker client (``gary.runtime.docker``) waits for an engine that hangs."""
+
+NOTICE_S = 18.0
+"""About the longest time in which ``gary.daemon.host_watch`` notices a fault."""
+CANARY_S = 0.3
 
 LONG_TIMER_S = 3600.0
 """Timers longer than this many seconds fire when a simulated time jump skips past them."""
@@ -447,10 +454,23 @@ class Driver:
     def set_engine_hanging(self, host: Host, *, hangs: bool) -> None:
         """Make the host's engine hang, or let it recover and process the requests that it received meanwhile."""
         host.engine_hangs = hangs
+        self.set_finding(host, HostFault.ENGINE_NOT_RESPONDING, "no answer" if hangs else "")
         if not hangs:
             hanging, host.hanging = host.hanging, []
             for request in hanging:
                 request.go_on(request.is_awaited)
+
+    def set_finding(self, host: Host, fault: HostFault, error: str) -> None:
+        """Let the periodic checks of the host find ``fault``, or with an empty ``error`` let them pass again."""
+        host.findings[fault] = error
+        self._clock.after(NOTICE_S if error else LOOK_S, self._report_finding, host, fault)
+
+    def _report_finding(self, host: Host, fault: HostFault) -> None:
+        error = host.findings.get(fault, "")
+        if isinstance(host.agent, Agent):
+            self.input(host, host.life, lambda a, now: a.host_checked(fault, error, "watch", now))
+        if error:  # A restarted agent must find it again.
+            self._clock.after(NOTICE_S, self._report_finding, host, fault)
 
     def _read_logs(self, host: Host, life: int, effect: ReadLogs) -> None:
         try:
@@ -483,6 +503,9 @@ class Driver:
                 reason = self._network.connect_error(host.address, address)
                 failures = [f"{address}: {reason}"] if reason else []
                 self._answer(host, life, DIAL_TIMEOUT_S if reason == SILENT else DIAL_S, number, failures)
+            case StartCanary():
+                is_away = host.engine.is_down or host.engine_hangs
+                self._answer(host, life, CANARY_S, number, IoFailure("down") if is_away else host.engine.start_error)
             case InspectDisk():
                 self._answer(host, life, INSPECT_S, number, DiskFacts("the disk", FREE_BYTES_LOW))
             case ListVolumes():

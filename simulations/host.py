@@ -10,6 +10,7 @@ from gary.cluster_socket.base import Listing
 from gary.core.agent import Agent
 from gary.core.effects import Reply
 from gary.core.host_policy import Policy
+from gary.host_faults import HostFault
 from gary.identity import NodeId
 from gary.network.memory import MemoryNetwork
 from gary.runtime.base import StartRequest
@@ -63,6 +64,7 @@ class Host:
     Container engine:
 
     - ``engine.go_down`` stops it. While ``engine_hangs``, requests wait in ``hanging``.
+    - ``findings``: the error that each periodic check of the daemon would find now.
     - ``engine_error_chance``: the probability of a false response.
     - ``engine_down_since``: when the engine stopped responding, or None.
     - ``sees_processes``: whether the agent can still see the containers' processes meanwhile.
@@ -111,6 +113,7 @@ class Host:
     credentials: Credentials = NO_CREDENTIALS
     backup: MemoryStorage | None = None
     engine_hangs: bool = False
+    findings: dict[HostFault, str] = field(default_factory=dict)
     engine_error_chance: float = 0.0
     overdue: list[Callable[[], None]] = field(default_factory=list)
     long_timers: list[tuple[float, Timer]] = field(default_factory=list)

@@ -9,6 +9,7 @@ Inputs are dispatched as follows:
 - ``alarm``: to the component that set it (``Deployment``, ``Clock``, ``Advertising``, ``Gossip``, ``Orphans``).
 - ``persisted``, ``persist_failed``: to the ``WriteQueue`` of the node or of the deployment that wrote.
 - ``observed``, ``programs_seen``, ``operated``: to ``Engines``, then to the ``Deployment``.
+- ``host_checked``, ``write_hangs``, ``start_is_slow``: to ``Conditions``, directly or through ``host_checks``.
 - ``command``, ``cancel``, ``logged``, ``reader_lags``, ``reader_caught_up``: to ``Commands``.
 - ``logged``, if no command requested the logs: to ``Failures``.
 - ``answered``: to the callback registered with ``IoRequests``.
@@ -21,6 +22,7 @@ from __future__ import annotations
 import random
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 from gary.core.advertising import Settings
@@ -31,6 +33,7 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.pending_deploy import pending_deploy_in
 from gary.core.deployments.state import PromiseState, State
 from gary.core.effects import Alarm, Effect, Event, Exit, Reply, SetAlarm
+from gary.core.engines import PendingOperation
 from gary.core.full_disk_start import FullDiskStart
 from gary.core.gossip import Gossip
 from gary.core.host_shutdown import HostShutdown
@@ -38,8 +41,10 @@ from gary.core.node import Node
 from gary.core.node_profile import Profile
 from gary.core.replication.history import kept_snapshots
 from gary.core.trust.state import TrustState
+from gary.host_faults import HostFault
 from gary.identity import DeploymentId, NodeId
 from gary.runtime.base import Capacity, Container
+from gary.spec import RuntimeName
 from gary.storage.base import Stored, Table
 from gossip import Effect as SwimEffect
 from gossip import Lane, Layered, Peer, Roll, Send, Swim, SwimConfig, Timer
@@ -218,6 +223,7 @@ class Agent:
     def persisted(self, token: int, now: float) -> list[Effect]:
         here = self.here
         here.clock.now = now
+        here.storage_checks.write_ended(has_failed=False)
         if not here.write_queue.persisted(token, now):
             for deployment in list(here.deployments.values()):
                 if deployment.replication.persisted(token, now):
@@ -230,6 +236,7 @@ class Agent:
         here = self.here
         here.clock.now = now
         here.counters["writes_failed"] += 1
+        here.storage_checks.write_ended(has_failed=True)
         if here.write_queue.holds(token):
             if here.write_queue.persist_failed(reason):
                 here.events.tell("storage", f"cannot write to disk: {reason}; retrying")
@@ -237,6 +244,24 @@ class Agent:
         for deployment in list(here.deployments.values()):
             if deployment.replication.persist_failed(token, reason):
                 break
+        return self._finish()
+
+    def write_hangs(self, error: str, now: float) -> list[Effect]:
+        """Handle a disk write that takes far longer than on a busy disk. It may still finish."""
+        self.here.clock.now = now
+        self.here.storage_checks.write_hangs(error)
+        return self._finish()
+
+    def start_is_slow(self, now: float) -> list[Effect]:
+        """Handle a container start that has not finished in the usual time."""
+        self.here.clock.now = now
+        self.here.host_checks.check_start()
+        return self._finish()
+
+    def host_checked(self, fault: HostFault, error: str, source: str, now: float) -> list[Effect]:
+        """Handle a new result of the driver's check ``source``. An empty ``error`` means that it passes again."""
+        self.here.clock.now = now
+        self.here.conditions.report(fault, error, source)
         return self._finish()
 
     def observed(
@@ -253,7 +278,10 @@ class Agent:
         """
         here = self.here
         here.clock.now = now
+        if containers is not None:
+            containers = here.host_checks.with_verified_health(runtime, containers)
         change = here.engines.observed(runtime, containers, capacity, now, reason)
+        here.host_checks.check_response(runtime, reason)
         if change.affects_all:
             here.evaluate_all()
         for deployment in change.deployments:
@@ -276,6 +304,17 @@ class Agent:
         here = self.here
         here.clock.now = now
         ended = here.engines.operated(operation, container, error)
+        if ended is not None and ended.runtime == RuntimeName.DOCKER and not ended.container_id:
+            if error:  # The deployment must know whether the failure is its own.
+                here.host_checks.check_start(partial(self._end_operation, ended, container, error))
+                return self._finish()
+            if not ended.only_creates:
+                here.host_checks.container_started()
+        self._end_operation(ended, container, error)
+        return self._finish()
+
+    def _end_operation(self, ended: PendingOperation | None, container: Container | None, error: str) -> None:
+        here, now = self.here, self.here.clock.now
         deployment = None if ended is None else here.deployments.get(ended.deployment)
         if ended is not None and deployment is not None:
             if ended.only_creates:
@@ -287,7 +326,6 @@ class Agent:
         elif ended is not None:
             here.supply.look_soon(ended.deployment)
         here.orphans.look_soon()
-        return self._finish()
 
     def command(self, command: int, operation: str, arguments: Mapping[str, Any], now: float) -> list[Effect]:
         """Run a command from the local API. The response is sent as ``Reply`` effects with the id ``command``."""

@@ -167,8 +167,19 @@ class Cluster:
         faults, unreachable = ((), ()) if report is None else (report.faults, report.unreachable)
         if (faults, unreachable) != (self.faults.get(node, ()), self.unreachable.get(node, ())):
             self.revision += 1
+            if report is not None:
+                self._log_faults(node, faults, report.errors if isinstance(report, Conditions) else {})
             self.faults = {each: found for each, found in {**self.faults, node: faults}.items() if found}
             self.unreachable = {each: found for each, found in {**self.unreachable, node: unreachable}.items() if found}
+
+    def _log_faults(self, node: NodeId, faults: Sequence[HostFault], errors: Mapping[HostFault, str]) -> None:
+        name, before = self.display_name(node), self.faults.get(node, ())
+        for fault in HostFault:
+            if fault in faults and fault not in before:
+                detail = f" ({errors[fault]})" if fault in errors else ""
+                self._log_event("condition", f"node {name}: {fault.cause}{detail}; on that host, {fault.fix}")
+            elif fault in before and fault not in faults:
+                self._log_event("condition", f"node {name} has recovered from this fault: {fault.cause}")
 
     def _profile_epoch(self, node: NodeId) -> int:
         """Return the boot epoch (agent start count) in which ``node`` last published its profile, or 0."""

@@ -6,31 +6,74 @@ makes them again and rule 3 does not apply.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
 
+from gary.core.clock import Clock
 from gary.host_faults import HostFault
 from gary.identity import NodeId
+
+FLAPPING_S = 180.0
+"""A fault that returns within this time stays published for a *hold time* after its checks pass again."""
+HOLD_S_MIN = 10.0
+HOLD_S_MAX = 160.0
+"""The hold time doubles with each return, up to this limit."""
+
+
+@dataclass(slots=True)
+class _History:
+    """One fault's current errors by source, when it was last withdrawn, and the timer that ends its hold time."""
+
+    errors: dict[str, str] = field(default_factory=dict)
+    ended_at: float = -math.inf
+    hold_s: float = 0.0
+    timer: int = 0
 
 
 class Conditions:
     """Collects the results of the node's checks. ``changed`` is called when what the node publishes has changed.
 
-    ``errors``: the error text of each current fault. ``unreachable``: the live peers that container traffic from this
-    host does not reach, sorted.
+    ``errors``: the last error text of each published fault. ``unreachable``: the live peers that container traffic from
+    this host does not reach, sorted.
     """
 
-    def __init__(self, changed: Callable[[], None]) -> None:
+    def __init__(self, clock: Clock, changed: Callable[[], None]) -> None:
         self.errors: dict[HostFault, str] = {}
         self.faults: tuple[HostFault, ...] = ()
         self.unreachable: tuple[NodeId, ...] = ()
+        self._clock = clock
         self._changed = changed
+        self._histories: dict[HostFault, _History] = {}
 
-    def report(self, fault: HostFault, error: str) -> None:
-        """Record that the host has ``fault``, or with an empty ``error`` that it does not."""
+    def report(self, fault: HostFault, error: str, source: str = "") -> None:
+        """Record that the check ``source`` has found ``fault``, or with an empty ``error`` that it has not."""
+        history = self._histories.setdefault(fault, _History())
         if error:
-            self.errors[fault] = error
-        else:
-            self.errors.pop(fault, None)
+            if not history.errors:
+                is_flapping = fault in self.errors or self._clock.now < history.ended_at + FLAPPING_S
+                history.hold_s = min(HOLD_S_MAX, max(HOLD_S_MIN, 2 * history.hold_s)) if is_flapping else 0.0
+                self._clock.forget(history.timer)
+            self.errors[fault] = history.errors[source] = error
+            self._publish()
+        elif history.errors.pop(source, ""):
+            if history.errors:
+                self.errors[fault] = next(iter(history.errors.values()))
+            elif history.hold_s:
+                history.timer = self._clock.after(history.hold_s, lambda now: self._end(fault))
+            else:
+                self._end(fault)
+
+    def is_failing(self, fault: HostFault) -> bool:
+        """Whether a check finds ``fault`` now. This is false during its hold time."""
+        return fault in self.errors and bool(self._histories[fault].errors)
+
+    def _end(self, fault: HostFault) -> None:
+        del self.errors[fault]
+        self._histories[fault].ended_at = self._clock.now
+        self._publish()
+
+    def _publish(self) -> None:
         faults = tuple(each for each in HostFault if each in self.errors)
         if faults != self.faults:
             self.faults = faults

@@ -119,7 +119,7 @@ class Engines:
         if containers is None:
             if engine.away_since is None:
                 engine.away_since = now
-            if not engine.is_reported_down and self._is_expected(engine):
+            if not engine.is_reported_down and self.is_expected(runtime):
                 engine.is_reported_down = True
                 self._log_event("engine", f"cannot reach the {runtime} runtime: {reason}; {START_ENGINE}")
         else:
@@ -141,8 +141,9 @@ class Engines:
         before, engine.living = engine.living, frozenset(living)
         return before != engine.living
 
-    def _is_expected(self, engine: _Engine) -> bool:
-        has_answered = engine.capacity is not None
+    def is_expected(self, runtime: str) -> bool:
+        """Whether ``runtime`` should work on this host: it is configured, has worked, or has no alternative."""
+        has_answered = self._engines[runtime].capacity is not None
         return self._are_named or has_answered or all(other.reason for other in self._engines.values())
 
     def operated(self, number: int, container: Container | None, error: str) -> PendingOperation | None:

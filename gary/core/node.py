@@ -34,6 +34,7 @@ from gary.core.enrolment import Enrolment
 from gary.core.events import EventLog
 from gary.core.external_secrets import ExternalSecrets
 from gary.core.failure_logs import Failures
+from gary.core.host_checks import EngineChecks, StorageChecks
 from gary.core.io_requests import IoRequests
 from gary.core.messages import Gone
 from gary.core.moves.manager import MoveManager
@@ -120,7 +121,7 @@ class Node:
         """The ``burst_factor`` of the latest burst, and the time at which it ends."""
         self.clock = Clock(self.emit, self.next_number)
         self.events = EventLog(self.clock, self.emit)
-        self.conditions = Conditions(self._announce_conditions)
+        self.conditions = Conditions(self.clock, self._announce_conditions)
         self.write_queue = WriteQueue(self.next_number, self.emit)
         self.questions = IoRequests(self.next_number, self.emit)
         self.enrolment = Enrolment(boot)
@@ -147,6 +148,10 @@ class Node:
         self.engines = Engines(
             runtimes, self.next_number, self.emit, self.events.tell, are_named=settings.names_runtimes
         )
+        self.host_checks = EngineChecks(
+            self.node, self.clock, self.conditions, self.engines, self.questions, self.deployments, self.observe
+        )
+        self.storage_checks = StorageChecks(self.clock, self.conditions, self.write_queue, self.deployments)
         self.failures = Failures(
             stored.records[Table.DEPLOYMENT],
             self.clock,

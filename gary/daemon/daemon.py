@@ -25,7 +25,7 @@ from pathlib import Path
 from typing import Any
 
 from gary import __version__
-from gary.api.metrics import Metrics
+from gary.api.metrics import Metrics, Value
 from gary.api.replies import Replies
 from gary.api.server import Api
 from gary.config import AgentConfig, advertised_address, content_ports, local_address, split_address
@@ -48,7 +48,8 @@ from gary.core.effects import (
     StopContainer,
     StopLogs,
 )
-from gary.core.io_requests import DataIoRequest, InstallCredentials, ServeSockets
+from gary.core.host_checks import StartCanary
+from gary.core.io_requests import DataIoRequest, InstallCredentials, IoFailure, ServeSockets
 from gary.core.trust.keys import SEED_SIZE_BYTES, KeyPair
 from gary.core.trust.state import TrustState, found, founding_writes
 from gary.daemon.certificate_issuer import CertificateIssuer
@@ -57,19 +58,22 @@ from gary.daemon.content import ContentRequest, HostContent
 from gary.daemon.data import HostData
 from gary.daemon.event_file import EventFile
 from gary.daemon.host_access import StartGuard, has_gpus, policy_of
+from gary.daemon.host_watch import WRITE_S_MAX, HostWatch, if_overdue
 from gary.daemon.input_queue import InputQueue
 from gary.daemon.io_handler import IoHandler
 from gary.daemon.listings import Listings
 from gary.daemon.log_format import configure_logging, print_startup_error
 from gary.daemon.mounts import Files, FilesRequest
 from gary.daemon.network_requirements import wait_until_installed
-from gary.daemon.start_limiter import StartLimiter
+from gary.daemon.start_limiter import SLOW_START_S, StartLimiter
 from gary.errors import GaryError, StorageFailed, error_in
+from gary.host_faults import HostFault
 from gary.identity import NodeId
 from gary.network.base import HostNetwork, NetworkFailed, NetworkSettings, load_network
 from gary.runtime import linux_processes
 from gary.runtime.base import (
     Capacity,
+    CheckedRuntime,
     ContainerRuntime,
     LogChunk,
     NetworkRuntime,
@@ -106,6 +110,7 @@ LOG_PIECE_BYTES = 4096
 LOG_FRAME_S = 0.0002
 """The delay per log frame sent to another node. Gary 0.1 does not acknowledge frames, and a full queue drops them."""
 TRIM_INTERVAL_S = 10.0
+"""The interval at which memory is returned. The checks of the host share this wake-up."""
 _DEFAULT_RUNTIMES = ("docker", "process")
 
 _log = logging.getLogger("gary")
@@ -230,7 +235,7 @@ class Daemon:
             self._spawn(self._watch(name, runtime))
             if isinstance(runtime, ProgramRuntime):
                 self._spawn(self._watch_programs(name, runtime))
-        self._spawn(_return_free_memory())
+        self._spawn(self._do_periodic_work())
         self._metrics.add_counters("api", self._api.counters)
         await self._api.start()
 
@@ -395,6 +400,7 @@ class Daemon:
         self._metrics.add_counters("gossip", agent.swim.counters)
         self._metrics.add_counters("transport", self._transport.counters)
         self._metrics.add_gauges("node", agent.gauges)
+        self._metrics.add_gauges("node", partial(_problem_gauges, agent))
         self._metrics.add_counters("content", lambda: self._content.counters)
         self._metrics.add_gauges("content", self._content.gauges)
         self._metrics.add_counters("sockets", self._sockets.counters)
@@ -494,7 +500,8 @@ class Daemon:
             reason = ""
             if writes:
                 try:
-                    await self._loop.run_in_executor(self._disk, self._storage.write, writes)
+                    with if_overdue(WRITE_S_MAX, self._report_hung_write):
+                        await self._loop.run_in_executor(self._disk, self._storage.write, writes)
                 except StorageFailed as error:
                     reason = str(error)
             for persist in batch:
@@ -516,6 +523,8 @@ class Daemon:
             answer = await self._data.answer(effect.question)
         elif isinstance(effect.question, FilesRequest):
             answer = await self._files.answer(effect.question, self._data.upload_paths)
+        elif isinstance(effect.question, StartCanary):
+            answer = await self._start_canary()
         elif isinstance(effect.question, ServeSockets):
             answer = await self._sockets.answer(effect.question)
         else:
@@ -539,7 +548,8 @@ class Daemon:
                 case StartContainer(request=request):
                     async with self._start_limiter.turn(), self._start_guard.admit(runtime, request):
                         redirected = await self._data.redirected(runtime, request, runs=True)
-                        container = await runtime.start(self._sockets.mounted(redirected))
+                        with if_overdue(SLOW_START_S, self._report_slow_start):
+                            container = await runtime.start(self._sockets.mounted(redirected))
                 case StopContainer(container_id=container_id, grace_s=grace_s):
                     await runtime.stop(container_id, grace_s)
                     self._listings[effect.runtime].record(container_id, None)
@@ -581,6 +591,41 @@ class Daemon:
             self._reader_progressed.clear()
             await self._reader_progressed.wait()
         await asyncio.sleep(LOG_FRAME_S * sum(isinstance(effect, Send) for effect in effects))
+
+    # Checking the host
+
+    async def _do_periodic_work(self) -> None:
+        """Check the host, and give back what a burst of work has freed. glibc would keep megabytes of it forever."""
+        watches = [
+            HostWatch(
+                runtime, self._engine_down[name].is_set, self._spawn, partial(self._report_fault, f"watch:{name}")
+            )
+            for name, runtime in self._runtimes.items()
+            if isinstance(runtime, CheckedRuntime)
+        ]
+        while True:
+            await asyncio.sleep(TRIM_INTERVAL_S)
+            malloc_trim()
+            for watch in watches:
+                watch.check()
+
+    def _report_fault(self, source: str, fault: HostFault, error: str) -> None:
+        self._enqueue(lambda agent, now: agent.host_checked(fault, error, source, now))
+
+    def _report_hung_write(self) -> None:
+        self._enqueue(lambda agent, now: agent.write_hangs(f"a write has not finished in {WRITE_S_MAX:g} s", now))
+
+    def _report_slow_start(self) -> None:
+        self._enqueue(Agent.start_is_slow)
+
+    async def _start_canary(self) -> str | IoFailure:
+        runtime = self._runtimes.get("docker")
+        if not isinstance(runtime, CheckedRuntime):
+            return ""
+        try:
+            return await runtime.start_canary(f"gary-canary-{self._node[:12]}")
+        except EngineUnavailable as error:
+            return IoFailure(str(error))
 
     # Watching the container engines
 
@@ -647,11 +692,10 @@ class Daemon:
         self._enqueue(lambda agent, now: agent.observed(name, containers, capacity, now, reason))
 
 
-async def _return_free_memory() -> None:
-    """Periodically give back what a burst of work has freed. glibc would keep megabytes of it forever."""
-    while True:
-        await asyncio.sleep(TRIM_INTERVAL_S)
-        malloc_trim()
+def _problem_gauges(agent: Agent) -> Mapping[str, Value]:
+    from gary.core.commands.problem_json import problem_gauges
+
+    return problem_gauges(agent.here)
 
 
 async def _set_on_each(changes: AsyncGenerator[None, None], event: asyncio.Event) -> None:

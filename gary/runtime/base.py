@@ -423,6 +423,24 @@ class ProgramRuntime(Protocol):
 
 
 @runtime_checkable
+class CheckedRuntime(Protocol):
+    """Optional interface for a runtime whose engine can fail while its host is up. Test for it with ``isinstance``."""
+
+    @property
+    def data_root(self) -> str:
+        """The directory on this host in which the engine keeps containers and volumes. Empty if it is unknown."""
+
+    async def ping(self) -> None:
+        """Wait for the answer to a request that even a busy engine answers at once. Raises ``EngineUnavailable``."""
+
+    async def start_canary(self, name: str) -> str:
+        """Start and remove a container that depends on no application. Return the error, or an empty string.
+
+        Raises ``EngineUnavailable`` if the test cannot be made.
+        """
+
+
+@runtime_checkable
 class PathRuntime(Protocol):
     """Optional interface for a runtime whose engine may not share the agent's file system.
 

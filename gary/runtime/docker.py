@@ -121,6 +121,7 @@ class DockerRuntime:
         registry_s_max: float = REGISTRY_S_MAX,
         proc: Path = Path("/proc"),
     ) -> None:
+        self.data_root = ""
         self._url = url
         self._proc = proc
         self._connection = Connection(url, self._set_version)
@@ -155,6 +156,7 @@ class DockerRuntime:
         try:
             async with self._connection.engine(REQUEST_S_MAX) as docker:
                 info = await docker.system.info()
+                self.data_root = "" if self._is_remote else str(info.get("DockerRootDir") or "")
                 running = await docker.containers.list(filters={"status": ["running", "paused"]})
                 published = [port.get("PublicPort", 0) for entry in running for port in entry["Ports"] or ()]
                 # An engine on a Unix socket runs on this host, so the ports of other local programs count too.
@@ -171,6 +173,16 @@ class DockerRuntime:
                 )
         except DockerError as error:
             raise EngineUnavailable(self.name, error.message) from error
+
+    async def ping(self) -> None:
+        with suppress(DockerError):  # An error is an answer too.
+            async with self._connection.engine(REQUEST_S_MAX) as docker, docker._query("_ping") as response:
+                await response.read()
+
+    async def start_canary(self, name: str) -> str:
+        from gary.runtime.docker_canary import start_canary
+
+        return await start_canary(self._connection, name)
 
     @property
     def _is_remote(self) -> bool:

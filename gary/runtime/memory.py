@@ -87,6 +87,8 @@ class MemoryEngine:
         host: str = "memory",
         capacity: Capacity = DEFAULT_CAPACITY,
     ) -> None:
+        self.start_error = ""
+        """While this is set, no container starts, and all health checks fail."""
         self._host = host
         self._capacity = capacity
         self._records: dict[str, _Record] = {}
@@ -266,8 +268,10 @@ class MemoryEngine:
 
     def _run(self, record: _Record, now: float) -> Container:
         try:
+            if self.start_error:
+                raise StartRefused(self.start_error)
             ports = self._published(record.service, now)
-        except PortTaken:
+        except (PortTaken, StartRefused):
             del self._records[record.container.id]
             raise
         record.health = None
@@ -326,6 +330,8 @@ class MemoryEngine:
                 finished_at_s=ended,
                 is_paused=False,
             )
+        if self.start_error and record.is_checked:
+            return replace(container, health=Health.UNHEALTHY)
         if record.health is Health.UNHEALTHY and behaviour.check_output:
             return replace(container, health=record.health, reason=health_check_failed(behaviour.check_output))
         if record.health is not None:

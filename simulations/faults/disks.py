@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import ClassVar
 
+from gary.host_faults import HostFault
 from simulations.checkers.membership import active_hosts
 from simulations.content.files import ON_DISK
 from simulations.faults.base import FaultContext, Undo, kill_agents
@@ -28,6 +29,23 @@ class DiskFull:
                 host.storage.failing = None
 
         return undo if hosts else None
+
+
+@dataclass(frozen=True, slots=True)
+class DiskErrors:
+    """A fault that makes the writes of both the agent and the container engine fail, so that no container starts."""
+
+    about: ClassVar[str] = "disks return I/O errors"
+    evidence: ClassVar[tuple[str, ...]] = ()
+
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
+        def set_error(error: str) -> None:
+            for host in hosts:
+                host.storage.failing, host.engine.start_error = error or None, error
+                world.cluster.driver.set_finding(host, HostFault.DATA_UNWRITABLE, error)
+
+        set_error("input/output error")
+        return (lambda: set_error("")) if hosts else None
 
 
 @dataclass(frozen=True, slots=True)

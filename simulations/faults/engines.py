@@ -81,6 +81,23 @@ class EngineHang:
 
 
 @dataclass(frozen=True, slots=True)
+class RuncFails:
+    """A fault in which engines respond and containers keep running, but no container or health check can start."""
+
+    about: ClassVar[str] = "container engines cannot start containers"
+    evidence: ClassVar[tuple[str, ...]] = ()
+
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
+        def set_error(error: str) -> None:
+            for host in hosts:
+                host.engine.start_error = error
+                world.cluster.driver.engine_changed(host)
+
+        set_error("runc did not terminate successfully")
+        return (lambda: set_error("")) if hosts else None
+
+
+@dataclass(frozen=True, slots=True)
 class EngineLies:
     """A fault in which container engines respond falsely with probability ``chance``.
 

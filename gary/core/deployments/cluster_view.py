@@ -6,8 +6,14 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from gary.host_faults import HostFault
+from gary.core.deployments.addresses import networks_of
+from gary.host_faults import Condition, HostFault
 from gary.identity import NodeId
+from gary.spec import RuntimeName, Service
+
+DEGRADED, UNUSABLE = 1, 2
+"""The severities of faults. A degraded host can still start a replica, and an unusable one cannot."""
+_DEGRADING = (HostFault.DATA_UNWRITABLE, HostFault.TUNNEL_BLOCKED)
 
 
 class BootEpochs(Protocol):
@@ -57,6 +63,26 @@ class ClusterView:
     drained: frozenset[NodeId] = frozenset()
     faults: Mapping[NodeId, tuple[HostFault, ...]] = field(default_factory=dict)
     unreachable: Mapping[NodeId, tuple[NodeId, ...]] = field(default_factory=dict)
+
+    def faults_for(self, node: NodeId, service: Service | None) -> tuple[HostFault, ...]:
+        """Return the faults of ``node`` in the parts of its host that ``service`` uses."""
+        faults = self.faults.get(node, ())
+        if not faults or service is None:
+            return faults
+        if service.runtime is RuntimeName.PROCESS or not service.image:
+            return tuple(fault for fault in faults if fault is HostFault.STATE_UNWRITABLE)
+        return tuple(fault for fault in faults if fault.condition is not Condition.NETWORK or networks_of(service))
+
+    def severity(self, node: NodeId, service: Service | None) -> int:
+        """Return how bad ``node`` is for ``service``: 0, ``DEGRADED`` or ``UNUSABLE``."""
+        if node not in self.faults:
+            return 0
+        return max((DEGRADED if each in _DEGRADING else UNUSABLE for each in self.faults_for(node, service)), default=0)
+
+    @property
+    def unwritable(self) -> frozenset[NodeId]:
+        """The nodes that cannot write to their disks. They cannot change their promises or confirm any change."""
+        return frozenset(node for node, faults in self.faults.items() if HostFault.STATE_UNWRITABLE in faults)
 
     @property
     def departing(self) -> frozenset[NodeId]:

@@ -413,6 +413,11 @@ class Replication:
             self.compare(now)
         return self._compare_at
 
+    @property
+    def is_confirmed(self) -> bool:
+        """Whether this node has synced, and all its changes are on its own disk and on those of the live members."""
+        return self.is_synced and not self._outbox and self._exchange.is_confirmed_by(self.live_peers())
+
     def _is_agreed(self) -> bool:
         """Whether the live members have acknowledged all changes, and exactly they advertise the deployment."""
         here, peers = self._node, self.live_peers()

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 import pytest
 
 from gary.core.advertising import Advertising, Settings
+from gary.core.clock import Clock
 from gary.core.cluster import Cluster, NodeChange
 from gary.core.conditions import Conditions
 from gary.core.engines import Engines
@@ -49,7 +50,7 @@ class Observer:
             lambda effects: None,
             Upgrade(Stored(), is_founded=True),
             RetainedData({}),
-            Conditions(lambda: None),
+            Conditions(Clock(lambda effects: None, lambda: 1), lambda: None),
         )
         self.cluster = Cluster(
             A, 1, make_swim(node=A), engines, self.advertising, lambda kind, message: self.logged.append(message)

@@ -1,0 +1,186 @@
+"""Decide whether failures of the container engine and of the agent's disk are faults of this host.
+
+A container that does not start, or fails its health check, may be a broken application. So the host starts a *canary*,
+a container that uses nothing of any application. Only if that fails too is the host at fault.
+
+Nothing here runs while the host works. The periodic checks are in ``gary.daemon.host_watch``.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import TYPE_CHECKING
+
+from gary.core.clock import Clock
+from gary.core.conditions import Conditions
+from gary.core.engines import Engines
+from gary.core.io_requests import IoRequest, IoRequests
+from gary.core.write_queue import WriteQueue
+from gary.host_faults import HostFault
+from gary.identity import DeploymentId, NodeId
+from gary.runtime.base import Container, Health
+from gary.spec import RuntimeName
+
+if TYPE_CHECKING:
+    from gary.core.deployments.deployment import Deployment
+
+ENGINE_RESTART_S = 15.0
+"""An engine that is down for less time is taken to be restarting."""
+CANARY_VALID_S = 2.0
+CANARY_RETRY_S = 8.0
+HEALTH_RECOVERY_S = 35.0
+"""How long health checks get to pass once containers can start again. Their default interval is 30 s."""
+WRITE_CHECK_S = 2.5
+"""Longer than the pause before a failed write is retried, so that a single failure is not a fault."""
+RESYNC_CHECKS_MAX = 4
+
+
+@dataclass(frozen=True, slots=True)
+class StartCanary(IoRequest[str]):
+    """Request to start and remove a container that needs no image. Returns the error, or an empty string."""
+
+
+class EngineChecks:
+    """Reports ``ENGINE_NOT_RESPONDING`` and ``CANNOT_START_CONTAINERS``. ``observe()`` lists the containers again."""
+
+    def __init__(
+        self,
+        node: NodeId,
+        clock: Clock,
+        conditions: Conditions,
+        engines: Engines,
+        questions: IoRequests,
+        deployments: Mapping[DeploymentId, Deployment],
+        observe: Callable[[], None],
+    ) -> None:
+        self._node = node
+        self._clock = clock
+        self._conditions = conditions
+        self._engines = engines
+        self._questions = questions
+        self._deployments = deployments
+        self._observe = observe
+        self._waiting: list[Callable[[], None]] = []
+        self._checked_at = self._started_at = self._health_counts_from = -math.inf
+        self._retry = 0
+        self._unhealthy: set[str] = set()
+        """The containers whose health check failed although the host could start containers."""
+
+    def check_response(self, runtime: str, error: str) -> None:
+        """Call this after each attempt to list the containers of ``runtime``."""
+        since = self._engines.away_since(runtime)
+        if since is None:
+            self._conditions.report(HostFault.ENGINE_NOT_RESPONDING, "", runtime)
+        elif self._clock.now - since >= ENGINE_RESTART_S and self._is_needed(runtime):
+            self._conditions.report(HostFault.ENGINE_NOT_RESPONDING, error, runtime)
+
+    def _is_needed(self, runtime: str) -> bool:
+        states = (deployment.state for deployment in self._deployments.values())
+        services = filter(None, (state.promised(own) for state in states for own in state.promises_of(self._node)))
+        return self._engines.is_expected(runtime) or runtime in map(self._engines.runtime_for, services)
+
+    def check_start(self, done: Callable[[], None] = lambda: None) -> None:
+        """Bring ``CANNOT_START_CONTAINERS`` up to date, then call ``done``."""
+        if self._clock.now < self._checked_at + CANARY_VALID_S:
+            done()
+            return
+        self._waiting.append(done)
+        if len(self._waiting) == 1:
+            self._questions.ask(StartCanary(), partial(self._canary_ended, self._clock.now), lambda _: self._finish())
+
+    def container_started(self) -> None:
+        self._started_at = self._clock.now
+        self._report_start("")
+
+    @property
+    def _cannot_start(self) -> bool:
+        return self._conditions.is_failing(HostFault.CANNOT_START_CONTAINERS)
+
+    def _canary_ended(self, asked_at: float, error: str) -> None:
+        self._report_start("" if self._started_at > asked_at else error)  # The engine may only be busy.
+        self._finish()
+
+    def _report_start(self, error: str) -> None:
+        if self._cannot_start and not error:
+            self._health_counts_from = self._clock.now + HEALTH_RECOVERY_S
+        self._conditions.report(HostFault.CANNOT_START_CONTAINERS, error)
+
+    def _finish(self) -> None:
+        self._checked_at = self._clock.now
+        self._clock.forget(self._retry)
+        if self._cannot_start:
+            self._retry = self._clock.after(CANARY_RETRY_S, lambda now: self.check_start())
+        waiting, self._waiting = self._waiting, []
+        for done in waiting:
+            done()
+
+    def with_verified_health(self, runtime: str, containers: Sequence[Container]) -> Sequence[Container]:
+        """Return ``containers``, with no health result for those whose check may have failed because of the host.
+
+        A host that cannot start containers cannot run health checks either. It would stop a container that still works.
+        """
+        if runtime != RuntimeName.DOCKER:
+            return containers
+        failed = {container.id for container in containers if container.health is Health.UNHEALTHY}
+        self._unhealthy &= failed
+        if not (doubted := failed - self._unhealthy):
+            return containers
+        if not self._cannot_start and self._clock.now >= self._health_counts_from:
+            self.check_start(partial(self._verify_health, doubted))
+        return [replace(each, health=Health.STARTING) if each.id in doubted else each for each in containers]
+
+    def _verify_health(self, containers: set[str]) -> None:
+        if not self._cannot_start:
+            self._unhealthy |= containers
+            self._observe()
+
+
+class StorageChecks:
+    """Reports ``STATE_UNWRITABLE`` while writes fail, and afterwards until peers have the delayed changes.
+
+    Otherwise a peer would believe this node's old promises again, and give up a slot that this node has given up too.
+    """
+
+    def __init__(
+        self, clock: Clock, conditions: Conditions, queue: WriteQueue, deployments: Mapping[DeploymentId, Deployment]
+    ) -> None:
+        self._clock = clock
+        self._conditions = conditions
+        self._queue = queue
+        self._deployments = deployments
+        self._is_watching = False
+        self._hang = ""
+        self._resyncs_left = 0
+
+    def write_hangs(self, error: str) -> None:
+        self._hang = error
+        self._watch()
+
+    def write_ended(self, *, has_failed: bool) -> None:
+        self._hang = ""
+        if has_failed:
+            self._watch()
+
+    def _watch(self) -> None:
+        if not self._is_watching:
+            self._is_watching = True
+            self._clock.after(WRITE_CHECK_S, self._check)
+
+    def _check(self, now: float) -> None:
+        self._is_watching = False
+        documents = [deployment.replication for deployment in self._deployments.values()]
+        if error := self._hang or self._queue.failure or next((each.failure for each in documents if each.failure), ""):
+            self._resyncs_left = RESYNC_CHECKS_MAX
+        elif self._resyncs_left and (behind := [each for each in documents if not each.is_confirmed]):
+            self._resyncs_left -= 1
+            for document in behind:
+                document.compare(now)
+            error = self._conditions.errors[HostFault.STATE_UNWRITABLE]
+        else:
+            self._resyncs_left = 0
+        self._conditions.report(HostFault.STATE_UNWRITABLE, error)
+        if error:
+            self._watch()

@@ -1,0 +1,114 @@
+"""Look for the faults that no operation of an idle agent would reveal: a hung engine, and a broken disk under it."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import threading
+from collections.abc import Callable, Coroutine, Iterator
+from concurrent.futures import Future
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+
+from gary.daemon.write_check import write_error
+from gary.host_faults import HostFault
+from gary.runtime.base import CheckedRuntime
+from gary.runtime.errors import EngineUnavailable
+
+PING_S_MAX = 8.0
+WRITE_S_MAX = 20.0
+"""A disk that takes longer for one small write is taken to hang."""
+ROUNDS_PER_WRITE = 2
+_STEPS = 8
+
+
+@contextmanager
+def if_overdue(limit_s: float, overdue: Callable[[], None]) -> Iterator[None]:
+    """Call ``overdue`` if the block lasts longer than ``limit_s``. The block is not interrupted.
+
+    The time is counted in steps, so a pause of the agent or of the whole host uses up only one of them.
+    """
+    loop = asyncio.get_running_loop()
+
+    def step(left: int) -> None:
+        nonlocal timer
+        if left:
+            timer = loop.call_later(limit_s / _STEPS, step, left - 1)
+        else:
+            overdue()
+
+    timer = loop.call_later(limit_s / _STEPS, step, _STEPS - 1)
+    try:
+        yield
+    finally:
+        timer.cancel()
+
+
+class HostWatch:
+    """Checks one engine and its disk. ``report(fault, error)`` is called only when a result changes.
+
+    ``is_down()``: the agent already knows that the engine is down, and gives it time to restart.
+    """
+
+    def __init__(
+        self,
+        runtime: CheckedRuntime,
+        is_down: Callable[[], bool],
+        spawn: Callable[[Coroutine[None, None, None]], None],
+        report: Callable[[HostFault, str], None],
+        *,
+        ping_s_max: float = PING_S_MAX,
+    ) -> None:
+        self._runtime = runtime
+        self._is_down = is_down
+        self._spawn = spawn
+        self._report = report
+        self._ping_s_max = ping_s_max
+        self._errors: dict[HostFault, str] = {}
+        self._is_pinging = self._is_writing = False
+        self._rounds = 0
+
+    def check(self) -> None:
+        """Begin a round of checks, except those that are still running."""
+        self._rounds += 1
+        if not self._is_pinging and not self._is_down():
+            self._is_pinging = True
+            self._spawn(self._ping())
+        is_due = self._rounds % ROUNDS_PER_WRITE == 0 or self._errors.get(HostFault.DATA_UNWRITABLE)
+        if is_due and not self._is_writing and self._runtime.data_root:
+            self._is_writing = True
+            self._spawn(self._write(Path(self._runtime.data_root)))
+
+    def _found(self, fault: HostFault, error: str) -> None:
+        if error != self._errors.get(fault, ""):
+            self._errors[fault] = error
+            self._report(fault, error)
+
+    async def _ping(self) -> None:
+        def overdue() -> None:
+            if not self._is_down():
+                self._found(HostFault.ENGINE_NOT_RESPONDING, f"no answer within {self._ping_s_max:g} s")
+
+        try:
+            with if_overdue(self._ping_s_max, overdue):
+                await self._runtime.ping()
+        except EngineUnavailable:
+            return  # Listing the containers fails too, and reports the error.
+        finally:
+            self._is_pinging = False
+        self._found(HostFault.ENGINE_NOT_RESPONDING, "")
+
+    async def _write(self, root: Path) -> None:
+        found, result = partial(self._found, HostFault.DATA_UNWRITABLE), Future[str]()
+        result.set_running_or_notify_cancel()
+        # A thread of a pool would keep the agent from exiting while the disk hangs.
+        threading.Thread(target=lambda: result.set_result(_engine_write_error(root)), daemon=True).start()
+        with if_overdue(WRITE_S_MAX, partial(found, f"a write to {root} has not finished in {WRITE_S_MAX:g} s")):
+            found(await asyncio.wrap_future(result))
+        self._is_writing = False
+
+
+def _engine_write_error(root: Path) -> str:
+    volumes = root / "volumes"
+    return write_error(root) or (write_error(volumes) if os.path.ismount(os.path.realpath(volumes)) else "")
