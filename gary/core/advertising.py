@@ -175,6 +175,7 @@ class Advertising:
             is_drained=self.is_drained and not self.is_leaving,
             faults=self.conditions.faults,
             unreachable=self.conditions.unreachable,
+            paths=self.conditions.paths,
         )
 
     def publish_soon(self) -> None:

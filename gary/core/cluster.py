@@ -14,6 +14,7 @@ from gary.core.deployments.placement import AvailableResources, is_suitable, sup
 from gary.core.deployments.state import PromiseState, State
 from gary.core.engines import Engines
 from gary.core.node_profile import Profile
+from gary.core.path_reports import NO_REPORT, PathReport
 from gary.host_faults import HostFault
 from gary.identity import DeploymentId, NodeId
 from gary.spec import Mode, Service, has_template
@@ -62,6 +63,7 @@ class Cluster:
         self.revision = 0
         self.faults: Mapping[NodeId, tuple[HostFault, ...]] = {}
         self.unreachable: Mapping[NodeId, tuple[NodeId, ...]] = {}
+        self.paths: Mapping[NodeId, PathReport] = {}
         self._node = node
         self._swim = swim
         self._engines = engines
@@ -164,6 +166,9 @@ class Cluster:
 
     def update_conditions(self, node: NodeId, report: Profile | Conditions | None) -> None:
         """Store what ``node`` reports about its host and its paths. Views share the mappings, so they are replaced."""
+        paths = NO_REPORT if report is None else report.paths
+        if paths != self.paths.get(node, NO_REPORT):
+            self.paths = {each: found for each, found in {**self.paths, node: paths}.items() if found != NO_REPORT}
         faults, unreachable = ((), ()) if report is None else (report.faults, report.unreachable)
         if (faults, unreachable) != (self.faults.get(node, ()), self.unreachable.get(node, ())):
             self.revision += 1

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 
 from gary.core.clock import Clock
+from gary.core.path_reports import NO_REPORT, PathReport
 from gary.host_faults import HostFault
 from gary.identity import NodeId
 
@@ -43,6 +44,7 @@ class Conditions:
         self.faults: tuple[HostFault, ...] = ()
         self.unreachable: tuple[NodeId, ...] = ()
         self._clock = clock
+        self.paths = NO_REPORT
         self._changed = changed
         self._histories: dict[HostFault, _History] = {}
 
@@ -77,6 +79,11 @@ class Conditions:
         faults = tuple(each for each in HostFault if each in self.errors)
         if faults != self.faults:
             self.faults = faults
+            self._changed()
+
+    def report_paths(self, paths: PathReport) -> None:
+        if paths != self.paths:
+            self.paths = paths
             self._changed()
 
     def report_unreachable(self, peers: Iterable[NodeId]) -> None:
