@@ -54,6 +54,7 @@ from gary.core.io_requests import (
     ServeSockets,
     UsageSeen,
     VolumesSeen,
+    WatchPaths,
 )
 from gary.daemon.host_diagnostics import DIAL_TIMEOUT_S
 from gary.errors import StorageFailed
@@ -530,6 +531,9 @@ class Driver:
             case ProbeTunnel(tried):
                 assert host.private_network is not None
                 self._answer(host, life, DIAL_S, number, host.private_network.carried_now(tried))
+            case WatchPaths(known):
+                assert host.private_network is not None
+                host.private_network.watch(known, partial(self._answer, host, life, INSPECT_S, number))
             case ListRoutes():
                 assert host.private_network is not None
                 self._answer(host, life, INSPECT_S, number, host.private_network.taken_now())
