@@ -625,13 +625,18 @@ class Deployment:
 
         The wait is abandoned at ``until_s``.
         """
+
+        def enough() -> int:
+            view = self.view()
+            return len(set(live_members(self.state, view)) - view.unwritable)
+
         unconfirmed = set(self.document.replica.heads())
         for head in sorted(unconfirmed):
 
             def heard(nodes: tuple[NodeId, ...], head: bytes = head) -> None:
                 unconfirmed.discard(head)
 
-            self.replication.when_durable(head, lambda: len(live_members(self.state, self.view())), heard)
+            self.replication.when_durable(head, enough, heard)
             self._node.clock.after(until_s - self._node.clock.now, partial(self._give_up_waiting, heard))
         self.replication.check_waiting()
         return lambda: not unconfirmed
@@ -710,7 +715,7 @@ class Deployment:
     def removal(self) -> Removal:
         """Return the progress of stopping the containers of this removed deployment."""
         cluster, state = self._node.cluster, self.state.before_removal
-        holders = {node for node in cluster.responsible(self.id) if node in cluster.alive}
+        holders = {node for node in cluster.responsible(self.id) if node in cluster.alive} - self.view().unwritable
         return Removal(state, holders, self._node.node, self.slot_supervisor.slots_here(state))
 
     def _finish_removal(self, now: float, wake_up: WakeUp) -> None:

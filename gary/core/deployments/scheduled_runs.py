@@ -95,7 +95,8 @@ def has_turn(state: State, view: ClusterView, own: Promise) -> bool:
     if any(_is_running(state, view, run) for run in recent_runs(state, own.slot)):
         return False
     able = (promise for promise in live_promises(state, view, own.slot) if promise.state is not PromiseState.FAILING)
-    return not any(promise.claim < own.claim for promise in able)
+    last = view.unwritable  # Such a node can neither begin a run nor withdraw.
+    return not any((each.node in last, each.claim) < (own.node in last, own.claim) for each in able)
 
 
 def _is_running(state: State, view: ClusterView, run: Run) -> bool:

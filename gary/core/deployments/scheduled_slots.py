@@ -36,6 +36,7 @@ from gary.core.deployments.scheduled_runs import (
     record_with,
 )
 from gary.core.deployments.state import Promise, PromiseState, State
+from gary.host_faults import HostFault
 from gary.identity import DeploymentId, Slot
 from gary.runtime.base import Container, ContainerState
 from gary.spec.schedules import CATCH_UP_S, next_time_s
@@ -149,7 +150,9 @@ class ScheduledSlots:
     def _is_given_up(self, state: State, slot: Slot, run: Run, tried: RestartState, *, has_exited: bool) -> bool:
         """Whether a failed run is not retried. Retries end before the next scheduled time."""
         service = state.service(slot)
-        if tried.completed or (not has_exited and tried.failures >= START_ATTEMPTS):
+        # A run that fails because of its host stays open, so that the next node repeats it.
+        is_refused = not has_exited and HostFault.CANNOT_START_CONTAINERS not in self._node.conditions.faults
+        if tried.completed or (is_refused and tried.failures >= START_ATTEMPTS):
             return True
         if not tried.failures or service is None or not service.schedule:
             return False
