@@ -21,7 +21,7 @@ PROXY_TOOLS := build/proxy-tools/bin
 DOCKER := current
 ON_ENGINES := engine
 ENGINE_TESTS :=
-SOAK := $(addprefix soak-,properties simulations mutations seeds data moves hosts networks upgrades package kernels classic old-docker pythons lowest)
+SOAK := $(addprefix soak-,properties simulations mutations seeds data moves hosts chaos networks upgrades package kernels classic old-docker pythons lowest)
 SOAK_EDIT_PARTS := $(addprefix soak-edits-,1 2 3 4)
 SOAK += $(SOAK_EDIT_PARTS) soak-real-edits
 export PIP_DISABLE_PIP_VERSION_CHECK := 1
@@ -33,7 +33,7 @@ PROFILE := fast
 
 MAKEFLAGS += --no-print-directory
 .DEFAULT_GOAL := help
-.PHONY: help package wheel env demo test quick check check-foreground check-background soak soak-edits $(SOAK) lint long engines booted simulations seeds compiled format docs lock clean
+.PHONY: help package wheel env demo test quick check check-foreground check-background soak soak-edits $(SOAK) lint long engines booted simulations seeds chaos compiled format docs lock clean
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1\t\2/p' $(MAKEFILE_LIST) | expand -t 18
@@ -150,6 +150,9 @@ soak-moves: ## Data that stays on its host or moves, and the tour's application,
 soak-hosts: ## Failing hosts and image transfers on real engines
 	$(SOAK_PYTEST) -m "soak and engine and not booted" $(SOAK_UNLISTED)
 
+soak-chaos: ## Each fault of `make chaos` twice, in a new random order
+	@$(MAKE) chaos ARGS="--faults 38 --clusters 2"
+
 soak-networks: ## Private networks, proxies and ssh on real engines
 	$(SOAK_PYTEST) -m soak $(SOAK_NETWORKS)
 
@@ -174,6 +177,9 @@ soak-pythons: ## The quick tests with the other supported versions of Python
 
 soak-lowest: ## The quick tests with the lowest library versions that pyproject.toml allows
 	$(SOAK_PYTEST) -m soak $(SOAK_LOWEST)
+
+chaos: $(STAMP) ## Run an application on real engines under random faults; needs root; ARGS=--help lists the options
+	@$(BIN)/python -m tests.chaos $(ARGS)
 
 compiled: $(STAMP) ## Compile the modules that simulations spend the most time in
 	@$(BIN)/python -m simulations seeds --compiled --fixed 0 --fresh 0s

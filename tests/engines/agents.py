@@ -21,6 +21,7 @@ from tests.engines.releases import PRESENT, Release
 PORT = 7700
 START_TIMEOUT_S = 20.0
 STOP_TIMEOUT_S = 20.0
+SHUTDOWN_TIMEOUT_S = 90.0
 CLI_TIMEOUT_S = 120.0
 
 
@@ -128,7 +129,7 @@ class Agent:
         elif stays_down:
             self._process.send(signal.SIGUSR2)
         self._process.send(signal.SIGTERM)
-        self._process.wait(STOP_TIMEOUT_S)
+        self._process.wait(SHUTDOWN_TIMEOUT_S if is_host_shutting_down else STOP_TIMEOUT_S)
         self._process = None
 
     def kill(self) -> None:

@@ -106,8 +106,8 @@ def failing_runc(host: Host) -> Iterator[None]:
 
 @contextmanager
 def flushed_firewall(host: Host) -> Iterator[None]:
-    """Delete all rules, Docker's too, as ``systemctl restart nftables`` does. The repair restarts dockerd."""
-    host.machine.run(["nft", "flush", "ruleset"])
+    """Like ``flush_firewall``. The repair restarts dockerd."""
+    flush_firewall(host)
     try:
         yield
     finally:
@@ -149,6 +149,11 @@ def clone(host: Host) -> Iterator[Host]:
     finally:
         copy.power_off()
         shutil.rmtree(copy.directory)
+
+
+def flush_firewall(host: Host) -> None:
+    """Delete all rules, Docker's too, as ``systemctl restart nftables`` does."""
+    host.machine.run(["nft", "flush", "ruleset"])
 
 
 def prune(host: Host) -> None:

@@ -1,0 +1,96 @@
+"""The application under test: its images and its Compose file. ``shop.go`` has its programs."""
+
+from __future__ import annotations
+
+import functools
+import hashlib
+from pathlib import Path
+from typing import Any
+
+from tests.chaos.recording import MAX_DATA_LOSS_S
+from tests.engines.engines import image_archive
+from tests.engines.namespaces import address, run
+from tests.engines.releases import REPOSITORY, once
+from tests.engines.requirement import postgresql
+
+NAME = "shop"
+PORT = 8080
+CLIENT_NUMBER, JOB_PORT = 200, 9000
+"""Each run of the scheduled job connects to this machine and port."""
+IMAGE, DATABASE_IMAGE = "shop:1", "shop-db:1"
+SERVICES = {"orders": "db", "uploads": "uploads", "cache": "cache"}
+"""The service that stores the data of each route."""
+PAGE = b"page" * 8192
+
+_POSTGRESQL = """
+if [ ! -e /data/PG_VERSION ]; then
+    chown postgres /data
+    su postgres -c 'initdb -D /data -A trust --no-sync --no-locale --wal-segsize=1'
+    echo 'host all all all trust' >> /data/pg_hba.conf
+    echo 'CREATE TABLE orders (id int PRIMARY KEY)' | su postgres -c 'postgres --single -D /data'
+fi
+exec su postgres -c 'exec postgres -D /data -h 0.0.0.0 -k /tmp -c jit=off -c shared_buffers=8MB'
+"""
+
+
+def upload(id: int) -> bytes:
+    """Return the contents that the file with this ID must have."""
+    return b"%8d" % id * 512
+
+
+@functools.cache
+def images() -> dict[str, bytes]:
+    """Return each image's root file system. The database has its own, so that a prune deletes it on the holders."""
+    source = Path(__file__).with_name("shop.go")
+    directory = REPOSITORY / "build" / "chaos-programs" / hashlib.sha256(source.read_bytes()).hexdigest()[:12]
+    program = str(directory / NAME)
+    go = ["env", "CGO_ENABLED=0", f"GOCACHE={directory.with_name('cache')}", "go"]
+    once(directory, lambda: run([*go, "build", "-ldflags=-s", "-o", program, str(source)], timeout_s=300))
+    return {IMAGE: image_archive(program), DATABASE_IMAGE: image_archive(program, *postgresql())}
+
+
+def stateless_services(version: int) -> dict[str, Any]:
+    """Return ``web`` and ``pages``. Each runs on two of the three hosts, so one replica survives any fault."""
+    common = {
+        "environment": {"VERSION": str(version)},
+        "deploy": {"replicas": 2, "placement": {"max_replicas_per_node": 1}},
+    }
+    ports = [{"target": 80, "published": PORT, "mode": "ingress"}]
+    return {
+        "web": {**_service("web"), **common, "ports": ports, "healthcheck": _health_check(80)},
+        "pages": {**_service("pages"), **common},
+    }
+
+
+def compose_file(version: int) -> dict[str, Any]:
+    """Return the whole application. Another ``version`` replaces the stateless replicas."""
+    replicate = {"every": f"{MAX_DATA_LOSS_S // 3}s"}
+    failover = {"replicate": replicate, "partition": "failover"}
+    heal = {"replicate": replicate, "partition": "heal"}
+    database = {
+        "image": DATABASE_IMAGE,
+        "command": ["sh", "-ec", _POSTGRESQL],
+        "stop_signal": "SIGINT",
+        "healthcheck": _health_check(5432),
+        "volumes": ["db:/data", "uploads:/files"],  # The shared volume puts rows and files into one snapshot.
+        "networks": ["default", "admin"],  # A new home has to create the second network.
+        "x-gary": failover,
+    }
+    services = {
+        **stateless_services(version),
+        "db": database,
+        "uploads": {**_service("files"), "volumes": ["uploads:/files"], "x-gary": failover},
+        "cache": {**_service("files"), "volumes": ["cache:/files"], "x-gary": heal},
+        "job": {**_service("connect", f"{address(CLIENT_NUMBER)}:{JOB_PORT}"), "x-gary": {"schedule": "* * * * *"}},
+    }
+    volumes = {name: {} for name in SERVICES.values()}
+    return {"name": NAME, "services": services, "volumes": volumes, "networks": {"admin": {}}}
+
+
+def _service(*arguments: str) -> dict[str, Any]:
+    return {"image": IMAGE, "command": [NAME, *arguments]}
+
+
+def _health_check(port: int) -> dict[str, Any]:
+    test = ["CMD", NAME, "connect", f"127.0.0.1:{port}"]
+    return {"test": test, "interval": "10s", "start_period": "60s", "start_interval": "1s"}

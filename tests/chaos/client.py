@@ -1,0 +1,138 @@
+"""The client: a machine outside the cluster that sends requests to every host at a fixed rate, and records them."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import random
+import socket
+import threading
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+
+from tests.chaos.application import CLIENT_NUMBER, JOB_PORT, PAGE, PORT, upload
+from tests.chaos.recording import PAGES, REQUEST_INTERVAL_S, STATUS_INTERVAL_S, Exemption, Recording, Request, Status
+from tests.chaos.systems import System
+from tests.engines.hosts import Host
+from tests.engines.namespaces import Machine
+
+TIMEOUT_S = 3.0
+LIST_TIMEOUT_S = 20.0
+
+
+class Client:
+    """Writes to ``recording`` while it is ``running``. ``entries`` are the hosts that get requests, by name."""
+
+    def __init__(self, system: System, recording: Recording) -> None:
+        self._system = system
+        self._recording = recording
+        self._machine = Machine()
+        self._pool = ThreadPoolExecutor(512, initializer=self._machine.enter_network)
+        self._is_over = threading.Event()
+        self._ids = itertools.count(1)
+        self._acknowledged = dict.fromkeys(system.routes, 0)
+        self._pending: dict[int, Request] = {}
+        self.entries = {host.name: host for host in system.hosts}
+
+    @contextlib.contextmanager
+    def running(self) -> Iterator[None]:
+        self._machine.power_on()
+        try:
+            self._system.cluster.switch.plug_in(self._machine, CLIENT_NUMBER)
+            loops = [self._pool.submit(self._send_requests), self._pool.submit(self._record_job_runs)]
+            loops += [self._pool.submit(self._record_statuses, host) for host in self._system.hosts]
+            yield
+            self._is_over.set()
+            for loop in loops:
+                loop.result()
+        finally:
+            self._is_over.set()
+            self._pool.shutdown()
+            self._machine.power_off()
+
+    @contextlib.contextmanager
+    def exempting(self, entry: str, *, is_member: bool = False) -> Iterator[None]:
+        exemption = Exemption(entry, is_member, time.time())
+        self._recording.exemptions.append(exemption)
+        yield
+        exemption.ended_at = time.time()
+
+    def overdue(self) -> list[Request]:
+        """Return the requests that have waited for a second, as if they had failed now."""
+        now, pending = time.time(), self._pending.copy().values()
+        return [each._replace(ended_at=now, error="no response yet") for each in pending if each.sent_at < now - 1]
+
+    def stored(self, route: str) -> list[int]:
+        """Return all IDs that a store has. Raises ``OSError``."""
+        listing = self._pool.submit(_http, self._system.hosts[0].ip, f"GET /{route}", b"", LIST_TIMEOUT_S)
+        return sorted(map(int, listing.result().split()))
+
+    def job_has_run(self, since: float) -> bool:
+        """Whether the scheduled job has run since then, or there is none."""
+        runs = self._recording.job_runs
+        return runs is None or any(at >= since for at in runs)
+
+    def _send_requests(self) -> None:
+        order, sending = random.Random(0), []
+        for _ in self._ticks(REQUEST_INTERVAL_S):
+            targets = list(itertools.product(self._system.routes, self.entries.copy().items()))
+            order.shuffle(targets)  # A fixed order could always meet the same turn of a round-robin balancer.
+            sending += [self._pool.submit(self._request, route, name, host.ip) for route, (name, host) in targets]
+            while sending and sending[0].done():
+                sending.pop(0).result()
+
+    def _request(self, route: str, entry: str, ip: str) -> None:
+        id, read, missed = next(self._ids), self._acknowledged[route], 0
+        request = self._pending[id] = Request(route, entry, time.time(), 0.0, write=id)
+        timeout_s = TIMEOUT_S * self._recording.slack
+        try:
+            if route == PAGES:
+                error = "" if _http(ip, f"GET /{route}", b"", timeout_s) == PAGE else "incomplete page"
+            else:
+                response = _http(ip, f"POST /{route}?read={read}&write={id}", upload(id), timeout_s)
+                found, is_written, cause = response.decode().split(" ", 2)
+                missed = read if found == "false" else 0
+                error = "" if is_written == "true" else cause.strip()[:120]
+        except (OSError, ValueError) as failure:
+            error = str(failure)
+        self._recording.requests.append(request._replace(ended_at=time.time(), error=error, missed=missed))
+        if not error:
+            self._acknowledged[route] = id
+        del self._pending[id]
+
+    def _record_statuses(self, host: Host) -> None:
+        def record() -> None:
+            state = self._system.state(host)
+            self._recording.statuses.append(Status(host.name, time.time(), state))
+
+        asking = [self._pool.submit(record) for _ in self._ticks(STATUS_INTERVAL_S)]
+        for each in asking:
+            each.result()
+
+    def _record_job_runs(self) -> None:
+        with socket.create_server(("", JOB_PORT)) as server:
+            server.settimeout(1.0)
+            while self._recording.job_runs is not None and not self._is_over.is_set():
+                with contextlib.suppress(TimeoutError), server.accept()[0]:
+                    self._recording.job_runs.append(time.time())
+
+    def _ticks(self, interval_s: float) -> Iterator[None]:
+        while not self._is_over.wait(interval_s - time.monotonic() % interval_s):
+            yield
+
+
+def _http(ip: str, line: str, body: bytes, timeout_s: float) -> bytes:
+    """Send one request on a new connection, and return the body of the response. Raises ``OSError``."""
+    deadline, response = time.monotonic() + timeout_s, b""
+    with socket.create_connection((ip, PORT), timeout_s) as connection:
+        connection.sendall(f"{line} HTTP/1.0\r\nContent-Length: {len(body)}\r\n\r\n".encode() + body)
+        while True:
+            connection.settimeout(max(0.001, deadline - time.monotonic()))
+            if not (chunk := connection.recv(2**16)):
+                break
+            response += chunk
+    head, _, content = response.partition(b"\r\n\r\n")
+    if not head.startswith(b"HTTP/1.0 200"):
+        raise OSError(head.partition(b"\r\n")[0].decode() or "empty response")
+    return content

@@ -1,0 +1,246 @@
+"""The faults of a chaos run, their targets, and the seeded choice of both."""
+
+from __future__ import annotations
+
+import os
+import random
+import subprocess
+import time
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, ExitStack, contextmanager
+from dataclasses import dataclass
+
+from tests.chaos.application import NAME
+from tests.chaos.client import Client
+from tests.chaos.judge import HOST_LIMIT_S, NETWORK_LIMIT_S
+from tests.chaos.systems import System
+from tests.engines import host_faults
+from tests.engines.hosts import Host
+
+HOSTS = ("h1", "h2", "h3")
+TARGETS = ("db", "cache", "job", "other", *HOSTS)
+HOLD_S = 20.0
+"""Longer than a lease, so that a late reaction to a fault is seen too."""
+Check = Callable[[], str]
+"""Returns what must still happen before the repair, besides that requests succeed, or an empty string."""
+
+
+@dataclass(frozen=True)
+class Scene:
+    """What a fault acts on. ``peer`` is the other end of a path or a move."""
+
+    system: System
+    client: Client
+    host: Host
+    peer: Host
+    busy_s: float
+
+    @property
+    def others(self) -> list[Host]:
+        return [host for host in self.system.hosts if host is not self.host]
+
+
+@dataclass(frozen=True)
+class Fault:
+    """A kind of fault. It stays for at least ``hold_s``. Only a fault that ``is_stateless`` applies to Swarm."""
+
+    inject: Callable[[Scene], AbstractContextManager[Check | None]]
+    targets: Sequence[str] = ("db", "db", "cache", "other")
+    prepare: Callable[[Scene], None] = lambda scene: None
+    limit_s: float = HOST_LIMIT_S
+    hold_s: float = HOLD_S
+    is_stateless: bool = False
+    destroys_data: bool = False
+    hits_peer: bool = False
+
+
+@contextmanager
+def _blocked_tunnel(scene: Scene) -> Iterator[None]:
+    exempt = scene.client.exempting(scene.host.name, is_member=True)
+    with exempt, host_faults.blocked_tunnel(scene.host, scene.system.tunnel_port):
+        yield
+
+
+@contextmanager
+def _full_disk(scene: Scene) -> Iterator[Check]:
+    labels = scene.system.stateless_labels
+
+    def replicas() -> set[str]:
+        return {each.id for host in scene.system.hosts for label in labels for each in host.engine.containers(label)}
+
+    wanted = len(replicas())
+    with host_faults.full_disk(scene.host):
+        _crash(scene.host, labels)
+        yield lambda: "" if len(replicas()) >= wanted else "the replicas that exited were not replaced"
+
+
+def _disk_errors(inject: Callable[[Host], AbstractContextManager[None]]) -> Fault:
+    @contextmanager
+    def until_power_cycle(scene: Scene) -> Iterator[None]:
+        with ExitStack() as power_cycle, inject(scene.host):
+            yield
+            power_cycle.enter_context(scene.client.exempting(scene.host.name))
+
+    return Fault(until_power_cycle, destroys_data=True)
+
+
+@contextmanager
+def _failing_runc(scene: Scene) -> Iterator[Check]:
+    has_job = "job" in scene.system.placement()[scene.host.name]
+    with host_faults.failing_runc(scene.host):
+        _crash(scene.host, scene.system.all_labels)
+        began_at = time.time()
+        yield lambda: "the scheduled job did not run" if has_job and not scene.client.job_has_run(began_at) else ""
+
+
+def _crash(host: Host, labels: Iterable[str]) -> None:
+    for label in labels:
+        host_faults.crash(host, label)
+
+
+@contextmanager
+def _firewall_reload(scene: Scene) -> Iterator[None]:
+    host_faults.flush_firewall(scene.host)
+    yield
+
+
+def _reload_other_firewalls(scene: Scene) -> None:
+    for host in scene.others:
+        host_faults.flush_firewall(host)
+    time.sleep(NETWORK_LIMIT_S)
+
+
+def _prune_others(scene: Scene) -> None:
+    for host in scene.others:
+        host_faults.prune(host)
+    time.sleep(15)
+
+
+def _restart_agent(scene: Scene) -> None:
+    scene.host.agent.stop()
+    scene.host.agent.start(release=scene.host.agent.release)
+
+
+@contextmanager
+def _power_loss(scene: Scene) -> Iterator[None]:
+    with scene.client.exempting(scene.host.name):
+        scene.host.power_off_losing_writes()
+        yield
+        scene.system.boot(scene.host)
+
+
+def _power_loss_after(prepare: Callable[[Scene], None]) -> Fault:
+    return Fault(_power_loss, ("db", "db", "cache"), prepare, hold_s=0, destroys_data=True)
+
+
+@contextmanager
+def _reboot(scene: Scene) -> Iterator[None]:
+    scene.system.shut_down(scene.host)
+    with scene.client.exempting(scene.host.name):
+        scene.host.power_off()
+        scene.system.boot(scene.host)
+    yield
+
+
+@contextmanager
+def _new_address(scene: Scene) -> Iterator[Check]:
+    began_at = time.time()
+
+    def check() -> str:
+        status = scene.system.status(scene.peer)
+        copies = [copy for group in status["replication"] for copy in group["copies"]]
+        if any(copy["age_s"] is None or copy["is_late"] or copy["age_s"] > time.time() - began_at for copy in copies):
+            return "replication has stopped"
+        for slot in status["slots"]:
+            if slot["node_name"] == scene.host.name and slot["service"] != "job":
+                done = scene.peer.agent.run("exec", f"{NAME}/{slot['slot']}", "true")
+                return f"gary exec fails: {done.talk.strip()}" if done.exit_code else ""
+        return ""
+
+    with host_faults.changed_address(scene.host):
+        yield check
+
+
+@contextmanager
+def _clone(scene: Scene) -> Iterator[None]:
+    """The clone gets requests too. It may refuse them, but must not answer from its own data."""
+    with scene.client.exempting("clone"), host_faults.clone(scene.host) as clone:
+        scene.client.entries["clone"] = clone
+        clone.boot()
+        yield
+        del scene.client.entries["clone"]
+
+
+@contextmanager
+def _deploy(scene: Scene) -> Iterator[None]:
+    scene.system.deploy(scene.host)
+    yield
+
+
+@contextmanager
+def _move(scene: Scene) -> Iterator[None]:
+    for service in sorted({"db", "cache"}.intersection(scene.system.placement()[scene.host.name])):
+        scene.peer.agent.gary("move", f"{NAME}/{service}", "--to", scene.peer.name)
+    yield
+
+
+@contextmanager
+def _busy(scene: Scene) -> Iterator[Check]:
+    def placed() -> set[object]:
+        containers = {each for each in scene.system.cluster.placed() if each.slot != "job/1"}
+        return containers | {(host, *services) for host, services in scene.system.placement().items()}
+
+    before = placed()
+    spin = ["timeout", str(scene.busy_s), "sh", "-c", "while :; do :; done"]
+    with ExitStack() as processes:
+        for host in scene.system.hosts * len(os.sched_getaffinity(0)):
+            processes.enter_context(subprocess.Popen(host.machine.entering(spin), start_new_session=True))
+    yield lambda: f"moved or restarted: {changed}" if (changed := placed() ^ before) else ""
+
+
+def _network(inject: Callable[[Scene], AbstractContextManager[None]], *, hits_peer: bool = False) -> Fault:
+    return Fault(inject, limit_s=NETWORK_LIMIT_S, is_stateless=True, hits_peer=hits_peer)
+
+
+FAULTS = {
+    "blocked-tunnel": _network(_blocked_tunnel),
+    "broken-path": _network(lambda scene: host_faults.broken_path(scene.host, scene.peer), hits_peer=True),
+    "small-mtu": _network(lambda scene: host_faults.small_mtu(scene.host)),
+    "firewall-reload": _network(_firewall_reload),
+    "new-address": Fault(_new_address, limit_s=NETWORK_LIMIT_S),
+    "full-disk": Fault(_full_disk, is_stateless=True),
+    "disk-errors": _disk_errors(host_faults.failing_disk),
+    "volume-errors": _disk_errors(host_faults.failing_volumes),
+    "hung-engine": Fault(lambda scene: host_faults.hung_engine(scene.host), is_stateless=True),
+    "stopped-engine": Fault(lambda scene: host_faults.stopped_engine(scene.host), ("cache", "db"), is_stateless=True),
+    "failing-runc": Fault(_failing_runc, ("db", "job", "other"), is_stateless=True),
+    "clone": Fault(_clone),
+    "power-loss": Fault(_power_loss, hold_s=0, is_stateless=True, destroys_data=True),
+    "firewall-then-loss": _power_loss_after(_reload_other_firewalls),
+    "prune-then-loss": _power_loss_after(_prune_others),
+    "restart-then-loss": _power_loss_after(_restart_agent),
+    "reboot": Fault(_reboot, hold_s=0, is_stateless=True),
+    "deploy": Fault(_deploy, HOSTS, hold_s=0, is_stateless=True),
+    "move": Fault(_move, ("db", "cache"), hold_s=0),
+    "busy": Fault(_busy, ("other",), hold_s=0),
+}
+
+
+def draw(seed: int, count: int, *, is_stateless: bool = False) -> list[tuple[str, str]]:
+    """Return faults with their targets. Every kind except ``busy`` occurs once before any occurs again."""
+    chance, drawn = random.Random(seed), []
+    names = [name for name, fault in FAULTS.items() if name != "busy" and (fault.is_stateless or not is_stateless)]
+    while len(drawn) < count:
+        chance.shuffle(names)
+        drawn += [(name, "other" if is_stateless else chance.choice(FAULTS[name].targets)) for name in names]
+    return drawn[:count]
+
+
+def aim(target: str, placement: Mapping[str, Sequence[str]]) -> list[str]:
+    """Return the hosts' names, with ``target`` first. The busiest host without the database is the next choice."""
+
+    def rank(host: str) -> tuple[bool, bool, int]:
+        services = placement[host]
+        return target not in (host, *services), "db" in services, -sum(each in ("web", "pages") for each in services)
+
+    return sorted(placement, key=rank)

@@ -1,0 +1,167 @@
+"""Takes a cluster through a list of faults: inject, wait for recovery, repair, wait until settled, read all data."""
+
+from __future__ import annotations
+
+import subprocess
+import time
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from tests.chaos import judge
+from tests.chaos.application import SERVICES
+from tests.chaos.client import Client
+from tests.chaos.faults import FAULTS, HOSTS, Check, Scene, aim
+from tests.chaos.recording import JOB_INTERVAL_S, STORES, Recording, Request, Step
+from tests.chaos.systems import UNREACHABLE, Gary, Swarm, System
+from tests.engines.agents import GaryCommandError
+from tests.engines.hosts import cluster
+from tests.engines.namespaces import CommandError
+from tests.engines.releases import PRESENT, installed
+
+QUIET_S = 5.0
+"""A route has recovered when all its requests have succeeded for this long."""
+CHECK_TIMEOUT_S = JOB_INTERVAL_S + judge.HOST_LIMIT_S
+SETTLE_TIMEOUT_S = 150.0
+POLL_INTERVAL_S = 1.0
+_STEP_ERRORS = (*UNREACHABLE, GaryCommandError, CommandError, subprocess.TimeoutExpired)
+
+
+@dataclass(frozen=True)
+class Options:
+    """The settings of a run. ``python -m tests.chaos --help`` describes them."""
+
+    release: str = ""
+    is_swarm: bool = False
+    slack: float = 1.0
+    hold_s: float | None = None
+    busy_s: float = 10.0
+
+    @property
+    def system(self) -> str:
+        return "Swarm" if self.is_swarm else f"Gary {self.release[:7]}".strip()
+
+    def replay(self, plan: Sequence[tuple[str, str]]) -> str:
+        words = [f"{name}:{target}" for name, target in plan] + ["--swarm"] * self.is_swarm
+        for name in ("release", "slack", "hold_s", "busy_s"):
+            if getattr(self, name) != getattr(Options, name):
+                words.append(f"--{name.removesuffix('_s')}={getattr(self, name)}")
+        return f'make chaos ARGS="{" ".join(words)}"'
+
+
+def run(
+    plan: Sequence[tuple[str, str]], options: Options, logs: Path, on_step: Callable[[Recording, judge.Verdict], None]
+) -> None:
+    """Run all faults of ``plan``. A cluster that does not settle is replaced. Failed steps leave files in ``logs``."""
+    release = installed(options.release) if options.release else PRESENT
+    done = 0
+    while done < len(plan):
+        first, recording = done, Recording(options.system, "", options.slack, job_runs=None if options.is_swarm else [])
+        with cluster(len(HOSTS), has_disks=True) as hosts:
+            system = Swarm(hosts) if options.is_swarm else Gary(hosts, release)
+            system.install()
+            client = Client(system, recording)
+            with client.running():
+                runner = _Runner(system, client, recording, options)
+                runner.settle(time.time())
+                while done < len(plan) and runner.is_settled:
+                    verdict = judge.judge(recording, runner.step(*plan[done]))
+                    done += 1
+                    recording.replay = options.replay(plan[first:done])
+                    if verdict.failures:
+                        runner.keep_logs(logs / f"{done}-{verdict.step.fault}")
+                    on_step(recording, verdict)
+
+
+class _Runner:
+    def __init__(self, system: System, client: Client, recording: Recording, options: Options) -> None:
+        self._system = system
+        self._client = client
+        self._recording = recording
+        self._options = options
+        self._before_repair = ""
+        self.is_settled = True
+
+    def step(self, name: str, target: str) -> Step:
+        fault, placement, steps = FAULTS[name], self._system.placement(), self._recording.steps
+        host, peer, _ = (self._client.entries[each] for each in aim(target, placement))
+        scene = Scene(self._system, self._client, host, peer, self._options.busy_s)
+        hit = [host.name, peer.name] if fault.hits_peer else [host.name]
+        step = Step(name, target, hit, fault.limit_s, steps[-1].ended_at if steps else time.time())
+        step.homes = [route for route in STORES if any(SERVICES[route] in placement[each] for each in hit)]
+        step.destroys_data = fault.destroys_data
+        self._before_repair = f"placement before the fault: {placement}\n"
+        try:
+            fault.prepare(scene)
+            step.injected_at = time.time()
+            with fault.inject(scene) as check:
+                step.in_place_at = time.time()
+                time.sleep(max(QUIET_S, fault.hold_s if self._options.hold_s is None else self._options.hold_s))
+                self._await_recovery(step, check)
+                if step.unrecovered or step.problems:
+                    self._before_repair += self._system.cluster.report()
+                step.repaired_at = time.time()
+            self.settle(step.began_at)
+            step.ended_at = time.time()
+            step.stored = {route: self._client.stored(route) for route in self._system.routes if route in STORES}
+        except _STEP_ERRORS as error:
+            step.problems.append(f"{type(error).__name__}: {error}")
+            step.ended_at = time.time()
+            step.injected_at, step.repaired_at = step.injected_at or step.ended_at, step.repaired_at or step.ended_at
+            self.is_settled = False
+        steps.append(step)
+        return step
+
+    def settle(self, began_at: float) -> None:
+        """Wait until the cluster serves, and could survive another fault. Raises ``TimeoutError``."""
+        deadline = time.time() + SETTLE_TIMEOUT_S * self._options.slack
+        time.sleep(QUIET_S)
+        while reason := _outcome(lambda: next(self._unsettled(began_at), "")):
+            if time.time() > deadline:
+                raise TimeoutError(f"the cluster did not settle: {reason}")
+            time.sleep(POLL_INTERVAL_S)
+
+    def keep_logs(self, directory: Path) -> None:
+        self._system.cluster.keep_logs(directory)
+        (directory / "before-repair.txt").write_text(self._before_repair)
+        (directory / "after-repair.txt").write_text(self._system.cluster.report())
+
+    def _await_recovery(self, step: Step, check: Check | None) -> None:
+        """Wait until each route has recovered or is past its limit, and ``check`` has passed or timed out."""
+        while True:
+            failing = {each.route for each in self._failures(time.time() - QUIET_S) + self._overdue()}
+            failures = self._failures(step.injected_at)
+            is_decided = all(
+                judge.outage_s([each for each in failures if each.route == route])
+                > judge.limit_s(self._recording, step, route) + self._options.slack * judge.NETWORK_LIMIT_S
+                for route in failing
+            )
+            if is_decided:
+                problem = _outcome(check) if check else ""
+                if not problem or time.time() > step.in_place_at + CHECK_TIMEOUT_S * self._options.slack:
+                    step.unrecovered = sorted(failing)
+                    step.problems += [problem] if problem else []
+                    return
+            time.sleep(POLL_INTERVAL_S)
+
+    def _unsettled(self, began_at: float) -> Iterator[str]:
+        for request in self._failures(time.time() - QUIET_S) + self._overdue():
+            yield f"{request.route} fails at {request.entry}: {request.error}"
+        due_at = time.time() // JOB_INTERVAL_S * JOB_INTERVAL_S
+        if due_at >= began_at and not self._client.job_has_run(due_at):
+            yield "the scheduled job has not run"
+        yield from self._system.unsettled()
+
+    def _failures(self, since: float) -> list[Request]:
+        recent = (each for each in self._recording.requests if each.error and each.ended_at >= since)
+        return judge.failed(recent, self._recording.exemptions)
+
+    def _overdue(self) -> list[Request]:
+        return judge.failed(self._client.overdue(), self._recording.exemptions)
+
+
+def _outcome(check: Check) -> str:
+    try:
+        return check()
+    except UNREACHABLE as error:
+        return f"{type(error).__name__}: {error}"

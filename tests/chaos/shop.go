@@ -1,0 +1,165 @@
+// The programs of the chaos test's application. Each request looks up its backend, connects once and is not retried.
+//
+// A store answers GET with the IDs that it has. It answers POST ?read=A&write=B with two booleans: whether it has A,
+// and whether it has synced B to its disk.
+package main
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"encoding/binary"
+	"fmt"
+	"io"
+	"log"
+	"math/rand"
+	"net"
+	"net/http"
+	"net/http/httputil"
+	"os"
+	"strconv"
+	"time"
+)
+
+const timeout = 10 * time.Second
+
+func main() {
+	switch os.Args[1] {
+	case "web":
+		http.Handle("/orders", serve(orders{}))
+		http.Handle("/", &httputil.ReverseProxy{
+			Director:  func(r *http.Request) { r.URL.Scheme, r.URL.Host = "http", r.URL.Path[1:] },
+			Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true},
+		})
+	case "pages":
+		page := bytes.Repeat([]byte("page"), 8192)
+		http.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) { w.Write(page) })
+	case "files":
+		http.Handle("/", serve(files{}))
+	case "connect":
+		if _, err := net.DialTimeout("tcp", os.Args[2], timeout); err != nil {
+			log.Fatal(err)
+		}
+		return
+	}
+	log.Fatal(http.ListenAndServe(":80", nil))
+}
+
+func dial(ctx context.Context, network, address string) (net.Conn, error) {
+	name, port, _ := net.SplitHostPort(address)
+	ips, err := new(net.Resolver).LookupIP(ctx, "ip4", name)
+	if err != nil {
+		return nil, err
+	}
+	return new(net.Dialer).DialContext(ctx, network, net.JoinHostPort(ips[rand.Intn(len(ips))].String(), port))
+}
+
+type store interface {
+	list(ctx context.Context) ([]string, error)
+	// The result is empty if the read has failed.
+	readAndWrite(ctx context.Context, read, write int, body []byte) (found string, err error)
+}
+
+func serve(s store) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		body, err := io.ReadAll(r.Body)
+		if err != nil {
+			http.Error(w, err.Error(), 400)
+		} else if r.Method == "POST" {
+			read, _ := strconv.Atoi(r.FormValue("read"))
+			write, _ := strconv.Atoi(r.FormValue("write"))
+			found, err := s.readAndWrite(r.Context(), read, write, body)
+			fmt.Fprintln(w, found, err == nil, err)
+		} else if ids, err := s.list(r.Context()); err != nil {
+			http.Error(w, err.Error(), 503)
+		} else {
+			for _, id := range ids {
+				fmt.Fprintln(w, id)
+			}
+		}
+	}
+}
+
+type files struct{}
+
+func isIntact(id string) (bool, error) {
+	content, err := os.ReadFile("/files/" + id)
+	if os.IsNotExist(err) {
+		return false, nil
+	}
+	return bytes.Equal(content, bytes.Repeat([]byte(fmt.Sprintf("%8s", id)), 512)), err
+}
+
+func (files) list(context.Context) (ids []string, err error) {
+	entries, err := os.ReadDir("/files")
+	for _, entry := range entries {
+		if intact, err := isIntact(entry.Name()); err != nil {
+			return nil, err
+		} else if intact {
+			ids = append(ids, entry.Name())
+		}
+	}
+	return ids, err
+}
+
+func (files) readAndWrite(_ context.Context, read, write int, body []byte) (string, error) {
+	found, err := isIntact(strconv.Itoa(read))
+	if err != nil {
+		return "", err
+	}
+	file, err := os.OpenFile(fmt.Sprint("/files/", write), os.O_CREATE|os.O_WRONLY|os.O_SYNC, 0o644)
+	if err == nil {
+		defer file.Close()
+		_, err = file.Write(body)
+	}
+	return fmt.Sprint(found), err
+}
+
+type orders struct{}
+
+func (orders) list(ctx context.Context) ([]string, error) {
+	return query(ctx, "SELECT id FROM orders")
+}
+
+func (orders) readAndWrite(ctx context.Context, read, write int, _ []byte) (string, error) {
+	const sql = "SELECT (count(*) > 0)::text FROM orders WHERE id = %d; INSERT INTO orders VALUES (%d)"
+	rows, err := query(ctx, fmt.Sprintf(sql, read, write))
+	return append(rows, "")[0], err
+}
+
+// query runs a transaction in PostgreSQL's simple query protocol. Each row must have one column.
+func query(ctx context.Context, sql string) (rows []string, err error) {
+	connection, err := dial(ctx, "tcp", "db:5432")
+	if err != nil {
+		return nil, err
+	}
+	defer connection.Close()
+	connection.SetDeadline(time.Now().Add(timeout))
+	message := func(kind, body string) string {
+		return string(binary.BigEndian.AppendUint32([]byte(kind), uint32(len(body)+4))) + body
+	}
+	startup := message("", "\x00\x03\x00\x00user\x00postgres\x00\x00")
+	if _, err := io.WriteString(connection, startup+message("Q", sql+"\x00")+message("X", "")); err != nil {
+		return nil, err
+	}
+	reader := bufio.NewReader(connection)
+	for ready := 0; ready < 2; { // The server is ready after the startup, and again after the commit.
+		var header [5]byte
+		if _, err := io.ReadFull(reader, header[:]); err != nil {
+			return rows, err
+		}
+		body := make([]byte, binary.BigEndian.Uint32(header[1:])-4)
+		if _, err := io.ReadFull(reader, body); err != nil {
+			return rows, err
+		}
+		switch header[0] {
+		case 'D':
+			rows = append(rows, string(body[6:]))
+		case 'E':
+			return rows, fmt.Errorf("%s", bytes.ReplaceAll(body, []byte{0}, []byte(" ")))
+		case 'Z':
+			ready++
+		}
+	}
+	return rows, nil
+}

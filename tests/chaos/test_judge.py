@@ -1,0 +1,145 @@
+"""The judge catches each kind of failure, and accepts what Gary's documentation allows."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+from xml.etree import ElementTree
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from tests.chaos.__main__ import main
+from tests.chaos.faults import FAULTS, aim, draw
+from tests.chaos.judge import Verdict, judge
+from tests.chaos.recording import Exemption, Recording, Request, Status, Step, save
+
+FAULT_AT, REPAIR_AT, END_AT = 50, 150, 200
+
+
+def recorded(*failing: int, **step: Any) -> Recording:
+    """Return a network fault with one request a second, which writes its time as its ID."""
+    times = range(1, END_AT)
+    requests = [Request("orders", "h1", at, at + 0.1, "refused" if at in failing else "", at) for at in times]
+    stored = {"orders": [at for at in times if at not in failing]}
+    only = Step("small-mtu", "db", ["h2"], 10, 0, FAULT_AT, FAULT_AT, REPAIR_AT, END_AT, stored=stored, **step)
+    return Recording("Gary", "make chaos", steps=[only], requests=requests)
+
+
+def verdict(recording: Recording) -> Verdict:
+    return judge(recording, recording.steps[-1])
+
+
+def failure(recording: Recording) -> str:
+    return "\n".join(verdict(recording).failures)
+
+
+@pytest.mark.parametrize(("homes", "limit_s"), [([], 10), (["cache"], 10), (["orders"], 60)])
+def test_only_a_store_whose_home_was_hit_gets_the_longer_limit(homes: list[str], limit_s: int) -> None:
+    assert not failure(recorded(*range(FAULT_AT, FAULT_AT + limit_s), homes=homes))
+    assert f"(limit {limit_s} s)" in failure(recorded(*range(FAULT_AT, FAULT_AT + limit_s + 1), homes=homes))
+
+
+def test_successes_between_failures_do_not_end_an_outage() -> None:
+    assert "failed for 20.5 s after the fault" in failure(recorded(50, 70))
+
+
+def test_the_repair_has_an_outage_of_its_own() -> None:
+    assert not failure(recorded(50, 150))
+    assert "after the repair" in failure(recorded(150, 165))
+
+
+def test_a_step_fails_without_recovery_or_requests_or_with_a_problem() -> None:
+    assert "did not recover" in failure(recorded(unrecovered=["orders"]))
+    assert failure(recorded(problems=["moved"])) == "moved"
+    assert "no request" in failure(Recording("Gary", "", steps=recorded().steps))
+
+
+@pytest.mark.parametrize(("entry", "until", "exempt"), [("h1", None, 40), ("h1", 59, 10), ("h2", None, 0)])
+def test_an_exemption_covers_only_its_host_and_time(entry: str, until: int | None, exempt: int) -> None:
+    recording = recorded(*range(50, 90))
+    recording.exemptions.append(Exemption(entry, False, FAULT_AT, until))
+    assert verdict(recording).exempt_failures == exempt
+    assert bool(failure(recording)) == (exempt < 40)
+
+
+@pytest.mark.parametrize(
+    ("at", "homes", "destroys_data", "is_allowed"),
+    [
+        (20, ["orders"], True, True),
+        (19, ["orders"], True, False),
+        (51, ["orders"], True, False),
+        (49, ["orders"], False, False),
+        (49, ["cache"], True, False),
+    ],
+)
+def test_only_the_last_writes_of_a_destroyed_home_may_be_lost(at, homes, destroys_data, is_allowed) -> None:
+    recording = recorded(homes=homes, destroys_data=destroys_data)
+    recording.steps[0].stored["orders"].remove(at)
+    assert verdict(recording).lost_writes == 1
+    assert ("lost 1 writes" not in failure(recording)) == is_allowed
+
+
+def test_a_lost_write_counts_in_the_step_that_lost_it() -> None:
+    recording = recorded()
+    stored = recording.steps[0].stored["orders"]
+    stored.remove(49)
+    recording.steps.append(Step("move", "db", ["h1"], 30, END_AT, 201, 202, 203, 204, stored={"orders": stored[2:]}))
+    assert [judge(recording, step).lost_writes for step in recording.steps] == [1, 2]
+
+
+def test_a_read_is_stale_if_it_misses_a_surviving_write_even_at_an_exempt_host() -> None:
+    recording = recorded()
+    recording.exemptions.append(Exemption("clone", False, 0))
+    recording.requests.append(Request("orders", "clone", 60, 61, "read-only", 999, missed=59))
+    assert failure(recording) == "orders served 1 stale reads"
+    recording.steps[0].stored["orders"].remove(59)
+    assert (verdict(recording).stale_reads, verdict(recording).lost_writes) == (0, 1)
+
+
+@pytest.mark.parametrize(("noticed_at", "fails"), [(60, False), (62, True)])
+def test_each_host_may_say_whole_only_for_the_detection_time(noticed_at: int, fails: bool) -> None:
+    recording = recorded(*range(50, 90), homes=["orders"])
+    for at in range(0, END_AT, 2):
+        recording.statuses.append(Status("h1", at, "degraded"))
+        recording.statuses.append(Status("h3", at, "degraded" if noticed_at <= at < 90 else "whole"))
+    assert verdict(recording).false_whole_s == noticed_at - FAULT_AT
+    assert ("h3 said whole" in failure(recording)) == fails
+
+
+@pytest.mark.parametrize("is_member", [False, True])
+def test_whole_is_false_while_a_live_member_cannot_serve(is_member: bool) -> None:
+    recording = recorded(*range(50, 90))
+    recording.exemptions.append(Exemption("h1", is_member, 0))
+    recording.statuses = [Status("h3", at, "whole") for at in range(0, END_AT, 2)]
+    assert bool(failure(recording)) == is_member
+
+
+@pytest.mark.parametrize(("runs", "fails"), [([1, 89, 121], False), ([1, 91, 121], True), ([1, 61], True)])
+def test_a_late_or_missing_run_of_the_job_fails(runs: list[float], fails: bool) -> None:
+    recording = recorded()
+    recording.job_runs = runs
+    assert ("scheduled job" in failure(recording)) == fails
+
+
+@given(st.integers())
+def test_a_seed_gives_the_same_faults_and_every_kind(seed: int) -> None:
+    plan = draw(seed, len(FAULTS) - 1)
+    assert plan == draw(seed, 100)[: len(plan)]
+    assert {name for name, _ in plan} == set(FAULTS) - {"busy"}
+
+
+def test_a_target_is_a_host_the_host_of_a_service_or_one_without_the_database() -> None:
+    placement = {"h1": ["db", "web", "pages"], "h2": ["cache"], "h3": ["web", "pages"]}
+    assert [aim(target, placement)[0] for target in ("db", "cache", "other", "h2")] == ["h1", "h2", "h3", "h2"]
+
+
+def test_recordings_are_merged_into_one_table_and_timeline(tmp_path: Path, capsys) -> None:
+    good, bad = tmp_path / "good.json", tmp_path / "bad.json"
+    save([recorded(50)], good)
+    save([recorded(*range(50, 71))], bad)
+    assert main(["--output", str(tmp_path), "--merge", str(good)]) == 0
+    assert main(["--output", str(tmp_path), "--merge", str(good), str(bad)]) == 1
+    assert "| small-mtu | Gary | 1 of 2 | | 10.5 / 20.5 |" in " ".join(capsys.readouterr().out.split())
+    assert "small-mtu:db on h2: FAILED" in "".join(ElementTree.parse(tmp_path / "timeline.svg").getroot().itertext())
