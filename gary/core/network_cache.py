@@ -38,11 +38,16 @@ class NetworkPart:
         return [self.state.allocation.ranges[network] for network in self._local]
 
     @cached_property
+    def hosts(self) -> list[Mapping[NodeId, Sequence[str]]]:
+        """For each network that exists on this host, each node's subnets in it."""
+        return [self.state.allocation.subnets(network) for network in self._local]
+
+    @cached_property
     def subnets(self) -> Mapping[NodeId, Sequence[str]]:
         """Each node's subnets in the networks that exist on this host."""
         found: dict[NodeId, list[str]] = {}
-        for network in self._local:
-            for node, subnets in self.state.allocation.subnets(network).items():
+        for hosts in self.hosts:
+            for node, subnets in hosts.items():
                 found.setdefault(node, []).extend(subnets)
         return found
 

@@ -14,6 +14,7 @@ from gary.core.advertising import Settings
 from gary.core.clock import Clock
 from gary.core.cluster import Cluster
 from gary.core.cluster_sockets import ClusterSockets
+from gary.core.conditions import Conditions
 from gary.core.deployments.addresses import SharedEndpoint
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.connection_draining import Wait
@@ -26,6 +27,8 @@ from gary.core.engines import Engines
 from gary.core.events import EventLog
 from gary.core.io_requests import AnswerNames, ApplyNetwork, IoFailure, IoRequests, ListRoutes
 from gary.core.network_cache import NetworkCache, combined_networks
+from gary.core.path_repairs import Route, routes
+from gary.core.paths import Paths, probe_address
 from gary.core.shared_networks import SharedNetworks
 from gary.core.trust.keys import wireguard_public
 from gary.identity import DeploymentId, NodeId, service_of
@@ -53,6 +56,7 @@ class Networking:
     def __init__(
         self,
         clock: Clock,
+        conditions: Conditions,
         cluster: Cluster,
         swim: Swim,
         questions: IoRequests,
@@ -68,6 +72,7 @@ class Networking:
         self.space: IPv4Network = settings.network_range
         self.failure = ""
         self._clock = clock
+        self._conditions = conditions
         self._cluster = cluster
         self._swim = swim
         self._questions = questions
@@ -78,6 +83,7 @@ class Networking:
         self._evaluate = evaluate
         self._cache = NetworkCache(swim.node, cluster, deployments, shared_networks.of)
         self._sockets = ClusterSockets(swim.node, clock, questions, events, engines, deployments, self._cache, evaluate)
+        self._paths = Paths(swim.node, self.mtu, clock, cluster, conditions, questions, events)
         self._is_watching = False
         self._taken: Sequence[Taken] = ()
         """The private IP ranges in use on this host. Other hosts and Compose files may choose any private range."""
@@ -185,17 +191,22 @@ class Networking:
         if self.are_on and not self._is_watching:
             self._is_watching = True
             self._list_routes(self._clock.now)
+            self._paths.watch()
         if not self.are_on or self._is_busy:
             return
         self._track_deployments()
-        if not self._is_due:
+        if not self._is_due and not self._paths.is_due:
             return
         if self._is_starting_up():
             self._serve_dns()
             return
         self._is_due = False
         self._revision += 1
-        wanted = self._wanted()
+        if self._paths.assess(self._subnets()):
+            self._applied = None  # The cause of a newly broken path may be on this host, where a repair removes it.
+        repaired = self._repaired_routes()
+        self._paths.publish({route.node for route in repaired if route.via == route.node})
+        wanted = self._wanted(repaired)
         if wanted == self._applied:
             self._applied_revision = self._revision
         else:
@@ -294,24 +305,39 @@ class Networking:
         if failure != self.failure:
             self.failure = failure
             self._events.tell("network", failure or "the private networks are configured correctly again")
-        if wanted.networks or failure:
+        if wanted.networks or wanted.peers or failure:
             self._clock.after(again_s, partial(self._reapply, wanted))
 
     def _reapply(self, applied: Wanted, now: float) -> None:
         if applied is self._applied:
             self._applied, self._is_due = None, True
 
-    def _wanted(self) -> Wanted:
-        unheard = (part for node, parts in self._subnets().items() if self._is_unheard(node) for part in parts)
-        return Wanted(self.networks(), tuple(self.peers().values()), tuple(unheard))
+    def _repaired_routes(self) -> Sequence[Route]:
+        """Return the routes to all peers' subnets, or none while no node reports a bad path."""
+        if not self._paths.reports:
+            return ()
+        networks = (hosts for part in self._cache.parts().values() for hosts in part.hosts)
+        return routes(self._swim.node, networks, self._paths.reports, self._paths.probed)
+
+    def _wanted(self, repaired: Sequence[Route]) -> Wanted:
+        peers, unheard = dict(self.peers()), list[str]()
+        for node in filter(self._is_unheard, self._subnets()):
+            unheard += (*self._subnets()[node], f"{probe_address(node)}/32")
+        for node, peer in peers.items() if repaired else ():
+            own = [route for route in repaired if route.via == node]
+            mtus = tuple((route.subnet, route.mtu) for route in own if route.mtu)
+            peers[node] = replace(peer, subnets=tuple(route.subnet for route in own), mtus=mtus)
+        address = probe_address(self._swim.node) if peers or unheard else ""
+        return Wanted(self.networks(), tuple(peers.values()), tuple(unheard), address)
 
     def networks(self) -> tuple[PrivateNetwork, ...]:
         """Return the private networks that this host should have."""
         return self._cache.combined().networks
 
     def peers(self) -> Mapping[NodeId, Peer]:
-        """Return the WireGuard peers: the other nodes that share a private network with this host, sorted by id."""
-        peers = {node: self._peer(node, parts) for node, parts in self._subnets().items()}
+        """Return the WireGuard peers: the nodes that share a network or probes with this host, sorted by id."""
+        subnets = self._subnets()
+        peers = {node: self._peer(node, subnets.get(node, ())) for node in sorted({*subnets, *self._paths.probed})}
         return {node: peer for node, peer in peers.items() if peer is not None}
 
     def _subnets(self) -> Mapping[NodeId, Sequence[str]]:
@@ -325,4 +351,5 @@ class Networking:
         if member is None or profile is None or not profile.tunnel_port:
             return None
         endpoint = f"{member.address.rpartition(':')[0]}:{profile.tunnel_port}"
-        return Peer(wireguard_public(profile.key), endpoint, tuple(subnets), self._cluster.is_silent(node))
+        is_lost, is_probed = self._cluster.is_silent(node) or self._paths.is_lost(node), node in self._paths.probed
+        return Peer(wireguard_public(profile.key), endpoint, tuple(subnets), is_lost, probe_address(node), is_probed)

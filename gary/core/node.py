@@ -197,6 +197,7 @@ class Node:
         )
         self.networks = Networking(
             self.clock,
+            self.conditions,
             self.cluster,
             self.swim,
             self.questions,

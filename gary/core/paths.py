@@ -8,7 +8,7 @@ left. ``docs/internals/paths.md`` has the reasons.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from functools import lru_cache
 from ipaddress import IPv4Address
@@ -62,7 +62,7 @@ class _Path:
 
 
 class Paths:
-    """The paths from ``node`` to its peers. ``changed`` asks for another call of ``assess``.
+    """The paths from ``node`` to its peers.
 
     ``probed``: the peers that the driver must probe. ``reports``: the non-empty reports, including this node's.
     """
@@ -76,7 +76,6 @@ class Paths:
         conditions: Conditions,
         questions: IoRequests,
         events: EventLog,
-        changed: Callable[[], None],
     ) -> None:
         self.probed: Collection[NodeId] = ()
         self.reports: Reports = {}
@@ -87,7 +86,8 @@ class Paths:
         self._conditions = conditions
         self._questions = questions
         self._events = events
-        self._changed = changed
+        self._assessed: tuple[Reports, int] | None = cluster.paths, cluster.revision
+        """The cluster's reports and revision at the last assessment, or None if another one is due."""
         self._sizes: Mapping[str, int] | None = None
         """The driver's last measurements, or None if it does not probe."""
         self._paths: dict[NodeId, _Path] = {}
@@ -102,14 +102,25 @@ class Paths:
 
     def _on_sizes(self, sizes: Mapping[str, int] | None) -> None:
         if sizes is not None:
-            self._sizes = sizes
-            self._changed()
+            self._sizes, self._assessed = sizes, None
             self.watch()
 
-    def assess(self, sharing: Collection[NodeId]) -> None:
-        """Update ``probed`` and ``reports``. ``sharing``: the nodes that share a network with this one."""
+    @property
+    def is_due(self) -> bool:
+        """Whether ``assess`` must be called, even if the networks have not changed."""
+        if self._assessed is None:
+            return True
+        reports, revision = self._assessed
+        return reports is not self._cluster.paths or (bool(reports) and revision != self._cluster.revision)
+
+    def assess(self, sharing: Collection[NodeId]) -> bool:
+        """Update ``probed`` and ``reports``, and return whether another path has broken.
+
+        ``sharing``: the nodes that share a network with this one.
+        """
+        self._assessed = self._cluster.paths, self._cluster.revision
         if self._sizes is None:
-            return
+            return False
         others = {node: report for node, report in self._cluster.paths.items() if self._answers_probes(node)}
         asking = [node for node, report in others.items() if self._node in (*report.broken, *report.witnesses)]
         before = self.reports.get(self._node, NO_REPORT)
@@ -131,6 +142,7 @@ class Paths:
         self.reports = others if own == NO_REPORT else {**others, self._node: own}
         self._assess_host()
         self._set_alarm()
+        return not set(own.broken) <= set(before.broken)
 
     def _answers_probes(self, node: NodeId) -> bool:
         cluster = self._cluster
@@ -178,8 +190,7 @@ class Paths:
             self._clock.after(at - self._clock.now, self._on_alarm)
 
     def _on_alarm(self, now: float) -> None:
-        self._alarm_at = math.inf
-        self._changed()
+        self._alarm_at, self._assessed = math.inf, None
 
     def is_lost(self, node: NodeId) -> bool:
         """Whether to refuse connections to ``node``: no probe passes, and one end is known to be blocked."""

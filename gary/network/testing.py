@@ -203,3 +203,23 @@ class NetworkContract:
             ours = replace(network(addresses, host), names=names)
             await bench.apply(host, Wanted((ours,), (bench.peer(other, (part(addresses, other),)),)))
             await bench.run_container(host, ours, container(addresses, host))
+
+
+class ProbingBench(Bench, Protocol):
+    """The fixture for ``ProbingContract``."""
+
+    async def watch_paths(self, host: int, known: Mapping[str, int] | None) -> Mapping[str, int]:
+        """Call ``watch_paths`` on the host's network driver."""
+
+
+class ProbingContract:
+    """Additional contract tests for a driver that implements ``ProbingNetwork``."""
+
+    async def test_a_peer_is_probed_without_a_common_network_for_as_long_as_wanted(self, bench: ProbingBench) -> None:
+        assert await bench.watch_paths(2, None) == {}
+        for host, other in ((1, 2), (2, 1)):
+            peer = replace(bench.peer(other, ()), probe_address=f"241.0.0.{other}", is_probed=True)
+            await bench.apply(host, Wanted(peers=(peer,), probe_address=f"241.0.0.{host}"))
+        assert await bench.watch_paths(2, {}) == {"241.0.0.1": 1420}
+        await bench.apply(2, Wanted())
+        assert await bench.watch_paths(2, {"241.0.0.1": 1420}) == {}

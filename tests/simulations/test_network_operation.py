@@ -122,7 +122,7 @@ def findings(cluster: Cluster, host: Host, check: str) -> list[tuple[str, str]]:
     [
         (1420, "ok", "1420 bytes reach n1, n2"),
         (1360, "problem", "to n1; set network_mtu = 1360"),
-        (100, "problem", "to n1; the path MTU is too low"),
+        (1200, "problem", "to n1; the path MTU is too low"),
         (0, "problem", "n1 (UDP port 51820); open"),
     ],
 )
@@ -181,7 +181,8 @@ def test_an_agent_that_starts_while_others_are_down_keeps_the_tunnels_to_their_h
     cluster.start(cluster.hosts[0])
     for _ in range(20):
         cluster.run(1.0)
-        assert set(network.applied.peers) == before
+        routes = {(peer.key, peer.endpoint, peer.routed, peer.is_lost) for peer in network.applied.peers}
+    assert routes == {(peer.key, peer.endpoint, peer.routed, False) for peer in before}
 
 
 @pytest.mark.parametrize(("is_down", "engine_is_slow"), [(False, False), (True, False), (True, True)])

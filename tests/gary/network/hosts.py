@@ -178,6 +178,11 @@ class Agent:
         assert isinstance(response, dict), response
         return response
 
+    def watch_paths(self, known: Mapping[str, int] | None) -> Mapping[str, int]:
+        response = self._request(("watch_paths", known))
+        assert isinstance(response, dict), response
+        return response
+
     def _request(self, request: Wanted | list[IoRequest[None]] | tuple[str, object] | type[Taken] | None) -> object:
         assert self._process is not None
         assert self._process.stdin is not None

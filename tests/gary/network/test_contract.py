@@ -11,7 +11,7 @@ import pytest
 
 from gary.network.base import NetworkFailed, Peer, PrivateNetwork, Taken, Wanted
 from gary.network.memory import MemoryNetwork, MemoryWire
-from gary.network.testing import NetworkContract
+from gary.network.testing import NetworkContract, ProbingContract
 from tests.gary.network.hosts import PATIENCE_S, Container, Host, Place, hosts
 
 
@@ -28,6 +28,9 @@ class MemoryBench:
 
     async def carried(self, host: int, wanted: Wanted) -> Mapping[bytes, int]:
         return await self._networks[host].carried(wanted)
+
+    async def watch_paths(self, host: int, known: Mapping[str, int] | None) -> Mapping[str, int]:
+        return await self._networks[host].watch_paths(known)
 
     async def restart(self, host: int) -> None:
         await self._networks[host].close()
@@ -77,6 +80,9 @@ class HostBench:
     async def carried(self, host: int, wanted: Wanted) -> Mapping[bytes, int]:
         return self._hosts[host].agent.carried(wanted)
 
+    async def watch_paths(self, host: int, known: Mapping[str, int] | None) -> Mapping[str, int]:
+        return self._hosts[host].agent.watch_paths(known)
+
     async def restart(self, host: int) -> None:
         self._hosts[host].agent.kill()
         self._hosts[host].agent.start()
@@ -123,14 +129,14 @@ class HostBench:
             listening.close()
 
 
-class TestMemory(NetworkContract):
+class TestMemory(NetworkContract, ProbingContract):
     @pytest.fixture
     def bench(self) -> MemoryBench:
         return MemoryBench()
 
 
 @pytest.mark.engine
-class TestLinux(NetworkContract):
+class TestLinux(NetworkContract, ProbingContract):
     @pytest.fixture
     def bench(self) -> Iterator[HostBench]:
         with hosts(2) as made:

@@ -33,7 +33,7 @@ def tunnel(facts: HostFacts) -> Iterable[Finding]:
     blocked = [f"{path.peer} (UDP port {path.port})" for path in probe.paths if not path.size_bytes]
     low_mtu = [path for path in probe.paths if 0 < path.size_bytes < probe.mtu]
     if blocked:
-        why = "the agents can communicate, but containers on this host cannot reach containers on those hosts"
+        why = "the agents can communicate, but container traffic to those hosts fails unless a third host relays it"
         remedy = (
             f"open that UDP port, and UDP port {probe.port} of this host, in the firewalls between the hosts; also "
             "run 'gary doctor' on those hosts"
@@ -43,7 +43,7 @@ def tunnel(facts: HostFacts) -> Iterable[Finding]:
         )
     if low_mtu:
         what = f"packets of {probe.mtu} bytes are lost on the way to {listed([path.peer for path in low_mtu])}"
-        why = "the MTU is too high: connections open, but stall when they send large packets"
+        why = "large packets stall connections until Gary lowers the MTU, which needs Gary 0.15 on both hosts"
         yield Finding("tunnel", Severity.PROBLEM, what, why, _mtu_remedy(min(path.size_bytes for path in low_mtu)))
     if probe.failure:
         why, remedy = "a blocked tunnel port would go unnoticed", "fix what the 'network' check reports, and try again"

@@ -1,0 +1,83 @@
+"""Tests the Linux driver's probes, relays and route MTUs on three hosts in namespaces."""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Mapping
+from contextlib import ExitStack
+from dataclasses import replace
+
+import pytest
+
+from gary.network.base import Ingress, Wanted
+from gary.network.testing import SHOP, container, network, part
+from tests.gary.network.hosts import PATIENCE_S, Host, hosts
+
+pytestmark = pytest.mark.engine
+
+DATA = bytes(10_000)
+
+
+def configure(made: list[Host], number: int, via: Mapping[int, int], mtus: Mapping[int, int]) -> None:
+    """Route from the host ``number`` to each other host, directly unless ``via`` names a relay."""
+    peers, others = [], [other for other in (1, 2, 3) if other != number]
+    for other in others:
+        targets = [to for to in others if via.get(to, to) == other]
+        peer = made[other - 1].peer(*(part(SHOP, to) for to in targets))
+        lowered = tuple((part(SHOP, to), mtus[to]) for to in targets if to in mtus)
+        peers.append(replace(peer, probe_address=f"241.0.0.{other}", is_probed=True, mtus=lowered))
+    ours = replace(network(SHOP, number), ingress=(Ingress(8080, "tcp", 80, (container(SHOP, 3),)),))
+    assert made[number - 1].agent.apply(Wanted((ours,), tuple(peers), probe_address=f"241.0.0.{number}")) == ""
+
+
+def wait_for_sizes(host: Host, second: int, third: int) -> None:
+    sizes = None
+    while sizes != {"241.0.0.2": second, "241.0.0.3": third}:
+        sizes = host.agent.watch_paths(sizes)
+
+
+def exchange(*ends: socket.socket) -> None:
+    for sender, receiver in (ends, ends[::-1]):
+        sender.sendall(DATA)
+        receiver.settimeout(PATIENCE_S)
+        with receiver.makefile("rb") as stream:
+            assert stream.read(len(DATA)) == DATA
+
+
+def test_open_connections_and_udp_continue_through_a_relay_with_a_low_path_mtu() -> None:
+    with hosts(3) as made, ExitStack() as stack:
+        first, second, third = made
+        for host in made:
+            configure(made, host.number, {}, {})
+            host.make_bridge(network(SHOP, host.number))
+        near, far = (made[at - 1].run_container(network(SHOP, at), container(SHOP, at)) for at in (1, 3))
+        wait_for_sizes(first, 1420, 1420)
+        listening = stack.enter_context(far.listen())
+
+        def accept(client: socket.socket) -> tuple[socket.socket, socket.socket]:
+            return stack.enter_context(client), stack.enter_context(listening.accept()[0])
+
+        clients = (near, far.address, 80), (second.place, first.place.address, 8080)
+        opened = [accept(place.connect(address, port)) for place, address, port in clients]
+        rules = f"ip saddr {third.place.address} drop; udp dport 51820 ip length > 1280 drop;"
+        chains = (f"chain {hook}s {{ type filter hook {hook} priority 0; {rules} }};" for hook in ("input", "output"))
+        first.machine.run(["nft", f"table ip path {{ {' '.join(chains)} }}"])
+        wait_for_sizes(first, 1200, 0)
+
+        configure(made, 1, {3: 2}, {2: 1200, 3: 1200})
+        configure(made, 3, {1: 2}, {1: 1200})
+        fresh = accept(second.place.connect(first.place.address, 8080))
+        assert all(end.getsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG) <= 1160 for end in fresh)
+        for ends in (*opened, fresh):
+            exchange(*ends)
+        with near.datagrams() as sender, far.datagrams(9) as receiver:
+            for size in (1300, 5000):
+                sender.sendto(DATA[:size], (far.address, 9))
+                assert receiver.recv(9000) == DATA[:size]
+
+        first.machine.run(["nft", "delete table ip path"])
+        wait_for_sizes(first, 1420, 1420)
+        configure(made, 1, {}, {})
+        configure(made, 3, {}, {})
+        assert "1200" not in first.in_router("ip", "route")
+        exchange(*opened[0])
