@@ -98,8 +98,8 @@ OPERATE_S_MAX = 120.0
 LOOK_S_MAX = 30.0
 """How long the real Docker client (``gary.runtime.docker``) waits for an engine that hangs."""
 
-NOTICE_S = 18.0
-"""About the longest time in which ``gary.daemon.host_watch`` notices a fault."""
+NOTICE_S = {HostFault.ENGINE_NOT_RESPONDING: 18.0, HostFault.DATA_UNWRITABLE: 10.0}
+"""The longest time in which ``gary.daemon.host_watch`` notices each fault."""
 CANARY_S = 0.3
 
 LONG_TIMER_S = 3600.0
@@ -464,14 +464,14 @@ class Driver:
     def set_finding(self, host: Host, fault: HostFault, error: str) -> None:
         """Let the periodic checks of the host find ``fault``, or with an empty ``error`` let them pass again."""
         host.findings[fault] = error
-        self._clock.after(NOTICE_S if error else LOOK_S, self._report_finding, host, fault)
+        self._clock.after(NOTICE_S[fault] if error else LOOK_S, self._report_finding, host, fault)
 
     def _report_finding(self, host: Host, fault: HostFault) -> None:
         error = host.findings.get(fault, "")
         if isinstance(host.agent, Agent):
             self.input(host, host.life, lambda a, now: a.host_checked(fault, error, "watch", now))
         if error:  # A restarted agent must find it again.
-            self._clock.after(NOTICE_S, self._report_finding, host, fault)
+            self._clock.after(NOTICE_S[fault], self._report_finding, host, fault)
 
     def _read_logs(self, host: Host, life: int, effect: ReadLogs) -> None:
         try:

@@ -20,6 +20,23 @@ FLAPPING_S = 180.0
 HOLD_S_MIN = 10.0
 HOLD_S_MAX = 160.0
 """The hold time doubles with each return, up to this limit."""
+LASTING_S = 5.0
+"""A replica moves only after its host's fault has been known for this long."""
+MOVES_AT_ONCE = 10
+MOVE_INTERVAL_S = 0.5
+
+
+class MovePacer:
+    """Spreads the moves that one node begins because of faults, over all its deployments."""
+
+    def __init__(self) -> None:
+        self._last_at = -math.inf
+
+    def reserve(self, now: float) -> float:
+        """Return the time at which one more move may begin."""
+        earliest = now + LASTING_S
+        self._last_at = max(self._last_at, earliest - MOVES_AT_ONCE * MOVE_INTERVAL_S) + MOVE_INTERVAL_S
+        return max(earliest, self._last_at)
 
 
 @dataclass(slots=True)
@@ -43,6 +60,7 @@ class Conditions:
         self.errors: dict[HostFault, str] = {}
         self.faults: tuple[HostFault, ...] = ()
         self.unreachable: tuple[NodeId, ...] = ()
+        self.move_pacer = MovePacer()
         self._clock = clock
         self.paths = NO_REPORT
         self._changed = changed

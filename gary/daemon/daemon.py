@@ -598,7 +598,11 @@ class Daemon:
         """Check the host, and give back what a burst of work has freed. glibc would keep megabytes of it forever."""
         watches = [
             HostWatch(
-                runtime, self._engine_down[name].is_set, self._spawn, partial(self._report_fault, f"watch:{name}")
+                runtime,
+                self._config.stores_dir,
+                self._engine_down[name].is_set,
+                self._spawn,
+                partial(self._report_fault, f"watch:{name}"),
             )
             for name, runtime in self._runtimes.items()
             if isinstance(runtime, CheckedRuntime)

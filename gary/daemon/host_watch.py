@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import threading
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Callable, Coroutine, Iterable, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager
 from functools import partial
@@ -19,7 +18,6 @@ from gary.runtime.errors import EngineUnavailable
 PING_S_MAX = 8.0
 WRITE_S_MAX = 20.0
 """A disk that takes longer for one small write is taken to hang."""
-ROUNDS_PER_WRITE = 2
 _STEPS = 8
 
 
@@ -46,7 +44,7 @@ def if_overdue(limit_s: float, overdue: Callable[[], None]) -> Iterator[None]:
 
 
 class HostWatch:
-    """Checks one engine and its disk. ``report(fault, error)`` is called only when a result changes.
+    """Checks one engine and the disks of its volumes. ``report(fault, error)`` is called only when a result changes.
 
     ``is_down()``: the agent already knows that the engine is down, and gives it time to restart.
     """
@@ -54,6 +52,7 @@ class HostWatch:
     def __init__(
         self,
         runtime: CheckedRuntime,
+        stores_dir: Path,
         is_down: Callable[[], bool],
         spawn: Callable[[Coroutine[None, None, None]], None],
         report: Callable[[HostFault, str], None],
@@ -61,22 +60,20 @@ class HostWatch:
         ping_s_max: float = PING_S_MAX,
     ) -> None:
         self._runtime = runtime
+        self._stores_dir = stores_dir
         self._is_down = is_down
         self._spawn = spawn
         self._report = report
         self._ping_s_max = ping_s_max
         self._errors: dict[HostFault, str] = {}
         self._is_pinging = self._is_writing = False
-        self._rounds = 0
 
     def check(self) -> None:
         """Begin a round of checks, except those that are still running."""
-        self._rounds += 1
         if not self._is_pinging and not self._is_down():
             self._is_pinging = True
             self._spawn(self._ping())
-        is_due = self._rounds % ROUNDS_PER_WRITE == 0 or self._errors.get(HostFault.DATA_UNWRITABLE)
-        if is_due and not self._is_writing and self._runtime.data_root:
+        if not self._is_writing and self._runtime.data_root:
             self._is_writing = True
             self._spawn(self._write(Path(self._runtime.data_root)))
 
@@ -101,14 +98,21 @@ class HostWatch:
 
     async def _write(self, root: Path) -> None:
         found, result = partial(self._found, HostFault.DATA_UNWRITABLE), Future[str]()
+        directories = root, root / "volumes", self._stores_dir
         result.set_running_or_notify_cancel()
         # A thread of a pool would keep the agent from exiting while the disk hangs.
-        threading.Thread(target=lambda: result.set_result(_engine_write_error(root)), daemon=True).start()
-        with if_overdue(WRITE_S_MAX, partial(found, f"a write to {root} has not finished in {WRITE_S_MAX:g} s")):
+        threading.Thread(target=lambda: result.set_result(_first_write_error(directories)), daemon=True).start()
+        with if_overdue(WRITE_S_MAX, partial(found, f"a write has not finished in {WRITE_S_MAX:g} s")):
             found(await asyncio.wrap_future(result))
         self._is_writing = False
 
 
-def _engine_write_error(root: Path) -> str:
-    volumes = root / "volumes"
-    return write_error(root) or (write_error(volumes) if os.path.ismount(os.path.realpath(volumes)) else "")
+def _first_write_error(directories: Iterable[Path]) -> str:
+    """Test each file system once."""
+    by_device: dict[object, Path] = {}
+    for directory in directories:
+        try:
+            by_device.setdefault(directory.stat().st_dev, directory)
+        except OSError:
+            by_device[directory] = directory  # The write tells whether the disk is the cause.
+    return next(filter(None, map(write_error, by_device.values())), "")

@@ -68,7 +68,7 @@ class Decisions(Checker):
 
 def _other_inputs(view: ClusterView) -> Known:
     """Return the fields of a cluster view other than its live nodes, in hashable form."""
-    return view.left, _items(view.eligible), view.draining, view.behind, view.owners, view.awaited
+    return view.left, _items(view.eligible), view.draining, view.behind, view.owners, view.awaited, view.unwritable
 
 
 def _items(mapping: Mapping[str, tuple[str, ...]]) -> tuple[tuple[str, tuple[str, ...]], ...]:

@@ -31,11 +31,15 @@ class Takeovers(Checker):
     def __init__(self) -> None:
         super().__init__()
         self._seen: set[tuple[DeploymentId, Slot, Claim]] = set()
+        self._unwritable: set[NodeId] = set()
+        """The nodes whose disks have refused a write."""
 
     def performs(self, cluster: Cluster, host: Host, effect: Effect) -> None:
         assert isinstance(effect, Persist)
         agent = host.agent
         assert agent is not None
+        if host.storage.failing:
+            self._unwritable.add(host.node)
         stated = (write.deployment for write in effect.writes if isinstance(write, AppendChanges | PutSnapshot))
         for id in dict.fromkeys(stated):
             deployment = agent.deployments.get(id)
@@ -44,12 +48,12 @@ class Takeovers(Checker):
             for mine in deployment.state.promises_of(host.node):
                 if (id, mine.slot, mine.claim) not in self._seen:
                     self._seen.add((id, mine.slot, mine.claim))
-                    for runner in _known_runners(agent, deployment.document, mine):
+                    for runner in _known_runners(agent, deployment.document, mine, self._unwritable):
                         name = next(other.name for other in cluster.live() if other.node == runner)
                         self.found(cluster, f"{host.name} took over {mine.slot}, which is healthy on {name}")
 
 
-def _known_runners(agent: AnyAgent, document: Document, mine: Promise) -> Iterator[NodeId]:
+def _known_runners(agent: AnyAgent, document: Document, mine: Promise, unwritable: set[NodeId]) -> Iterator[NodeId]:
     """Yield the live nodes that had reported the slot as healthy before the promise ``mine`` was written.
 
     A slow disk may delay ``mine`` until a node that looked dead is back. Such a promise is withdrawn before it reaches
@@ -67,8 +71,12 @@ def _known_runners(agent: AnyAgent, document: Document, mine: Promise) -> Iterat
         is_moved_job = other.reason_code is ReasonCode.COMPLETED and other.node in sources
         # A claim is higher than all that its node knew. The promise may have been rewritten before it was submitted.
         was_known = other.claim.lamport < mine.claim.lamport
+        # A node that cannot write cannot correct its report. Its slots without data may be taken.
+        has_data = state.has_data(other.slot) or other.has_anonymous_data
+        is_stale = other.node in unwritable and other.node in mine.instead_of and not has_data
         if (
             is_there
+            and not is_stale
             and not is_moved_job
             and was_known
             and document.knew(place, (PROMISES, f"{other.node}/{other.slot}"))

@@ -13,6 +13,8 @@ from types import SimpleNamespace
 from crdt import Replica
 from gary import formats
 from gary.core.advertising import Settings
+from gary.core.clock import Clock
+from gary.core.conditions import Conditions
 from gary.core.deployments.addresses import SPACE
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.deployment import Deployment
@@ -104,6 +106,7 @@ class Member:
         self._numbers = itertools.count(1)
         self.settings = Settings(self.node[-2:], {}, changes_per_epoch=self.changes_per_epoch)
         self.clock, self.events, self.outbox = _Clock(self), _Events(self), _Outbox(self)
+        self.conditions = Conditions(Clock(lambda effects: None, lambda: 1), lambda: None)
         self.cluster, self.engines = _Cluster(self), _Engines(self)
         self.advertising, self.upgrade = _Advertising(self), _Upgrade(self)
         self.retained_data = RetainedData({})

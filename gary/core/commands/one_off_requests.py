@@ -64,16 +64,19 @@ def read_request(here: CommandedNode, command: Command, deployment: Deployment) 
 def _choose_node(
     here: CommandedNode, command: Command, deployment: Deployment, service: Service, place: Place
 ) -> NodeId:
-    members = live_members(deployment.state, deployment.view())
+    view = deployment.view()
+    members = live_members(deployment.state, view)
     if place.node:
         if place.node not in members:
             raise NoPlace(f"it must run on {here.cluster.display_name(place.node)}, which is down or not a member")
         return place.node
     # Once a node is chosen, it has the uploaded image and files. The order of the others is the same on every member.
     chosen = command.arguments.get("node")
-    local = (node for node in place.preferred if node == here.node and not place.homeless)
+    local = (node for node in place.preferred if node == here.node)
     others = rendezvous(service.name, members)
-    for node in (chosen, *local, *(() if place.homeless else place.preferred), *others):
+    # Data without a home is found again only if the order never changes.
+    ranked = sorted((*local, *place.preferred, *others), key=lambda node: view.severity(node, service))
+    for node in (chosen, *(others if place.homeless else ranked)):
         room = here.cluster.room(node) if isinstance(node, str) and node in members else None
         if room and supports(RuntimeName.DOCKER, room) and is_suitable(service, room, is_running_there=False):
             return room.node

@@ -13,9 +13,10 @@ unreachable node keeps its slots. The nodes that cannot reach it merely stop cou
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from gary.core.deployments.cluster_view import BootEpochs, ClusterView
+from gary.core.deployments.faulty_hosts import is_movable
 from gary.core.deployments.home_nodes import (
     follows_owner,
     home_of,
@@ -91,14 +92,19 @@ def live_promises(state: State, view: ClusterView, slot: Slot) -> list[Promise]:
 
     A live node that was removed from the members is ignored, because it may have lost the document and with it the
     record of its promises. It counts again once it makes a new promise. The source of a finished move is ignored too.
+
+    A node that cannot write to its disk cannot offer its slots, so its movable ones are returned as ``yielding``.
     """
     moved_away = state.data_moves.moved_away
-    return [
+    live = [
         promise
         for promise in state.active_promises.get(slot, ())
         if promise.node in view.alive and not state.is_gone(promise.node) and (promise.node, slot) not in moved_away
         if not state.is_superseded(promise)
     ]
+    if view.faults and (unwritable := view.unwritable):
+        return [replace(p, yielding=True) if p.node in unwritable and is_movable(state, p) else p for p in live]
+    return live
 
 
 def is_believed_healthy(promise: Promise, view: ClusterView) -> bool:
@@ -288,13 +294,14 @@ def live_members(state: State, view: ClusterView) -> tuple[NodeId, ...]:
 
 
 def staying_members(state: State, view: ClusterView) -> tuple[NodeId, ...]:
-    """Return the deployment's live members that are not draining."""
-    return tuple(node for node in live_members(state, view) if node not in view.draining)
+    """Return the deployment's live members that are not draining, and can store changes."""
+    excluded = view.draining | view.unwritable
+    return tuple(node for node in live_members(state, view) if node not in excluded)
 
 
 def resilience(state: State, view: ClusterView) -> int:
     """Return how many nodes should store the deployment's document: the spec's number, limited to the usable nodes."""
-    staying = len(view.alive) - sum(node in view.alive for node in view.draining | view.behind)
+    staying = len(view.alive) - sum(node in view.alive for node in view.draining | view.behind | view.unwritable)
     return 0 if state.spec is None else min(state.spec.resilience, staying)
 
 
@@ -330,10 +337,10 @@ def failover_order(state: State, view: ClusterView, missing: NodeId) -> list[Nod
     """Return the live members in the order in which they look for replacements for the slots of node ``missing``.
 
     An empty ``missing`` stands for new slots. Then the node that received the deploy comes first, because it is the
-    first to know about them.
+    first to know about them. Nodes that cannot write to their disks come last.
     """
     members = live_members(state, view)
     order = rendezvous(missing or str(state.effective), members)
     if not missing and state.effective is not None and state.effective.author in members:
         order.sort(key=lambda node: state.effective is None or node != state.effective.author)
-    return order
+    return sorted(order, key=view.unwritable.__contains__)

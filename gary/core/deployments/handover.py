@@ -3,23 +3,28 @@
 A *handover* moves a slot without downtime. The node marks its promise as ``yielding`` and keeps the container running.
 Another node promises the slot, and the first node withdraws once the replacement is healthy (see ``assignment``).
 
-A node hands over its stateless slots while it is draining, and single slots when ``gary rebalance`` asks it to. A slot
-is *stateful* if it, or a slot that must run beside it, writes to a volume or a directory. That includes anonymous
-volumes, which only the engine knows. The node records them in its promise, so that the fact survives a restart.
+A node hands over its stateless slots while it is draining or its host has a fault (see ``faulty_hosts``), and single
+slots when ``gary rebalance`` asks it to.
+
+A slot is *stateful* if it, or a slot that must run beside it, writes to a volume or a directory. That includes
+anonymous volumes, which only the engine knows. The node records them in its promise, so that this survives a restart.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Container
+from collections.abc import Collection
 from dataclasses import replace
 
 from gary.core.deployments.assignment import current_slots, live_promises
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.data_affinity import may_have_anonymous_data
-from gary.core.deployments.home_nodes import HOMES_SINCE, home_of, places, slots_on_same_host
+from gary.core.deployments.faulty_hosts import has_better_node, is_movable
+from gary.core.deployments.home_nodes import HOMES_SINCE, group_of, home_of, is_stateful, places
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
+from gary.core.deployments.outages import engine_down_since
 from gary.core.deployments.reconciler import Containers
+from gary.core.deployments.scheduled_runs import open_run
 from gary.core.deployments.state import Promise, PromiseState, State
 from gary.core.deployments.traffic_targets import serves
 from gary.core.deployments.updates.choose_settings import is_job
@@ -27,12 +32,6 @@ from gary.identity import Slot, service_of, slot_order
 from gary.runtime.base import ContainerState
 
 SHUTTING_DOWN = "the host is shutting down"
-
-
-def is_stateful(state: State, slot: Slot, anonymous: Container[Slot]) -> bool:
-    """Whether ``slot`` cannot move without leaving data behind. ``anonymous``: the slots with anonymous volumes."""
-    together = (slot, *slots_on_same_host(state, slot))
-    return any(state.has_data(each) or each in anonymous or state.locations.needed_by(each) for each in together)
 
 
 def recorded_anonymous(state: State) -> set[Slot]:
@@ -52,12 +51,15 @@ class Handover:
     """The handovers of one deployment's slots from this node.
 
     ``anonymous``: the slots whose anonymous volumes on this host may hold data. ``is_rebalancing``: this node runs
-    ``gary rebalance`` for the deployment, and must stay a member until that ends.
+    ``gary rebalance`` for the deployment, and must stay a member until that ends. ``evacuated``: the slots that are
+    offered because of a fault.
     """
 
     def __init__(self, here: MemberNode) -> None:
         self.anonymous: set[Slot] = set()
         self.is_rebalancing = False
+        self.evacuated: set[Slot] = set()
+        self._evacuate_at: dict[Slot, float] = {}
         self._node = here
         self._written: set[Slot] = set()
         """Slots that have been healthy on this node with anonymous volumes. It is kept while the engine is down."""
@@ -90,6 +92,27 @@ class Handover:
         self._requested_until = {slot: until for slot, until in self._requested_until.items() if until > now}
         for until in self._requested_until.values():
             wake_up.by(until)
+
+    def observe_faults(self, state: State, view: ClusterView, now: float, wake_up: WakeUp) -> None:
+        """Update ``evacuated``. Slots that run together are offered at the same time."""
+        before, self._evacuate_at, self.evacuated = self._evacuate_at, {}, set()
+        for promise in state.promises_of(view.node) if view.node in view.faults else ():
+            if self._should_evacuate(state, view, promise):
+                group = group_of(state, promise.slot)
+                at = self._evacuate_at[group] = before[group] = before.get(
+                    group
+                ) or self._node.conditions.move_pacer.reserve(now)
+                if at <= now:
+                    self.evacuated.add(promise.slot)
+                else:
+                    wake_up.by(at)
+
+    def _should_evacuate(self, state: State, view: ClusterView, promise: Promise) -> bool:
+        if not is_movable(state, promise) or self.is_stateful(state, promise.slot):
+            return False
+        if open_run(state, promise.node, promise.slot) and engine_down_since(self._node, state, promise) is not None:
+            return False  # Only the engine can tell how the run ends.
+        return has_better_node(view, promise.node, state.promised(promise))
 
     # Requests
 
@@ -141,7 +164,9 @@ class Handover:
         if stated.state is PromiseState.WITHDRAWN:
             return stated
         slot = stated.slot
-        if stated.yielding and not self.must_yield(state, slot) and self._has_to_stay(state, view, slot):
+        if slot in self.evacuated:
+            stated = replace(stated, yielding=True)
+        elif stated.yielding and not self.must_yield(state, slot) and self._has_to_stay(state, view, slot):
             stated = replace(stated, yielding=False)  # No other node could take over the slot.
         if slot in self._out_of_service and serves(stated):
             stated = replace(stated, state=PromiseState.STARTING, reason=SHUTTING_DOWN)

@@ -17,6 +17,7 @@ of another container, its *owner*.
 
 from __future__ import annotations
 
+from collections.abc import Container
 from dataclasses import replace
 
 from gary import formats
@@ -166,6 +167,12 @@ def slots_on_same_host(state: State, slot: Slot) -> tuple[Slot, ...]:
     return slots_together(state.services, state.sharing.get(service_of(slot), ()), slot)
 
 
+def is_stateful(state: State, slot: Slot, anonymous: Container[Slot]) -> bool:
+    """Whether ``slot`` cannot move without leaving data behind. ``anonymous``: the slots with anonymous volumes."""
+    together = (slot, *slots_on_same_host(state, slot))
+    return any(state.has_data(each) or each in anonymous or state.locations.needed_by(each) for each in together)
+
+
 def network_owner(state: State, slot: Slot, service: Service | None) -> Slot:
     """Return the slot whose network namespace the container of ``slot`` uses; empty if it has its own."""
     if service is None or not service.network_of:
@@ -193,4 +200,4 @@ def _node_with_data(state: State, view: ClusterView, slot: Slot) -> NodeId:
         return home
     # Ignore a node that is giving up the slot: the rest of the group should move with the slot, not to that node.
     staying = (p.node for p in state.active_promises.get(slot, ()) if p.node in view.alive and not p.yielding)
-    return next(staying, "")
+    return min(staying, key=view.unwritable.__contains__, default="")  # Such a node cannot record that it gives up.

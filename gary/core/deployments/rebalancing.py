@@ -12,8 +12,8 @@ from dataclasses import dataclass
 
 from gary.core.deployments.assignment import is_believed_healthy, live_promises
 from gary.core.deployments.cluster_view import ClusterView
-from gary.core.deployments.handover import is_stateful, recorded_anonymous
-from gary.core.deployments.home_nodes import follows_owner, slots_on_same_host
+from gary.core.deployments.handover import recorded_anonymous
+from gary.core.deployments.home_nodes import follows_owner, is_stateful, slots_on_same_host
 from gary.core.deployments.placement import (
     NO_NETWORKS,
     AvailableResources,
@@ -130,6 +130,7 @@ class _Plan:
 
     def __init__(self, state: State, view: ClusterView, rooms: Rooms, unconnected: Collection[NodeId]) -> None:
         self._state = state
+        self._view = view
         self._rooms = {node: room for node, room in sorted(rooms.items()) if node not in view.behind}
         self._zones = {node: room.zone for node, room in rooms.items()}
         self._unconnected = dict.fromkeys(unconnected, NO_NETWORKS)
@@ -167,7 +168,7 @@ class _Plan:
             Vacancy(
                 slot,
                 self._service(slot),
-                barred=self._state.failed_at(slot) | {self._nodes[slot]},
+                barred=self._state.failed_at(slot) | {self._nodes[slot], *self._faulty(slot)},
                 group=group[0],
                 unconnected=self._unconnected if needs_network(self._service(slot)) else {},
             )
@@ -184,6 +185,9 @@ class _Plan:
         counts, attributes = ReplicaCounts(kept, self._zones), {n: room.attribute for n, room in self._rooms.items()}
         crowding = counts.crowding([self._service(slot) for slot in group], attributes)
         return {node: (crowding.get(node, ()), counts.rank(node, service_of(group[0]))) for node in nodes}
+
+    def _faulty(self, slot: Slot) -> list[NodeId]:
+        return [node for node in self._view.faults if self._view.severity(node, self._service(slot))]
 
     def _kept(self, without: Collection[Slot]) -> dict[NodeId, list[Slot]]:
         kept: dict[NodeId, list[Slot]] = {}

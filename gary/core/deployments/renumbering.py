@@ -31,6 +31,7 @@ from gary.core.deployments.assignment import SlotAssignment
 from gary.core.deployments.attachments import reason_to_decline
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.document import Draft
+from gary.core.deployments.faulty_hosts import FAULTS_SINCE, fault_objection
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.state import PromiseState, State
 from gary.identity import DeploymentId, Generation, NodeId, Slot
@@ -78,6 +79,10 @@ class Renumbering:
         earlier = self._declined.pop((sender, assignment.slot), None)
         is_asked_again = earlier is not None and earlier[0] == assignment
         reason = self.reason_to_decline(state, view, assignment, service, is_last_resort=is_asked_again)
+        if not reason and not assignment.places and view.node in view.faults:
+            # A sender that knows of faults has tried the other nodes first.
+            is_last = is_asked_again or self._node.cluster.reads(sender) >= FAULTS_SINCE
+            reason = fault_objection(view, view.node, service, assignment.holder, is_last_resort=is_last)
         if reason and not is_asked_again:
             self._declined[sender, assignment.slot] = assignment, now
         return reason

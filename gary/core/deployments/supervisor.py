@@ -25,13 +25,14 @@ from gary.core.deployments.assignment import (
     replaced_nodes,
 )
 from gary.core.deployments.attachments import reason_to_decline
-from gary.core.deployments.cluster_view import ClusterView
+from gary.core.deployments.cluster_view import UNUSABLE, ClusterView
 from gary.core.deployments.connection_draining import Drains
 from gary.core.deployments.container_operations import ContainerOperations
 from gary.core.deployments.data_check import missing_data
 from gary.core.deployments.data_moves import as_paused, awaits_switch, paused_slots
 from gary.core.deployments.dependencies import awaited_before_start, is_start_awaited
 from gary.core.deployments.document import REASON_LENGTH_MAX, Draft
+from gary.core.deployments.faulty_hosts import cannot_update
 from gary.core.deployments.final_exits import record_terminal_status, reset_terminal_status
 from gary.core.deployments.handover import Handover
 from gary.core.deployments.home_nodes import HOMES_SINCE, demoted_home, home_of, recorded_home_nodes, uses_data
@@ -80,6 +81,7 @@ from gary.core.deployments.traffic_targets import serves
 from gary.core.deployments.updates.choose_settings import is_job, restart_policy
 from gary.core.deployments.updates.replacements import wanted_fingerprint
 from gary.core.deployments.updates.slot_updater import SlotUpdater, is_replacement, with_update_delay
+from gary.host_faults import HostFault
 from gary.identity import Claim, DeploymentId, Generation, NodeId, Slot, is_one_off, service_of
 from gary.runtime.base import Container, ContainerState, Health
 from gary.spec import RestartCondition, Service
@@ -361,6 +363,7 @@ class SlotSupervisor:
 
         This also records home nodes, permanent failures, finished jobs, scheduled runs and the progress of updates.
         """
+        self.handover.observe_faults(state, view, now, wake_up)
         clear_old_marks(state, self._node.node, draft)
         if state.runs:
             self._schedules.end_runs(state, containers, self.paused(state), draft)
@@ -391,7 +394,7 @@ class SlotSupervisor:
                 self._log_state_change(state, promise, stated)
                 if stated.once_healthy and not promise.once_healthy:
                     self._log_volumes_left_behind(state, containers, stated)
-                if self._has_failed_permanently(state, promise, stated):
+                if self._has_failed_permanently(state, view, promise, stated):
                     draft.record_failure(stated.generation, stated.slot)
             if is_scheduled(state, promise):
                 may_start = partial(self._may_begin_run, state, view, promise, stated)
@@ -429,7 +432,7 @@ class SlotSupervisor:
         withdrawal = reason_to_withdraw(state, view, promise)
         if withdrawal is not None and self._node.replicator.is_reclaiming(self._id, promise.slot):
             return promise
-        if withdrawal is not None and down_since is None and self._finishes_run(state, promise, withdrawal):
+        if withdrawal is not None and down_since is None and self._finishes_run(state, promise, container, withdrawal):
             withdrawal = None
         if withdrawal is None and down_since is None and self._needs_start(state, promise, container):
             withdrawal = reason_not_to_start(state, view, promise)
@@ -447,7 +450,8 @@ class SlotSupervisor:
                 # A handover that the host's shutdown interrupted is not continued.
                 return replace(restated, yielding=self.handover.must_yield(state, promise.slot))
             return restated
-        update = self._updater.advance(state, view, promise, containers, now, wake_up)
+        is_held = cannot_update(state, view, promise)
+        update = None if is_held else self._updater.advance(state, view, promise, containers, now, wake_up)
         if isinstance(update, Promise):
             return replace(update, yielding=self.handover.must_yield(state, promise.slot))
         if down_since is None:
@@ -465,8 +469,12 @@ class SlotSupervisor:
             return replace(stated, yielding=True)
         return replace(stated, instead_of=replaced_nodes(state, view, stated))
 
-    def _finishes_run(self, state: State, promise: Promise, withdrawal: Withdrawal) -> bool:
+    def _finishes_run(
+        self, state: State, promise: Promise, container: Container | None, withdrawal: Withdrawal
+    ) -> bool:
         """Whether a scheduled job keeps running although another node has taken over its slot. That node waits."""
+        if promise.slot in self.handover.evacuated and self._needs_start(state, promise, container):
+            return False
         may_wait = withdrawal.other_node != "" and not self._node.advertising.is_leaving
         return may_wait and self._schedules.is_running(state, promise.slot) and not uses_data(state, promise.slot)
 
@@ -558,13 +566,15 @@ class SlotSupervisor:
             message = f"the anonymous volumes on {names} were not moved to the replica's new host"
             self._node.events.tell("volumes", message, deployment=state.name, slot=promise.slot)
 
-    def _has_failed_permanently(self, state: State, before: Promise, stated: Promise) -> bool:
+    def _has_failed_permanently(self, state: State, view: ClusterView, before: Promise, stated: Promise) -> bool:
         """Whether this node has just given up the slot because its container keeps failing.
 
-        A node also offers a slot to others during a handover, or while its engine is down. That does not count as a
-        failure.
+        A node also offers a slot to others during a handover, or while its host cannot run it. That does not count as
+        a failure.
         """
         if stated.state is not PromiseState.FAILING or not stated.yielding or before.yielding:
+            return False
+        if view.severity(stated.node, state.promised(stated)) == UNUSABLE:
             return False
         return not self.handover.must_yield(state, stated.slot) and engine_down_since(self._node, state, stated) is None
 
@@ -620,7 +630,9 @@ class SlotSupervisor:
                 if not containers.get(operation.slot):
                     self._operations.create(state, operation, is_first=operation.slot not in durable_homes)
             elif isinstance(operation, Start) and operation.service.schedule:
-                self._schedules.operate(state, operation, seen[operation.slot], is_on_disk=is_on_disk)
+                # After a disk failure, this node must first learn whether another one has done the run.
+                may_run = is_on_disk and not self._node.conditions.is_failing(HostFault.STATE_UNWRITABLE)
+                self._schedules.operate(state, operation, seen[operation.slot], is_on_disk=may_run)
             else:
                 self._operations.perform(state, operation)
         self._updater.operate(state, wanted, containers, being_read, now)

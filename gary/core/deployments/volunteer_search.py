@@ -4,7 +4,8 @@ Every member sees the same unassigned slots, and no leader is elected. A rendezv
 one asks for volunteers. Each of the others waits according to its rank, and acts only if slots are still unassigned.
 The slots of an unreachable node first wait for the failover delay (see ``failover_delay``).
 
-If no node can take a slot, those that declined it are asked once more, as a last resort (see ``renumbering``).
+If no node can take a slot, those that declined it are asked once more, as a last resort (see ``renumbering``). So are
+the nodes that have a fault (see ``faulty_hosts``).
 """
 
 from __future__ import annotations
@@ -23,10 +24,11 @@ from gary.core.deployments.assignment import (
     staying_members,
     witnesses_needed,
 )
-from gary.core.deployments.cluster_view import ClusterView
+from gary.core.deployments.cluster_view import UNUSABLE, ClusterView
 from gary.core.deployments.data_affinity import declares_data, prefers_home
 from gary.core.deployments.document import Draft
 from gary.core.deployments.failover_delay import FailoverDelay, Timeouts
+from gary.core.deployments.faulty_hosts import fault_objection
 from gary.core.deployments.handover import recorded_anonymous
 from gary.core.deployments.home_nodes import group_of, home_of, places
 from gary.core.deployments.next_evaluation import WakeUp
@@ -95,6 +97,8 @@ class Recruitment:
         self._waits = Timeouts().at(here.pace)
         self._failover = FailoverDelay(here, self._waits)
         self._vacant_since: dict[Slot, float] = {}
+        self._take_over_at: dict[Slot, float] = {}
+        """When to replace each slot of a node that cannot write to its disk, and so cannot pace its own handovers."""
 
         self._call: Call | None = None
         self._call_until = 0.0
@@ -263,6 +267,7 @@ class Recruitment:
             for slot in [slot for slot in memory if slot not in needed]:
                 del memory[slot]
         self._last_resort &= needed
+        self._take_over_at = {slot: at for slot, at in self._take_over_at.items() if slot in needed}
         if not needed and self._call is None:
             self._attempts = 0
 
@@ -286,7 +291,10 @@ class Recruitment:
             vacant_since = self._vacant_since.setdefault(slot, now)
             if missing and missing not in due_at:
                 due_at[missing] = self._failover.due_at(state, view, missing, now, wake_up)
-            if not missing:
+            if assignment.holder is not None and assignment.holder.node in view.unwritable:
+                self._take_over_at[slot] = self._take_over_at.get(slot) or self._node.conditions.move_pacer.reserve(now)
+                at = max(vacant_since, self._take_over_at[slot]) + rank_delay_s
+            elif not missing:
                 at = vacant_since + rank_delay_s
             elif missing in view.left:
                 at = due_at[missing]
@@ -342,6 +350,9 @@ class Recruitment:
         lacking = self._node.networks.lacking(view.alive) if needs_network(service) else ()
         objections = dict.fromkeys(lacking, NO_NETWORKS) | self._declined_invitations.get(slot, {})
         is_last_resort = slot in self._last_resort
+        for node in () if where else view.faults:
+            if fault := fault_objection(view, node, service, assignment.holder, is_last_resort=is_last_resort):
+                objections[node] = fault
         if own := self._renumbering.reason_to_decline(state, view, assignment, service, is_last_resort=is_last_resort):
             objections[view.node] = own
         return Vacancy(slot, service, barred - where, where, group_of(state, slot), objections)
@@ -424,13 +435,15 @@ class Recruitment:
         zones = self._zones({*live_members(state, view), *kept})
         sizes = self._sizes((room.node for room in rooms), len(live_members(state, view)))
         failing = self._failing(state, now)
+        for node in view.faults:
+            failing.update((node, v.service.name) for v in vacancies if view.severity(node, v.service) == UNUSABLE)
         homes = _homes(state, kept)
         distribution = distribute(vacancies, rooms, kept, zones, failing, self._resources(kept), sizes, homes)
         invited = dict(distribution.invited)
         own = invited.pop(view.node, ())
         coming = {*staying_members(state, view), *invited, *self._invited_until}
         short = resilience(state, view) - len(coming)
-        spare = [room for room in rooms if room.node not in coming and room.accepting]
+        spare = [room for room in rooms if room.node not in coming | view.unwritable and room.accepting]
         invited |= dict.fromkeys(choose_witnesses(spare, short, self._zones(coming).values(), self._deployment), ())
         for slot, reasons in distribution.declined.items():
             self._declined_offers.setdefault(slot, {}).update(reasons)
@@ -507,7 +520,7 @@ class Recruitment:
             has_declined = bool(self._declined_invitations.pop(vacancy.slot, None)) or view.node in vacancy.unconnected
             if vacancy.slot in self._last_resort:
                 self._last_resort.remove(vacancy.slot)
-            elif has_declined:
+            elif has_declined or not view.faults.keys().isdisjoint(vacancy.unconnected):
                 self._last_resort.add(vacancy.slot)
                 is_due = True
         return is_due

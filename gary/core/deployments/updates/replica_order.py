@@ -4,7 +4,8 @@ A service's slots are updated in a fixed order, a few at a time. A slot waits wh
 not yet been healthy at the new generation. "Has been healthy" never becomes false again, so a node with stale
 information may wait longer than necessary, but never updates too early.
 
-A slot also waits while its host could not run the new container, so the old one is not stopped too early.
+A slot also waits while its host could not run the new container, so the old one is not stopped too early. If that
+is because of a fault of the host, the other slots treat it as unassigned.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from dataclasses import dataclass, replace
 
 from gary.core.deployments.assignment import current_slots, live_promises
 from gary.core.deployments.cluster_view import ClusterView
+from gary.core.deployments.faulty_hosts import cannot_update
 from gary.core.deployments.placement import AvailableResources, refusal, requirement
 from gary.core.deployments.state import Promise, PromiseState, State
 from gary.core.deployments.updates.choose_settings import parallelism, plan
@@ -58,7 +60,7 @@ def _progress(state: State, view: ClusterView, name: str) -> _Progress:
     for slot in _slots_of(state, view, name):
         before = len(waiting), unassigned
         if not is_done(state, slot) and slot not in failed:
-            live = live_promises(state, view, slot)
+            live = [promise for promise in live_promises(state, view, slot) if not cannot_update(state, view, promise)]
             waiting += [slot] if live else []
             started += [slot] if any(map(state.is_current, live)) or _is_first_start(live) else []
             unassigned += not live
