@@ -431,6 +431,7 @@ class Driver:
         self._operated(host, life, operation, container, reason)
 
     def _operated(self, host: Host, life: int, operation: int, container: Container | None, reason: str) -> None:
+        container = container and _dated(host, container)
         self.input(host, life, lambda a, now: a.operated(operation, container, reason, now))
 
     def _hang(self, host: Host, limit_s: float, go_on: Callable[[bool], None], give_up: Callable[[], None]) -> None:
@@ -603,7 +604,7 @@ class Driver:
         now = self._clock.now
         try:
             capacity = host.engine.capacity(now)
-            found = [c for node in host.agent.observed_nodes for c in host.engine.containers(node, now)]
+            found = [_dated(host, c) for node in host.agent.observed_nodes for c in host.engine.containers(node, now)]
         except RuntimeFailure as error:
             self._counters["engine_refused"] += 1
             self._listing_failed(host, life, str(error))
@@ -632,6 +633,15 @@ class Driver:
             living = host.engine.living(self._clock.now)
             self.input(host, life, partial(_see_programs, living))
             self._clock.after(PROGRAMS_PAUSE_S, self._report_processes, host, life, since)
+
+
+def _dated(host: Host, container: Container) -> Container:
+    """Convert the container's virtual times to Unix time, if the agent may compare them with its clock."""
+    request = host.data.requests.get(container.id)
+    if request is None or not request.service.timeout_s or not container.started_at_s:
+        return container
+    finished_s = container.finished_at_s and container.finished_at_s + WALL_S
+    return replace(container, started_at_s=container.started_at_s + WALL_S, finished_at_s=finished_s)
 
 
 def _image_to_pull(request: StartRequest) -> str | None:

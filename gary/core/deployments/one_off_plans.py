@@ -117,6 +117,7 @@ def as_one_off(service: Service) -> Service:
         depends_on=(),
         schedule="",
         timezone=UTC_ZONE,
+        timeout_s=0.0,
         ports=(),
         ingress=(),
         entries=(),

@@ -37,6 +37,7 @@ from gary.core.deployments.final_exits import record_terminal_status, reset_term
 from gary.core.deployments.handover import Handover
 from gary.core.deployments.home_nodes import HOMES_SINCE, demoted_home, home_of, recorded_home_nodes, uses_data
 from gary.core.deployments.home_records import record_home
+from gary.core.deployments.job_timeouts import timeout_of, with_timeout
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.one_offs import OneOffs
@@ -308,6 +309,9 @@ class SlotSupervisor:
                 self._operations.mark_stopped(container)
             known = self._outages.restart_state_after_shutdown(state, promise, known, container, policy)
             seen = observe(known, container, policy, now)
+            if container is not None:
+                limit_s, unwatched = timeout_of(state, promise), self._outages.was_unwatched(promise)
+                seen = with_timeout(known, seen, container, limit_s, self._node.clock, wake_up, was_unwatched=unwatched)
             if state.groups and _is_unfinished_job(state, promise):
                 seen = self._follow_job(promise.slot, container, seen)
             if seen != restart_state:
@@ -355,6 +359,8 @@ class SlotSupervisor:
             is_stopped = self._operations.was_stopped(container)
             if policy is not None and not is_stopped and (reason := failure_of(container, policy)):
                 yield container, reason
+            elif not is_stopped and (tried := self.restart_states.get(slot)) and tried.is_timed_out:
+                yield container, tried.reason
 
     def update_promises(
         self, state: State, view: ClusterView, containers: Containers, draft: Draft, now: float, wake_up: WakeUp
