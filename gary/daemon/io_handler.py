@@ -41,6 +41,9 @@ from gossip import GossipError, Transport, TransportFactory
 if TYPE_CHECKING:
     from gary.daemon.fence import Fences
 
+CLEANUP_WAIT_S = 0.5
+"""How long a change to the networks waits for the engines to remove unused ones."""
+
 
 class IoHandler:
     """Dispatches IO requests to the transport, certificate issuer, host network and container runtimes.
@@ -67,6 +70,7 @@ class IoHandler:
         self._fences: Fences | None = None
         self._cleaned_for: Wanted | None = None
         """The last applied network configuration, unless the engines still have networks to remove for it."""
+        self._cleanup: asyncio.Task[list[str]] | None = None
 
     async def answer(self, request: IoRequest[Any]) -> object:
         """Execute an IO request, and return its result or an ``IoFailure`` for ``Agent.answered``."""
@@ -165,12 +169,23 @@ class IoHandler:
         """Remove the engines' networks that ``wanted`` lacks, and return the error messages.
 
         A change that drops no network skips this, because new containers would wait for a busy engine. A repeated
-        configuration is a repair, which does not skip it.
+        configuration is a repair, which does not skip it. A hung engine must not delay changes to the load balancing,
+        so a slow cleanup continues in the background, and the next repair repeats it.
         """
         before, self._cleaned_for = self._cleaned_for, wanted
         ids = [network.id for network in wanted.networks]
         if before is not None and before != wanted and {network.id for network in before.networks} <= set(ids):
             return []
+        if not ids:
+            return await self._keep_networks(ids)
+        if self._cleanup is None or self._cleanup.done():
+            self._cleanup = asyncio.create_task(self._keep_networks(ids))
+            await asyncio.wait([self._cleanup], timeout=CLEANUP_WAIT_S)
+        else:
+            self._cleaned_for = None
+        return self._cleanup.result() if self._cleanup.done() else []
+
+    async def _keep_networks(self, ids: Sequence[str]) -> list[str]:
         failures = []
         for runtime in self._runtimes.values():
             if isinstance(runtime, NetworkRuntime):

@@ -182,7 +182,7 @@ def test_an_agent_that_starts_while_others_are_down_keeps_the_tunnels_to_their_h
     for _ in range(20):
         cluster.run(1.0)
         routes = {(peer.key, peer.endpoint, peer.routed, peer.is_lost) for peer in network.applied.peers}
-    assert routes == {(peer.key, peer.endpoint, peer.routed, False) for peer in before}
+        assert routes == {(peer.key, peer.endpoint, peer.routed, False) for peer in before}
 
 
 @pytest.mark.parametrize(("is_down", "engine_is_slow"), [(False, False), (True, False), (True, True)])

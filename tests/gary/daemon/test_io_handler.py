@@ -6,10 +6,10 @@ import asyncio
 from pathlib import Path
 from unittest.mock import Mock
 
-from gary.core.io_requests import ApplyNetwork, IoFailure
+from gary.core.io_requests import ApplyNetwork, IoFailure, WatchPaths
 from gary.daemon.io_handler import IoHandler
 from gary.daemon.peer_addresses import Endpoints
-from gary.network.base import Peer, Wanted
+from gary.network.base import HostNetwork, Peer, Wanted
 from gary.network.memory import MemoryNetwork, MemoryWire
 from gary.network.testing import SHOP, network, part
 from gary.runtime.docker import DockerRuntime
@@ -50,3 +50,24 @@ async def test_the_engine_is_asked_to_remove_networks_only_if_one_was_dropped_or
         assert await handler.answer(ApplyNetwork(wanted)) is None
         asked.append(engine.keep_networks.await_count)
     assert asked == [1, 0, 1, 1]
+
+
+async def test_a_hung_engine_does_not_hold_up_changes_to_the_network(tmp_path: Path) -> None:
+    engine, responds = Mock(DockerRuntime), asyncio.Event()
+
+    async def hang(ids: object) -> None:
+        await responds.wait()
+
+    engine.keep_networks.side_effect = hang
+    handler = IoHandler(tmp_path, Mock(), Mock(), Mock(), {"docker": engine}, MemoryNetwork(b"", MemoryWire()))
+    async with asyncio.timeout(10):
+        for _ in range(3):
+            assert await handler.answer(ApplyNetwork(Wanted((network(SHOP, 1),)))) is None
+    responds.set()
+    assert await handler.answer(ApplyNetwork(Wanted())) is None
+    assert [call.args for call in engine.keep_networks.await_args_list] == [([network(SHOP, 1).id],), ([],)]
+
+
+async def test_a_driver_without_probes_is_not_asked_for_them(tmp_path: Path) -> None:
+    handler = IoHandler(tmp_path, Mock(), Mock(), Mock(), {}, Mock(HostNetwork))
+    assert await handler.answer(WatchPaths(None)) is None
