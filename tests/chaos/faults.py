@@ -7,13 +7,13 @@ import random
 import subprocess
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass
 
 from tests.chaos.application import NAME
 from tests.chaos.client import Client
 from tests.chaos.judge import HOST_LIMIT_S, NETWORK_LIMIT_S
-from tests.chaos.systems import System
+from tests.chaos.systems import Swarm, System
 from tests.engines import host_faults
 from tests.engines.hosts import Host
 
@@ -85,6 +85,14 @@ def _disk_errors(inject: Callable[[Host], AbstractContextManager[None]]) -> Faul
 
 
 @contextmanager
+def _stopped_engine(scene: Scene) -> Iterator[None]:
+    """The engine also stops the container that stands in for Swarm's routing mesh. That is not held against Swarm."""
+    exempt = scene.client.exempting(scene.host.name) if isinstance(scene.system, Swarm) else nullcontext()
+    with exempt, host_faults.stopped_engine(scene.host):
+        yield
+
+
+@contextmanager
 def _failing_runc(scene: Scene) -> Iterator[Check]:
     has_job = "job" in scene.system.placement()[scene.host.name]
     with host_faults.failing_runc(scene.host):
@@ -138,8 +146,8 @@ def _reboot(scene: Scene) -> Iterator[None]:
     scene.system.shut_down(scene.host)
     with scene.client.exempting(scene.host.name):
         scene.host.power_off()
+        yield
         scene.system.boot(scene.host)
-    yield
 
 
 @contextmanager
@@ -212,7 +220,7 @@ FAULTS = {
     "disk-errors": _disk_errors(host_faults.failing_disk),
     "volume-errors": _disk_errors(host_faults.failing_volumes),
     "hung-engine": Fault(lambda scene: host_faults.hung_engine(scene.host), is_stateless=True),
-    "stopped-engine": Fault(lambda scene: host_faults.stopped_engine(scene.host), ("cache", "db"), is_stateless=True),
+    "stopped-engine": Fault(_stopped_engine, ("cache", "db"), is_stateless=True),
     "failing-runc": Fault(_failing_runc, ("db", "job", "other"), is_stateless=True),
     "clone": Fault(_clone),
     "power-loss": Fault(_power_loss, hold_s=0, is_stateless=True, destroys_data=True),
