@@ -635,6 +635,8 @@ class Node:
 
     def members_changed(self, node: NodeId, change: NodeChange) -> None:
         """Notify each deployment that a peer has changed, and reconcile only the deployments that are affected."""
+        if self.conditions.faults and change is not NodeChange.CAPACITY:
+            self.evaluate_all()  # Any node may have become a better place for this node's replicas.
         for id, deployment in list(self.deployments.items()):
             if deployment.members_changed(node, change, self.clock.now):
                 self.evaluate(id)
