@@ -2,7 +2,7 @@
 
 A request that changes a store answers once the change is durable, with the store's new contents. Every request may be
 repeated, also after the agent or the host has crashed. The core sends one at a time for each store, except for
-``OfferSnapshot``, and begins with ``OpenStore`` after each start of the agent.
+``OfferSnapshot`` and ``CheckStore``, and begins with ``OpenStore`` after each start of the agent.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from gary.core.data_requests import DataOwner
 from gary.core.io_requests import DataIoRequest
 from gary.data.base import DataMount
-from gary.data.snapshots import ListedStore, PulledSnapshot, ScrubCursor, ScrubStep, Store, StoreContents
+from gary.data.snapshots import ListedStore, PulledSnapshot, ScrubCursor, ScrubStep, Store, StoreContents, WriteCheck
 from gary.transfer.base import Source, Ticket
 
 
@@ -31,6 +31,20 @@ class OpenStore(DataIoRequest[StoreContents]):
 
     store: Store
     size_bytes: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class CheckStore(DataIoRequest[WriteCheck]):
+    """Request to write a block through to the store's disk. ``OpenStore`` reports a store that is full or missing."""
+
+    store: Store
+
+
+@dataclass(frozen=True, slots=True)
+class CloseStore(DataIoRequest[None]):
+    """Request to unmount the store's image if it has failed. After an IO error, btrfs writes only when mounted anew."""
+
+    store: Store
 
 
 @dataclass(frozen=True, slots=True)
@@ -156,6 +170,8 @@ class ScrubSnapshot(DataIoRequest[ScrubStep]):
 
 SnapshotRequest = (
     OpenStore
+    | CheckStore
+    | CloseStore
     | ReserveSpace
     | ImportData
     | ExportData

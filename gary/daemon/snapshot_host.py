@@ -7,6 +7,8 @@ import asyncio
 from gary.config import AgentConfig
 from gary.core.io_requests import IoFailure
 from gary.core.snapshot_requests import (
+    CheckStore,
+    CloseStore,
     DeleteSnapshots,
     DiscardLiveData,
     ListStores,
@@ -20,10 +22,12 @@ from gary.core.snapshot_requests import (
     TakeSnapshot,
 )
 from gary.daemon.content import HostContent
+from gary.daemon.write_check import write_error
 from gary.data import paths
 from gary.data.errors import DataError
-from gary.data.snapshots import PulledSnapshot, Store
+from gary.data.snapshots import PulledSnapshot, Store, WriteCheck
 from gary.data.store_directory import StoreDirectory
+from gary.data.store_disks import ImageDisk
 from gary.data.stores import Stores
 from gary.transfer.base import Ticket
 from gary.transfer.errors import TransferFailed
@@ -56,6 +60,10 @@ class SnapshotHost:
             return tuple(await asyncio.to_thread(self._stores.listed))
         if isinstance(request, RemoveStore):
             return await asyncio.to_thread(self._stores.remove, request.store)
+        if isinstance(request, CheckStore):
+            return await asyncio.to_thread(self._check, request.store)
+        if isinstance(request, CloseStore):
+            return await asyncio.to_thread(self._close, request.store)
         if isinstance(request, OfferSnapshot):
             return await self._offer(request)
         directory = await self.open(request.store)
@@ -76,6 +84,17 @@ class SnapshotHost:
             case DeleteSnapshots(_, names):
                 await asyncio.to_thread(directory.delete, names)
         return await asyncio.to_thread(directory.contents)
+
+    def _check(self, store: Store) -> WriteCheck:
+        directory = self._stores.find(store)
+        error, disk = write_error(directory.path), directory.disk
+        if not error or directory.is_full:
+            return WriteCheck()
+        return WriteCheck(error, isinstance(disk, ImageDisk) and not write_error(disk.directory))
+
+    def _close(self, store: Store) -> None:
+        if self._check(store).needs_remount:  # Another store in the same image may have asked first.
+            self._stores.unmount(store)
 
     async def _offer(self, request: OfferSnapshot) -> Ticket | None:
         directory = await asyncio.to_thread(self._stores.find, request.store)

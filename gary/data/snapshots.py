@@ -128,6 +128,14 @@ class StoreContents:
 
 
 @dataclass(frozen=True, slots=True)
+class WriteCheck:
+    """``error``: why a write did not reach the disk. ``needs_remount``: the disk below the image works again."""
+
+    error: str = ""
+    needs_remount: bool = False
+
+
+@dataclass(frozen=True, slots=True)
 class ListedStore:
     """A store on this host. If it is not ``is_mounted``, its live data and snapshots are unknown.
 

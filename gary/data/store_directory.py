@@ -93,6 +93,10 @@ class StoreDirectory:
         return btrfs.subvolume(self.live) is not None
 
     @property
+    def is_full(self) -> bool:
+        return not self.disk.is_read_only and free_bytes(self.disk.root) < _WRITABLE_BYTES_MIN
+
+    @property
     def integrity(self) -> Integrity:
         return self.disk.integrity.get(self.path.name)
 
@@ -139,7 +143,7 @@ class StoreDirectory:
         if self.disk.is_read_only:
             error = f"{self.disk.root} is read-only, probably after a disk error; see the kernel's log"
         is_short = not error and not self.disk.grow()
-        if is_short and free_bytes(self.disk.root) < _WRITABLE_BYTES_MIN:
+        if is_short and self.is_full:
             error = f"the disk that holds {self.disk.directory} is full; free up space"
         if has_live_data and self.disk.sizes.get(self.path) and (lacking := self.disk.lacking_bytes()):
             size_error = (

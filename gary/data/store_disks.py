@@ -159,9 +159,13 @@ class ImageDisk(StoreDisk):
             self._configure_device()
             self._is_configured = True
 
-    def remove(self) -> None:
+    def unmount(self) -> None:
         if self.root.is_mount():
             _run(f"unmount {self.root}", "umount", self.root)
+        self.listings.clear()
+
+    def remove(self) -> None:
+        self.unmount()
         self._image.unlink(missing_ok=True)
         self._image.with_suffix(".new").unlink(missing_ok=True)
         super().remove()
@@ -188,9 +192,8 @@ class ImageDisk(StoreDisk):
 
     def set_aside(self, path: Path) -> None:
         """Unmount the image and rename it, so that ``open`` creates a new one."""
-        _run(f"unmount {self.root}", "umount", self.root)
+        self.unmount()
         paths.rename(self._image, path)
-        self.listings.clear()
         _log.warning("a damaged disk image was renamed to %s", path)
 
     def grow(self, more_bytes: int = 0) -> bool:

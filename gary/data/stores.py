@@ -72,6 +72,14 @@ class Stores:
             if exists(disk.directory) and not any(disk.directory.iterdir()):
                 disk.directory.rmdir()
 
+    def unmount(self, store: Store) -> None:
+        """Unmount the image of ``store``, if it has one. ``open`` mounts it again."""
+        disk = self.find(store).disk
+        with disk.lock:
+            if isinstance(disk, ImageDisk):
+                disk.unmount()
+                self._opened -= {each for each in tuple(self._opened) if each.deployment == store.deployment}
+
     def replace_damaged_image(self, store: Store) -> None:
         """Begin with a new image if this one has damaged metadata, which no new snapshot would repair."""
         disk = self.find(store).disk

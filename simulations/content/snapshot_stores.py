@@ -9,6 +9,8 @@ from functools import partial
 from typing import Any, Final
 
 from gary.core.snapshot_requests import (
+    CheckStore,
+    CloseStore,
     DeleteSnapshots,
     DiscardLiveData,
     ExportData,
@@ -34,6 +36,7 @@ from gary.data.snapshots import (
     Store,
     StoreContents,
     StoredSnapshot,
+    WriteCheck,
 )
 from gary.runtime.base import ContainerState
 from gary.spec.host_data import is_within
@@ -55,6 +58,7 @@ SILENCE_S: Final = 5.0
 CHANGED_BYTES: Final = 10**6
 """The difference between any two successive snapshots."""
 NO_SPACE: Final = "no space left on device"
+IO_ERROR: Final = "Input/output error"
 UNREADABLE: Final = "the file data/table is unreadable"
 SCRUB_STEPS: Final = 2
 
@@ -74,7 +78,7 @@ class Blocks:
 
 
 class SnapshotStores:
-    """The handlers of all hosts."""
+    """The handlers of all hosts. ``failing`` and ``hanging``: the hosts whose disks do that to writes to stores."""
 
     def __init__(self, clock: Clock, network: Network, counters: defaultdict[str, int]) -> None:
         self._clock = clock
@@ -82,6 +86,10 @@ class SnapshotStores:
         self._counters = counters
         self.blocks: defaultdict[SimulatedStore, Blocks] = defaultdict(Blocks)
         self.damaged_images: defaultdict[Host, list[Store]] = defaultdict(list)
+        self.failing: set[Host] = set()
+        self.hanging: set[Host] = set()
+        self._aborted: set[tuple[Host, int, str]] = set()
+        """The images, by host, boot and deployment, that stay unwritable until they are unmounted."""
         self._issuers: dict[str, Host] = {}
         self._being_sent: Counter[tuple[Host, Store, str]] = Counter()
         self._watching: list[Callable[[Host, SnapshotRequest], None]] = []
@@ -97,6 +105,8 @@ class SnapshotStores:
         self.handlers: dict[type, Callable[[Host, Any], Steps[object]]] = {
             ListStores: self._list,
             OpenStore: self._open,
+            CheckStore: self._check,
+            CloseStore: self._close,
             RemoveStore: self._remove,
             OfferSnapshot: self._offer,
             PullSnapshot: self._pull,
@@ -114,7 +124,7 @@ class SnapshotStores:
             self.blocks[store].bad.update(store.snapshots, [LIVE] if store.live else [])
 
     def _listing(self, host: Host, store: Store) -> StoreContents:
-        found, error = host.data.stores[store], "" if host.storage.failing is None else NO_SPACE
+        found, error = host.data.stores[store], NO_SPACE if _is_full(host) else ""
         snapshots, blocks = tuple(found.snapshots[name][0] for name in sorted(found.snapshots)), self.blocks[found]
         path, is_live = f"/stores/{store.group}", found.live is not None
         listing = StoreContents(path, is_live, snapshots, error, bool(error), "", blocks.read_errors, blocks.integrity)
@@ -152,11 +162,30 @@ class SnapshotStores:
         self.blocks[host.data.stores[request.store]].reserved_bytes = request.size_bytes
         return self._listing(host, request.store)
 
+    def _can_write(self, host: Host, store: Store) -> Steps[bool]:
+        while host in self.hanging:
+            yield STEP_S
+        if host in self.failing:
+            self._aborted.add((host, host.boots, store.deployment))
+        return (host, host.boots, store.deployment) not in self._aborted
+
+    def _check(self, host: Host, request: CheckStore) -> Steps[WriteCheck]:
+        yield CHANGE_S
+        can_write = yield from self._can_write(host, request.store)
+        return WriteCheck() if can_write else WriteCheck(IO_ERROR, host not in self.failing)
+
+    def _close(self, host: Host, request: CloseStore) -> Steps[None]:
+        yield CHANGE_S
+        self._check_unused(host, request.store)
+        self._aborted.discard((host, host.boots, request.store.deployment))
+
     def _change(
         self, apply: Callable[[Host, SimulatedStore, Any], None], host: Host, request: SnapshotRequest
     ) -> Steps[StoreContents]:
         uses_engine = isinstance(request, ImportData | ExportData)
         yield CHANGE_S + host.timing.write() + (host.timing.engine_late_s if uses_engine else 0.0)
+        if not (yield from self._can_write(host, request.store)):
+            raise ContentFailed(IO_ERROR)
         apply(host, _opened(host, request.store), request)
         self._changed(host, request)
         listing = self._listing(host, request.store)
@@ -275,6 +304,8 @@ class SnapshotStores:
         if reason := self._network.connect_error(host.address, source.address):
             yield SILENCE_S if reason == SILENT else 0.0
             raise ContentFailed(f"the transfer connection was lost ({reason})")
+        if not (yield from self._can_write(host, request.store)) or source in self.failing | self.hanging:
+            raise ContentFailed(IO_ERROR)
         if source.fails_transfers:
             self._counters["pulls_blocked"] += 1
             raise ContentFailed("the transfer connection was refused")
@@ -315,6 +346,10 @@ def _snapshot(store: SimulatedStore, name: str) -> tuple[StoredSnapshot, Tree]:
     return store.snapshots[name]
 
 
+def _is_full(host: Host) -> bool:
+    return host.storage.failing is not None
+
+
 def _check_space(host: Host) -> None:
-    if host.storage.failing is not None:
+    if _is_full(host):
         raise ContentFailed(NO_SPACE)

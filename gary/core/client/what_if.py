@@ -12,6 +12,7 @@ from typing import Any
 
 from gary.core.capabilities import Capabilities
 from gary.core.deployments.placement import ZONE, AvailableResources, NodeSize, Vacancy, after, distribute, requirement
+from gary.core.replication.fitness import Fitness, Grade
 from gary.identity import NodeId, Slot, service_of, slot_order
 from gary.spec import Partition, Port, Resources, RuntimeName, Service
 
@@ -89,6 +90,11 @@ def _room(node: Json) -> AvailableResources:
     )
 
 
+def _fitness(copy: Json) -> Fitness:
+    found = copy.get("fitness")  # Gary 0.14 does not send it.
+    return Fitness() if found is None else Fitness(Grade(found["grade"]), found["reason"])
+
+
 class _Application:
     """One application after the loss. Placing its replicas takes their capacity from ``rooms``."""
 
@@ -157,6 +163,10 @@ class _Application:
                 self._name, slot, Outcome.STAYS_DOWN, "no copy of its data survives", remedy=Remedy.RELEASE
             )
         newest = min(copies, key=lambda copy: (not copy["is_recent"], copy["age_s"]))
+        # The best holder first fetches the newest copy. With ``failover``, only a voter can be elected.
+        voting = [copy for copy in copies if any(copy["node"] in voters for voters in group["voters"])]
+        best = min(voting or copies, key=lambda copy: (_fitness(copy).grade, copy is not newest))
+        grade, why = _fitness(best)
         if reason := group.get("uncopied"):
             return Prediction(self._name, slot, Outcome.STAYS_DOWN, reason, remedy=Remedy.PROMOTE_PARTIAL)
         if group["mode"] == Partition.HOLD:
@@ -165,9 +175,13 @@ class _Application:
             reason = "too few of its voters survive"
         elif not newest["is_recent"]:
             reason = "no surviving copy is recent enough"
+        elif grade is Grade.UNABLE:
+            reason = f"no holder could run it; {self._rooms[best['node']].name}: {why}"
+            return Prediction(self._name, slot, Outcome.STAYS_DOWN, reason, "", newest["age_s"])
         else:
-            self._occupy(newest["node"], self._service(slot))
-            return Prediction(self._name, slot, Outcome.FAILS_OVER, "", newest["node"], newest["age_s"])
+            self._occupy(best["node"], self._service(slot))
+            reason = why if grade is Grade.FAULTY else ""
+            return Prediction(self._name, slot, Outcome.FAILS_OVER, reason, best["node"], newest["age_s"])
         return Prediction(self._name, slot, Outcome.STAYS_DOWN, reason, "", newest["age_s"], Remedy.PROMOTE)
 
     def _placed(self, rows: Sequence[Json]) -> Iterator[Prediction]:

@@ -14,6 +14,7 @@ from gary.core.commands.stuck_handovers import explain_stuck
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.state import Promise
 from gary.core.failover.records import Stage
+from gary.core.replication.fitness import Grade
 from gary.core.replication.operations import Handover
 from gary.core.rpc import Responder
 from gary.errors import CommandError, ErrorCode
@@ -123,7 +124,8 @@ class LeaveCommands:
             local, error = group.local, handover.error or group.home.failure()
             report = local.report_of(handover.target)
             if report is not None and report.newest and local.now >= handover.began_at + HOLDER_WAIT_S:
-                error = error or report.obstacle
+                grade, reason = local.fitness(handover.target)
+                error = error or (reason if grade is Grade.UNABLE else "")
             if error and local.voter.is_home and (holder := _holder_for(group)):
                 del self._handovers[group]
                 handover.end(error)

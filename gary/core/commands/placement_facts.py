@@ -24,6 +24,7 @@ from gary.core.deployments.placement import NO_NETWORKS, per_node_max, refusal, 
 from gary.core.deployments.state import State
 from gary.core.deployments.volunteer_search import TOO_OLD
 from gary.core.failover.protocol import reaches_minimum
+from gary.core.replication.fitness import Fitness
 from gary.identity import NodeId
 from gary.spec import Mode, Partition, Service, has_home, needs_network, sources
 
@@ -39,7 +40,9 @@ def placement_facts(here: CommandedNode, command: Command, deployment: Deploymen
                 "members": list(live_members(state, view)),
                 "services": [_service(here, view, service) for service in state.services.values()],
                 "slots": list(_slots(state, view)),
-                "groups": [_group(state, GroupJson(here, deployment), each) for each in surveys if each.is_active],
+                "groups": [
+                    _group(here, state, GroupJson(here, deployment), each) for each in surveys if each.is_active
+                ],
             }
         )
 
@@ -90,7 +93,11 @@ def _slots(state: State, view: ClusterView) -> Iterator[Json]:
         }
 
 
-def _group(state: State, json: GroupJson, survey: Survey) -> Json:
+def _fitness(fitness: Fitness) -> Json:
+    return {"grade": fitness.grade.value, "reason": fitness.reason}
+
+
+def _group(here: CommandedNode, state: State, json: GroupJson, survey: Survey) -> Json:
     """Describe a replicated group. A copy that ``is_recent`` may take over without an operator, if the mode allows."""
     record, mode = survey.record, Partition.HOLD if survey.spec is None else survey.spec.mode
     copies = [
@@ -98,6 +105,7 @@ def _group(state: State, json: GroupJson, survey: Survey) -> Json:
             "node": node,
             "age_s": json.age_s(snapshot),
             "is_recent": mode is Partition.HEAL or reaches_minimum(record, snapshot.position),
+            "fitness": _fitness(survey.fitness(here, state, node)),
         }
         for node, snapshot in survey.copies()
         if node != record.home

@@ -6,7 +6,7 @@ import json
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass
-from enum import StrEnum
+from enum import IntEnum, StrEnum
 from typing import NamedTuple
 
 from gary.core.failover.protocol import NO_TERM, Election, Position, Record, Term, Voter
@@ -20,6 +20,8 @@ FLUSHES_SINCE = 7
 """Nodes that read this format answer ``Kind.FLUSH``."""
 LEAVING_SINCE = 7
 """Homes that read this format replace a voter whose report has ``is_leaving``."""
+RESIGNS_SINCE = 7
+"""Nodes that read this format report their faults, and know ``Intent``."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,6 +65,7 @@ class SavedGroup:
 
     ``job_terms``: the ``run_id`` of each job's container on this node, with the term in which it began.
     ``sources``: the volumes and paths in its live data, if they are known. They outlive the document.
+    ``restarting_at_s``: the Unix time of the note ``was_down``, unless the agent was known to stay down.
     """
 
     store: Store
@@ -74,14 +77,16 @@ class SavedGroup:
     has_store: bool = False
     job_terms: tuple[tuple[str, Term], ...] = ()
     sources: tuple[str, ...] | None = None
+    restarting_at_s: float | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class Snapshot:
-    """A snapshot in this node's store. ``taken_s``: Unix time, only for display and for spacing the history.
+    """A snapshot in this node's store. ``taken_s``: Unix time, which never orders snapshots.
 
     ``kept_on``: the node that keeps it until an operator removes it, for the ``reason``.
     ``sources``: the named volumes and paths in it, if they are known. Gary 0.14 does not record them.
+    ``monotonic_s``: the home's monotonic clock at ``taken_s``, which Gary 0.14 does not record either.
     """
 
     position: Position
@@ -92,6 +97,7 @@ class Snapshot:
     size_bytes: int = 0
     written_bytes: int = 0
     sources: tuple[str, ...] | None = None
+    monotonic_s: float | None = None
 
     @property
     def name(self) -> str:
@@ -112,6 +118,16 @@ class Kind(StrEnum):
     REPLY = "reply"
 
 
+class Intent(IntEnum):
+    """What a home is going to do about a fault of its host."""
+
+    STAYS = 0
+    MAY_RESIGN = 1
+    """The holders should check their own hosts."""
+    HAS_RESIGNED = 2
+    """It no longer serves, and has sent what it can. With ``heal``, a holder takes over as if the home were down."""
+
+
 class ScrubReport(NamedTuple):
     """The home has ``asked`` the target of a move for a scrub. That returns the number once its copy has ``passed``.
 
@@ -130,6 +146,7 @@ class Report:
     ``number`` identifies a request. ``newest``: its newest snapshot. ``problem``: why it cannot keep copies.
     ``obstacle``: why it could not run the services now. ``since``: the term in which the job of a flush began.
     ``scrub`` is None from Gary 0.14, which does not scrub. ``is_leaving``: it waits to be replaced as a voter.
+    ``has_failed_to_start``: it has recently given up the services because they did not start on its host.
     """
 
     kind: Kind
@@ -143,6 +160,8 @@ class Report:
     since: Term = NO_TERM
     scrub: ScrubReport | None = None
     is_leaving: bool = False
+    intent: Intent = Intent.STAYS
+    has_failed_to_start: bool = False
 
 
 # Snapshots
@@ -154,8 +173,8 @@ def name_of(position: Position) -> str:
 
 
 def note_of(snapshot: Snapshot) -> str:
-    kept = snapshot.kept_on, snapshot.reason
-    return json.dumps([snapshot.position, snapshot.ancestors, snapshot.taken_s, *kept, snapshot.sources])
+    rest = snapshot.kept_on, snapshot.reason, snapshot.sources, snapshot.monotonic_s
+    return json.dumps([snapshot.position, snapshot.ancestors, snapshot.taken_s, *rest])
 
 
 def read_snapshot(stored: StoredSnapshot) -> Snapshot:
@@ -166,7 +185,7 @@ def read_snapshot(stored: StoredSnapshot) -> Snapshot:
     match fields:
         case [position, ancestors, float(taken_s), str(kept_on), str(reason), *more] if math.isfinite(taken_s):
             sources = _sources(more)
-            contents = stored.size_bytes, stored.written_bytes, sources
+            contents = stored.size_bytes, stored.written_bytes, sources, _time(more[1:])
             snapshot = Snapshot(decode_position(position), _positions(ancestors), taken_s, kept_on, reason, *contents)
             if snapshot.name == stored.name:
                 return snapshot
@@ -216,10 +235,11 @@ def decode_entry(author: str, fields: object) -> GroupEntry:
 
 def encode_saved(saved: SavedGroup) -> list[object]:
     voter, store = saved.voter, saved.store
+    later = saved.job_terms, saved.sources, saved.restarting_at_s
     return [
         [store.application, store.name, saved.slots],
         [voter.node, voter.term, voter.attempt, voter.grantee, encode_record(voter.record), voter.live, voter.was_down],
-        [saved.stage, saved.start_from, saved.is_fenced, saved.has_store, saved.job_terms, saved.sources],
+        [saved.stage, saved.start_from, saved.is_fenced, saved.has_store, *later],
     ]
 
 
@@ -236,7 +256,7 @@ def decode_saved(deployment: DeploymentId, group: str, fields: object) -> SavedG
             voter = Voter(node, *promised, decode_record(record), live_term, flags[:1] == [True])
             job_terms = tuple(map(_job_term, _list(later[0]))) if later else ()
             store, start = Store(deployment, application, group, name), _optional_position(start_from)
-            rest = is_fenced, has_store, job_terms, _sources(later[1:])
+            rest = is_fenced, has_store, job_terms, _sources(later[1:]), _time(later[2:])
             return SavedGroup(store, voter, _slots(slots), Stage(stage), start, *rest)
     raise ValueError("invalid state of a replicated group")
 
@@ -256,6 +276,8 @@ def encode_report(report: Report) -> list[object]:
         report.since,
         report.scrub,
         report.is_leaving,
+        report.intent.value,
+        report.has_failed_to_start,
     ]
 
 
@@ -267,7 +289,8 @@ def decode_report(fields: object) -> Report:
             copy, candidacy = _optional_position(newest), _election(election, known)
             since = _term(later[0]) if later else NO_TERM
             scrub = _scrub(later[1]) if len(later) > 1 else None
-            rest = *texts, candidacy, since, scrub, later[2:3] == [True]
+            intent = next((each for each in Intent if later[3:4] == [each]), Intent.STAYS)
+            rest = *texts, candidacy, since, scrub, later[2:3] == [True], intent, later[4:5] == [True]
             return Report(Kind(kind), _number(number), _term(term), known, copy, *rest)
     raise ValueError("invalid report about a replicated group")
 
@@ -291,6 +314,10 @@ def _election(fields: object, record: Record) -> Election | None:
 
 def _sources(trailing: Sequence[object]) -> tuple[str, ...] | None:
     return tuple(map(str, trailing[0])) if trailing and isinstance(trailing[0], list | tuple) else None
+
+
+def _time(trailing: Sequence[object]) -> float | None:
+    return trailing[0] if trailing and isinstance(trailing[0], float) and math.isfinite(trailing[0]) else None
 
 
 def _job_term(fields: object) -> tuple[str, Term]:

@@ -27,8 +27,9 @@ from gary.core.failover.protocol import (
     step_down,
     win,
 )
-from gary.core.failover.records import Kind, Stage, name_of
+from gary.core.failover.records import Intent, Kind, Stage, name_of
 from gary.core.replication.document_entry import publish
+from gary.core.replication.fitness import Grade
 from gary.core.replication.lease import Lease
 from gary.core.replication.operations import Promotion
 from gary.core.replication.participant import Participant
@@ -43,6 +44,8 @@ SURVEY_S = 1.0
 RESEND_S = 0.5
 STAGGER_S = 3.0
 """How long each candidate leaves to the one before it."""
+FAULTY_S = 30.0
+"""How much longer a candidate with a fault waits for a better one, which may still be fetching the newest copy."""
 SUCCESSOR_S = 10.0
 """How long the old home leaves to its successor."""
 ISOLATED_S = 60.0
@@ -159,6 +162,8 @@ class Candidacy:
             and here.node in record.nodes
             and len(record.all_voters) == 1
         )
+        if may_heal and not is_down and group.home_intent is Intent.HAS_RESIGNED:
+            return True
         if not may_heal or not is_down or not group.is_due(group.wait_until):
             return None
         missing_since = here.cluster.missing_since(responsible)
@@ -174,13 +179,15 @@ class Candidacy:
         if record.successor and record.home == here.node:
             return SUCCESSOR_S
         rivals = record.holders & record.all_voters if len(record.all_voters) > 1 else record.holders
-        able = [node for node in rendezvous(group.id, {*rivals, here.node}) if self._is_able(node)]
-        able.sort(key=lambda node: (room := here.cluster.room(node)) is None or not room.accepting)
-        return STAGGER_S * able.index(here.node)
+        standing = filter(self._may_stand, rendezvous(group.id, {*rivals, here.node}))
+        grades = {node: group.fitness(node).grade for node in standing}
+        is_worse = grades[here.node] > max(Grade.LIMITED, min(grades.values()))
+        return STAGGER_S * sorted(grades, key=lambda node: grades[node]).index(here.node) + FAULTY_S * is_worse
 
-    def _is_able(self, node: NodeId) -> bool:
+    def _may_stand(self, node: NodeId) -> bool:
         report = self._group.report_of(node, since=self._due_since or 0.0)
-        return node == self._group.here.node or (report is not None and not report.problem and not report.obstacle)
+        is_up = report is not None and not report.obstacle and node in self._group.here.cluster.alive
+        return node == self._group.here.node or is_up
 
     # How
 

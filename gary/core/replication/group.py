@@ -7,7 +7,7 @@ copies, and decides what the group's containers on this node may do.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 
 from gary.core.data_requests import DataOwner
@@ -17,6 +17,7 @@ from gary.core.deployments.node_interface import MissingContent
 from gary.core.deployments.replicated_groups import belongs_elsewhere, is_replicating
 from gary.core.deployments.restores import unfinished
 from gary.core.failover.protocol import (
+    LEASE_S,
     RENEW_S,
     WAIT_S,
     Position,
@@ -29,7 +30,7 @@ from gary.core.failover.protocol import (
     step_down,
     vote,
 )
-from gary.core.failover.records import Kind, Report, SavedGroup, Snapshot, Stage
+from gary.core.failover.records import Intent, Kind, Report, SavedGroup, Snapshot, Stage
 from gary.core.replication.candidacy import Candidacy
 from gary.core.replication.document_entry import publish
 from gary.core.replication.history import kept_snapshots, replaced, surplus
@@ -65,13 +66,19 @@ from gary.identity import NodeId, Slot, service_of
 from gary.spec.replication import Replicate
 
 THIN_AGAIN_S = 10.0
+CHECK_AGAIN_S = 300.0
 
 
 class Group:
     def __init__(
-        self, here: ReplicatingNode, deployment: Deployment, saved: SavedGroup, look_soon: Callable[[], None]
+        self,
+        here: ReplicatingNode,
+        deployment: Deployment,
+        saved: SavedGroup,
+        look_soon: Callable[[], None],
+        all_groups: Callable[[], Iterable[Group]],
     ) -> None:
-        self.local = Participant(here, deployment, saved, look_soon)
+        self.local = Participant(here, deployment, saved, look_soon, all_groups)
         self.lease = Lease(self.local)
         self.transfers = Transfers(self.local)
         self.home = Home(self.local, self.lease, self.transfers)
@@ -80,8 +87,18 @@ class Group:
         self.late_copies = LateCopies(self.local)
         self._scrubs = Scrubs(self.local)
         self._thinned: tuple[tuple[str, ...], float] = (), 0.0
-        self._reminded_at = -math.inf
+        self._reminded_at = self._asked_at = self._checked_at = -math.inf
+        self._started_at = here.clock.now
         self._reported = ""
+        self._end_restart()
+
+    def _end_restart(self) -> None:
+        """Drop the note of a shutdown if the agent has only restarted, within the time of one lease."""
+        local, saved = self.local, self.local.saved
+        if saved.restarting_at_s is not None:
+            is_brief = not local.has_booted and 0 <= local.here.clock.wall_s() - saved.restarting_at_s < LEASE_S
+            voter = replace(saved.voter, was_down=False) if is_brief else saved.voter
+            local.save(replace(saved, voter=voter, restarting_at_s=None))
 
     # Messages
 
@@ -149,14 +166,17 @@ class Group:
             local.store.open(local.saved.store, size_bytes, lambda: local.save(replace(local.saved, has_store=True)))
         elif local.store.contents is None:
             local.store.forget_failure(OpenStore)  # Nothing retries it, so it would outlast a repair.
+        local.starts.observe()
+        self._check_host()
         self._scrubs.advance(self.home.restoration)
         if self._must_step_down():
             self.home.end_operations("another node has taken over")
             self._step_down()
         elif local.voter.is_home:
-            self.candidacy.advance(has_failed=bool(self.home.failure()))
+            self.candidacy.advance(has_failed=bool(self.home.data_failure() or self.home.resignation.stopped_for))
             self.home.advance(is_candidate=self.candidacy.election is not None)
         else:
+            self.home.resignation.end()
             self._clean_up()
             self._copy()
             self._remind_successor()
@@ -170,6 +190,33 @@ class Group:
             self._thin()
         self.late_copies.advance()
         self.job_results.advance()
+
+    def _check_host(self) -> None:
+        """Check the host of a holder that may soon take over. Repair the store once its disk works again."""
+        local = self.local
+        local.writes.report()
+        if not self._may_be_needed():
+            self._checked_at = -math.inf
+        elif local.now >= self._checked_at + CHECK_AGAIN_S:
+            self._checked_at = local.now
+            local.writes.check()
+            local.here.host_checks.check_start()
+        if local.store.errors or local.problem():
+            local.writes.check(RENEW_S)
+            local.wake(local.now + RENEW_S)
+        if local.writes.needs_remount:
+            sharing = (each.local for each in local.all_groups() if each.local.deployment is local.deployment)
+            if all(each.voter.live is None or each.has_stopped() for each in sharing):
+                local.writes.remount()
+
+    def _may_be_needed(self) -> bool:
+        """Whether this node is a holder, and its home is down, is late for its lease, or wants to hand over."""
+        local, record = self.local, self.local.record
+        if local.here.node not in record.holders or record.is_ended:
+            return False
+        if local.home_intent is not Intent.STAYS or local.awaited_scrub or record.home not in local.here.cluster.alive:
+            return True
+        return local.here.node in record.all_voters and local.is_due(local.grants_end_at - WAIT_S / 2)
 
     def _is_holder(self) -> bool:
         local, record = self.local, self.local.record
@@ -232,15 +279,34 @@ class Group:
 
     def _copy(self) -> None:
         local, record = self.local, self.local.record
-        report = local.report_of(record.home, since=local.now - WAIT_S)
+        source = self._source()
+        report = local.report_of(source, since=local.now - WAIT_S)
         if self._is_holder() and report is not None and report.newest is not None and report.newest.term == record.term:
             if local.store.newest is None or local.store.newest < report.newest:
-                self.transfers.pull(record.home, report.newest)
+                self.transfers.pull(source, report.newest)
             else:
                 local.store.forget_failure(PullSnapshot)
+        elif report is not None and report.problem:
+            local.store.forget_failure(PullSnapshot)  # The source's disk has failed, and not this one.
         if (status := local.problem() or local.obstacle()) != self._reported and self._is_holder():
             self._reported = status
             local.send({record.home}, Kind.REPLY)
+
+    def _source(self) -> NodeId:
+        """Return the node to copy from: the home or, while that is up and is not heard from, another holder."""
+        local, record, spec = self.local, self.local.record, self.local.spec
+        if spec is None or record.home not in local.here.cluster.alive or not self._is_holder():
+            return record.home
+        _, heard_at = local.reports.get(record.home, (None, self._started_at))
+        if not local.is_due(heard_at + spec.settings.every_s + 2 * RENEW_S):
+            return record.home
+        others = [node for node in sorted(record.holders - {local.here.node}) if node in local.here.cluster.alive]
+        if local.is_due(self._asked_at + RENEW_S):
+            self._asked_at = local.now
+            local.send([*others, record.home], Kind.QUERY)
+            local.wake(local.now + RENEW_S)
+        copies = [(r.newest, node) for node in others if (r := local.report_of(node, local.now - WAIT_S)) and r.newest]
+        return max(copies)[1] if copies else record.home
 
     def _remind_successor(self) -> None:
         local, record = self.local, self.local.record
@@ -301,6 +367,8 @@ class Group:
         local = self.local
         if self._must_step_down():
             return local.store.errors.get(TakeSnapshot) or "stopped because another node has taken over its data"
+        if local.voter.is_home and local.writes.needs_remount:
+            return "stopped to mount its replicated storage again after a disk error"
         if local.voter.is_home:
             return self.home.reason_to_stop()
         if local.durable.voter.live is not None:
@@ -411,13 +479,14 @@ class Group:
         self.local.wake(self.local.now)
         return self.candidacy.promotion
 
-    def begin_exit(self) -> None:
+    def begin_exit(self, *, may_restart: bool) -> None:
         """Take over nothing from now on, and store that this voter may miss the home's next writes."""
         local, cluster = self.local, self.local.here.cluster
         local.is_exiting = True
         is_home_up = local.record.home in cluster.alive or local.record.home in cluster.awaited
         if is_home_up and len(local.record.all_voters) > 1:
-            local.save_voter(shut_down(local.voter))
+            at_s = float(local.here.clock.wall_s()) if may_restart and not local.voter.was_down else None
+            local.save(replace(local.saved, voter=shut_down(local.voter), restarting_at_s=at_s))
         local.wake(local.now)
 
     def shut_down(self) -> None:

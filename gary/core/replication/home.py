@@ -8,17 +8,19 @@ from dataclasses import replace
 
 from gary.core.deployments.data_check import unheard_owners
 from gary.core.deployments.data_moves import STOPPED_FOR_MOVE, services_of
-from gary.core.deployments.outages import ENGINE_FAILOVER_S, ENGINE_NOTICE_S
+from gary.core.deployments.outages import ENGINE_NOTICE_S
 from gary.core.deployments.replicated_groups import is_replicating, replica_with_same_paths
-from gary.core.failover.protocol import RENEW_S, Position, Record, hand_over, revise, step_down
+from gary.core.failover.protocol import RENEW_S, Position, Record, hand_over, reaches_minimum, revise, step_down
 from gary.core.failover.records import Kind, Stage, name_of
 from gary.core.replication.document_entry import publish
+from gary.core.replication.fitness import Grade
 from gary.core.replication.flushes import Flush
 from gary.core.replication.history import is_in_lineage, sources_at
 from gary.core.replication.lease import Lease, next_renewal_at
 from gary.core.replication.operations import DATA_MISSING, Handover, Restoration, RestoredImport, SnapshotHold
 from gary.core.replication.participant import Participant
 from gary.core.replication.recruiting import Recruiting
+from gary.core.replication.resignation import LAST_WRITES_S, NOTICE_S, Resignation
 from gary.core.replication.transfers import Transfers
 from gary.core.snapshot_requests import (
     ExportData,
@@ -37,8 +39,6 @@ PASSES_MAX = 4
 OPEN_S_MAX = 10.0
 STOPPED_S_MAX = 60.0
 """How long a move may keep the services stopped, in addition to their ``stop_grace_period``."""
-LAST_WRITES_S = 60.0
-"""How long a home without an engine postpones the election until a holder has its last writes."""
 
 
 class Home:
@@ -46,6 +46,7 @@ class Home:
 
     def __init__(self, group: Participant, lease: Lease, transfers: Transfers) -> None:
         self.recruiting = Recruiting(group)
+        self.resignation = Resignation(group, lease, self)
         self.handover: Handover | None = None
         self.restoration: Restoration | None = None
         self.restored_import: RestoredImport | None = None
@@ -56,9 +57,8 @@ class Home:
         self._lease = lease
         self._transfers = transfers
         self._taken: deque[tuple[Position, float]] = deque()
-        """The snapshots since the agent started that are younger than ``max_data_loss``, with their times."""
-        self._last_writes: Flush | None = None
-        self._stopped_and_fenced = False, False
+        """The snapshots that are younger than ``max_data_loss``, with their times."""
+        self._has_read_times = self._had_stopped = False
         self._open_by = group.now + OPEN_S_MAX
         self._snapshot_at = self._check_at = self._announced_at = -math.inf
 
@@ -84,6 +84,8 @@ class Home:
             return "stopped because the host or its agent is shutting down"
         if handover is not None and not handover.is_over and handover.stopping_since is not None:
             return STOPPED_FOR_MOVE
+        if fault := self.resignation.stopped_for:
+            return f"stopped to continue on another host: {fault}"
         if group.saved.is_fenced and self._lease.has_expired:
             disk_error = group.here.write_queue.failure and f"cannot write to disk: {group.here.write_queue.failure}"
             reason = self.failure() or disk_error or self._lease.error or "no other voter has renewed the lease"
@@ -92,15 +94,18 @@ class Home:
 
     def failure(self) -> str:
         """Return why this host cannot serve the group's data, or an empty string."""
+        engine_error = "the container engine is down" if self._is_engine_down(NOTICE_S) else ""
+        return self.data_failure() or engine_error or self.resignation.stopped_for
+
+    def data_failure(self) -> str:
+        """Return why the live data cannot be written to, or an empty string."""
         group, contents = self._group, self._group.store.contents
-        if contents is None:
-            return group.store.errors.get(OpenStore, "")
+        if contents is None or group.writes.error:
+            return group.writes.error or group.store.errors.get(OpenStore, "")
         if group.saved.stage is Stage.READY and not contents.has_live_data:
             return DATA_MISSING
         if group.saved.stage is Stage.STARTING and group.store.find(group.saved.start_from) is None:
             return DATA_MISSING
-        if self._is_engine_down(ENGINE_FAILOVER_S):
-            return "the container engine is down"
         return contents.write_error
 
     def _is_engine_down(self, for_s: float) -> bool:
@@ -109,9 +114,9 @@ class Home:
 
     @property
     def is_operating(self) -> bool:
-        """Whether a move or a restore is running."""
+        """Whether a move, a restore or a resignation is running."""
         operations = (self.handover, self.restoration, self.restored_import)
-        return any(operation is not None and not operation.is_over for operation in operations)
+        return self.resignation.is_running or any(each is not None and not each.is_over for each in operations)
 
     @property
     def export_conflict(self) -> Slot:
@@ -147,18 +152,33 @@ class Home:
         group.only_puller = handover.target if handover and is_stopped else ""
         is_copying = handover and not handover.is_over and handover.stopping_since is None
         group.scrubs_asked = {handover.target: handover.scrub_number} if handover and is_copying else {}
+        if group.store.contents is not None and not self._has_read_times:
+            self._read_times()
         self._flush_last_writes()
+        if not is_candidate:
+            self.resignation.advance()
+        if not group.voter.is_home:
+            return
         self._keep_lease(is_candidate=is_candidate)
         if group.deployment.replication.is_synced and group.is_durable and not is_candidate and not self.awaited_owners:
             if is_replicating(group.state, group.id) or group.deployment.replication.is_synced_with_all:
                 self._keep_record()
             if group.store.contents is not None and group.is_durable and is_replicating(group.state, group.id):
                 self._keep_data()
+        elif group.state_failure and self._is_term_stored() and not is_candidate and not self.awaited_owners:
+            self._take_due_snapshot()
         if group.voter.is_home:
             self._announce()
             self._check_store()
 
+    def _is_term_stored(self) -> bool:
+        """Whether a restarted agent would continue the same live data. A snapshot needs no other state on disk."""
+        group, stored = self._group, self._group.durable
+        is_ready = stored.stage is group.saved.stage is Stage.READY and group.store.has_live_data
+        return is_ready and stored.voter.live == group.voter.live
+
     def end_operations(self, error: str) -> None:
+        self.resignation.end()
         waiting = (hold for hold in self.holds if hold.position is None or isinstance(hold, Flush))
         for operation in (self.handover, self.restoration, self.restored_import, *waiting):
             if operation is not None and not operation.is_over:
@@ -171,33 +191,59 @@ class Home:
         if is_wanted and not group.saved.is_fenced:
             lease.begin()
             group.save(replace(group.saved, is_fenced=True))
-        if not group.saved.is_fenced:
+        if self.resignation.is_sending and not is_alone:
+            lease.postpone_elections()
+        if self.resignation.needs_fence:
+            lease.cut_off()
+        elif not group.saved.is_fenced:
             lease.remove_leftover()
         elif is_alone and not is_wanted and group.durable.voter.record.all_voters == {group.here.node}:
             lease.remove()
-        elif self._is_engine_down(ENGINE_FAILOVER_S):
-            lease.close()  # Containers can outlive their engine, and only the fence can stop their clients then.
-            flush = self._last_writes
-            if flush is not None and not flush.is_over and not group.is_due(flush.began_at + LAST_WRITES_S):
-                lease.postpone_elections()
-        elif not self.failure() and not group.here.is_expelled and not self._is_store_overdue():
+        elif self._may_renew():
             lease.renew(lambda: None if is_candidate else self._raise_minimum())
+
+    def _may_renew(self) -> bool:
+        """A renewal that makes the last usable copy too old needs proof that this home can still write."""
+        group, record = self._group, self._group.record
+        if self.data_failure() or group.here.is_expelled or self._is_store_overdue():
+            return False
+        copies = [r.newest for r in map(group.report_of, record.holders) if r is not None and r.newest is not None]
+        if not copies or not reaches_minimum(record, max(copies)) or group.store.contents is None:
+            return True
+        return max(copies).sequence >= self._minimum(group.now + RENEW_S) or group.writes.confirm()
 
     def _is_store_overdue(self) -> bool:
         """Whether opening the store hangs. The minimum cannot rise then, so the lease must end."""
         return self._group.store.contents is None and self._group.is_due(self._open_by)
 
     def _raise_minimum(self) -> None:
-        group, record = self._group, self._group.record
-        self._forget_old_snapshots()
-        recent = (position for position, _ in self._taken if position.term == record.term)
+        group = self._group
         if group.store.contents is not None and not self._has_final_snapshot():
-            minimum = max(record.minimum, next(recent, group.next_position(record.term)).sequence)
-            group.save_voter(revise(group.voter, replace(record, minimum=minimum)))
+            group.save_voter(revise(group.voter, replace(group.record, minimum=self._minimum(group.now))))
+
+    def _minimum(self, at: float) -> int:
+        group, record, spec = self._group, self._group.record, self._group.spec
+        since = math.inf if spec is None else at - spec.settings.max_data_loss_s
+        recent = (position for position, taken_at in self._taken if position.term == record.term and taken_at > since)
+        return max(record.minimum, (next(recent, None) or group.next_position(record.term)).sequence)
+
+    def _read_times(self) -> None:
+        """Recall when the snapshots from before the agent's start were taken, so that their copies stay usable.
+
+        The monotonic clock begins again at a boot, and the wall clock can be set back, so the greater age counts.
+        """
+        group, self._has_read_times = self._group, True
+        for each in group.store.snapshots:
+            if each.position.term == group.record.term and each.monotonic_s is not None:
+                ages_s = group.now - each.monotonic_s, group.here.clock.wall_s() - each.taken_s
+                if max(ages_s) >= 0:
+                    self._taken.append((each.position, group.now - max(ages_s)))
 
     def _has_final_snapshot(self) -> bool:
         """Whether the services are stopped and a snapshot has all their writes. That snapshot never gets too old."""
         handover = self.handover
+        if self.resignation.has_final_snapshot:
+            return True
         if handover is None or handover.stopping_since is None or handover.awaited is None:
             return False
         return handover.is_shutdown or not handover.is_over
@@ -226,14 +272,15 @@ class Home:
                 request = ImportData(saved.store, group.owner, group.mounts)
                 group.store.change(request, self._prepared)
         elif saved.stage is Stage.STARTING:
-            if group.has_stopped() and saved.start_from is not None and not self.failure():
+            if group.has_stopped() and saved.start_from is not None and not self.data_failure():
                 group.store.change(StartFromSnapshot(saved.store, name_of(saved.start_from)), self._prepared)
         elif self.restoration is not None and not self.restoration.is_over:
             self._restore(self.restoration)
         elif self.restored_import is not None and not self.restored_import.is_over:
             self._import_restored(self.restored_import)
         elif not group.store.has_live_data:
-            self.end_operations(DATA_MISSING)
+            if not self.resignation.is_running and (self.is_operating or self.holds):
+                self.end_operations(DATA_MISSING)
         else:
             if self.handover is not None and not self.handover.is_over:
                 self._hand_over(self.handover)
@@ -265,24 +312,22 @@ class Home:
                 flush.check(group)
             elif not flush.is_over:
                 flush.end("this node is no longer the home")
+            if flush.is_over:
+                group.wake(group.now)
             if flush.error and group.voter.is_home:
                 group.tell(f"cannot copy the latest writes: {flush.error}")
         self.holds = [hold for hold in self.holds if not hold.is_over]
 
     def _flush_last_writes(self) -> None:
-        """Flush when a failure has stopped the writers, and again when the fence has made that certain."""
+        """Flush when a failure has stopped the writers."""
         group, lease = self._group, self._lease
         if self._is_engine_down(ENGINE_NOTICE_S):
-            living = group.here.engines.living(group.deployment.id)
-            has_stopped = all(container.labels.slot not in group.slots for container in living)
+            has_stopped = not group.is_running()
         else:
             has_stopped = group.saved.is_fenced and lease.has_expired and group.has_stopped()
-        before, self._stopped_and_fenced = (
-            self._stopped_and_fenced,
-            (has_stopped, group.saved.is_fenced and lease.is_closed),
-        )
-        if self._stopped_and_fenced != before and any(self._stopped_and_fenced):
-            self._last_writes = self.flush(LAST_WRITES_S)
+        had_stopped, self._had_stopped = self._had_stopped, has_stopped
+        if has_stopped and not had_stopped and not self.resignation.is_running:
+            self.flush(LAST_WRITES_S)
 
     def _take_due_snapshot(self) -> None:
         group, spec, contents = self._group, self._group.spec, self._group.store.contents
@@ -298,7 +343,7 @@ class Home:
                 hold.end(error)
         is_new_term = group.store.newest is None or group.store.newest.term != group.record.term
         is_due = group.is_due(self._snapshot_at + spec.settings.every_s) and not contents.is_short_of_space
-        if is_due or is_new_term or waiting:
+        if (is_due and not self.resignation.stopped_for) or is_new_term or waiting:
             self._take_snapshot(waiting)
 
     def _take_snapshot(self, holds: list[SnapshotHold], handover: Handover | None = None) -> None:
@@ -336,6 +381,8 @@ class Home:
     def _check_store(self) -> None:
         """Let the store grow in time, and notice when it fails."""
         group = self._group
+        group.writes.check()
+        group.wake(next_renewal_at(group.now))
         is_due = group.store.contents is not None and group.is_due(self._check_at)
         if is_due and group.store.is_ready_for(OpenStore):
             self._check_at = next_renewal_at(group.now)
@@ -427,12 +474,17 @@ class Home:
 
     def best_holder(self) -> NodeId:
         """Return the holder that is best able to take over now, or an empty string."""
-        group, able = self._group, {}
-        for node in sorted(group.record.holders):
-            report, room = group.report_of(node), group.here.cluster.advertised(node)
-            if report and report.newest and not (report.problem or report.obstacle) and self._may_succeed(node):
-                able[node] = room is not None and room.accepting, report.newest
-        return max(able, key=lambda node: able[node], default="")
+        group = self._group
+        copying = (node for node in self.ranked_holders() if not group.reports[node][0].problem)
+        return next((node for node in copying if group.fitness(node).grade < Grade.UNABLE), "")
+
+    def ranked_holders(self, since: float = -math.inf) -> list[NodeId]:
+        """Return the holders that may succeed this home and have reported a copy ``since``, best first."""
+        group, ranks = self._group, {}
+        for node in sorted(filter(self._may_succeed, group.record.holders)):
+            if (report := group.report_of(node, since)) and report.newest:
+                ranks[node] = -group.fitness(node).grade, report.newest
+        return sorted(ranks, key=lambda node: ranks[node], reverse=True)
 
     def _may_succeed(self, node: NodeId) -> bool:
         group, voters = self._group, self._group.record.voters
@@ -468,8 +520,10 @@ class Home:
             return
         elif report.scrub is not None and report.scrub.passed != handover.scrub_number:
             handover.step = f"verifying the copy on {name}"
-        elif report.obstacle or not self._may_succeed(handover.target):
-            handover.step = f"waiting for {name}: {report.obstacle or 'it is not a voter yet'}"
+        elif (fitness := group.fitness(handover.target)).grade is Grade.UNABLE:
+            handover.step = f"waiting for {name}: {fitness.reason}"
+        elif not self._may_succeed(handover.target):
+            handover.step = f"waiting for {name}: it is not a voter yet"
         else:
             handover.awaited, handover.passes = None, handover.passes + 1
             if group.now - handover.awaited_since <= CATCH_UP_S or handover.passes >= PASSES_MAX:
@@ -492,11 +546,16 @@ class Home:
             if all((report := reports[node]) is not None and report.problem for node in waiting):
                 handover.end()
         elif handover.target in reports.keys() - waiting and self._may_succeed(handover.target):
-            voter = hand_over(group.voter, handover.target, final.sequence)
-            group.save(replace(group.saved, voter=voter, stage=Stage.RELEASED))
-            group.send(group.record.nodes, Kind.QUERY)
-            group.tell(f"handed over to {group.name(handover.target)}")
+            self.release(handover.target, final)
             handover.end()
+
+    def release(self, target: NodeId, final: Position) -> None:
+        """Give up the live data. The services have stopped, and ``target`` has their ``final`` snapshot."""
+        group = self._group
+        self.resignation.end()
+        group.save(replace(group.saved, voter=hand_over(group.voter, target, final.sequence), stage=Stage.RELEASED))
+        group.send(group.record.nodes, Kind.QUERY)
+        group.tell(f"handed over to {group.name(target)}")
 
     def _export(self) -> None:
         """Move the data back into ordinary volumes, and end the group."""

@@ -12,6 +12,7 @@ from gary.core.failover.records import Kind
 from gary.core.fence_requests import ActivateLease, CloseFence, FenceRequest, PrepareLease, RemoveFence
 from gary.core.replication.participant import EARLY_S, Participant
 from gary.identity import NodeId, Slot
+from gary.spec import Partition
 
 RESEND_S = 0.5
 RENEWAL_S_MAX = LEASE_S / 2
@@ -44,12 +45,13 @@ class Lease:
         self.error = ""
         self._group = group
         self._needed_since = group.now
-        self._renew_at = -math.inf
+        self._renew_at = self._postpone_at = -math.inf
         self._renewal: _Renewal | None = None
         self._is_busy = False
         self._is_closed = False
         self._retry_at = 0.0
-        self._may_be_left_over = False
+        # A home that resigns closes a fence even if it cannot store that.
+        self._may_be_left_over = group.spec is not None and group.spec.mode is Partition.HEAL
 
     @property
     def is_held(self) -> bool:
@@ -76,6 +78,12 @@ class Lease:
         shared, id = here.networks.shared(state), group.deployment.id
         found = (attachments(id, state, here.node, slot, each, here.networks.mtu, shared) for each in services if each)
         return frozenset(attachment.address for each in found for attachment in each)
+
+    @property
+    def covers_all(self) -> bool:
+        """Whether the fence can cut off every container. With ``heal``, one may use the host's network."""
+        group = self._group
+        return len(group.record.all_voters) > 1 or all(map(self.addresses_of, filter(group.state.wants, group.slots)))
 
     def _wanted_addresses(self) -> frozenset[str]:
         one_offs = self._group.deployment.slot_supervisor.one_offs.addresses(self._group.slots)
@@ -140,23 +148,34 @@ class Lease:
         if not self._is_closed and not self._is_busy and self._group.is_due(self._retry_at):
             self._ask(CloseFence(self._group.id), closed)
 
+    def cut_off(self) -> None:
+        """Like ``close``. The only voter may have no fence yet, and first grants itself a lease to create one."""
+        group = self._group
+        if self.addresses or len(group.record.all_voters) > 1 or not self._wanted_addresses():
+            self.close()
+        elif not self._is_busy and group.is_due(self._retry_at):
+            group.save(replace(group.saved, is_fenced=True))
+            renewal = _Renewal(group.here.next_number(), group.now, group.record)
+            self._ask(PrepareLease(group.id, renewal.number, LEASE_S), lambda: self._activate(renewal))
+
     def postpone_elections(self) -> None:
         """Restart the voters' waits, by asking for grants that activate nothing."""
         group = self._group
-        if group.is_due(self._renew_at):
-            self._renew_at = next_renewal_at(group.now)
+        if group.is_due(self._postpone_at):
+            self._postpone_at = next_renewal_at(group.now)
             group.send(group.record.all_voters, Kind.RENEW)
-            group.wake(self._renew_at)
+            group.wake(self._postpone_at)
 
     def remove(self) -> None:
         """Remove the fence, because no container runs or no other node can win an election."""
 
         def removed() -> None:
-            self.addresses, self.until, self.error = frozenset(), -math.inf, ""
+            self.addresses, self.until, self.error, self._is_closed = frozenset(), -math.inf, "", False
             self._group.save(replace(self._group.saved, is_fenced=self._group.record.voters != voters))
 
         self._renewal, voters = None, self._group.record.voters
-        if not self._is_busy and self._group.is_durable and self._group.is_due(self._retry_at):
+        is_settled = self._group.is_durable or not self._group.durable.is_fenced
+        if not self._is_busy and is_settled and self._group.is_due(self._retry_at):
             self._ask(RemoveFence(self._group.id), removed)
 
     def remove_leftover(self) -> None:

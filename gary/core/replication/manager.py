@@ -71,7 +71,7 @@ class ReplicationManager:
             from gary.core.replication.group import Group  # An agent without replicated data never loads it.
 
             known = self._groups.setdefault(deployment, known)
-            known[id] = Group(here, held, saved, partial(self._touched.setdefault, deployment))
+            known[id] = Group(here, held, saved, partial(self._touched.setdefault, deployment), self.all_groups)
         return known
 
     def all_groups(self) -> Iterator[Group]:
@@ -82,6 +82,7 @@ class ReplicationManager:
         self._decided.pop(deployment, None)
         for id, group in self._groups.pop(deployment).items():
             group.home.end_operations("the application was removed")
+            group.local.writes.report()
             if group.local.store.may_have_imported:
                 self._dropped.append(group)
             if group.candidacy.promotion is not None and group.candidacy.is_promoting:
@@ -181,13 +182,13 @@ class ReplicationManager:
             return
         group.received(sender, report)
 
-    def begin_exit(self) -> None:
+    def begin_exit(self, *, may_restart: bool = False) -> None:
         for group in self.all_groups():
-            group.begin_exit()
+            group.begin_exit(may_restart=may_restart)
 
     def prepare_exit(self, handover_s: float, ready: Callable[[], None]) -> None:
         """Call ``ready`` once the holders have the latest writes, or that has failed. See ``Agent.prepare_exit``."""
-        self.begin_exit()
+        self.begin_exit(may_restart=not handover_s)
         if groups := list(self.all_groups()):
             from gary.core.replication.agent_exit import prepare_exit
 

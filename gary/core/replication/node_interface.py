@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Protocol
 
+from gary.core.host_checks import EngineChecks
 from gary.core.moves.node_interface import MovingNode
 from gary.core.write_queue import After, WriteQueue
 from gary.storage.base import Write
@@ -14,6 +15,7 @@ SNAPSHOT_TICKET = "snapshot_ticket"
 
 
 class ReplicatingNode(MovingNode, Protocol):
+    host_checks: EngineChecks
     write_queue: WriteQueue
 
     def persist(self, writes: Sequence[Write], after: After = ...) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterable
 from dataclasses import replace
+from typing import TYPE_CHECKING
 
 from gary.core import stored_records
 from gary.core.data_requests import DataOwner
@@ -13,8 +14,9 @@ from gary.core.deployments.data_moves import services_of
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.replicated_groups import GroupSpec, is_replicating, replicated_groups
 from gary.core.deployments.state import State
-from gary.core.failover.protocol import BOOT_WAIT_S, NO_TERM, WAIT_S, Election, Position, Record, Term, Voter
+from gary.core.failover.protocol import BOOT_WAIT_S, NO_TERM, RENEW_S, WAIT_S, Election, Position, Record, Term, Voter
 from gary.core.failover.records import (
+    Intent,
     Kind,
     Report,
     SavedGroup,
@@ -27,12 +29,20 @@ from gary.core.failover.records import (
 )
 from gary.core.messages import GroupReport
 from gary.core.moves.node_interface import owner_of
+from gary.core.replication.fitness import Fitness, SelfReport, fitness_of
 from gary.core.replication.local_store import LocalStore
 from gary.core.replication.node_interface import ReplicatingNode
+from gary.core.replication.start_failures import StartFailures
+from gary.core.replication.write_checks import WriteChecks
 from gary.core.snapshot_requests import ExportData, OpenStore, PullSnapshot, ScrubSnapshot, TakeSnapshot
 from gary.data.base import DataMount
+from gary.host_faults import HostFault
 from gary.identity import NodeId, Slot
+from gary.runtime.base import ContainerState
 from gary.spec import Service
+
+if TYPE_CHECKING:
+    from gary.core.replication.group import Group
 
 EARLY_S = 0.001
 """A timer may fire this much too early."""
@@ -49,15 +59,25 @@ class Participant:
       the longer wait after a boot.
     - ``continued_terms``: earlier terms of which its live data is known to have every write.
     - ``is_exiting``: the agent is about to exit. ``was_confirmed``: a peer has named it as the home since it started.
+    - ``all_groups()``: this node's groups of all deployments.
     """
 
     def __init__(
-        self, here: ReplicatingNode, deployment: Deployment, saved: SavedGroup, look_soon: Callable[[], None]
+        self,
+        here: ReplicatingNode,
+        deployment: Deployment,
+        saved: SavedGroup,
+        look_soon: Callable[[], None],
+        all_groups: Callable[[], Iterable[Group]],
     ) -> None:
         self.here = here
         self.deployment = deployment
         self.saved = self.durable = saved
         self.store = LocalStore(here, self.wake, self.tell, lambda: self.record)
+        self.writes = WriteChecks(self)
+        self.starts = StartFailures(self)
+        self.all_groups = all_groups
+        self.intent = Intent.STAYS
         self.reports: dict[NodeId, tuple[Report, float]] = {}
         self.has_booted = here.advertising.host_epoch == here.boot_epoch and saved.voter.record != Record()
         self.wait_until = here.clock.now + (BOOT_WAIT_S if self.has_booted else WAIT_S)
@@ -129,6 +149,11 @@ class Participant:
     @property
     def is_durable(self) -> bool:
         return not self._unwritten
+
+    @property
+    def state_failure(self) -> str:
+        """Why this node cannot store its state, or an empty string."""
+        return self.here.write_queue.failure or self._error_of(HostFault.STATE_UNWRITABLE)
 
     @property
     def is_converting(self) -> bool:
@@ -205,27 +230,38 @@ class Participant:
         election: Election | None = None,
         since: Term = NO_TERM,
     ) -> None:
-        """Send this node's present state to the members among ``nodes``, once it is on disk."""
+        """Send this node's present state to the members among ``nodes``, once it is on disk.
+
+        While the disk fails, a message that grants nothing and asks for no lease is sent with the stored state.
+        """
         if self.is_dropped:
             return
-        voter, newest = self.voter, self.store.newest
+        is_stalled = bool(self.state_failure) and kind in (Kind.QUERY, Kind.REPLY, Kind.RENEW) and not number
+        voter = self.durable.voter if is_stalled else self.voter
+        newest = None if self.writes.error else self.store.newest
         report = Report(
             kind, number, voter.term, voter.record, newest, self.problem(), self.obstacle(), election, since
         )
         may_be_damaged = bool(self.store.damage or self.unverified_start)
-        report = replace(report, is_leaving=self.here.advertising.is_leaving)
+        report = replace(report, is_leaving=self.here.advertising.is_leaving, has_failed_to_start=self.starts.is_blamed)
         for node in sorted(nodes):
             if node != self.here.node and node in self.state.holders:
                 may_pull = not voter.is_home or self.only_puller in ("", node)
                 scrub = ScrubReport(self.scrubs_asked.get(node, 0), self.scrub_passed, may_be_damaged)
                 self._unsent[node, kind] = replace(report, newest=newest if may_pull else None, scrub=scrub)
+                if is_stalled:
+                    self._post(node, self._unsent.pop((node, kind)))
         self._flush()
 
     def _flush(self) -> None:
         if not self._unwritten:
             unsent, self._unsent = self._unsent, {}
             for (node, _), report in unsent.items():
-                self.here.outbox.send(node, GroupReport(self.deployment.id, self.id, encode_report(report)))
+                self._post(node, report)
+
+    def _post(self, node: NodeId, report: Report) -> None:
+        current = report if self.intent is Intent.STAYS else replace(report, intent=self.intent)
+        self.here.outbox.send(node, GroupReport(self.deployment.id, self.id, encode_report(current)))
 
     def report_of(self, node: NodeId, since: float = -math.inf) -> Report | None:
         """Return the last report of ``node``, unless it arrived before ``since``."""
@@ -239,15 +275,29 @@ class Participant:
         asked = 0 if report is None or report.scrub is None else report.scrub.asked
         return 0 if asked == self.scrub_passed else asked
 
+    @property
+    def home_intent(self) -> Intent:
+        report = self.report_of(self.record.home, since=self.now - 2 * RENEW_S)
+        return Intent.STAYS if report is None or report.record.term != self.record.term else report.intent
+
     def highest_term(self) -> Term:
         return max((report.term for report, _ in self.reports.values()), default=Term())
+
+    def fitness(self, node: NodeId) -> Fitness:
+        """Return how well ``node`` could take over, going by its profile and its last report."""
+        said = SelfReport()
+        if node == self.here.node:
+            said = SelfReport(self.problem(), self.obstacle(), self.starts.is_blamed)
+        elif (report := self.report_of(node)) is not None:
+            said = SelfReport(report.problem, report.obstacle, report.has_failed_to_start)
+        return fitness_of(self.here, self.state, self.slots, node, said)
 
     # This host
 
     def problem(self) -> str:
         """Return why this node cannot keep copies, or an empty string."""
         store = self.store
-        write_error = "" if store.contents is None else store.contents.write_error
+        write_error = self.writes.error or ("" if store.contents is None else store.contents.write_error)
         scrub_error = store.errors.get(ScrubSnapshot, "") if self.awaited_scrub else ""
         return store.errors.get(OpenStore) or write_error or store.errors.get(PullSnapshot) or scrub_error
 
@@ -262,12 +312,30 @@ class Participant:
             or self.is_dropped
         ):
             return "it is shutting down or leaving the cluster"
-        if self.engine_away_since() is not None:
-            return "its container engine is down"
+        if obstacle := self.host_obstacle() or self.writes.error:
+            return obstacle
         if self.record.home != here.node and (uncopied := data_left_behind(self.state, self.slots)):
             return uncopied
         lacks = (here.supply.lack(self.deployment.id, s) for s in services_of(self.state, self.slots).values())
         return next((lack.reason for lack in lacks if lack is not None), "")
+
+    def host_obstacle(self) -> str:
+        """Return why this node can neither start nor stop containers, or an empty string."""
+        if self.engine_away_since() is not None:
+            return "its container engine is down"
+        if self._error_of(HostFault.ENGINE_NOT_RESPONDING):
+            return HostFault.ENGINE_NOT_RESPONDING.cause
+        return self.state_failure and f"cannot write to disk: {self.state_failure}"
+
+    def _error_of(self, fault: HostFault) -> str:
+        conditions = self.here.conditions
+        return conditions.errors[fault] if conditions.is_failing(fault) else ""
+
+    def is_running(self) -> bool:
+        """Whether a container of the group is seen to run, with or without its engine."""
+        engines, id = self.here.engines, self.deployment.id
+        running = (each for each in engines.containers(id) if each.state is ContainerState.RUNNING)
+        return any(container.labels.slot in self.slots for container in (*running, *engines.living(id)))
 
     def engine_away_since(self) -> float | None:
         engines = self.here.engines
@@ -292,5 +360,5 @@ class Participant:
         earlier = (snapshot.ancestors for snapshot in self.store.snapshots if snapshot.position.term == term)
         ancestors = self.record.ancestors if self.record.term == term else next(earlier, ())
         snapshot = Snapshot(position, ancestors, float(self.here.clock.wall_s()), kept_for and self.here.node, kept_for)
-        note = note_of(replace(snapshot, sources=self.sources))
+        note = note_of(replace(snapshot, sources=self.sources, monotonic_s=float(self.now)))
         self.store.change(TakeSnapshot(self.saved.store, snapshot.name, note), lambda: done(position))

@@ -5,11 +5,12 @@ from __future__ import annotations
 from dataclasses import replace
 
 from gary.core.deployments.assignment import live_members
-from gary.core.deployments.data_moves import refusal_to_receive, services_of
+from gary.core.deployments.data_moves import services_of
 from gary.core.deployments.placement import is_suitable
 from gary.core.failover.protocol import Record, change_voters, revise
 from gary.core.replication.choices import OTHER_VOTERS, choose_holders, choose_voters
 from gary.core.replication.declined_nodes import DeclinedNodes
+from gary.core.replication.fitness import Grade, SelfReport, fitness_of
 from gary.core.replication.participant import Participant
 from gary.identity import NodeId, rendezvous
 from gary.spec import Partition
@@ -57,7 +58,13 @@ class Recruiting:
             is_unsuitable = room is not None and not all(is_suitable(s, room, is_running_there=True) for s in services)
             if node in cluster.left or node in cluster.expelled:
                 lost.add(node)
-            elif node not in cluster.alive or report is None or report.problem or is_unsuitable:
+            elif (
+                node not in cluster.alive
+                or report is None
+                or report.problem
+                or is_unsuitable
+                or self._has_better_replacement(node)
+            ):
                 if group.is_due(self._failing_since.setdefault(node, group.now) + LOST_S):
                     lost.add(node)
             else:
@@ -106,9 +113,23 @@ class Recruiting:
         for node in (node for node in self._others() if node not in declined):
             room = cluster.advertised(node)
             if room and all(is_suitable(s, room, is_running_there=False) for s in services):
-                found[node] = bool(refusal_to_receive(state, group.slots, room))
+                found[node] = self._grade(node)
         holding = {node for entry in state.group_entries.values() for node in entry.record.holders}
+        if group.spec is not None and sum(each < Grade.FAULTY for each in found.values()) >= group.spec.settings.copies:
+            found = {node: grade for node, grade in found.items() if grade < Grade.FAULTY}  # Zones matter less.
         return sorted(found, key=lambda node: (found[node], node not in holding, node not in state.holders))
+
+    def _grade(self, node: NodeId) -> Grade:
+        """Assess a node by its profile alone, because only a holder fetches the images."""
+        return fitness_of(self._group.here, self._group.state, self._group.slots, node, SelfReport()).grade
+
+    def _has_better_replacement(self, node: NodeId) -> bool:
+        """Whether ``node`` is a holder with a fault, and a node without one could keep its copy."""
+        group, holders = self._group, self._group.record.holders
+        if node not in holders or node not in group.here.cluster.faults or self._grade(node) < Grade.FAULTY:
+            return False
+        able = sum(self._grade(other) < Grade.FAULTY for other in self._candidates())
+        return group.spec is not None and able >= group.spec.settings.copies
 
     def _others(self) -> list[NodeId]:
         """Return the other nodes that take new work and can read the document, in the same order for all its groups."""

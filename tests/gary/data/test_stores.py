@@ -10,6 +10,8 @@ from pathlib import Path
 import pytest
 
 from gary.core.snapshot_requests import (
+    CheckStore,
+    CloseStore,
     DeleteSnapshots,
     DiscardLiveData,
     ListStores,
@@ -21,6 +23,7 @@ from gary.core.snapshot_requests import (
 )
 from gary.data import btrfs
 from gary.data.errors import DataError
+from gary.data.snapshots import WriteCheck
 from gary.data.store_directory import DATA
 from gary.data.store_disks import IMAGE, MIB, free_bytes
 from tests.engines.loop_devices import losing_writes
@@ -159,6 +162,7 @@ async def test_a_full_image_that_cannot_grow_is_unwritable_until_space_is_freed(
     data = await cramped.create_live()
     shell(data, "cat /dev/zero > filler || sync -f .")
     assert "is full" in (await cramped.ask(OpenStore(STORE))).write_error
+    assert await cramped.ask(CheckStore(STORE)) == WriteCheck()
     shell(data, "rm filler; sync -f .")
     assert not (await cramped.ask(OpenStore(STORE))).write_error
 
@@ -180,6 +184,20 @@ async def test_a_read_only_image_is_reported_and_a_missing_one_is_empty(home: St
     shell(root.parent, f"umount {root}; rm {IMAGE}")
     contents = await home.ask(OpenStore(STORE))
     assert (contents.has_live_data, contents.snapshots, contents.write_error) == (False, (), "")
+
+
+async def test_an_image_that_has_turned_read_only_works_again_after_a_remount(home: StoreHost) -> None:
+    await home.create_live()
+    await home.take("1")
+    assert await home.ask(CheckStore(STORE)) == WriteCheck()
+    root = home.directory.disk.root
+    shell(root.parent, f"mount -o remount,ro {root}")
+    assert (await home.ask(CheckStore(STORE))).needs_remount
+
+    await home.ask(CloseStore(STORE))
+    contents = await home.ask(OpenStore(STORE))
+    assert (contents.has_live_data, len(contents.snapshots), contents.write_error) == (True, 1, "")
+    assert await home.ask(CheckStore(STORE)) == WriteCheck()
 
 
 async def test_a_directory_on_btrfs_needs_no_image(home: StoreHost, holder: StoreHost) -> None:

@@ -15,6 +15,7 @@ from gary.core.deployments.data_mounts import data_left_behind
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.home_nodes import home_of
 from gary.core.failover.protocol import reaches_minimum
+from gary.core.replication.fitness import Grade
 from gary.identity import NodeId
 from gary.shell_commands import shell_command
 from gary.spec import Partition
@@ -28,6 +29,7 @@ class GroupJson:
 
     def __init__(self, here: CommandedNode, deployment: Deployment) -> None:
         self.names = with_last_known_names(deployment.state, here.cluster.display_name)
+        self._node = here
         self._state = deployment.state
         self._name = deployment.name
         self._alive = here.cluster.alive
@@ -153,7 +155,7 @@ class GroupJson:
             return "no_majority", f"the voters have no majority without {absent}"
         if uncopied := data_left_behind(self._state, survey.slots):
             return "held", f"{cause}, and {uncopied}"
-        if len(record.all_voters) == 1 and (spec.mode is not Partition.HEAL or home is not None):
+        if len(record.all_voters) == 1 and spec.mode is not Partition.HEAL:
             return "held", cause
         if len(record.all_voters) > 1 and copies[0][1].position.term < record.term:
             return "no_first_copy", f"{cause}, and its first copy as the new home has not arrived"
@@ -164,6 +166,11 @@ class GroupJson:
         if len(voters) > 1 and all(report.awaits_home for report in voters):
             return "voters_were_down", f"{cause}, and may have newer writes: the other voters were shut down before it"
         obstacles = [report.waiting for report in survey.reports.values() if report.waiting]
+        holders = {node: survey.fitness(self._node, self._state, node) for node, _ in copies if node != record.home}
+        if not holders and home is not None:
+            return "no_copy", f"{cause}, and no other reachable node has a copy"
+        if all(each.grade is Grade.UNABLE for each in holders.values()):
+            obstacles += [f"{self.names(node)} cannot take over: {each.reason}" for node, each in holders.items()]
         return "taking_over", f"{cause}; {next(iter(obstacles), 'another node is about to take over')}"
 
     def snapshots(self, survey: Survey, history_of: NodeId) -> list[Json]:

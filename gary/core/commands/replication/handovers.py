@@ -16,6 +16,7 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.replicated_groups import group_with
 from gary.core.deployments.restores import unfinished
 from gary.core.moves.planning import REASONS_SHOWN_MAX, ranked_targets
+from gary.core.replication.fitness import Grade, SelfReport, fitness_of
 from gary.core.replication.operations import Handover
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, Slot
@@ -99,15 +100,24 @@ def _target(here: CommandedNode, group: Group, to: NodeId) -> NodeId:
             refusals[node] = "its Gary version is too old for the application"
         elif reason := refusal_to_receive(local.state, local.slots, room):
             refusals[node] = reason
+        elif (fitness := fitness_of(here, local.state, local.slots, node, SelfReport())).grade >= Grade.FAULTY and (
+            fitness.grade > local.fitness(here.node).grade
+        ):
+            refusals[node] = fitness.reason
         else:
             free[node] = room.free_containers
 
-    def rank(node: NodeId) -> tuple[bool, bool, bool]:
+    def rank(node: NodeId) -> tuple[Grade, bool, bool]:
         report = local.report_of(node) if node in local.record.holders else None
-        is_unable = node in group.home.recruiting.declined.reasons or bool(
-            report and (report.problem or report.obstacle)
+        grade = (
+            local.fitness(node) if report else fitness_of(here, local.state, local.slots, node, SelfReport())
+        ).grade
+        is_declined = node in group.home.recruiting.declined.reasons
+        return (
+            Grade.UNABLE if is_declined else grade,
+            report is None or report.newest is None,
+            node not in local.record.all_voters,
         )
-        return is_unable, report is None or report.newest is None, node not in local.record.all_voters
 
     if not free:
         reasons = sorted(f"{local.name(node)}: {reason}" for node, reason in refusals.items())

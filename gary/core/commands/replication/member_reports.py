@@ -66,6 +66,7 @@ class MemberReport:
     - ``waiting``: why it does not take over. ``awaits_home``: see ``Voter``.
     - ``ages_s``, ``late``, ``unplaced`` and ``declined``: what the home knows about the copies.
     - ``damage``: see ``LocalStore``. ``verified_at``: see ``Integrity``. ``damaged_images``: see ``StoreContents``.
+    - ``has_failed_to_start``: see ``Report``. ``is_unreadable``: its disk has failed, so its snapshots are of no use.
     """
 
     record: Record
@@ -89,10 +90,12 @@ class MemberReport:
     damage: str = ""
     verified_at: int = 0
     damaged_images: list[str] = field(default_factory=list)
+    has_failed_to_start: bool = False
+    is_unreadable: bool = False
 
     @property
     def newest(self) -> ListedSnapshot | None:
-        intact = (each for each in reversed(self.snapshots) if not each.is_damaged)
+        intact = (each for each in reversed(self.snapshots) if not (each.is_damaged or self.is_unreadable))
         return next((each for each in intact if each.position.term >= first_term(self.record)), None)
 
     @property
@@ -111,6 +114,7 @@ _REPORT: Json = {
     **dict.fromkeys(("is_home", "is_data_missing", "lacks_only_lease", "is_running", "awaits_home"), bool),
     **dict.fromkeys(("failure", "failing", "obstacle", "waiting", "damage"), str),
     **dict.fromkeys(("pulled_bytes", "unplaced", "verified_at"), int),
+    **dict.fromkeys(("has_failed_to_start", "is_unreadable"), bool),
     "errors": [str],
     "late": [str],
     "damaged_images": [str],
@@ -168,6 +172,8 @@ def own_report(group: Group) -> MemberReport:
         damage=local.store.damage,
         verified_at=contents.integrity.verified_at,
         damaged_images=list(contents.damaged_images),
+        has_failed_to_start=local.starts.is_blamed,
+        is_unreadable=bool(local.writes.error),
     )
 
 

@@ -77,16 +77,16 @@ class PromoteCommands:
         if home in cluster.alive and home not in survey.reports and not is_forced:
             message = f"cannot promote {survey.name}: {json.names(home)} seems to be up, but has not answered"
             raise CommandError(ErrorCode.TIMEOUT, message, "try again in a few seconds")
-        unfit = {node: reason for node in survey.reports if (reason := self._refusal(deployment, survey, node))}
+        grades = {node: survey.fitness(self._node, deployment.state, node).grade for node in survey.reports}
         to = ""
         if command.arguments.get("to"):
             to = find_node(command.text("to"), {node: json.names(node) for node in (*cluster.alive, *cluster.away())})
-            if reason := unfit.get(to, "" if to in survey.reports else "it is down, or does not store the application"):
+            if reason := self._refusal(deployment, survey, to):
                 hosts = listed([json.names(node) for node, _ in survey.copies()]) or "none"
                 message = f"cannot promote {survey.name} on {json.names(to)}: {reason}"
                 raise CommandError(ErrorCode.REFUSED, message, f"the reachable nodes with a copy are: {hosts}")
         left = cluster.left - cluster.expelled
-        plan = plan_promotion(survey, to, is_forced=is_forced, left=left, unfit=unfit, names=json.names)
+        plan = plan_promotion(survey, to, is_forced=is_forced, left=left, grades=grades, names=json.names)
         if plan.target != home and (uncopied := data_left_behind(deployment.state, survey.slots)):
             loss = f"{uncopied}, so it may be EMPTY on {json.names(plan.target)}"
             return replace(plan, risk="; ".join(filter(None, (loss, plan.risk))))
@@ -95,6 +95,8 @@ class PromoteCommands:
     def _refusal(self, deployment: Deployment, survey: Survey, node: NodeId) -> str:
         """Return why ``node`` should not run the group's services, or an empty string."""
         here, state = self._node, deployment.state
+        if node not in survey.reports:
+            return "it is down, or does not store the application"
         room = here.advertising.room() if node == here.node else here.cluster.advertised(node)
         if room is None or node == survey.record.home:
             return ""

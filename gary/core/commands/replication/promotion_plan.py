@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 
 from gary.core.commands.node_names import listed
 from gary.core.commands.replication.member_reports import ListedSnapshot
 from gary.core.commands.replication.survey import Survey
+from gary.core.replication.fitness import Grade
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
 
@@ -33,13 +34,13 @@ def plan_promotion(
     *,
     is_forced: bool,
     left: Collection[NodeId],
-    unfit: Collection[NodeId],
+    grades: Mapping[NodeId, Grade],
     names: Callable[[NodeId], str],
 ) -> PromotionPlan:
     """Plan to promote ``to``, or the best reachable member. Raises ``CommandError`` if none has a copy.
 
-    ``left``: the nodes that have left the cluster, and so have stopped their containers. ``unfit``: those that should
-    not run the services.
+    ``left``: the nodes that have left the cluster, and so have stopped their containers. ``grades``: how well each
+    member could serve.
     """
     record, home, copies = survey.record, survey.home, dict(survey.copies())
     able = {*copies, record.home} if home is not None and home.lacks_only_lease else set(copies)
@@ -50,10 +51,9 @@ def plan_promotion(
                 ErrorCode.CONFLICT, f"cannot promote {survey.name} on {names(record.home)}: {home.failure}"
             )
 
-    def rank(node: NodeId) -> tuple[bool, bool, bool, bool, NodeId]:
+    def rank(node: NodeId) -> tuple[Grade, bool, bool, bool, NodeId]:
         report = survey.reports[node]
-        is_unfit = node in unfit or bool(report.errors or report.obstacle)
-        return is_unfit, node not in record.all_voters, not report.lacks_only_lease, node not in record.nodes, node
+        return grades[node], node not in record.all_voters, not report.lacks_only_lease, node not in record.nodes, node
 
     target = to or min(able, key=rank, default="")
     # The target asks only the nodes in the record for their copies.

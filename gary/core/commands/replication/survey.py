@@ -22,6 +22,7 @@ from gary.core.deployments.replicated_groups import (
 )
 from gary.core.deployments.state import State
 from gary.core.failover.protocol import Record
+from gary.core.replication.fitness import Fitness, SelfReport, fitness_of
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, Slot, index_of, service_of
 from gary.shell_commands import shell_command
@@ -62,6 +63,12 @@ class Survey:
         """Return each reachable member's newest snapshot, the newest first."""
         found = [(node, report.newest) for node, report in sorted(self.reports.items()) if report.newest is not None]
         return sorted(found, key=lambda copy: copy[1].position, reverse=True)
+
+    def fitness(self, here: CommandedNode, state: State, node: NodeId) -> Fitness:
+        """Return how well a reachable member could serve the group."""
+        report = self.reports[node]
+        said = SelfReport("; ".join(report.errors), report.obstacle, report.has_failed_to_start)
+        return fitness_of(here, state, self.slots, node, said)
 
     def damaged_copies(self) -> list[tuple[NodeId, ListedSnapshot]]:
         """The same for the members other than the home that have only damaged snapshots."""

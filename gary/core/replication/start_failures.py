@@ -1,0 +1,87 @@
+"""Notice that this host does not start a group's services, for a cause that none of its checks knows.
+
+The host is blamed only for a version that is known to work. A program that exits or turns unhealthy on the host where
+it was healthy is a broken application, and is no longer known to work.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import TYPE_CHECKING
+
+from gary.core.deployments.dependencies import awaited_before_start
+from gary.core.deployments.restart_backoff import RestartState
+from gary.core.deployments.state import Promise, PromiseState, State
+from gary.identity import NodeId, Slot, service_of
+from gary.reasons import ReasonCode, code_of, describe
+
+if TYPE_CHECKING:
+    from gary.core.replication.participant import Participant
+
+WAITING_S = 10.0
+"""How long a container may wait for its network, its lease or its files before that counts as a failure."""
+REMEMBERED_S = 600.0
+"""How long a node is blamed after it has given up the services, once they are healthy on another one."""
+_PROGRAM_FAILURES = ReasonCode.EXITED, ReasonCode.UNHEALTHY
+
+
+class StartFailures:
+    def __init__(self, group: Participant) -> None:
+        self._group = group
+        self._seen: State | None = None
+        self._healthy: dict[Slot, tuple[object, NodeId]] = {}
+        """The version in which each slot was last healthy, and where."""
+        self._waiting_since: dict[Slot, float] = {}
+        self._blamed_until = -math.inf
+
+    @property
+    def is_blamed(self) -> bool:
+        """Whether this node has recently given up the services because they did not start."""
+        return self._group.now < self._blamed_until
+
+    def blame(self) -> None:
+        self._blamed_until = math.inf
+
+    def observe(self) -> None:
+        """Follow the promises of the home."""
+        group, state = self._group, self._group.state
+        if state is self._seen:
+            return
+        self._seen = state
+        promises = [promise for slot in group.slots if (promise := state.promise(group.record.home, slot))]
+        for promise in promises:
+            if promise.state is PromiseState.HEALTHY:
+                self._healthy[promise.slot] = self._version(promise), promise.node
+            elif promise.reason_code in _PROGRAM_FAILURES and promise.node in self._healthy.get(promise.slot, ()):
+                del self._healthy[promise.slot]
+        if promises and all(promise.state is PromiseState.HEALTHY for promise in promises):
+            self._blamed_until = min(self._blamed_until, group.now + REMEMBERED_S)
+        if not group.voter.is_home:
+            self._waiting_since = {}
+
+    def cause(self) -> str:
+        """Return why this home does not run a service that is known to work, or an empty string."""
+        group, before, self._waiting_since = self._group, self._waiting_since, {}
+        own = (group.state.promise(group.here.node, slot) for slot in group.slots)
+        causes = [(p.slot, self._cause(p, before)) for p in own if p and p.state is not PromiseState.HEALTHY]
+        return next((f"{slot} does not start: {describe(cause)}" for slot, cause in causes if cause), "")
+
+    def _cause(self, promise: Promise, waiting_since: dict[Slot, float]) -> str:
+        group, slot, supervisor = self._group, promise.slot, self._group.deployment.slot_supervisor
+        version, node = self._healthy.get(slot, (None, ""))
+        if not node or version != self._version(promise) or promise.state is PromiseState.WITHDRAWN:
+            return ""
+        restarts = supervisor.restart_states.get(slot, RestartState())
+        if restarts.failures or restarts.completed:
+            is_own_fault = code_of(restarts.reason) in _PROGRAM_FAILURES and node == group.here.node
+            return "" if is_own_fault or promise.state is not PromiseState.FAILING else restarts.reason
+        is_fetching = promise.reason_code is ReasonCode.WAITING_FOR_CONTENT and promise.state is PromiseState.STARTING
+        if is_fetching or not supervisor.have_stopped([slot]) or slot in supervisor.paused(group.state):
+            return ""
+        if awaited_before_start(group.state, group.deployment.view(), promise):
+            return ""
+        since = self._waiting_since[slot] = waiting_since.get(slot, group.now)
+        return (promise.reason or "its network or its files are not ready") if group.is_due(since + WAITING_S) else ""
+
+    def _version(self, promise: Promise) -> object:
+        return self._group.state.fingerprints.get((promise.generation, service_of(promise.slot)))

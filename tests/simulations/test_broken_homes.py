@@ -1,0 +1,225 @@
+"""A replicated service leaves a home that is up and cannot serve it, and stays where a move would not help."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+
+import pytest
+
+from gary.core.replication.group import Group
+from gary.host_faults import HostFault
+from gary.runtime.base import ContainerState
+from gary.spec import Partition
+from gary.spec.replication import Replicate
+from simulations.checkers.replicated_writes import ReplicatedWrites
+from simulations.content import snapshot_stores
+from simulations.host import Host
+from tests.simulations.replicated import OFTEN, Replicated, database, snapshots
+
+pytestmark = pytest.mark.long
+in_both_modes = pytest.mark.parametrize("mode", [Partition.FAILOVER, Partition.HEAL])
+
+
+class World(Replicated):
+    """A group that has its copies."""
+
+    def __init__(self, mode: Partition = Partition.FAILOVER, replicate: Replicate = OFTEN, count: int = 3) -> None:
+        super().__init__(count)
+        self.writes = ReplicatedWrites(self.cluster)
+        self.stores = self.cluster.transfer_service.stores
+        self.home = self.deploy(database(mode, replicate))
+        self.others = [host for host in self.cluster.hosts if host is not self.home]
+        self.cluster.run(24.0)
+
+    def lost_s(self) -> float:
+        first, *_, last = self.writes.writers.values()
+        return self.writes.lost_s(first.had, last.had)
+
+    def stays(self, host: Host, for_s: float) -> bool:
+        return not self.cluster.run_until(lambda: self.serving() != [host], for_s)
+
+    def homes(self) -> list[Host]:
+        """Return the hosts that have run the service, in order, with an entry for each move."""
+        hosts = [writer.host for writer in self.writes.writers.values()]
+        return [host for host, before in zip(hosts, [None, *hosts], strict=False) if host is not before]
+
+    def crash(self, hosts: Callable[[], list[Host]], for_s: int) -> None:
+        for _ in range(2 * for_s):
+            self.cluster.run(0.5)
+            for host in hosts():
+                for container in host.engine.present(self.cluster.clock.now):
+                    if container.state is ContainerState.RUNNING:
+                        host.engine.crash(container.id, self.cluster.clock.now)
+
+
+def group(host: Host) -> Group:
+    assert host.agent is not None
+    (found,) = host.agent.here.replicator.all_groups()
+    return found
+
+
+def break_network(world: World, host: Host) -> None:
+    group(host).local.here.conditions.report(HostFault.TUNNEL_BLOCKED, "it is blocked", "test")
+
+
+def stop_engine(world: World, host: Host) -> None:
+    host.engine.lose_power(world.cluster.clock.now)
+    host.engine.go_down()
+
+
+def lose_engine(world: World, host: Host) -> None:
+    host.engine.go_down()
+
+
+def hang_engine(world: World, host: Host) -> None:
+    world.cluster.driver.set_engine_hanging(host, hangs=True)
+
+
+@in_both_modes
+@pytest.mark.parametrize("fault", [break_network, stop_engine, lose_engine, hang_engine])
+def test_a_broken_home_passes_the_service_on_without_loss(mode: Partition, fault: Callable[..., None]) -> None:
+    world = World(mode)
+    fault(world, world.home)
+    world.until_served(50.0, but=world.home)
+    assert world.lost_s() == 0
+
+
+@in_both_modes
+def test_a_home_that_cannot_store_its_state_still_sends_a_final_snapshot(
+    mode: Partition, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    world = World(mode)
+    monkeypatch.setattr(snapshot_stores, "_is_full", lambda host: False)  # The image is preallocated.
+    world.home.storage.failing = "no space left on the disk"
+    group(world.home).local.here.conditions.report(HostFault.DATA_UNWRITABLE, "it is full", "test")
+    world.until_served(50.0, but=world.home)
+    assert world.lost_s() == 0
+
+
+@in_both_modes
+@pytest.mark.parametrize("kind", ["failing", "hanging"])
+def test_a_home_whose_disk_fails_is_replaced_and_later_keeps_a_copy(mode: Partition, kind: str) -> None:
+    world = World(mode, Replicate(every_s=5.0, max_data_loss_s=15.0))
+    getattr(world.stores, kind).add(world.home)
+    new = world.until_served(55.0, but=world.home)
+    getattr(world.stores, kind).clear()
+
+    term = group(new).local.record.term
+    assert world.cluster.run_until(
+        lambda: any(s.position.term == term for s in group(world.home).local.store.snapshots), 40.0
+    )
+    assert world.serving() == [new]
+
+
+def test_a_held_service_stays_on_a_failed_disk_and_restarts_when_that_works_again() -> None:
+    world = World(Partition.HOLD)
+    world.stores.failing.add(world.home)
+    assert world.stays(world.home, 40.0)
+    before = set(snapshots(world.others[0]))
+    world.stores.failing.clear()
+    assert world.cluster.run_until(lambda: not set(snapshots(world.others[0])) <= before, 30.0)
+    assert world.until_served(10.0) is world.home
+
+
+def test_an_operator_can_promote_a_copy_while_the_disk_of_the_home_fails() -> None:
+    world = World(Partition.HOLD)
+    world.stores.failing.add(world.home)
+    world.cluster.run(12.0)
+    assert (
+        world.cluster.command(world.others[0], "promote", {"app": "shop", "slot": "web", "force": True}).error is None
+    )
+    world.until_served(20.0, but=world.home)
+
+
+@pytest.mark.parametrize("fault", [break_network, lose_engine])
+def test_a_fault_on_all_hosts_stops_nothing(fault: Callable[..., None]) -> None:
+    world = World()
+    for host in (world.home, *world.others):
+        fault(world, host)
+        assert world.stays(world.home, 3.0)
+    assert world.stays(world.home, 60.0)
+
+
+def test_a_running_service_stays_if_its_last_writes_cannot_be_sent() -> None:
+    world = World(replicate=Replicate())
+    world.home.fails_transfers = True
+    lose_engine(world, world.home)
+    assert world.stays(world.home, 100.0)
+
+
+def test_a_running_service_is_not_fenced_if_the_others_could_not_elect_a_home() -> None:
+    world = World()
+    world.cluster.kill(world.others[0])
+    lose_engine(world, world.home)
+    assert world.stays(world.home, 60.0)
+
+
+@in_both_modes
+@pytest.mark.parametrize("broken", [0, 1])
+def test_a_broken_holder_does_not_win_while_there_is_a_better_one(mode: Partition, broken: int) -> None:
+    world = World(mode)
+    break_network(world, world.others[broken])
+    world.cluster.run(5.0)
+    world.cluster.kill(world.home)
+    assert world.until_served(30.0) is world.others[1 - broken]
+
+
+def test_a_broken_holder_is_replaced_if_there_is_a_spare_host() -> None:
+    world = World(replicate=replace(OFTEN, copies=1))
+    holder, spare = sorted(world.others, key=lambda host: host not in world.holders())
+    break_network(world, holder)
+    assert world.cluster.run_until(lambda: group(world.home).local.record.holders == {spare.node}, 90.0)
+
+
+def test_a_new_home_on_which_the_service_does_not_start_passes_it_on() -> None:
+    world = World()
+    world.cluster.kill(world.home)
+    second = world.until_served(30.0)
+    world.crash(lambda: [second], 35)
+    world.until_served(1.0, but=second)
+
+
+def test_a_broken_application_does_not_travel() -> None:
+    world = World()
+    world.crash(world.cluster.live, 60)
+    assert world.homes() == [world.home]
+    world.cluster.kill(world.home)
+    world.crash(world.cluster.live, 90)
+    assert len(world.homes()) == 2
+
+
+def test_an_application_that_breaks_in_a_failover_tries_only_one_more_host() -> None:
+    world = World(Partition.HEAL, replace(OFTEN, copies=3), count=4)
+    world.cluster.kill(world.home)
+    world.crash(world.cluster.live, 150)
+    assert len(world.homes()) == 3
+
+
+@in_both_modes
+@pytest.mark.parametrize("restarted", [slice(1), slice(1, 2), slice(1, 3), slice(3)], ids=str)
+def test_a_power_loss_just_after_agents_have_restarted_fails_over(mode: Partition, restarted: slice) -> None:
+    world = World(mode)
+    hosts = [world.home, *world.others][restarted]
+    for host in hosts:
+        world.cluster.act(host, lambda agent, now: agent.prepare_exit(now))
+    assert world.cluster.run_until(lambda: all(host.agent is None for host in hosts), 12.0)
+    for host in hosts:
+        world.cluster.start(host)
+    world.home.fails_transfers = True  # The next snapshot is large.
+    world.cluster.run(4.0 if world.home in hosts else 0.0)
+    world.cluster.kill(world.home)
+    world.until_served(45.0)
+
+
+@in_both_modes
+def test_a_holder_that_does_not_reach_the_home_copies_from_the_other_holder(mode: Partition) -> None:
+    world = World(mode)
+    far = world.others[0]
+    world.cluster.network.block_one_way(far.address, world.home.address)
+    world.cluster.network.block_one_way(world.home.address, far.address)
+    assert world.stays(world.home, 90.0)
+    own, copied = group(world.home).local.store.newest, group(far).local.store.newest
+    assert own is not None
+    assert copied is not None
+    assert copied.sequence >= own.sequence - 1
