@@ -1,0 +1,57 @@
+"""Limits the log of each new container, unless its service or its engine configures logging.
+
+No API call returns an engine's default log options, but the engine copies them into each container that it creates. So
+the first container is created without options, and again with a limit if it got none.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from typing import Any, Final
+
+import aiodocker
+
+from gary.runtime.docker_logs import unrotated_path
+
+_OPTIONS: Final = {"max-size": "20m", "max-file": "5"}
+"""The limits of Docker's ``local`` log driver. Podman keeps one file."""
+
+
+class LogRotation:
+    """Creates the containers of one engine."""
+
+    def __init__(self) -> None:
+        self._default: Mapping[str, Any] | None = None
+        """The settings to add to a container without any, or None if the engine's own are unknown."""
+        self._lock = asyncio.Lock()
+
+    def forget(self) -> None:
+        """Find out the engine's settings again. They change only when it restarts."""
+        self._default = None
+
+    async def create(self, docker: aiodocker.Docker, parameters: Mapping[str, str], body: Mapping[str, Any]) -> Any:
+        """Send ``containers/create``, and return the response."""
+
+        async def create_with(settings: Mapping[str, Any]) -> Any:
+            data = {**body, "HostConfig": {**body["HostConfig"], **settings}}
+            return await docker._query_json("containers/create", "POST", params=dict(parameters), data=data)
+
+        if "LogConfig" in body["HostConfig"]:
+            return await create_with({})
+        async with self._lock:
+            if (default := self._default) is None:
+                created = await create_with({})
+                container = docker.containers.container(created["Id"])
+                default = self._default = rotation_for(await container.show())
+                if not default:
+                    return created
+                await container.delete()
+        return await create_with(default)
+
+
+def rotation_for(inspected: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the ``HostConfig`` entries that new containers need, given one that has the engine's defaults."""
+    if unrotated_path(inspected) is None or inspected["HostConfig"]["LogConfig"].get("Config"):
+        return {}
+    return {"LogConfig": {"Type": inspected["HostConfig"]["LogConfig"]["Type"], "Config": _OPTIONS}}
