@@ -39,6 +39,10 @@ class FirewallTables:
         # If another program has committed too, the next call finds a higher number and loads the table again.
         self._loaded[table], self._generation = rules, before + 1
 
+    async def are_intact(self) -> bool:
+        """Whether no other program has changed a rule since the last load. Raises ``NetworkFailed``."""
+        return not self._loaded or await self._read_generation() == self._generation
+
     async def _read_generation(self) -> int:
         if self._namespace is not None:
             return await self._namespace.inside(_generation)

@@ -7,24 +7,19 @@ it, the size of its filter table is polled every two seconds, which costs one sy
 from __future__ import annotations
 
 import asyncio
-import errno
 import socket
-import struct
 from contextlib import suppress
 from typing import Final
 
 from gary.network.forwarding import has_legacy_filter
+from gary.network.kernel_events import NFTABLES, KernelEvents, subscribe
 from gary.network.netfilter import NETLINK_NETFILTER
 from gary.syscalls import getsockopt
 
 _POLL_S: Final = 2.0
-_SIZE_BYTES: Final = 65536
 
 # linux/netlink.h, linux/netfilter/nfnetlink.h and linux/netfilter/nf_tables.h
-_NFTABLES_GROUP: Final = 1 << 6
-_HEADER: Final = struct.Struct("=IH10xB")
-"""A message's size and type, and the family of its table."""
-_BRIDGE_FAMILY: Final = 7
+_BRIDGE_FAMILY: Final = b"\x07"
 """Changes in this family are ignored too. Fences use it, and rewrite their rules every few seconds."""
 _IGNORED: Final = frozenset({0x0A0C, 0x0A0E, 0x0A0F})
 """The nftables events to ignore: added or deleted set elements (frequent with ban lists) and transaction ends."""
@@ -39,9 +34,7 @@ class FirewallWatch:
 
     def __init__(self) -> None:
         self._changed = asyncio.Event()
-        self._socket = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK, NETLINK_NETFILTER)
-        self._socket.bind((0, _NFTABLES_GROUP))
-        asyncio.get_running_loop().add_reader(self._socket, self._read)
+        self._events = KernelEvents(subscribe(NFTABLES, NETLINK_NETFILTER), self._received)
         self._legacy = b""
 
     def note_legacy_table(self) -> None:
@@ -60,28 +53,16 @@ class FirewallWatch:
                 break
         self._changed.clear()
 
+    def wake(self) -> None:
+        """Make ``changed`` return."""
+        self._changed.set()
+
     def close(self) -> None:
-        asyncio.get_running_loop().remove_reader(self._socket)
-        self._socket.close()
+        self._events.close()
 
-    def _read(self) -> None:
-        try:
-            if _has_rule_changes(self._socket.recv(_SIZE_BYTES)):
-                self._changed.set()
-        except OSError as error:
-            if error.errno != errno.ENOBUFS:
-                raise
-            self._changed.set()  # messages were lost
-
-
-def _has_rule_changes(messages: bytes) -> bool:
-    offset = 0
-    while offset < len(messages):
-        size, kind, family = _HEADER.unpack_from(messages, offset)
-        if kind not in _IGNORED and family != _BRIDGE_FAMILY:
-            return True
-        offset += (size + 3) & ~3
-    return False
+    def _received(self, kind: int, body: bytes) -> None:
+        if kind not in _IGNORED and not body.startswith(_BRIDGE_FAMILY):
+            self._changed.set()
 
 
 def _legacy_layout() -> bytes:

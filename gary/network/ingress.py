@@ -69,6 +69,15 @@ table ip {table} {{
 """
 
 
+class PortsTaken(NetworkFailed):
+    """Other programs use some of the ingress ports. The rest of the host's network works."""
+
+
+def destination_of(settings: NetworkSettings) -> IPv4Address:
+    """Return the address to which the host routes ingress traffic."""
+    return _DESTINATIONS[settings.port]
+
+
 class HostIngress:
     """Manages the host's NAT and firewall rules for ingress ports, which are load-balanced published ports.
 
@@ -82,7 +91,7 @@ class HostIngress:
             IPv4Interface(f"{_VETH_ADDRESSES[2 * settings.port + end]}/{_VETH_ADDRESSES.max_prefixlen - 1}")
             for end in (0, 1)
         )
-        self._destination = _DESTINATIONS[settings.port]
+        self._destination = destination_of(settings)
         self._mtu = settings.mtu
         self._table = settings.namespace
         self._reserved: dict[HostPort, socket.socket] = {}
@@ -118,7 +127,7 @@ class HostIngress:
             await self._set_firewall(self._watching[0])
             await self._proxies.serve(self._targets)
         if taken:
-            raise NetworkFailed("; ".join(f"{name(port)} is already in use on this host" for port in taken))
+            raise PortsTaken("; ".join(f"{name(port)} is already in use on this host" for port in taken))
 
     async def take_down(self) -> None:
         """Unpublish all ingress ports, leaving only the veth pair to the router. Raises ``NetworkFailed``."""

@@ -12,6 +12,7 @@ import hashlib
 import logging
 import marshal
 import os
+import select
 import signal
 import socket
 import struct
@@ -43,6 +44,7 @@ _PROGRAM: Final = (
 _FILE_COUNT: Final = 5
 _COUNTERS_SIZE_BYTES: Final = 4096
 _TIMEOUT_S: Final = 10.0
+_HUNG_S: Final = 3.5
 _RESTART_INTERVAL_S: Final = 1.0
 _BUFFER_SIZE_BYTES: Final = 4 << 20
 """The UDP socket's buffer size, enough for query bursts of several containers. Only queued messages use memory."""
@@ -76,6 +78,8 @@ class DnsSupervisor:
         self._lock = asyncio.Lock()
         self._restart: asyncio.Task[None] | None = None
         self._restart_at = 0.0
+        self._stalled: tuple[Counter[str], float] | None = None
+        """The counters when a query was first seen waiting, and that time."""
 
     @property
     def counts(self) -> Counter[str]:
@@ -91,6 +95,19 @@ class DnsSupervisor:
             except NetworkFailed as failure:
                 _log.warning("%s; retrying", failure)
                 await self._update()
+
+    def kill_if_hung(self) -> None:
+        """Kill a server that leaves queries waiting and answers none, so that it is restarted. Call this regularly."""
+        if self._connection is None or not self._pid or not _has_input(self._files[0]):
+            self._stalled = None
+        elif self._stalled is None or self._stalled[0] != self._shared_counts():
+            self._stalled = self._shared_counts(), time.monotonic()
+        elif time.monotonic() > self._stalled[1] + _HUNG_S:
+            self._stalled = None
+            _log.warning("the DNS server has answered no query for %g s", _HUNG_S)
+            with contextlib.suppress(OSError):  # The server has already exited.
+                if _is_open(self._connection):
+                    os.kill(self._pid, signal.SIGKILL)
 
     async def stop(self) -> None:
         """Kill the DNS server. A server that this agent never connected to exits when its namespace is removed."""
@@ -249,6 +266,12 @@ def _build() -> str:
     """Return the DNS server's build id: a hash of its source code, its installation path and the Python version."""
     sources = [path.read_bytes() for path in sorted(_PACKAGE.glob("*.py"))]
     return hashlib.sha256(repr((sys.version, _PACKAGE, sources)).encode()).hexdigest()[:16]
+
+
+def _has_input(descriptor: int) -> bool:
+    poll = select.poll()
+    poll.register(descriptor, select.POLLIN)
+    return bool(poll.poll(0))
 
 
 def _is_open(connection: socket.socket) -> bool:
