@@ -142,7 +142,9 @@ class Expel:
 
 @dataclass(frozen=True, slots=True)
 class Exit:
-    """Effect that makes the agent exit, after the node has left its cluster."""
+    """Effect that makes the agent exit, or with ``restarts`` begin again with what is on its disk."""
+
+    restarts: bool = False
 
 
 Effect = (

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from gary.core.cluster import NodeChange
 from gary.core.effects import Alarm, SetAlarm
@@ -39,9 +39,10 @@ REMOVAL_NOTICE_INTERVAL_S = 60.0
 class Gossip:
     """The handler for effects of ``gossip.Swim``. ``have_peers_changed``: the peer list on disk is out of date."""
 
-    def __init__(self, here: Node) -> None:
+    def __init__(self, here: Node, found_duplicate: Callable[[], None] = lambda: None) -> None:
         self.have_peers_changed = True
         self._here = here
+        self._found_duplicate = found_duplicate
         self._inbox = Inbox(here)
         self._are_peers_due = False
         self._removal_notices = RateLimit(REMOVAL_NOTICE_INTERVAL_S)
@@ -77,10 +78,11 @@ class Gossip:
                     here.commands.join_failed(address, reason, detail)
                 case IdentityConflict(node, address):
                     message = (
-                        f"duplicate node id {node}: the node at {address} uses it too; check whether a state "
-                        "directory was copied"
+                        f"duplicate node id {node}: the node at {address} uses it too, so one of the two hosts is "
+                        "a clone; run 'gary doctor' there"
                     )
                     here.events.tell("conflict", message)
+                    self._found_duplicate()
                 case EpochRaised(epoch):
                     here.raise_epoch(epoch)
                 case Heard(_, body):

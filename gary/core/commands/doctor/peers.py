@@ -7,6 +7,7 @@ from collections.abc import Iterable, Sequence
 from gary.core.commands.doctor.facts import ClockFacts, DialFacts, HostFacts, PeerFacts
 from gary.core.commands.doctor.findings import Finding, Severity, format_duration, severity_of
 from gary.core.commands.node_names import listed
+from gary.host_faults import HostFault
 
 CLOCK_WARNING_S = 1.0
 CLOCK_PROBLEM_S = 60.0
@@ -92,6 +93,13 @@ def address(facts: HostFacts) -> Iterable[Finding]:
     remedy = "open the agent's ports in the firewalls between the hosts; if the address is wrong, set --advertise"
     verdict = Severity.PROBLEM if len(failed) == len(facts.dials) else Severity.WARNING
     yield Finding("address", verdict, what, why, remedy)
+
+
+def without_lost_addresses(findings: list[Finding], facts: HostFacts) -> list[Finding]:
+    """Drop the connection tests while a host has lost its configured address, because they would blame a firewall."""
+    if all(row["code"] != HostFault.ADDRESS_GONE.name.lower() for row in facts.host_problems or ()):
+        return findings
+    return [finding for finding in findings if finding.check not in ("address", "tunnel", "transfers")]
 
 
 def members(facts: HostFacts) -> Iterable[Finding]:

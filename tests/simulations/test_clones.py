@@ -1,0 +1,141 @@
+"""Tests that a clone is told apart from a new address, a reboot and a disk in new hardware."""
+
+from __future__ import annotations
+
+import pytest
+
+from gary.core.clones.location import read_location
+from gary.core.clones.original_watch import RECENT_S
+from gary.core.clones.start_check import REBOOT_S, new_node_writes
+from simulations.cluster import Cluster
+from simulations.faults.addresses import change_address, copy_disk, start_checked
+from simulations.host import Host
+from simulations.network import Impairment
+from tests.simulations.replicated import Replicated, database, live_data
+from tests.simulations.support import app, cluster_of
+
+
+def _cloned(count: int = 3) -> tuple[Cluster, Host, Host]:
+    cluster = cluster_of(count, 1)
+    cluster.deploy(cluster.hosts[0], app(count))
+    cluster.run(10.0)
+    clone = cluster.add()
+    copy_disk(cluster.hosts[0], clone)
+    return cluster, cluster.hosts[0], clone
+
+
+def _boot(cluster: Cluster, host: Host, for_s: float = 10.0) -> bool:
+    """Start the host's agent, and return whether it runs after ``for_s``."""
+    start_checked(cluster, host, cluster.start)
+    cluster.run(for_s)
+    return host.agent is not None
+
+
+def _original_of(host: Host) -> str:
+    record = read_location(host.storage.load())
+    assert record is not None
+    return record.original
+
+
+def _is_known(cluster: Cluster, host: Host) -> bool:
+    members = (each.agent.swim.member(host.node) for each in cluster.hosts if each.agent)
+    return host.agent is not None and all(m and m.status.live and m.address == host.address for m in members)
+
+
+@pytest.mark.parametrize("count", [1, 3])
+def test_a_clone_disturbs_nothing_and_stays_out_after_the_original_dies(count: int) -> None:
+    cluster, original, clone = _cloned(count)
+    assert original.agent is not None
+    before = cluster.started(), original.agent.swim.incarnation
+    assert not _boot(cluster, clone)
+    assert (cluster.started(), original.agent.swim.incarnation) == before
+    assert _is_known(cluster, original)
+
+    cluster.kill(original)
+    cluster.kill(clone)
+    assert not _boot(cluster, clone, 2 * REBOOT_S)
+    assert _boot(cluster, original, 0.6)
+
+
+def test_a_clone_finds_an_original_that_has_moved_since_the_copy() -> None:
+    cluster, original, clone = _cloned()
+    clone.address = original.address
+    change_address(cluster, original, cluster.start, reboots=True)
+    cluster.run(10.0)
+    assert not _boot(cluster, clone)
+    assert _original_of(clone) == original.address
+    assert _is_known(cluster, original)
+
+
+def test_a_clone_that_reaches_only_the_peers_does_not_start() -> None:
+    cluster, original, clone = _cloned()
+    cluster.network.impair(Impairment(lambda *ends: set(ends) == {original.address, clone.address}, None))
+    assert not _boot(cluster, clone, 2 * REBOOT_S)
+
+
+@pytest.mark.parametrize("with_host", [False, True])
+def test_a_clone_waits_for_an_original_that_is_briefly_down(with_host: bool) -> None:
+    cluster, original, clone = _cloned()
+    cluster.kill(original, with_host=with_host)
+    assert not _boot(cluster, clone, REBOOT_S - 10.0)
+    assert _boot(cluster, original, 30.0)
+    assert (clone.agent, _original_of(clone)) == (None, original.address)
+
+
+def test_a_clone_that_has_started_gives_way_to_an_original_that_boots_soon() -> None:
+    cluster, original, clone = _cloned()
+    cluster.kill(original)
+    assert _boot(cluster, clone, 2 * REBOOT_S)
+    assert not _boot(cluster, original, 3.0)
+    assert clone.agent is None
+    assert not _boot(cluster, clone)
+    assert _is_known(cluster, original)
+
+
+def test_a_disk_in_new_hardware_keeps_its_place_when_the_old_host_boots_much_later() -> None:
+    cluster, old, new = _cloned()
+    cluster.kill(old)
+    cluster.run(2 * REBOOT_S)
+    assert _boot(cluster, new, 6.0)
+    cluster.run(RECENT_S + 10.0)
+    assert not _boot(cluster, old, 40.0)
+    assert _is_known(cluster, new)
+
+
+@pytest.mark.parametrize("is_clone_cut_off", [False, True])
+def test_a_clone_gives_way_when_a_long_partition_from_the_original_ends(is_clone_cut_off: bool) -> None:
+    cluster, original, clone = _cloned()
+    cluster.cut(clone if is_clone_cut_off else original)
+    assert _boot(cluster, clone, RECENT_S + 2 * REBOOT_S)
+    cluster.heal()
+    assert cluster.run_until(lambda: clone.agent is None and _is_known(cluster, original), 30.0)
+
+
+@pytest.mark.parametrize("reboots", [False, True])
+def test_the_home_of_a_database_serves_at_its_new_address(reboots: bool) -> None:
+    world = Replicated()
+    home, cluster = world.deploy(database()), world.cluster
+    cluster.run(20.0)
+    started = cluster.started()
+    change_address(cluster, home, cluster.start, reboots=reboots)
+    assert cluster.run_until(lambda: _is_known(cluster, home), 3.0)
+    cluster.run(40.0)
+    assert len(world.serving()) == 1
+    assert reboots or cluster.started() == started
+
+
+@pytest.mark.long
+def test_the_clone_of_a_home_joins_as_a_new_node_and_its_stale_data_is_kept_but_not_served() -> None:
+    world = Replicated(release="0.14.0")
+    home, cluster = world.deploy(database()), world.cluster
+    cluster.run(20.0)
+    clone = cluster.add()
+    copy_disk(home, clone)
+    assert not _boot(cluster, clone)
+    data = live_data(clone)
+    clone.storage.write(new_node_writes(clone.storage.load()))
+    cluster.start(clone)
+    assert cluster.join(clone, home).error is None
+    cluster.run(120.0)
+    assert cluster.sees_all()
+    assert (world.serving(), live_data(clone)) == ([home], data)
