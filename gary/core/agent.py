@@ -44,7 +44,6 @@ from gary.core.trust.state import TrustState
 from gary.host_faults import HostFault
 from gary.identity import DeploymentId, NodeId
 from gary.runtime.base import Capacity, Container
-from gary.spec import RuntimeName
 from gary.storage.base import Stored, Table
 from gossip import Effect as SwimEffect
 from gossip import Lane, Layered, Peer, Roll, Send, Swim, SwimConfig, Timer
@@ -304,26 +303,21 @@ class Agent:
         here = self.here
         here.clock.now = now
         ended = here.engines.operated(operation, container, error)
-        if ended is not None and ended.runtime == RuntimeName.DOCKER and not ended.container_id:
-            if error:  # The deployment must know whether the failure is its own.
-                here.host_checks.check_start(partial(self._end_operation, ended, container, error))
-                return self._finish()
-            if not ended.only_creates:
-                here.host_checks.container_started()
-        self._end_operation(ended, container, error)
+        if ended is not None:
+            here.host_checks.operated(ended, error, partial(self._end_operation, ended, container, error))
         return self._finish()
 
-    def _end_operation(self, ended: PendingOperation | None, container: Container | None, error: str) -> None:
+    def _end_operation(self, ended: PendingOperation, container: Container | None, error: str) -> None:
         here, now = self.here, self.here.clock.now
-        deployment = None if ended is None else here.deployments.get(ended.deployment)
-        if ended is not None and deployment is not None:
+        deployment = here.deployments.get(ended.deployment)
+        if deployment is not None:
             if ended.only_creates:
                 deployment.created(ended.slot, error, now)
             else:
                 deployment.operated(ended.slot, container, error, now)
             if ended.container_id:
                 here.evaluate(deployment.id)  # Update its shared networks, since the container is gone.
-        elif ended is not None:
+        else:
             here.supply.look_soon(ended.deployment)
         here.orphans.look_soon()
 

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 
 from gary.core.clock import Clock
 from gary.core.conditions import Conditions
-from gary.core.engines import Engines
+from gary.core.engines import Engines, PendingOperation
 from gary.core.io_requests import IoRequest, IoRequests
 from gary.core.write_queue import WriteQueue
 from gary.host_faults import HostFault
@@ -31,6 +31,8 @@ ENGINE_RESTART_S = 15.0
 """An engine that is down for less time is taken to be restarting."""
 CANARY_VALID_S = 2.0
 CANARY_RETRY_S = 8.0
+STOP_RETRY_S = 3.0
+"""The pause after a failed stop. A broken host refuses every attempt to stop a replica that has moved."""
 HEALTH_RECOVERY_S = 35.0
 """How long health checks get to pass once containers can start again. Their default interval is 30 s."""
 WRITE_CHECK_S = 2.5
@@ -91,9 +93,18 @@ class EngineChecks:
         if len(self._waiting) == 1:
             self._questions.ask(StartCanary(), partial(self._canary_ended, self._clock.now), lambda _: self._finish())
 
-    def container_started(self) -> None:
-        self._started_at = self._clock.now
-        self._report_start("")
+    def operated(self, operation: PendingOperation, error: str, done: Callable[[], None]) -> None:
+        """Learn from the result of a container operation. Call ``done`` when its deployment may act on the result."""
+        is_docker = operation.runtime == RuntimeName.DOCKER
+        if error and operation.container_id:
+            self._clock.after(STOP_RETRY_S, lambda now: done())
+        elif error and is_docker:
+            self.check_start(done)  # The deployment must know whether the failure is its own.
+        else:
+            if is_docker and not operation.container_id and not operation.only_creates:
+                self._started_at = self._clock.now
+                self._report_start("")
+            done()
 
     @property
     def _cannot_start(self) -> bool:

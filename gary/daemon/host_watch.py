@@ -54,7 +54,7 @@ class HostWatch:
         runtime: CheckedRuntime,
         stores_dir: Path,
         is_down: Callable[[], bool],
-        spawn: Callable[[Coroutine[None, None, None]], None],
+        spawn: Callable[[Coroutine[None, None, None]], object],
         report: Callable[[HostFault, str], None],
         *,
         ping_s_max: float = PING_S_MAX,

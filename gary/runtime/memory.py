@@ -26,7 +26,15 @@ from gary.runtime.base import (
     health_check_failed,
     volume_name,
 )
-from gary.runtime.errors import ContainerMissing, EngineUnavailable, ImageMissing, NameTaken, PortTaken, StartRefused
+from gary.runtime.errors import (
+    ContainerMissing,
+    EngineUnavailable,
+    ImageMissing,
+    NameTaken,
+    PortTaken,
+    StartRefused,
+    StopFailed,
+)
 from gary.spec import MountType, Service
 
 FIRST_CHOSEN_PORT: Final = 32768
@@ -88,7 +96,7 @@ class MemoryEngine:
         capacity: Capacity = DEFAULT_CAPACITY,
     ) -> None:
         self.start_error = ""
-        """While this is set, no container starts, and all health checks fail."""
+        """While this is set, no container starts or stops, and all health checks fail."""
         self._host = host
         self._capacity = capacity
         self._records: dict[str, _Record] = {}
@@ -184,6 +192,8 @@ class MemoryEngine:
 
     def stop(self, container_id: str, grace_s: float, now: float) -> None:
         self._raise_if_down()
+        if self.start_error and container_id in self.living(now):
+            raise StopFailed(self.start_error)
         if self._records.pop(container_id, None) is not None:
             self._changed()
 

@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from gary.core.deployments.outages import ENGINE_FAILOVER_S
 from tests.engines.applications import application, slots
 from tests.engines.hosts import Cluster, Host
 from tests.engines.requirement import require_other_clocks
@@ -19,8 +18,7 @@ RECOVERY_TIMEOUT_S = 60.0
 STEADY_S = 3.0
 AGENT_DOWN_S = 8.0
 """Twice as long as a dead host's failover takes."""
-HANG_SEEN_TIMEOUT_S = 75.0
-"""The agent polls the engine every 30 s, and waits as long for a response."""
+HANG_SEEN_TIMEOUT_S = 30.0
 SMALL_DISK = "4m"
 
 
@@ -81,24 +79,18 @@ def test_06_an_agent_that_lost_its_state_leaves_no_duplicate_or_orphaned_contain
 
 
 @pytest.mark.soak
-def test_a_replica_on_a_hanging_engine_fails_over_only_when_its_process_exits(hosts: Cluster) -> None:
+def test_a_replica_on_a_hanging_engine_moves_although_its_process_runs(hosts: Cluster) -> None:
     everyone = hosts.start_agents(3)
     hosts.deploy(everyone[0], application(1))
-    ((runner, running),) = [(host, container) for host in everyone for container in host.running()]
+    (runner,) = [host for host in everyone if host.running()]
     others = [host for host in everyone if host is not runner]
-    pid = runner.engine.ask("GET", f"/containers/{running.id}/json")["State"]["Pid"]
 
     runner.engine.hang()
-    hosts.eventually(
-        lambda: "is still running" in slot(others[0])["reason"], HANG_SEEN_TIMEOUT_S, "the status shows the cause"
-    )
-    assert slot(others[0])["state"] == "healthy"
-    hosts.always(lambda: hosts.count(others) == 0, ENGINE_FAILOVER_S + STEADY_S, "no other host starts the replica")
-    runner.machine.run(["kill", "-KILL", str(pid)])
-    hosts.eventually_each_once(slots(1), TAKE_OVER_TIMEOUT_S, "another host takes over", on=others)
+    hosts.eventually_each_once(slots(1), HANG_SEEN_TIMEOUT_S, "another host takes over", on=others)
 
     runner.engine.go_on()
     hosts.eventually(lambda: is_converged(runner), RECOVERY_TIMEOUT_S, "the deployment has converged")
+    hosts.eventually_each_once(slots(1), RECOVERY_TIMEOUT_S, "the old container is gone")
     hosts.stays_each_once(slots(1), STEADY_S)
 
 

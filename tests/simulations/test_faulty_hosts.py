@@ -8,6 +8,7 @@ from typing import Any, cast
 import pytest
 
 from gary.core.conditions import LASTING_S, MOVES_AT_ONCE
+from gary.core.effects import StopContainer
 from gary.host_faults import HostFault
 from gary.runtime.memory import Behaviour
 from gary.spec import Constraint, Healthcheck, Mount, MountType, Partition, RestartCondition, RestartPolicy, Service
@@ -49,9 +50,9 @@ def split(cluster: Cluster, slot: str = "web/1") -> tuple[Host, list[Host]]:
     return host, [other for other in cluster.hosts if other is not host]
 
 
-def events(host: Host) -> list[str]:
+def events(host: Host, kind: str = "condition") -> list[str]:
     assert host.agent is not None
-    return [event.message for event in host.agent.here.events.past if event.kind == "condition"]
+    return [event.message for event in host.agent.here.events.past if event.kind == kind]
 
 
 def has_recovered(cluster: Cluster) -> bool:
@@ -94,6 +95,16 @@ def test_a_replica_that_exits_on_a_full_disk_is_replaced_and_the_replacement_sta
     assert not cluster.run_until(lambda: not runs(cluster, 1, others), 20.0)
     assert has_recovered(cluster)
     assert runs(cluster, 1)
+
+
+def test_a_container_that_cannot_be_stopped_is_retried_slowly_and_logged_once(cluster: Cluster) -> None:
+    host, _ = split(settled(cluster, app(1, healthcheck=CHECK)))
+    stops: list[Host] = []
+    cluster.driver.watch(StopContainer, lambda host, effect: stops.append(host))
+    inject(cluster, RuncFails(), host)
+    cluster.run(40.0)
+    assert 1 < len(stops) < 15
+    assert len(events(host, "container")) == 1
 
 
 def test_a_sidecar_follows_its_replica_from_a_full_disk(cluster: Cluster) -> None:

@@ -115,6 +115,8 @@ class SlotSupervisor:
         self._schedules = ScheduledSlots(id, here, self._operations, self.restart_states)
         self._updater = SlotUpdater(id, here, self._operations, self.restart_states, self._schedules.is_running)
         self._outages = Outages(here, is_synced_with_all)
+        self._last_errors: dict[Slot, str] = {}
+        """The error of the last operation on each slot that has a container, so that a retry logs no new event."""
         self._uncopied: dict[Slot, str] = {}
         """The jobs that have succeeded and do not count as completed yet, with the reasons."""
         self.handover = Handover(here)
@@ -323,6 +325,7 @@ class SlotSupervisor:
         for slot in [slot for slot in self.restart_states if slot not in own_slots]:
             del self.restart_states[slot]
         self.handover.observe(state, containers, self._uncopied, now, wake_up)
+        self._last_errors = {slot: error for slot, error in self._last_errors.items() if slot in containers}
         self._operations.retain(own_slots)
         self._schedules.retain(own_slots)
         self._updater.retain(state, own_slots)
@@ -703,6 +706,7 @@ class SlotSupervisor:
             self.one_offs.operated(slot, error, now)
             return
         self._operations.busy.discard(slot)
+        last_error, self._last_errors[slot] = self._last_errors.get(slot), error
         if self._updater.operated(slot, error, now) or not error:
             return
         self._schedules.operation_failed(slot)
@@ -711,7 +715,7 @@ class SlotSupervisor:
         restart_state = self.restart_states.get(slot, RestartState())
         if policy is not None:
             self.restart_states[slot] = failed(restart_state, policy, error, now)
-        if restart_state.reason != error:
+        if error not in (restart_state.reason, last_error):
             self._node.events.tell("container", error, deployment=state.name, slot=slot)
 
     def created(self, state: State, slot: Slot, error: str, now: float) -> None:
