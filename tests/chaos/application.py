@@ -20,7 +20,7 @@ CLIENT_NUMBER, JOB_PORT = 200, 9000
 IMAGE, DATABASE_IMAGE = "shop:1", "shop-db:1"
 SERVICES = {"orders": "db", "uploads": "uploads", "cache": "cache"}
 """The service that stores the data of each route."""
-PAGE = b"page" * 8192
+PAGE = b"page" * 4096
 
 _POSTGRESQL = """
 if [ ! -e /data/PG_VERSION ]; then

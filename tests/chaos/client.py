@@ -118,7 +118,7 @@ class Client:
                     self._recording.job_runs.append(time.time())
 
     def _ticks(self, interval_s: float) -> Iterator[None]:
-        while not self._is_over.wait(interval_s - time.monotonic() % interval_s):
+        while not self._is_over.wait(interval_s - time.time() % interval_s):
             yield
 
 

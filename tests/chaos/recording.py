@@ -11,7 +11,7 @@ from typing import NamedTuple
 PAGES = "pages"
 STORES = ("orders", "uploads", "cache")
 ROUTES = (PAGES, *STORES)
-REQUEST_INTERVAL_S = 0.5
+REQUEST_INTERVAL_S = 1.0
 """The time between two requests for one route at one host."""
 STATUS_INTERVAL_S = 2.0
 JOB_INTERVAL_S = 60
@@ -68,6 +68,8 @@ class Step:
     homes: list[str] = field(default_factory=list)
     """The routes whose data was on one of the ``hosts``."""
     destroys_data: bool = False
+    load: float = 0.0
+    """The real machine's load average at the end."""
     unrecovered: list[str] = field(default_factory=list)
     """The routes that were still failing when the repair began."""
     stored: dict[str, list[int]] = field(default_factory=dict)

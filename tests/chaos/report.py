@@ -34,7 +34,7 @@ def progress(verdict: Verdict) -> str:
     outages = ", ".join(f"{route} {took_s:.1f} s" for route, took_s in verdict.outages_s.items() if took_s)
     line = (
         f"{time.strftime('%H:%M:%S', time.gmtime(step.injected_at))} {'FAILED' if verdict.failures else 'passed'} "
-        f"{title(step)} in {step.ended_at - step.began_at:.0f} s; outage: {outages or 'none'}"
+        f"{title(step)} in {step.ended_at - step.began_at:.0f} s at load {step.load:.0f}; outage: {outages or 'none'}"
     )
     return "\n    ".join([line, *verdict.failures])
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -19,7 +20,7 @@ from tests.engines.hosts import cluster
 from tests.engines.namespaces import CommandError
 from tests.engines.releases import PRESENT, installed
 
-QUIET_S = 5.0
+QUIET_S = 7.0
 """A route has recovered when all its requests have succeeded for this long."""
 CHECK_TIMEOUT_S = JOB_INTERVAL_S + judge.HOST_LIMIT_S
 SETTLE_TIMEOUT_S = 150.0
@@ -60,6 +61,7 @@ def run(
         with cluster(len(HOSTS), has_disks=True) as hosts:
             system = Swarm(hosts) if options.is_swarm else Gary(hosts, release)
             system.install()
+            _share_cpu(hosts.hosts[0].cgroup)
             client = Client(system, recording)
             with client.running():
                 runner = _Runner(system, client, recording, options)
@@ -71,6 +73,13 @@ def run(
                     if verdict.failures:
                         runner.keep_logs(logs / f"{done}-{verdict.step.fault}")
                     on_step(recording, verdict)
+
+
+def _share_cpu(cgroup: str) -> None:
+    """Give the containers the weight of 20 processes. Their common cgroup counts as one, and would starve first."""
+    for name, one_process in ((f"cpu/{cgroup}/cpu.shares", 1024), (f"{cgroup}/cpu.weight", 100)):
+        for path in Path("/sys/fs/cgroup").glob(name):
+            path.write_text(str(20 * one_process))
 
 
 class _Runner:
@@ -109,6 +118,7 @@ class _Runner:
             step.ended_at = time.time()
             step.injected_at, step.repaired_at = step.injected_at or step.ended_at, step.repaired_at or step.ended_at
             self.is_settled = False
+        step.load = os.getloadavg()[0]
         steps.append(step)
         return step
 

@@ -32,7 +32,7 @@ func main() {
 			Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true},
 		})
 	case "pages":
-		page := bytes.Repeat([]byte("page"), 8192)
+		page := bytes.Repeat([]byte("page"), 4096)
 		http.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) { w.Write(page) })
 	case "files":
 		http.Handle("/", serve(files{}))

@@ -42,7 +42,7 @@ def test_only_a_store_whose_home_was_hit_gets_the_longer_limit(homes: list[str],
 
 
 def test_successes_between_failures_do_not_end_an_outage() -> None:
-    assert "failed for 20.5 s after the fault" in failure(recorded(50, 70))
+    assert "failed for 21.0 s after the fault" in failure(recorded(50, 70))
 
 
 def test_the_repair_has_an_outage_of_its_own() -> None:
@@ -141,5 +141,5 @@ def test_recordings_are_merged_into_one_table_and_timeline(tmp_path: Path, capsy
     save([recorded(*range(50, 71))], bad)
     assert main(["--output", str(tmp_path), "--merge", str(good)]) == 0
     assert main(["--output", str(tmp_path), "--merge", str(good), str(bad)]) == 1
-    assert "| small-mtu | Gary | 1 of 2 | | 10.5 / 20.5 |" in " ".join(capsys.readouterr().out.split())
+    assert "| small-mtu | Gary | 1 of 2 | | 11.0 / 21.0 |" in " ".join(capsys.readouterr().out.split())
     assert "small-mtu:db on h2: FAILED" in "".join(ElementTree.parse(tmp_path / "timeline.svg").getroot().itertext())
