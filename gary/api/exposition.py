@@ -8,10 +8,8 @@ from prometheus_client import CollectorRegistry, ProcessCollector, generate_late
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
-from gary.api.metrics import Value
-
-Sample = tuple[str, str, bool, Value]
-"""One metric: its name, its help text, whether it is a counter (otherwise a gauge), and its current value."""
+Sample = tuple[str, str, bool, float | Mapping[tuple[tuple[str, str], ...], float]]
+"""One metric: its name, its help text, whether it is a counter or a gauge, and its value, or values by labels."""
 
 
 def render_samples(samples: Iterable[Sample]) -> bytes:

@@ -36,7 +36,7 @@ def test_a_healthy_cluster_passes_all_checks(seed: int) -> None:
     for host in cluster.hosts:
         found = verdicts(cluster, host)
         assert {verdict for verdict, _ in found.values()} == {"ok"}, found
-        assert list(found) == ["engine docker", *CHECKS]
+        assert list(found) == ["conditions", "engine docker", *CHECKS]
     assert "reachable from n1, n2, n3" in verdicts(cluster, cluster.hosts[0])["address"][1]
 
 

@@ -30,9 +30,10 @@ def doctor(context: typer.Context, as_json: AsJson = False) -> None:
 
     Other nodes are asked to report their clocks and to connect to this node's address. If the agent is not running,
     only the checks that do not need it are run. With --host, that host is checked instead of this machine. The exit
-    code is 1 if any check finds a problem.
+    code is 1 if any check finds a problem. That includes a fault that another host reports.
     """
     from gary.core.commands.doctor.checks import examine
+    from gary.core.commands.doctor.conditions import application_findings
     from gary.core.commands.doctor.findings import Severity, finding_from, worst
 
     agent = client(context)
@@ -43,6 +44,7 @@ def doctor(context: typer.Context, as_json: AsJson = False) -> None:
             findings = examine(_facts_without_agent(error, os.environ) if agent.is_local else _remote_facts(error))
         else:
             findings = [*examine(_facts_with_agent(agent.address)), *map(finding_from, _rows(answer))]
+            findings += application_findings(answer.get("other_deployments", ()))
     verdict = worst(finding.verdict for finding in findings)
     if as_json:
         print_json({"verdict": verdict.value, "findings": [finding.to_json() for finding in findings]})

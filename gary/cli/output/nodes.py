@@ -26,16 +26,17 @@ _LEGEND = "CPUS and MEMORY are reserved/total; a container reserves 32 MiB by de
 def nodes_table(answer: Answer) -> RenderableType:
     nodes = rows_of(answer, "nodes")
     labels = ["LABELS"] if any(as_mapping(node.get("labels")) for node in nodes) else []
+    conditions = ["CONDITIONS"] if any("conditions" in node for node in nodes) else []
     table = TextTable(
-        *("NAME", "STATUS", "CONDITIONS", "ADDRESS", "CONTAINERS", "CPUS", "MEMORY", "RUNTIMES", *labels, "NODE"),
+        *("NAME", "STATUS", *conditions, "ADDRESS", "CONTAINERS", "CPUS", "MEMORY", "RUNTIMES", *labels, "NODE"),
         prose=labels,
-        spare=("NODE", "RUNTIMES", *labels, "CONDITIONS", "ADDRESS", "CPUS", "MEMORY", "CONTAINERS"),
+        spare=("NODE", "RUNTIMES", *labels, *conditions, "ADDRESS", "CPUS", "MEMORY", "CONTAINERS"),
     )
     for node in nodes:
         table.add(
             node_label(node),
             _status(node),
-            _conditions(node),
+            *([_conditions(node)] if conditions else []),
             cell(node.get("address")),
             ratio(node.get("containers"), node.get("containers_max")),
             ratio(node["cpus_reserved"], node.get("cpus")) if "cpus_reserved" in node else cell(node.get("cpus")),

@@ -133,7 +133,8 @@ class Operator:
             (answer,) = self._ask(operation, arguments)
             yield self._list_deployments(answer)
         elif operation == "doctor":
-            yield from map(self._with_other_applications, self._ask(operation, arguments))
+            (answer,) = self._ask(operation, arguments)
+            yield {**answer, "other_deployments": self._list_deployments(answer)["deployments"]}
         elif operation == "drain":
             yield from map(self._with_withheld_slots, self._run_cluster_command(operation, arguments))
         elif name:
@@ -424,13 +425,6 @@ class Operator:
                 unanswered.append(str(place.get("deployment")))
         ordered = sorted(found, key=lambda summary: str(summary.get("name")))
         return {"deployments": ordered, "unanswered": sorted(unanswered), "withheld": sorted(withheld)}
-
-    def _with_other_applications(self, answer: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Complete the findings of ``doctor`` with the problems of the deployments on other nodes."""
-        from gary.core.commands.doctor.conditions import application_findings
-
-        found = [finding.to_json() for finding in application_findings(self._list_deployments(answer)["deployments"])]
-        return {**answer, "findings": [*answer["findings"], *found]} if found else answer
 
     def _with_withheld_slots(self, item: Mapping[str, Any]) -> Mapping[str, Any]:
         """Complete the result of a drain with the stateful slots that the local agent may not see.

@@ -130,11 +130,12 @@ class DeploymentLookup:
 def command_recipients(here: CommandedNode, nodes: Iterable[NodeId]) -> list[Json]:
     """Return the live ``nodes``, each with the public key and boot epoch needed to encrypt a command to it.
 
-    Nodes with a newer Gary come first, since they may support more operations. Otherwise the order is random.
+    Nodes with a newer Gary come first, since they may support more operations, and then those without a fault.
+    Otherwise the order is random.
     """
     alive = [node for node in nodes if node in here.cluster.alive]
     here.rng.shuffle(alive)
-    alive.sort(key=here.cluster.reads, reverse=True)
+    alive.sort(key=lambda node: (-here.cluster.reads(node), node in here.cluster.faults))
     known = [(node, profile) for node in alive if (profile := here.cluster.profile(node)) is not None]
     return [
         {

@@ -5,14 +5,12 @@ from __future__ import annotations
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.problem_json import host_problem_rows
+from gary.core.deployments.faulty_hosts import FAULTS_SINCE
 from gary.core.deployments.placement import AvailableResources
 from gary.core.node_profile import PROTOCOL, Amounts
 from gary.host_faults import Condition
 from gary.problem_codes import ProblemCode
 from gossip import Member
-
-CONDITIONS_SINCE = 7
-"""Nodes that read this format check their conditions."""
 
 
 class NodeCommands:
@@ -43,7 +41,7 @@ class NodeCommands:
     def _conditions(self, member: Member, problems: list[Json]) -> Json | None:
         """Return whether each condition is met, or None if the node is down or too old to check them."""
         cluster = self._node.cluster
-        if member.node not in cluster.alive or cluster.reads(member.node) < CONDITIONS_SINCE:
+        if member.node not in cluster.alive or cluster.reads(member.node) < FAULTS_SINCE:
             return None
         failed = {fault.condition for fault in cluster.faults.get(member.node, ())}
         failed |= {Condition.NETWORK for row in problems if row["code"] == ProblemCode.UNREACHABLE}

@@ -35,6 +35,7 @@ from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.data_mounts import uncopied_data
 from gary.core.deployments.home_nodes import home_of, slots_on_same_host
 from gary.core.deployments.network_services import attached_applications
+from gary.core.deployments.problems import is_left_over
 from gary.core.deployments.replicated_groups import replicated_slots
 from gary.core.deployments.restart_backoff import RestartState
 from gary.core.deployments.scheduled_runs import is_update_after_run
@@ -197,7 +198,7 @@ def is_converged(state: State, view: ClusterView) -> bool:
     """
     wanted, to_complete = dict.fromkeys(wanted_slots(state, view)), jobs.names(state)
     for slot in wanted:
-        live = live_promises(state, view, slot)
+        live = [each for each in live_promises(state, view, slot) if not is_left_over(state, view, each)]
         if not live and jobs.is_completed_and_unassigned(state, keeping_of(state, view, slot)):
             continue
         if (
@@ -209,7 +210,9 @@ def is_converged(state: State, view: ClusterView) -> bool:
         ):
             return False
     surplus = any(
-        p.node in view.alive and p.slot not in wanted for p in state.promises if p.state is not PromiseState.WITHDRAWN
+        p.node in view.alive and p.slot not in wanted and not is_left_over(state, view, p)
+        for p in state.promises
+        if p.state is not PromiseState.WITHDRAWN
     )
     return (
         not surplus

@@ -11,16 +11,22 @@ from functools import partial
 
 from gary.core.deployments.address_claims import networks_in_order
 from gary.core.deployments.addresses import networks_of
-from gary.core.deployments.assignment import current_assignments, live_members
+from gary.core.deployments.assignment import (
+    current_assignments,
+    is_believed_healthy,
+    is_wanted,
+    live_members,
+    live_promises,
+)
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.scheduled_runs import overdue_times
-from gary.core.deployments.state import PromiseState, State
+from gary.core.deployments.state import Promise, PromiseState, State
 from gary.host_faults import Condition, HostFault
 from gary.identity import NodeId, Slot, service_of
 from gary.problem_codes import ProblemCode
 from gary.reasons import ReasonCode, describe
 from gary.shell_commands import shell_command
-from gary.spec import RuntimeName, Service
+from gary.spec import Service
 
 Naming = Callable[[NodeId], str]
 _CHECK_HOST = "check the host, its network and its agent"
@@ -88,9 +94,17 @@ class _Work:
         return {network for service in self.services for network in networks_of(service)}
 
 
+def is_left_over(state: State, view: ClusterView, promise: Promise) -> bool:
+    """Whether a replica is no longer needed, and stays in the document only because its node cannot write."""
+    if promise.node not in view.faults or promise.node not in view.unwritable:
+        return False
+    others = (each for each in live_promises(state, view, promise.slot) if each.node not in view.unwritable)
+    return not is_wanted(state, view, promise.slot) or any(is_believed_healthy(each, view) for each in others)
+
+
 def _work_of(state: State, view: ClusterView, node: NodeId) -> _Work:
     running = (p for p in state.promises_of(node) if p.reason_code is not ReasonCode.COMPLETED)
-    services = (state.promised(promise) for promise in running if not state.is_superseded(promise))
+    services = (state.promised(p) for p in running if not state.is_superseded(p) and not is_left_over(state, view, p))
     published = (
         each for each in state.services.values() if each.ingress and node in view.entries.get(each.name, [node])
     )
@@ -110,12 +124,12 @@ def _of_hosts(state: State, view: ClusterView, names: Naming, suspects: Collecti
         own = work[node]
         if fault is HostFault.TUNNEL_BLOCKED:
             return any(connects(node, peer) or connects(peer, node) for peer in view.alive)
+        if any(fault in view.faults_for(node, service) for service in own.services):
+            return True
         if fault.condition is Condition.NETWORK:
-            return bool(own.networks or own.forwards)
-        if fault.condition is Condition.ENGINE:
-            return any(service.runtime is not RuntimeName.PROCESS for service in own.services)
+            return bool(own.forwards)
         # A node that cannot save the document does not sync it, so its routes and its answers may be outdated.
-        return bool(own.services) or (fault is HostFault.STATE_UNWRITABLE and (bool(own.forwards) or node == view.node))
+        return fault is HostFault.STATE_UNWRITABLE and (bool(own.forwards) or node == view.node)
 
     for node, own in work.items():
         yield from (of_fault(node, fault) for fault in view.faults.get(node, ()) if matters(node, fault))

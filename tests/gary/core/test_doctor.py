@@ -91,7 +91,7 @@ REFUSED = ("10.0.0.1:7947: connection refused",)
             WARNING,
             "no such file",
         ),
-        (HostFacts(engines=(EngineFacts("docker", False, True), PROCESS)), "engine docker", PROBLEM, "after 30 s"),
+        (HostFacts(engines=(EngineFacts("docker", False, True), PROCESS)), "engine docker", PROBLEM, "are moved"),
         (HostFacts(engines=(EngineFacts("docker", False, False, "refused"),)), "engine docker", PROBLEM, "refused"),
         (HostFacts(clocks=()), "clock", OK, "no peer"),
         (_clocks(0.02, -0.03, 0.01), "clock", OK, "within 0.1 s of node-0, node-1, node-2"),

@@ -127,5 +127,5 @@ def engines(facts: HostFacts) -> Iterable[Finding]:
             remedy = f"start the engine, or enable only the runtimes that this host has: {option}"
             yield Finding(check, Severity.WARNING, f"the engine is not responding{reason}", why, remedy)
         else:
-            why = "replicas that use this engine are moved to other nodes after 30 s"
+            why = "replicas that use this engine are moved to other nodes"
             yield Finding(check, Severity.PROBLEM, f"the engine is not responding{reason}", why, START_ENGINE)

@@ -1,0 +1,118 @@
+"""Tests that a deployment is not ``whole`` while a host fails it, and that reports name the host and the cause."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+import pytest
+
+from gary.api.metrics import Metrics
+from gary.cli.deploy_wait import DeployWatch, Progress
+from gary.cli.output.nodes import nodes_table
+from gary.cli.output.problems import degraded_lines
+from gary.cli.output.status import status_page
+from gary.cli.terminal import show
+from gary.compose import load
+from gary.core.agent import Agent
+from gary.core.commands.doctor.conditions import application_findings
+from gary.core.commands.problem_json import problem_gauges
+from simulations.host import Host
+from tests.simulations.support import cluster_of, settled
+
+
+class Shop:
+    """An application on three of four hosts. ``host`` runs ``web/1``, and ``outsider`` is no member."""
+
+    def __init__(self, web: str) -> None:
+        self.cluster = cluster_of(4, 1, has_private_networks=True)
+        text = f"{{name: shop, services: {{web: {{image: web, {web}}}}}, volumes: {{data: }}}}"
+        settled(self.cluster, load(None, {}, text=text))
+        self.outsider = next(host for host in self.cluster.hosts if host.agent and not host.agent.deployments)
+        self.host = self.cluster.host_of(self.ask("status", app="shop")["slots"][0]["node"])
+        self.witness = next(host for host in self.cluster.hosts if host not in (self.host, self.outsider))
+
+    def ask(self, operation: str, host: Host | None = None, **arguments: object) -> Mapping[str, Any]:
+        *_, answer = self.cluster.operator(host or self.outsider).command(operation, arguments)
+        return answer
+
+    def events(self) -> list[str]:
+        assert isinstance(self.witness.agent, Agent)
+        return [event.message for event in self.witness.agent.here.events.past if event.kind == "problem"]
+
+    def assert_reported(self, code: str, cause: str) -> None:
+        line, agent, metrics = f"{self.host.name}: {cause}", self.witness.agent, Metrics()
+        for host in self.cluster.hosts:
+            assert f"  {line}" in degraded_lines(self.ask("ps", host))
+            doctor = self.ask("doctor", host)
+            rows = [
+                *doctor["findings"],
+                *(each.to_json() for each in application_findings(doctor["other_deployments"])),
+            ]
+            assert ("problem", line) in [(row["verdict"], row["why"]) for row in rows]
+        assert self.ask("status", app="shop")["state"] == "degraded"
+        assert self.events() == [f"began on {line}"]
+        assert isinstance(agent, Agent)
+        metrics.add_gauges("node", lambda: problem_gauges(agent.here))
+        assert f'gary_node_problems{{cause="{code}",host="{self.host.name}"}} 1.0' in metrics.render().decode()
+
+    def deploy_progress(self) -> Progress:
+        return DeployWatch(1, 60.0, 0.0).judge(dict(self.ask("status", app="shop")), 0.0)
+
+
+def test_a_run_that_makes_later_runs_be_skipped_is_reported_until_it_is_stopped() -> None:
+    shop = Shop("x-gary: {schedule: '* * * * *'}")
+    assert shop.cluster.run_until(lambda: bool(shop.cluster.running()), 70.0)
+    shop.cluster.run(55.0)
+    assert shop.ask("status", app="shop")["state"] == "whole"
+    shop.cluster.run(6.0)
+    shop.assert_reported("run_overdue", "a run of web/1 has not ended, so later runs are skipped")
+    assert shop.deploy_progress() is Progress.WHOLE
+    shop.ask("stop", app="shop", service="web")
+    shop.cluster.run(20.0)
+    assert (shop.ask("status", app="shop")["state"], shop.events()[-1].split()[0]) == ("whole", "ended")
+
+
+def test_a_deployment_is_not_whole_while_the_host_of_a_replica_is_suspected() -> None:
+    shop = Shop("")
+    shop.cluster.kill(shop.host)
+    assert shop.cluster.run_until(lambda: "suspect" in str(shop.ask("nodes", shop.witness)), 10.0)
+    assert degraded_lines(shop.ask("ps", shop.witness))[1:] == [f"  {shop.host.name}: the node is not responding"]
+
+
+def test_commands_answer_on_hosts_that_cannot_reach_one_member() -> None:
+    shop = Shop("")
+    for host in (shop.outsider, shop.witness):
+        shop.cluster.network.block_one_way(host.address, shop.host.address)
+        shop.cluster.network.block_one_way(shop.host.address, host.address)
+    for host in (shop.outsider, shop.witness) * 3:
+        assert shop.ask("status", host, app="shop")["name"] == shop.ask("ps", host)["deployments"][0]["name"] == "shop"
+
+
+def test_the_fault_of_a_host_is_reported_until_it_ends(capsys: pytest.CaptureFixture[str]) -> None:
+    shop, cause = Shop("volumes: ['data:/data']"), "the container engine is not responding"
+    shop.cluster.driver.set_engine_hanging(shop.host, hangs=True)
+    shop.cluster.run(30.0)
+    shop.assert_reported("engine_not_responding", cause)
+    assert shop.deploy_progress() is Progress.GOING_ON
+    nodes = shop.ask("nodes")
+    conditions = next(row["conditions"] for row in nodes["nodes"] if row["name"] == shop.host.name)
+    assert conditions == {"engine": False, "storage": True, "network": True}
+    show(nodes_table(dict(nodes)))
+    show(status_page(dict(shop.ask("status", app="shop"))))
+    assert capsys.readouterr().out.count(f"{shop.host.name}: {cause}; check") == 2
+    shop.cluster.driver.set_engine_hanging(shop.host, hangs=False)
+    shop.cluster.run(120.0)
+    assert (shop.ask("status", app="shop")["state"], shop.events()[-1].split()[0]) == ("whole", "ended")
+
+
+def test_a_deployment_is_whole_again_once_it_needs_nothing_on_a_host_whose_disk_stays_full() -> None:
+    shop = Shop("")
+    shop.host.storage.failing = "no space left"
+    shop.ask("scale", shop.witness, app="shop", services={"web": 2})
+    shop.cluster.run(60.0)
+    states = [shop.ask("ps", host)["deployments"][0]["state"] for host in (shop.witness, shop.host)]
+    assert states == ["whole", "degraded"]
+    found = next(row for row in shop.ask("doctor", shop.host)["findings"] if row["check"] == "conditions")
+    assert found["verdict"] == "problem"
+    assert "no space left" in found["why"]
