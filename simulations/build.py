@@ -33,7 +33,9 @@ def build(scenario: Scenario) -> tuple[Cluster, list[tuple[Host, Hosts]]]:
         changes_per_epoch=scenario.epoch_changes,
         between=_links(scenario.topology, places),
         handshake_s=scenario.topology.handshake_s,
-        has_private_networks=has_replication(scenario) or any(group.networks for group in scenario.deployments),
+        has_private_networks=has_replication(scenario)
+        or scenario.expect.served
+        or any(group.networks or group.frontends for group in scenario.deployments),
     )
     hosts: list[tuple[Host, Hosts]] = []
     zones = scenario.topology.zones

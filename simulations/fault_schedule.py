@@ -91,7 +91,7 @@ class Schedule:
         live = world.cluster.live()
         spare = len(live) - LIVE_MIN if kind.stops_agents else len(live)
         if spare > 0:
-            most = min(kind.hosts_max, spare)
+            most = min(kind.hosts_max, spare, chance.hosts or spare)
             hosts = world.rng.sample(live, world.rng.randint(1, most))
             self._inject(kind.make(), hosts, world.rng.uniform(*chance.lasts_s), is_planned=False)
         world.cluster.clock.after(world.rng.uniform(*chance.pause_s), self._inject_random, chance, until_s)

@@ -32,6 +32,7 @@ from simulations.checkers.mounts import Mounts
 from simulations.checkers.moved_data import MovedData
 from simulations.checkers.replicated_copies import KeptWrites, RestoredCopies, waiting_groups
 from simulations.checkers.replicated_writes import ReplicatedWrites
+from simulations.checkers.requests import Requests
 from simulations.content.image_builder import ImageBuilder, as_written
 from simulations.content.images import LOGIN
 from simulations.content.placeholders import FORMS, external
@@ -100,6 +101,7 @@ class Run:
             BoundedLoss(self.cluster, successions, self._schedule.is_failing),
             CurrentData(self.cluster, successions),
             KeptWrites(self.cluster, writes),
+            *([Requests()] if scenario.expect.served else []),
         )
         judging = (
             MaintenanceEnded(self.orders),
@@ -334,6 +336,8 @@ class Run:
             self._add_finding("faults", message)
         if self._specs and not any(sample.kept for sample in observer.samples):
             self._add_finding("kept", "no deployed container ever ran")
+        if expect.served and not self.cluster.counters["requests_served"]:
+            self._add_finding(Requests.name, "no request was served; a deployment needs frontends or an ingress port")
         for sample in observer.samples:
             if sample.lost > (1.0 - expect.kept) * sample.wanted:
                 self._add_finding(

@@ -32,6 +32,7 @@ BAD_DAY = "bad-day"
 MIXED_EVERY = 8
 """One in this many seeds runs a cluster with mixed Gary versions."""
 REPLICATED_DATA = "replicated-data"
+BROKEN_HOSTS = "broken-hosts"
 _MODES = ("failover", "hold", "failover", "heal", "failover")
 _SHAPES = (
     (),
@@ -57,7 +58,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--fresh", default="1m", metavar="TIME", help="then try new seeds for this long (default: %(default)s)"
     )
-    parser.add_argument("--replicated", action="store_true", help="run only small clusters with replicated services")
+    only = parser.add_mutually_exclusive_group()
+    only.add_argument("--replicated", action="store_true", help="run only small clusters with replicated services")
+    only.add_argument("--broken-hosts", action="store_true", help="break one live host at a time, and send requests")
     parser.add_argument("--strict", action="store_true", help="also exit with 1 if a new seed fails")
     parser.add_argument("--workers", type=int, default=0, help="number of processes (default: one per core)")
 
@@ -75,10 +78,11 @@ def run(options: argparse.Namespace) -> int:
             return True
         usual = Overrides(options.nodes, for_s=for_s, chance=True, sets=(_deployments(options.nodes // 5),))
         if options.replicated:
-            trials = [replicated_data(seed) for seed in seeds]
+            scenario, trials = REPLICATED_DATA, [replicated_data(seed) for seed in seeds]
+        elif options.broken_hosts:
+            scenario, trials = BROKEN_HOSTS, [broken_hosts(seed) for seed in seeds]
         else:
-            trials = [bad_day(seed) if seed % 2 else replace(usual, seed=seed) for seed in seeds]
-        scenario = REPLICATED_DATA if options.replicated else BAD_DAY
+            scenario, trials = BAD_DAY, [bad_day(seed) if seed % 2 else replace(usual, seed=seed) for seed in seeds]
         results = run_all(partial(play, scenario=scenario), trials, workers=options.workers)
         bad = [result for result in results if not result.passed]
         print_stdout(f"seeds {seeds[0]} to {seeds[-1]}: {len(bad) or 'none'} of {len(seeds)} failed")
@@ -109,6 +113,12 @@ def replicated_data(seed: int) -> Overrides:
     """Return the overrides of the ``replicated-data`` scenario for ``seed``."""
     mode = "deployments.0.replicate", _MODES[seed % len(_MODES)]
     return Overrides(seed=seed, sets=(mode, *_SHAPES[seed % len(_SHAPES)]))
+
+
+def broken_hosts(seed: int) -> Overrides:
+    """Return the overrides of the ``broken-hosts`` scenario for ``seed``."""
+    mode = "deployments.0.replicate", _MODES[seed % len(_MODES)]
+    return Overrides(seed=seed, sets=(mode, ("hosts.0.count", str(3 + seed % 2))))
 
 
 def play(changes: Overrides, scenario: str = BAD_DAY) -> Result:

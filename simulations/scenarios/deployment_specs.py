@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import zlib
 from dataclasses import replace
 
-from gary.spec import Mount, MountType, Partition, Service, Spec
+from gary.spec import Mount, MountType, Partition, Port, Service, Spec
 from simulations.content.placeholders import filled, with_files
 from simulations.faults.replication import with_replication
 from simulations.scenarios.model import Deployments
@@ -14,7 +15,16 @@ def specs_of(group: Deployments) -> list[Spec]:
     """Return the spec of each deployment in ``group``."""
     names = [group.title] if group.count == 1 else [f"{group.title}-{number}" for number in range(1, group.count + 1)]
     spec = group.compose or _generated(group)
-    return [replace(with_replication(spec, group.replicate) if group.replicate else spec, name=name) for name in names]
+    spec = with_replication(spec, group.replicate) if group.replicate else spec
+    return [_with_frontend(replace(spec, name=name), group) for name in names]
+
+
+def _with_frontend(spec: Spec, group: Deployments) -> Spec:
+    if not group.frontends:
+        return spec
+    port = Port(80, host=1024 + zlib.crc32(spec.name.encode()) % 30_000)  # Deployments cannot share a port.
+    front = Service("front", image=group.image, replicas=group.frontends, ingress=(port,))
+    return replace(spec, services=(replace(front, networks=spec.services[0].networks), *spec.services))
 
 
 def _generated(group: Deployments) -> Spec:

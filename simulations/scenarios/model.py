@@ -120,6 +120,7 @@ class Deployments:
     - ``replicate``: if set, the data is replicated, with this value of ``partition``.
     - ``networks``: the number of private networks, each with one extra service that is only in that network. With 0,
       containers use the default network, if any deployment has networks.
+    - ``frontends``: the number of containers of a stateless service that has an ingress port and calls the others.
     - ``files``: whether containers mount secrets, a config and an uploaded directory.
     - ``at_s``: when they are deployed, each through a random host, all within ``within_s``.
     """
@@ -137,6 +138,7 @@ class Deployments:
     at_s: Seconds = 0.0
     within_s: Seconds = 0.0
     replicate: str = ""
+    frontends: int = 0
 
     @property
     def title(self) -> str:
@@ -177,7 +179,8 @@ class RandomFaults:
     """The settings for random faults, which are injected from ``from_s`` for a period of ``for_s``.
 
     ``pause_s`` is the time between two faults, and ``lasts_s`` the duration of each. ``kinds`` gives the relative
-    frequency of each kind; if it is empty, the weights in ``faults.catalogue`` apply.
+    frequency of each kind; if it is empty, the weights in ``faults.catalogue`` apply. ``hosts``: the most hosts
+    that one fault affects, or 0 for the limit of its kind.
     """
 
     for_s: Seconds = 0.0
@@ -185,6 +188,7 @@ class RandomFaults:
     pause_s: Span = (0.5, 5.0)
     lasts_s: Span = (2.0, 30.0)
     kinds: Mapping[str, int] = field(default_factory=dict)
+    hosts: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -195,12 +199,14 @@ class Expect:
     - ``kept``: the share of slots that must be running at all times, once they have started.
     - ``recovery_s``: the longest time that a slot may be without a running container.
     - ``sent_bytes_per_s``: the traffic limit per agent, averaged over all agents and the whole run.
+    - ``served``: whether to send requests to the ingress ports (see ``checkers.requests``).
     """
 
     whole_within_s: Seconds = 120.0
     kept: Share = 0.0
     recovery_s: Seconds | None = None
     sent_bytes_per_s: BytesPerSecond | None = None
+    served: bool = False
 
 
 @dataclass(frozen=True, slots=True)

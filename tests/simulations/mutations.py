@@ -57,6 +57,59 @@ SCENARIOS = {
         deployments = [{ replicas = 1, volume = "data", replicate = "heal" }]
         faults = [{ kind = "isolation", at = "15s", where = { running = "app" } }]
     """,
+    "tunnel-blocked": """
+        for = "50s"
+        hosts = [{ count = 3 }]
+        deployments = [{ frontends = 3 }]
+        faults = [{ kind = "tunnel-blocked", at = "20s", where = { hosts = ["n0"] } }]
+        expect = { served = true }
+    """,
+    "small-mtu": """
+        for = "40s"
+        hosts = [{ count = 3 }]
+        deployments = [{ frontends = 3 }]
+        faults = [{ kind = "small-mtu", at = "20s", where = { hosts = ["n0"] } }]
+        expect = { served = true }
+    """,
+    "pairs-cut": """
+        for = "80s"
+        hosts = [{ count = 3 }]
+        deployments = [{ frontends = 3, replicas = 1, volume = "data" }]
+        faults = [
+            { kind = "pair-cut", at = "20s", lasts = "25s", where = { hosts = ["n0", "n1"] } },
+            { kind = "pair-cut", at = "50s", lasts = "25s", where = { hosts = ["n1", "n2"] } },
+        ]
+        expect = { served = true }
+    """,
+    "engines-hang": """
+        for = "245s"
+        hosts = [{ count = 3 }]
+        deployments = [{ frontends = 1, replicas = 1 }]
+        faults = [
+            { kind = "engine-hang", at = "20s", lasts = "70s", where = { hosts = ["n0"] } },
+            { kind = "engine-hang", at = "95s", lasts = "70s", where = { hosts = ["n1"] } },
+            { kind = "engine-hang", at = "170s", lasts = "70s", where = { hosts = ["n2"] } },
+        ]
+        expect = { served = true }
+    """,
+    "disks-fail": """
+        for = "260s"
+        hosts = [{ count = 3 }]
+        deployments = [{ frontends = 3, replicas = 1, volume = "data", replicate = "heal" }]
+        faults = [
+            { kind = "disk-errors", at = "20s", lasts = "70s", where = { hosts = ["n0"] } },
+            { kind = "disk-errors", at = "100s", lasts = "70s", where = { hosts = ["n1"] } },
+            { kind = "disk-errors", at = "180s", lasts = "70s", where = { hosts = ["n2"] } },
+        ]
+        expect = { served = true }
+    """,
+    "no-node-is-free": """
+        for = "60s"
+        hosts = [{ count = 3, containers = 2 }]
+        deployments = [{ frontends = 3 }]
+        faults = [{ kind = "engine-hang", at = "20s", where = { hosts = ["n0"] } }]
+        expect = { served = true }
+    """,
     "home-shut-down": """
         for = "45s"
         hosts = [{ count = 3 }]
@@ -526,6 +579,54 @@ MUTATIONS = (
         old="answer = Kind.GRANT",
         new="answer = Kind.GRANT; local.saved = replace(local.saved, voter=None)",
         scenario="idle-group",
+    ),
+    Mutation(
+        check="requests",
+        bug="a replica on a faulty host gets traffic",
+        file="gary/core/deployments/traffic_targets.py",
+        old="int(node in view.faults)",
+        new="0",
+        scenario="no-node-is-free",
+    ),
+    Mutation(
+        check="requests",
+        bug="the MTU of a route is not lowered",
+        file="gary/core/networking.py",
+        old="for route in own if route.mtu",
+        new="for route in own if False",
+        scenario="small-mtu",
+    ),
+    Mutation(
+        check="requests",
+        bug="a faulty host keeps its replicas",
+        file="gary/core/deployments/faulty_hosts.py",
+        old="return severity > 0 and any(",
+        new="return False and any(",
+        scenario="engines-hang",
+    ),
+    Mutation(
+        check="requests",
+        bug="a home that cannot serve keeps its services",
+        file="gary/core/replication/home.py",
+        old="self.resignation.advance()",
+        new="pass",
+        scenario="disks-fail",
+    ),
+    Mutation(
+        check="requests",
+        bug="an application with a problem is whole",
+        file="gary/core/commands/status.py",
+        old='"degraded" if found else condition',
+        new="condition",
+        scenario="tunnel-blocked",
+    ),
+    Mutation(
+        check="requests",
+        bug="a broken path gets no relay",
+        file="gary/core/path_repairs.py",
+        old="sorted(usable)[:1]",
+        new="[]",
+        scenario="pairs-cut",
     ),
     Mutation(
         check="answering",

@@ -45,7 +45,7 @@ def mutated_source(mutation: Mutation) -> str:
 
 
 def test_every_checker_has_a_mutation() -> None:
-    checks = {checker.name for checker in run_of("no-faults").checkers.all}
+    checks = {checker.name for checker in run_of("tunnel-blocked").checkers.all}
     assert {mutation.check for mutation in MUTATIONS} == checks
 
 

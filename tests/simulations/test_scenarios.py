@@ -152,7 +152,7 @@ def test_built_in_scenarios_parse_and_have_a_name_and_description(name: str) -> 
 
 def test_the_expected_built_in_scenarios_exist() -> None:
     assert names() == [
-        *("bad-day", "changing-secrets"),
+        *("bad-day", "broken-hosts", "changing-secrets"),
         *("clock-chaos", "failover", "flapping-links", "maintenance", "majority-loss"),
         *("mixed-versions", "moving-data", "one-left-standing"),
         *(
