@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Mapping
 from typing import Final
 
@@ -10,8 +11,10 @@ from gary.network.base import Wanted
 from gary.network.mtu_probe import Pinger
 from gary.network.namespace import Namespace
 
-INTERVAL_S: Final = 4.0
-"""The time between probes. With the retries, a fault is detected within 6.5 s. A shorter time costs more idle CPU."""
+INTERVAL_S: Final = 4.5
+"""The time between probes. With the retries, a fault is detected within 7 s. A shorter time costs more idle CPU."""
+HANDSHAKE_S: Final = 6.0
+"""How long a new peer may take to answer for the first time. WireGuard repeats a lost handshake after 5 s."""
 
 
 class PathWatch:
@@ -21,21 +24,23 @@ class PathWatch:
         self._namespace = namespace
         self._mtu = mtu
         self._sizes: Mapping[str, int] = {}
-        self._targets: frozenset[str] = frozenset()
+        self._targets: Mapping[str, float] = {}
+        """The addresses to probe, each with the time from which it must answer."""
         self._has_changed = asyncio.Event()
         self._is_due = asyncio.Event()
         self._running: tuple[Pinger, asyncio.Task[None]] | None = None
 
     async def probe(self, wanted: Wanted) -> None:
         """Probe the peers of ``wanted`` from now on. It must already be applied. Raises ``NetworkFailed``."""
-        before, self._targets = self._targets, frozenset(peer.probe_address for peer in wanted.peers if peer.is_probed)
+        before, probed = self._targets, (peer.probe_address for peer in wanted.peers if peer.is_probed)
+        self._targets = {address: before.get(address, time.monotonic() + HANDSHAKE_S) for address in probed}
         self._set_sizes(self._sizes)
         if not self._targets:
             self.close()
         elif self._running is None:
             pinger = await self._namespace.inside(lambda: Pinger(wanted.probe_address, self._mtu))
             self._running = pinger, asyncio.create_task(self._run(pinger))
-        elif self._targets - before:
+        elif self._targets.keys() - before.keys():
             self._is_due.set()
 
     async def changed(self, known: Mapping[str, int] | None) -> Mapping[str, int]:
@@ -52,13 +57,14 @@ class PathWatch:
             pinger.close()
 
     async def _run(self, pinger: Pinger) -> None:
-        sizes: Mapping[str, int] = {}
         while True:
             self._is_due.clear()
-            timer = asyncio.get_running_loop().call_later(INTERVAL_S, self._is_due.set)
-            before, sizes = sizes, await pinger.measure({to: self._sizes.get(to, self._mtu) for to in self._targets})
-            # A new peer gets a second try, because WireGuard repeats a lost handshake only after 5 s.
-            self._set_sizes({to: size for to, size in sizes.items() if size or to in before})
+            targets = self._targets
+            sizes = await pinger.measure({to: self._sizes.get(to, self._mtu) for to in targets})
+            now = time.monotonic()
+            self._set_sizes({to: size for to, size in sizes.items() if size or to in self._sizes or now > targets[to]})
+            # Hosts with synchronized clocks probe together, so each wakes up once and both ends see a fault together.
+            timer = asyncio.get_running_loop().call_later(-time.time() % INTERVAL_S, self._is_due.set)
             await self._is_due.wait()
             timer.cancel()
 
