@@ -23,6 +23,7 @@ from gary.network.bridge_filter import guard
 from gary.network.bridge_watch import BridgeWatch
 from gary.network.checks import checked
 from gary.network.conntrack import delete_flows, end_connections
+from gary.network.damage_watch import DamageWatch
 from gary.network.devices import (
     HOST_VETH,
     Devices,
@@ -40,7 +41,7 @@ from gary.network.dns.resolver import Table
 from gary.network.dns.supervisor import DnsSupervisor, table
 from gary.network.firewall_tables import FirewallTables
 from gary.network.fragments import allow_fragments, remove_fragment_rules
-from gary.network.ingress import HostIngress
+from gary.network.ingress import HostIngress, PortsTaken
 from gary.network.load_balancing_and_isolation import marked, marks, ruleset
 from gary.network.local_agents import is_local_peer, rules, with_local_peers
 from gary.network.mtu_probe import largest_echo
@@ -52,6 +53,8 @@ from gary.network.wireguard import Tunnel, host_links
 _log = logging.getLogger(__name__)
 
 _REQUIRED_CAPABILITIES: Final = 1 << 12 | 1 << 21  # CAP_NET_ADMIN, and CAP_SYS_ADMIN to enter a namespace
+_FAILING_S: Final = 4.0
+"""A setup that still fails after this long is a fault of the host."""
 _BURST_S: Final = 10.0
 """For this long after a full repair, a change runs only the affected setup steps. A deploy causes many changes."""
 
@@ -90,6 +93,11 @@ class LinuxNetwork:
         self._ingress = HostIngress(settings)
         self._dns = DnsSupervisor(self._namespace)
         self._paths = PathWatch(self._namespace, settings.mtu)
+        self._damage = DamageWatch(settings, self._namespace)
+        self._is_set_up = False
+        """Whether ``apply`` has set up ``_plan``, which may then be repaired."""
+        self._failing_since: float | None = None
+        self._report: Callable[[str], None] = lambda error: None
         self._namespace_id = 0
         """The inode number of the network namespace that was last set up."""
         self._marks: frozenset[int] | None = None
@@ -137,7 +145,6 @@ class LinuxNetwork:
                 self._plan = _plan(wanted)
             failures = [*self._plan.errors]
             if self._plan.valid.networks or any(peer.is_probed for peer in self._plan.valid.peers):
-                await self._ensure_namespace()
                 failures += await self._set_up()
             else:
                 await self._take_down()
@@ -150,7 +157,7 @@ class LinuxNetwork:
             await self.apply(wanted)
             return
         async with self._lock:
-            self._plan = _plan(wanted)
+            self._plan, self._is_set_up = _plan(wanted), False
             await self._ensure_namespace()
             await self._update_dns()
 
@@ -162,7 +169,43 @@ class LinuxNetwork:
     async def watch_paths(self, known: Mapping[str, int] | None) -> Mapping[str, int]:
         return await self._paths.changed(known)
 
+    async def keep_repaired(self, report: Callable[[str], None]) -> None:
+        """Repair damage as it happens, until cancelled. ``report`` gets the error of a setup that keeps failing.
+
+        One application's invalid network or taken port is no such error. An empty one means that the setup works again.
+        """
+        self._report = report
+        while True:
+            has_changed = await self._damage.wait()
+            self._dns.kill_if_hung()
+            if not has_changed:
+                self._tunnel.process.check()
+            if has_changed or self._namespace_id != self._namespace.identity:
+                async with self._lock:
+                    if self._is_set_up and await self._needs_repair():
+                        self._done.clear()
+                        await self._set_up()
+
+    async def _needs_repair(self) -> bool:
+        if self._damage.take_removals() or self._failing_since or self._namespace_id != self._namespace.identity:
+            return True
+        try:
+            await self._namespace.create()  # This sets the sysctls again.
+            return not await self._router_tables.are_intact()
+        except NetworkFailed:
+            return True
+
+    def _note_outcome(self, error: str) -> None:
+        since, now = self._failing_since, time.monotonic()
+        self._failing_since = (since or now) if error else None
+        if since is not None and (not error or now > since + _FAILING_S):
+            self._report(error)
+        if error:
+            self._damage.retry_soon()
+
     async def close(self) -> None:
+        self._damage.close()
+        self._tunnel.process.close()
         self._paths.close()
         self._bridges.close()
         self._ingress.close()
@@ -174,6 +217,12 @@ class LinuxNetwork:
 
         The firewall comes first, so that no packet is forwarded unfiltered.
         """
+        self._is_set_up = True
+        try:
+            await self._ensure_namespace()
+        except NetworkFailed as failure:
+            self._note_outcome(str(failure))
+            return [str(failure)]
         plan, failures = self._plan, []
         layout = [(network.id, network.subnets, bool(network.ingress)) for network in plan.valid.networks]
         ports = [(net.id, to.protocol, to.host_port, to.port) for net in plan.valid.networks for to in net.ingress]
@@ -197,20 +246,23 @@ class LinuxNetwork:
                     await step()
                     self._done[number] = step_input
                 except NetworkFailed as failure:
-                    failures.append(str(failure))
+                    failures.append(failure)
         if failures:
             self._done.clear()
-        return failures
+        self._note_outcome("; ".join(str(each) for each in failures if not isinstance(each, PortsTaken)))
+        return list(map(str, failures))
 
     async def _ensure_namespace(self) -> None:
         """Create and configure the router's network namespace if it is missing or was removed externally."""
         if not self._namespace_id or self._namespace_id != self._namespace.identity:
             if self._namespace_id:
+                self._damage.close()
                 self._paths.close()
                 await self._dns.stop()
             self._done.clear()
             self._router_tables = FirewallTables(self._namespace)
             await self._namespace.create()
+            await self._damage.start()
             self._namespace_id = self._namespace.identity
 
     async def _update_dns(self) -> None:
@@ -289,6 +341,9 @@ class LinuxNetwork:
 
         Devices are deleted before the namespace, because open sockets in the namespace would keep them alive.
         """
+        self._is_set_up, self._namespace_id = False, 0
+        self._note_outcome("")
+        self._damage.close()
         self._bridges.close()
         await self._paths.probe(Wanted())
         await self._dns.stop()

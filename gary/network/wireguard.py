@@ -18,6 +18,7 @@ from typing import Final
 from gary.network.base import NetworkFailed, NetworkSettings, Peer
 from gary.network.namespace import Namespace
 from gary.network.system_tools import run
+from gary.network.wireguard_go_watch import WireGuardGoWatch
 from gary.shell_commands import shell_command
 
 _SOCKETS: Final = Path("/var/run/wireguard")
@@ -34,6 +35,7 @@ _KEEPALIVE_S: Final = 25
 class Tunnel:
     def __init__(self, settings: NetworkSettings, namespace: Namespace) -> None:
         self.name = f"{settings.namespace}0"
+        self.process = WireGuardGoWatch(_SOCKETS / f"{self.name}.sock")
         self._settings = settings
         self._namespace = namespace
         self._applied: tuple[str, Sequence[Sequence[str]]] = "", ()
