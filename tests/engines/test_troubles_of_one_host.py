@@ -166,12 +166,6 @@ def newest(events: list[dict[str, object]], name: str) -> float:
     return max(float(str(event["at"])) for event in events if event["node_name"] == name)
 
 
-def slot(host: Host) -> dict[str, str]:
-    """Return the status that ``host`` reports for the only slot."""
-    (status,) = host.agent.ask("/v1/deployments/shop")["slots"]
-    return dict(status)
-
-
 def is_converged(host: Host) -> bool:
     return bool(host.agent.ask("/v1/deployments/shop")["state"] == "whole")
 

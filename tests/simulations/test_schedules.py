@@ -360,7 +360,7 @@ def test_an_outdated_listing_of_the_last_container_does_not_end_the_next_run(sta
 
 
 def test_a_run_does_not_start_before_its_record_is_on_disk(start: Worlds) -> None:
-    world = start(shop())
+    world = start(shop(), hosts=1)
     holder = world.holder
     holder.storage.failing = "disk full"
     world.until(10)

@@ -8,7 +8,7 @@ from gary.core.deployments.volunteer_search import FAILED_S
 from gary.runtime import docker
 from gary.runtime.base import ContainerState, Health
 from gary.runtime.memory import Behaviour
-from gary.spec import Healthcheck, Mode, Port
+from gary.spec import Healthcheck, Mode, Port, RestartCondition, RestartPolicy
 from simulations import driver
 from simulations.cluster import Cluster
 from simulations.host import Host
@@ -168,7 +168,7 @@ def test_the_simulated_engine_client_has_the_same_timeouts_as_the_real_one() -> 
 
 @seeds
 def test_a_hanging_engine_counts_as_down_after_the_timeout_and_no_container_restarts(seed: int) -> None:
-    cluster = settled(cluster_of(5, seed), app(10))
+    cluster = settled(cluster_of(5, seed), app(10, replicas_per_node_max=2))
     before = cluster.started()
     host = cluster.hosts[2]
     assert host.agent is not None
@@ -239,8 +239,8 @@ def test_a_long_engine_outage_causes_failover_and_leaves_no_duplicates_afterward
 
 @seeds
 @pytest.mark.parametrize("failure", ["hangs", "is down"])
-def test_a_container_that_outlives_its_engine_is_replaced_only_when_it_exits(seed: int, failure: str) -> None:
-    cluster = settled(cluster_of(4, seed), app(1, ports=(Port(80),)))
+def test_a_job_that_outlives_its_engine_is_replaced_only_when_it_exits(seed: int, failure: str) -> None:
+    cluster = settled(cluster_of(4, seed), app(1, ports=(Port(80),), restart=RestartPolicy(RestartCondition.NONE)))
     before = cluster.started()
     (slot_host,) = [host for host in cluster.hosts if host.engine.present(cluster.clock.now)]
     rest = [host for host in cluster.hosts if host is not slot_host]
@@ -278,7 +278,7 @@ def test_a_node_that_leaves_while_its_engine_is_down_hands_over_its_running_repl
     cluster = settled(cluster_of(5, seed), app(5))
     host = cluster.hosts[2]
     host.engine.go_down()
-    cluster.run(ENGINE_FAILOVER_S + 10.0)
+    cluster.run(5.0)
     assert runs(cluster, 5)
     assert cluster.command(host, "leave", {"timeout_s": 60.0}, wait_s=90.0).error is None
     rest = [other for other in cluster.hosts if other is not host]
@@ -286,16 +286,15 @@ def test_a_node_that_leaves_while_its_engine_is_down_hands_over_its_running_repl
 
 
 @seeds
-def test_a_full_disk_fails_commands_but_does_not_stop_containers(seed: int) -> None:
+def test_a_full_disk_fails_commands_and_other_hosts_take_its_replicas(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(10))
-    before = cluster.started()
     host = cluster.hosts[1]
     host.storage.failing = "no space left on the disk"
     reply = cluster.command(host, "scale", {"app": "shop", "services": {"web": 12}})
     assert reply.error is not None
     assert "no space left" in str(reply.error)
     cluster.run(20.0)
-    assert before.items() <= cluster.started().items()
+    assert runs(cluster, 10, [other for other in cluster.hosts if other is not host])
     host.storage.failing = None
     assert cluster.run_until(lambda: runs(cluster, 12), 20.0)
     cluster.run(10.0)

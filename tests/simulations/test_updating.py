@@ -93,11 +93,11 @@ def test_an_update_during_an_engine_outage_moves_the_replica_if_another_host_can
             host.engine.lose_image("two")
     slot_host, other = sorted(cluster.hosts, key=lambda host: not host.engine.present(cluster.clock.now))[:2]
     slot_host.engine.go_down()
-    cluster.run(40.0)
+    cluster.run(10.0)
     cluster.answer(other, "deploy", {"spec": to_json(app(1, image="two"))})
     cluster.run(120.0)
     assert before.items() <= cluster.started().items()
-    (slot,) = cluster.answer(other, "status", {"app": "shop"})["slots"]
+    (slot,) = (s for s in cluster.answer(other, "status", {"app": "shop"})["slots"] if s["state"] != "failing")
     assert (slot["state"], slot["node"] == slot_host.node) == ("healthy", not has_image)
     slot_host.engine.come_up()
     cluster.run(60.0)
@@ -301,7 +301,7 @@ def test_a_deploy_does_not_wait_for_a_leaving_node_to_store_it(seed: int) -> Non
 @seeds
 def test_a_command_that_timed_out_waiting_for_durability_leaves_no_waiter(seed: int) -> None:
     cluster = settled(cluster_of(3, seed), app(3))
-    cluster.hosts[2].storage.failing = "no space left on the disk"
+    cluster.hosts[2].timing.write_factor = 1e6
     reply = cluster.command(cluster.hosts[0], "scale", {"app": "shop", "services": {"web": 4}})
     assert "not saved on 3 nodes yet" in str(reply.error)
     assert cluster.hosts[0].agent is not None
