@@ -55,6 +55,24 @@ class HostFault(Enum):
         "container traffic reaches no other host",
         "allow the WireGuard port (by default UDP 51820) in both directions",
     )
+    ENGINE_NETWORKS_BROKEN = (
+        7,
+        Condition.NETWORK,
+        "the container engine has lost its firewall rules or a bridge",
+        "restart the container engine, for example with 'systemctl restart docker', which restarts its containers",
+    )
+    FORWARDING_BLOCKED = (
+        8,
+        Condition.NETWORK,
+        "the host does not forward container traffic",
+        "set net.ipv4.ip_forward to 1, and accept container traffic in the firewall's forward chains",
+    )
+    ADDRESS_GONE = (
+        9,
+        Condition.NETWORK,
+        "the host no longer has the IP address in the agent's settings",
+        "correct or remove the settings bind and advertise, and restart the agent",
+    )
 
     def __init__(self, code: int, condition: Condition, cause: str, fix: str) -> None:
         self.code, self.condition, self.cause, self.fix = code, condition, cause, fix

@@ -28,6 +28,8 @@ from typing import Any
 from gary.core.advertising import Settings
 from gary.core.agent_restart_grace import WAIT_S
 from gary.core.boot import Boot
+from gary.core.clones.location import read_location
+from gary.core.clones.original_watch import OriginalWatch
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.pending_deploy import pending_deploy_in
@@ -89,7 +91,8 @@ class Agent:
             perform_swim=self._perform_swim,
             agent_wait_s=agent_wait_s,
         )
-        self._gossip = Gossip(self.here)
+        self._original = OriginalWatch(self.here, read_location(stored))
+        self._gossip = Gossip(self.here, self._original.ask)
         self._full_disk = FullDiskStart(self.here, boot)
         self._stored = stored
         self._seeds = boot.peers
@@ -117,6 +120,7 @@ class Agent:
         here.supply.start(lost, has_run_before=here.boot_epoch > 1 or bool(self._stored.set_aside))
         here.moves.start()
         here.trust.start()
+        self._original.start()
         here.write_upgrade()
         if not self._full_disk.reason:
             self._gossip.take(here.swim.start(now, self._seeds))
@@ -179,6 +183,8 @@ class Agent:
             self._gossip.take(self.swim.receive(sender, lane, frame, now))
             if sender in self.here.enrolment.former:
                 self._gossip.remove_previous_id(sender)
+            elif sender == self.here.node:
+                self._original.received(frame)
         return self._finish()
 
     def _answer_guest(self, guest: str, answer: bytes) -> None:
@@ -186,8 +192,9 @@ class Agent:
 
     def unreachable(self, peer: Peer, reason: str, now: float) -> list[Effect]:
         self.here.clock.now = now
-        self.here.trust.unreachable(peer.address, reason)
-        self._gossip.take(self.swim.unreachable(peer, reason, now))
+        if peer.node != self.here.node:  # Otherwise it is a former address of this node.
+            self.here.trust.unreachable(peer.address, reason)
+            self._gossip.take(self.swim.unreachable(peer, reason, now))
         return self._finish()
 
     def timer(self, timer: Timer, now: float) -> list[Effect]:

@@ -28,9 +28,10 @@ from gary import __version__
 from gary.api.metrics import Metrics, Value
 from gary.api.replies import Replies
 from gary.api.server import Api
-from gary.config import AgentConfig, advertised_address, content_ports, local_address, split_address
+from gary.config import AgentConfig, content_ports, local_address, split_address
 from gary.core.agent import Agent, Settings
 from gary.core.boot import Boot, boot, refused
+from gary.core.clones.location import LocationRecord
 from gary.core.effects import (
     Alarm,
     CreateContainer,
@@ -58,7 +59,9 @@ from gary.daemon.content import ContentRequest, HostContent
 from gary.daemon.data import HostData
 from gary.daemon.event_file import EventFile
 from gary.daemon.host_access import StartGuard, has_gpus, policy_of
+from gary.daemon.host_location import locate, wait_for_new_address
 from gary.daemon.host_watch import WRITE_S_MAX, HostWatch, if_overdue
+from gary.daemon.identity_check import IdentityCheck
 from gary.daemon.input_queue import InputQueue
 from gary.daemon.io_handler import IoHandler
 from gary.daemon.listings import Listings
@@ -66,7 +69,7 @@ from gary.daemon.log_format import configure_logging, print_startup_error
 from gary.daemon.mounts import Files, FilesRequest
 from gary.daemon.network_requirements import wait_until_installed
 from gary.daemon.start_limiter import SLOW_START_S, StartLimiter
-from gary.errors import GaryError, StorageFailed, error_in
+from gary.errors import CommandError, ErrorCode, GaryError, StorageFailed, error_in
 from gary.host_faults import HostFault
 from gary.identity import NodeId
 from gary.network.base import HostNetwork, NetworkFailed, NetworkSettings, load_network
@@ -156,29 +159,39 @@ class Daemon:
         self._is_exiting = self._is_host_shutting_down = False
         self.finished = asyncio.Event()
         self.needs_restart = False
-        """Whether ``finished`` was set because a new ``Daemon`` would support more on this host."""
+        """Whether ``finished`` was set because a new ``Daemon`` should follow."""
+        self.is_cut_off = False
+        """Whether this agent must exit without handing anything to its peers."""
 
-    async def start(self) -> None:
-        """Start the agent. When this returns, the agent serves peers and API clients."""
+    async def start(self) -> bool:
+        """Start the agent, which then serves peers and API clients. Return False if ``finished`` was set first."""
+        here = locate(self._config, _boot_id())
+        check = IdentityCheck(self._config, self._storage, self._make_transport, self._load_runtimes, here)
+        if (checked := await check.run(self.finished)) is None:
+            self._storage.close()
+            return False
         # Open the API socket first, so that a failure stops the agent before it contacts any peer.
         self._api.open()
         try:
-            await self._start_components()
+            await self._start_components(*checked)
         except BaseException:
             await self._api.close()
             raise
+        return True
 
-    async def _start_components(self) -> None:
+    def _load_runtimes(self) -> Mapping[str, ContainerRuntime]:
         names = self._config.runtimes or _DEFAULT_RUNTIMES
-        for name in names:
-            self._runtimes[name] = load_runtime(name)(self._runtime_location(name))
-        identity, stored = await self._boot()
+        return {name: load_runtime(name)(self._runtime_location(name)) for name in names}
+
+    async def _start_components(self, stored: Stored, record: LocationRecord) -> None:
+        self._runtimes.update(self._load_runtimes())
+        identity, stored = await self._boot(stored, record.location.boot_id)
         trust = TrustState(identity.key, identity.cluster, stored.records[Table.TRUST])
         self._transport: Transport = self._make_transport(
             TransportConfig(
                 identity.node,
                 self._config.bind,
-                advertised_address(self._config),
+                record.location.advertised,
                 credentials=trust.credentials(time.time()),
                 farewell=self._farewell,
             )
@@ -217,7 +230,7 @@ class Daemon:
             ),
             boot=identity,
             stored=stored,
-            runtimes=tuple(names),
+            runtimes=tuple(self._runtimes),
             address=self._transport.address,
             swim_config=PROFILES[self._config.profile],
             rng=random.Random(os.urandom(16)),
@@ -236,6 +249,12 @@ class Daemon:
             if isinstance(runtime, ProgramRuntime):
                 self._spawn(self._watch_programs(name, runtime))
         self._spawn(self._do_periodic_work())
+        self._spawn(self._restart_at_new_address(self._agent, record))
+        if self._network is not None:
+            from gary.daemon.network_repairs import repairs
+
+            for repair in repairs(self._network, self._runtimes.values(), partial(self._report_fault, "network")):
+                self._spawn(repair)
         self._metrics.add_counters("api", self._api.counters)
         await self._api.start()
 
@@ -251,10 +270,9 @@ class Daemon:
         self._events.rewrite()  # The new events are appended when their effects are performed.
         past.extend(new)
 
-    async def _boot(self) -> tuple[Boot, Stored]:
+    async def _boot(self, stored: Stored, boot_id: str) -> tuple[Boot, Stored]:
         """Load the node's identity and stored state. On first start, create a new identity and a one-node cluster."""
-        stored = self._storage.load()
-        identity, writes = boot(stored, os.urandom, _boot_id())
+        identity, writes = boot(stored, os.urandom, boot_id)
         if not identity.is_founded:
             seed = os.urandom(SEED_SIZE_BYTES)
             founded = await self._issuer.ask(found(seed, identity.node))
@@ -285,6 +303,19 @@ class Daemon:
         if not self._is_exiting and not self.finished.is_set():
             _log.info("this host now supports private networks; restarting the agent to use them")
             self.needs_restart = True
+            self.finished.set()
+
+    async def _restart_at_new_address(self, agent: Agent, record: LocationRecord) -> None:
+        report = partial(self._report_fault, "address", HostFault.ADDRESS_GONE)
+        address = await wait_for_new_address(
+            self._config, record, report, lambda: len(agent.alive) == 1 and bool(agent.here.enrolment.peers)
+        )
+        _log.info("this host's address is now %s; restarting the agent", address)
+        self._restart_at_once()
+
+    def _restart_at_once(self) -> None:
+        if not self._is_exiting and not self.finished.is_set():
+            self.needs_restart = self.is_cut_off = True
             self.finished.set()
 
     async def hand_over(self) -> None:
@@ -389,6 +420,10 @@ class Daemon:
         assert self._agent is not None
         if node == self._node:
             return local_address(self._config)
+        cluster, gone = self._agent.here.cluster, HostFault.ADDRESS_GONE
+        if gone in cluster.faults.get(node, ()):
+            name = cluster.display_name(node)
+            raise CommandError(ErrorCode.UNAVAILABLE, f"cannot connect to {name}: {gone.cause}", f"there, {gone.fix}")
         member = self._agent.swim.member(node)
         return split_address(member.address)[0] if member is not None and member.status.live else None
 
@@ -462,6 +497,8 @@ class Daemon:
                     self._spawn(self._handle_io_request(effect))
                 case Expel(node):
                     self._transport.expel(node)
+                case Exit(restarts=True):
+                    self._restart_at_once()
                 case Exit():
                     self.finished.set()
 
@@ -768,14 +805,15 @@ async def _serve(config: AgentConfig) -> bool:
 
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGUSR1, signal.SIGUSR2):
         loop.add_signal_handler(number, stop, number)
-    await daemon.start()
+    if not await daemon.start():
+        return False
     # Objects created during startup live as long as the process, so exclude them from garbage collection.
     gc.collect()
     gc.freeze()
     await daemon.finished.wait()
     if signal.SIGUSR1 in received:
         await daemon.hand_over()
-    elif received or daemon.needs_restart:
+    elif received or (daemon.needs_restart and not daemon.is_cut_off):
         await daemon.prepare_exit(stays_down=signal.SIGUSR2 in received)
     await daemon.close()
     return daemon.needs_restart and not received

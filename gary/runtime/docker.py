@@ -50,6 +50,8 @@ from gary.runtime.base import (
 from gary.runtime.docker_connection import NAME, REQUEST_S_MAX, Connection
 from gary.runtime.docker_errors import shorten_error
 from gary.runtime.docker_images import REGISTRY_S_MAX, DockerImages
+from gary.runtime.docker_log_rotation import LogRotation
+from gary.runtime.docker_network_checks import DockerNetworkChecks
 from gary.runtime.docker_pull_stream import Pulls
 from gary.runtime.errors import (
     ContainerMissing,
@@ -127,6 +129,7 @@ class DockerRuntime:
         self._connection = Connection(url, self._set_version)
         self._details: dict[str, api.Detail] = {}
         self._pulls = Pulls(self._connection, pull_silence_s_max)
+        self._log_rotation = LogRotation()
         self._log_readers = asyncio.Semaphore(LOGS_MAX)
         self._inspections = asyncio.Semaphore(INSPECTIONS_MAX)
         self._is_podman = False
@@ -151,6 +154,10 @@ class DockerRuntime:
     def _set_version(self, version: Mapping[str, Any]) -> None:
         self._is_podman = api.is_podman(version)
         self._images.learn(version)
+        self._log_rotation.forget()
+
+    def network_checks(self) -> DockerNetworkChecks:
+        return DockerNetworkChecks(self._connection, lambda: not self._is_podman and not self._is_remote)
 
     async def capacity(self) -> Capacity:
         try:
@@ -367,7 +374,7 @@ class DockerRuntime:
             # Also without hooks, or a label of the service or its image could supply a privileged one.
             body["Labels"][api.pre_stop_label(request.name)] = json.dumps(docker_hooks.executions(service.pre_stop))
             parameters = {"name": request.name} | ({"platform": service.platform} if service.platform else {})
-            created = await docker._query_json("containers/create", "POST", params=parameters, data=body)
+            created = await self._log_rotation.create(docker, parameters, body)
             container_id = str(created["Id"])
             if warning := api.warning_in(created):
                 _remember(self._warnings, container_id, warning)
