@@ -40,6 +40,8 @@ class Tunnel:
         self._namespace = namespace
         self._applied: tuple[str, Sequence[Sequence[str]]] = "", ()
         """The last applied WireGuard configuration, and the device's settings right after it was applied."""
+        self._endpoints: dict[bytes, str] = {}
+        """The endpoint that each peer advertised when that configuration was applied."""
 
     async def obstacles(self) -> Sequence[str]:
         """List the problems that prevent creating the WireGuard device on this host, each with a fix."""
@@ -69,7 +71,8 @@ class Tunnel:
     async def set_peers(self, peers: Sequence[Peer]) -> None:
         """Replace the WireGuard peer list with ``peers``, keeping open sessions. Raises ``NetworkFailed``."""
         rows = await self._dump()
-        text = configuration(self._settings, peers, connected(rows[1:], time.time()))
+        moved = {key_text(peer.key) for peer in peers if self._endpoints.get(peer.key, peer.endpoint) != peer.endpoint}
+        text = configuration(self._settings, peers, connected(rows[1:], time.time()) - moved)
         if (text, _settings_in(rows)) == self._applied:
             return
         try:
@@ -78,6 +81,7 @@ class Tunnel:
             raise NetworkFailed(
                 f"{failure}; check whether UDP port {self._settings.port} is already in use"
             ) from failure
+        self._endpoints = {peer.key: peer.endpoint for peer in peers}
         self._applied = text, _settings_in(await self._dump())
 
     async def peers(self) -> list[Peer]:

@@ -81,3 +81,16 @@ def test_open_connections_and_udp_continue_through_a_relay_with_a_low_path_mtu()
         configure(made, 3, {}, {})
         assert "1200" not in first.in_router("ip", "route")
         exchange(*opened[0])
+
+
+def test_a_changed_endpoint_replaces_that_of_an_open_session() -> None:
+    with hosts(2) as (first, second):
+        for host, other in ((second, first), (first, second)):
+            peer = replace(other.peer(), probe_address=f"241.0.0.{other.number}", is_probed=True)
+            wanted = Wanted(peers=(peer,), probe_address=f"241.0.0.{host.number}")
+            assert host.agent.apply(wanted) == ""
+        assert first.agent.watch_paths({}) == {"241.0.0.2": 1420}
+        assert second.agent.apply(Wanted()) == ""
+        moved = replace(peer, endpoint=f"{second.place.address}:51821")
+        assert first.agent.apply(replace(wanted, peers=(moved,))) == ""
+        assert moved.endpoint in first.in_router("wg", "show", "gary0", "endpoints")
