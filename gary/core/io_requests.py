@@ -165,7 +165,15 @@ class RemoveVolume(IoRequest[None]):
 
 
 @dataclass(frozen=True, slots=True)
-class ApplyNetwork(IoRequest[None]):
+class TakenPorts:
+    """The result of applying a network configuration if other programs use these ingress ports."""
+
+    ports: tuple[tuple[str, int], ...]
+    reason: str
+
+
+@dataclass(frozen=True, slots=True)
+class ApplyNetwork(IoRequest[TakenPorts | None]):
     """Request to configure this host's private networks to match ``wanted``."""
 
     wanted: Wanted

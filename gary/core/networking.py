@@ -5,6 +5,7 @@ Container addresses come from the deployments' documents. Host addresses and liv
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
@@ -25,7 +26,7 @@ from gary.core.deployments.range_set import RangeSet
 from gary.core.deployments.state import State
 from gary.core.engines import Engines
 from gary.core.events import EventLog
-from gary.core.io_requests import AnswerNames, ApplyNetwork, IoFailure, IoRequests, ListRoutes
+from gary.core.io_requests import AnswerNames, ApplyNetwork, IoFailure, IoRequests, ListRoutes, TakenPorts
 from gary.core.network_cache import NetworkCache, combined_networks
 from gary.core.path_repairs import Route, routes
 from gary.core.paths import Paths, probe_address
@@ -291,10 +292,15 @@ class Networking:
     def _end_wait(self, now: float) -> None:
         self._is_busy = False
 
-    def _on_applied(self, wanted: Wanted, _: None) -> None:
-        self._finish_apply(wanted, REPAIR_S, "")
+    def _on_applied(self, wanted: Wanted, taken: TakenPorts | None) -> None:
+        if taken is None:
+            self._finish_apply(wanted, REPAIR_S, "")
+        else:
+            self._finish_apply(wanted, RETRY_S, taken.reason, taken.ports)
 
-    def _finish_apply(self, wanted: Wanted, again_s: float, failure: str) -> None:
+    def _finish_apply(
+        self, wanted: Wanted, again_s: float, failure: str, taken: Sequence[tuple[str, int]] = ()
+    ) -> None:
         """Record the outcome of applying the network configuration, and schedule applying it again in ``again_s``."""
         self._is_busy, self._applied = False, wanted
         self._connected = {(network.id, client.address) for network in wanted.networks for client in network.clients}
@@ -302,6 +308,8 @@ class Networking:
         for id in sorted(waiting & self._deployments.keys()):
             self._evaluate(id)
         self._applied_revision = self._revision
+        users = Counter((*taken, *((to.protocol, to.host_port) for each in wanted.networks for to in each.ingress)))
+        self._paths.publish_ports(sorted(port for port, count in users.items() if count > 1))
         if failure != self.failure:
             self.failure = failure
             self._events.tell("network", failure or "the private networks are configured correctly again")

@@ -22,6 +22,7 @@ class PathReport:
     - ``mtus``: the peers that only smaller packets reach, with the largest size that does.
     - ``witnesses``: the nodes that are asked to exchange probes with this one, although they share no network.
     - ``reaches_others``: a path is broken, but another one works.
+    - ``taken_ports``: the ingress ports, as protocol and number, that another program or application also uses.
     """
 
     broken: tuple[NodeId, ...] = ()
@@ -29,6 +30,7 @@ class PathReport:
     mtus: tuple[tuple[NodeId, int], ...] = ()
     witnesses: tuple[NodeId, ...] = ()
     reaches_others: bool = False
+    taken_ports: tuple[tuple[str, int], ...] = ()
 
 
 NO_REPORT: Final = PathReport()
@@ -38,7 +40,12 @@ def encode_report(report: PathReport) -> list[object]:
     if report == NO_REPORT:
         return []
     lists = (list(map(bytes.fromhex, nodes)) for nodes in (report.broken, report.silent, report.witnesses))
-    return [*lists, [(bytes.fromhex(node), mtu) for node, mtu in report.mtus], report.reaches_others]
+    return [
+        *lists,
+        [(bytes.fromhex(node), mtu) for node, mtu in report.mtus],
+        report.reaches_others,
+        report.taken_ports,
+    ]
 
 
 def decode_report(fields: Sequence[Any]) -> PathReport:
@@ -47,4 +54,5 @@ def decode_report(fields: Sequence[Any]) -> PathReport:
         return NO_REPORT
     broken, silent, witnesses = (tuple(map(bytes.hex, nodes[:PEERS_MAX])) for nodes in fields[:3])
     mtus = tuple((bytes.hex(node), max(PATH_MTU_MIN, int(mtu))) for node, mtu in fields[3][:PEERS_MAX])
-    return PathReport(broken, silent, mtus, witnesses, fields[4] is True)
+    ports = tuple((str(protocol), int(number)) for protocol, number in fields[5][:PEERS_MAX])
+    return PathReport(broken, silent, mtus, witnesses, fields[4] is True, ports)

@@ -8,8 +8,8 @@ left. ``docs/internals/paths.md`` has the reasons.
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Mapping
-from dataclasses import dataclass
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, replace
 from functools import lru_cache
 from ipaddress import IPv4Address
 from typing import Final
@@ -92,6 +92,7 @@ class Paths:
         """The driver's last measurements, or None if it does not probe."""
         self._paths: dict[NodeId, _Path] = {}
         self._is_blocked = False
+        self._taken_ports: tuple[tuple[str, int], ...] = ()
         self._blame_changes_at = math.inf
         self._alarm_at = math.inf
         self._published: tuple[PathReport, Collection[NodeId], bool] = NO_REPORT, frozenset(), False
@@ -204,8 +205,13 @@ class Paths:
             self._published = result
             self._clock.after(0.0, self._report)  # This input has already reconciled the deployments.
 
+    def publish_ports(self, taken: Sequence[tuple[str, int]]) -> None:
+        if (ports := tuple(taken[:PEERS_MAX])) != self._taken_ports:
+            self._taken_ports = ports
+            self._clock.after(0.0, self._report)
+
     def _report(self, now: float) -> None:
         own, unreachable, has_fault = self._published
-        self._conditions.report_paths(own)
+        self._conditions.report_paths(replace(own, taken_ports=self._taken_ports))
         self._conditions.report_unreachable(unreachable)
         self._conditions.report(HostFault.TUNNEL_BLOCKED, "no peer answers through the tunnel" if has_fault else "")

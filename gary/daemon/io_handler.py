@@ -25,6 +25,7 @@ from gary.core.io_requests import (
     ProbeTunnel,
     RemoveVolume,
     SendJoinRequest,
+    TakenPorts,
     VolumesSeen,
     WatchPaths,
 )
@@ -97,8 +98,7 @@ class IoHandler:
                     await self._remove_volume(runtime, name)
                     return None
                 case ApplyNetwork(wanted):
-                    await self._apply_network(wanted)
-                    return None
+                    return await self._apply_network(wanted)
                 case AnswerNames(networks):
                     assert self._network is not None
                     await self._network.answer_names(networks)
@@ -151,19 +151,24 @@ class IoHandler:
         assert isinstance(volume_runtime, VolumeRuntime)
         await volume_runtime.remove_volume(name)
 
-    async def _apply_network(self, wanted: Wanted) -> None:
+    async def _apply_network(self, wanted: Wanted) -> TakenPorts | None:
         assert self._network is not None
         await self._endpoints.refresh(wanted.peers)
         failures = []
+        taken: tuple[tuple[str, int], ...] = ()
         try:
             await self._network.apply(replace(wanted, peers=self._endpoints.of(wanted.peers)))
         except NetworkFailed as error:
             failures.append(str(error))
+            taken = error.taken_ports
         failures += await self._remove_unused_networks(wanted)
+        if taken:
+            return TakenPorts(taken, "; ".join(failures))
         if failures:
             raise NetworkFailed("; ".join(failures))
         if self._fences is not None and not wanted.networks:
             await self._fences.remove_unused()
+        return None
 
     async def _remove_unused_networks(self, wanted: Wanted) -> list[str]:
         """Remove the engines' networks that ``wanted`` lacks, and return the error messages.

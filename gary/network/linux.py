@@ -143,13 +143,13 @@ class LinuxNetwork:
                 self._repaired_at = time.monotonic()
             if wanted != self._plan.requested:
                 self._plan = _plan(wanted)
-            failures = [*self._plan.errors]
+            failures = list(map(NetworkFailed, self._plan.errors))
             if self._plan.valid.networks or any(peer.is_probed for peer in self._plan.valid.peers):
                 failures += await self._set_up()
             else:
                 await self._take_down()
         if failures:
-            raise NetworkFailed("; ".join(failures))
+            raise NetworkFailed("; ".join(map(str, failures)), [port for each in failures for port in each.taken_ports])
 
     async def answer_names(self, networks: Sequence[PrivateNetwork]) -> None:
         wanted = Wanted(tuple(networks))
@@ -212,8 +212,8 @@ class LinuxNetwork:
         await asyncio.gather(*self._plugging)
         await self._dns.close()
 
-    async def _set_up(self) -> list[str]:
-        """Run every setup step whose input changed, and return the error messages of those that failed.
+    async def _set_up(self) -> list[NetworkFailed]:
+        """Run every setup step whose input changed, and return the errors of those that failed.
 
         The firewall comes first, so that no packet is forwarded unfiltered.
         """
@@ -222,7 +222,7 @@ class LinuxNetwork:
             await self._ensure_namespace()
         except NetworkFailed as failure:
             self._note_outcome(str(failure))
-            return [str(failure)]
+            return [failure]
         plan, failures = self._plan, []
         layout = [(network.id, network.subnets, bool(network.ingress)) for network in plan.valid.networks]
         ports = [(net.id, to.protocol, to.host_port, to.port) for net in plan.valid.networks for to in net.ingress]
@@ -250,7 +250,7 @@ class LinuxNetwork:
         if failures:
             self._done.clear()
         self._note_outcome("; ".join(str(each) for each in failures if not isinstance(each, PortsTaken)))
-        return list(map(str, failures))
+        return failures
 
     async def _ensure_namespace(self) -> None:
         """Create and configure the router's network namespace if it is missing or was removed externally."""
