@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from simulations.faults import (
+    addresses,
     disks,
     engines,
     hosts,
@@ -62,6 +63,9 @@ KINDS: Final[dict[str, Kind]] = _named(
     Kind(network.PairCut, 0, hosts_max=2),
     Kind(network.TunnelBlocked, 0),
     Kind(network.SmallMtu, 0),
+    Kind(addresses.AddressChange, 0, stops_agents=True),
+    Kind(addresses.Clone, 0),
+    Kind(addresses.FirewallFlush, 0),
     Kind(hosts.PowerLoss, 4, hosts_max=2, stops_agents=True),
     Kind(hosts.HostReplaced, 1, stops_agents=True),
     Kind(hosts.AgentCrash, 4, hosts_max=2, stops_agents=True),

@@ -295,7 +295,7 @@ MUTATIONS = (
     Mutation(
         check="drain",
         bug="a drain moves a replica away from its anonymous volumes",
-        file="gary/core/deployments/handover.py",
+        file="gary/core/deployments/home_nodes.py",
         old="state.has_data(each) or each in anonymous",
         new="state.has_data(each)",
         scenario="maintenance",

@@ -33,7 +33,8 @@ def problem_rows(here: CommandedNode, deployment: Deployment, surveys: Sequence[
 
     members = filter(None, map(here.swim.member, state.holders))
     suspects = {member.node for member in members if member.status is Status.SUSPECT}
-    found = [*problems(state, deployment.view(), names, here.clock.wall_s(), suspects), *_of_homes(state, surveys)]
+    found = problems(state, deployment.view(), here.cluster.paths, names, here.clock.wall_s(), suspects)
+    found += _of_homes(state, surveys)
     return [problem.to_json(names) for problem in found[:PROBLEMS_MAX]]
 
 

@@ -21,7 +21,8 @@ class ProblemLog:
         self._logged: list[Problem] = []
 
     def consider(self, state: State, view: ClusterView, wake_up: WakeUp) -> None:
-        if not (self._logged or view.faults or view.unreachable or view.entries or state.runs):
+        paths = self._node.cluster.paths
+        if not (self._logged or paths or view.faults or view.unreachable or view.entries or state.runs):
             return
         from gary.core.deployments.problems import problems
 
@@ -29,8 +30,8 @@ class ProblemLog:
         for _, _, overdue_s in overdue_times(state, view):
             if overdue_s > clock.wall_s():
                 wake_up.by(overdue_s - clock.wall_offset_s)
-        before = self._logged
-        self._logged = [each for each in problems(state, view, names, clock.wall_s()) if each.code not in ROUTINE]
+        before, found = self._logged, problems(state, view, paths, names, clock.wall_s())
+        self._logged = [each for each in found if each.code not in ROUTINE]
         for change, listed, others in (("ended", before, self._logged), ("began", self._logged, before)):
             for problem in (each for each in listed if each not in others):
                 where = f" on {names(problem.node)}" if problem.node else ""

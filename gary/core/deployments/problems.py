@@ -5,7 +5,7 @@ A deployment with a problem is not ``whole``. All commands, the events and the m
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
 
@@ -21,6 +21,7 @@ from gary.core.deployments.assignment import (
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.scheduled_runs import overdue_times
 from gary.core.deployments.state import Promise, PromiseState, State
+from gary.core.path_reports import PathReport
 from gary.host_faults import Condition, HostFault
 from gary.identity import NodeId, Slot, service_of
 from gary.problem_codes import ProblemCode
@@ -68,14 +69,19 @@ def host_problems(node: NodeId, view: ClusterView, names: Naming) -> list[Proble
 
 
 def problems(
-    state: State, view: ClusterView, names: Naming, now_s: float, suspects: Collection[NodeId] = ()
+    state: State,
+    view: ClusterView,
+    paths: Mapping[NodeId, PathReport],
+    names: Naming,
+    now_s: float,
+    suspects: Collection[NodeId] = (),
 ) -> list[Problem]:
     """Return the deployment's problems at the Unix time ``now_s``. ``suspects``: live nodes that miss their probes."""
     if state.is_shared_resource:
         return []  # The applications that use it have the problems.
     found = (
         *(_of_hosts(state, view, names, suspects) if view.faults or view.unreachable or suspects else ()),
-        *_of_entries(view),
+        *_of_ports(state, view, paths),
         *_of_runs(state, view, now_s),
         *_of_replicas(state, view),
     )
@@ -102,12 +108,14 @@ def is_left_over(state: State, view: ClusterView, promise: Promise) -> bool:
     return not is_wanted(state, view, promise.slot) or any(is_believed_healthy(each, view) for each in others)
 
 
+def _published_on(state: State, view: ClusterView, node: NodeId) -> list[Service]:
+    return [each for each in state.services.values() if each.ingress and node in view.entries.get(each.name, [node])]
+
+
 def _work_of(state: State, view: ClusterView, node: NodeId) -> _Work:
     running = (p for p in state.promises_of(node) if p.reason_code is not ReasonCode.COMPLETED)
     services = (state.promised(p) for p in running if not state.is_superseded(p) and not is_left_over(state, view, p))
-    published = (
-        each for each in state.services.values() if each.ingress and node in view.entries.get(each.name, [node])
-    )
+    published = _published_on(state, view, node)
     forwards = (network for service in published for network in networks_in_order(state, service))
     return _Work(tuple(filter(None, services)), frozenset(forwards))
 
@@ -143,7 +151,12 @@ def _not_responding(node: NodeId) -> Problem:
     return Problem(node, ProblemCode.NODE_NOT_RESPONDING, "the node is not responding", _CHECK_HOST)
 
 
-def _of_entries(view: ClusterView) -> Iterator[Problem]:
+def _of_ports(state: State, view: ClusterView, paths: Mapping[NodeId, PathReport]) -> Iterator[Problem]:
+    for node in filter(paths.__contains__, live_members(state, view)):
+        for port in (port for service in _published_on(state, view, node) for port in service.ingress):
+            if (port.protocol, port.host) in paths[node].taken_ports:
+                cause = f"another program or application also uses port {port.host}/{port.protocol}"
+                yield Problem(node, ProblemCode.PORT_CLOSED, cause, "free the port, or publish another one")
     for service in (service for service, nodes in view.entries.items() if not nodes):
         cause, fix = f"no live node may publish the ports of {service}", "compare its x-gary.entries with 'gary nodes'"
         yield Problem("", ProblemCode.PORT_CLOSED, cause, fix)

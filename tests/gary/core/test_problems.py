@@ -36,12 +36,17 @@ BLOCKED, HUNG = (HostFault.TUNNEL_BLOCKED,), (HostFault.ENGINE_NOT_RESPONDING,)
     ],
 )
 def test_a_fault_counts_only_if_requests_depend_on_it(deployed: State, reported: Any, expected: object) -> None:
-    assert [(each.node, each.code) for each in problems(deployed, replace(view(), **reported), str, 0.0)] == expected
+    assert [
+        (each.node, each.code) for each in problems(deployed, replace(view(), **reported), {}, str, 0.0)
+    ] == expected
 
 
 @given(st.dictionaries(st.sampled_from(NODES), st.tuples(st.sampled_from(HostFault))))
 def test_exactly_the_faulty_hosts_with_replicas_are_named(faults: Any) -> None:
-    assert {each.node for each in problems(SPREAD, replace(view(), faults=faults), str, 0.0)} == {A, B} & faults.keys()
+    assert {each.node for each in problems(SPREAD, replace(view(), faults=faults), {}, str, 0.0)} == {
+        A,
+        B,
+    } & faults.keys()
 
 
 @pytest.mark.parametrize(("faulty", "expected"), [((B,), [A]), ((A, B), [A, B])])

@@ -49,4 +49,4 @@ CHECKS: tuple[Check, ...] = (
 
 def examine(facts: HostFacts) -> list[Finding]:
     """Run all checks and return their findings, in the order of ``CHECKS``."""
-    return [finding for check in CHECKS for finding in check(facts)]
+    return peers.without_lost_addresses([finding for check in CHECKS for finding in check(facts)], facts)
