@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from concurrent.futures import ThreadPoolExecutor
 
 from gary.config import AgentConfig
 from gary.core.io_requests import IoFailure
@@ -36,6 +37,7 @@ from gary.transfer.ipc import Admit, ReceiveSnapshot, SnapshotOffer
 _UNEXPECTED_BYTES_MAX = 2**30
 """A pull may take twice the space that it was expected to need, and this much more."""
 _GROW_S = 0.1
+_CHECKS_AT_ONCE = 32
 
 
 class SnapshotHost:
@@ -44,6 +46,8 @@ class SnapshotHost:
     def __init__(self, config: AgentConfig, content: HostContent) -> None:
         self._stores = Stores(config)
         self._content = content
+        # A check that waited for a thread behind slow copies would look like a disk that hangs.
+        self._check_threads = ThreadPoolExecutor(_CHECKS_AT_ONCE, "store-check")
 
     async def open(self, store: Store) -> StoreDirectory:
         """Create and mount a store if necessary. Raises ``DataError`` or ``OSError``."""
@@ -61,7 +65,7 @@ class SnapshotHost:
         if isinstance(request, RemoveStore):
             return await asyncio.to_thread(self._stores.remove, request.store)
         if isinstance(request, CheckStore):
-            return await asyncio.to_thread(self._check, request.store)
+            return await asyncio.get_running_loop().run_in_executor(self._check_threads, self._check, request.store)
         if isinstance(request, CloseStore):
             return await asyncio.to_thread(self._close, request.store)
         if isinstance(request, OfferSnapshot):

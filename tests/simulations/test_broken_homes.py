@@ -4,21 +4,25 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 
 import pytest
 
 from gary.core.replication.group import Group
 from gary.host_faults import HostFault
 from gary.runtime.base import ContainerState
-from gary.spec import Partition
+from gary.spec import Partition, Spec
 from gary.spec.replication import Replicate
 from simulations.checkers.replicated_writes import ReplicatedWrites
 from simulations.content import snapshot_stores
 from simulations.host import Host
 from tests.simulations.replicated import OFTEN, Replicated, database, snapshots
+from tests.simulations.support import app
+from tests.simulations.test_what_if import facts_of
 
 pytestmark = pytest.mark.long
-in_both_modes = pytest.mark.parametrize("mode", [Partition.FAILOVER, Partition.HEAL])
+soak = partial(pytest.param, marks=pytest.mark.soak)
+in_both_modes = pytest.mark.parametrize("mode", [Partition.FAILOVER, soak(Partition.HEAL)])
 
 
 class World(Replicated):
@@ -76,8 +80,16 @@ def hang_engine(world: World, host: Host) -> None:
     world.cluster.driver.set_engine_hanging(host, hangs=True)
 
 
-@in_both_modes
-@pytest.mark.parametrize("fault", [break_network, stop_engine, lose_engine, hang_engine])
+@pytest.mark.parametrize(
+    ("mode", "fault"),
+    [
+        (Partition.FAILOVER, break_network),
+        (Partition.HEAL, hang_engine),
+        (Partition.HEAL, stop_engine),
+        *(soak(Partition.FAILOVER, each) for each in (stop_engine, lose_engine, hang_engine)),
+        *(soak(Partition.HEAL, each) for each in (break_network, lose_engine)),
+    ],
+)
 def test_a_broken_home_passes_the_service_on_without_loss(mode: Partition, fault: Callable[..., None]) -> None:
     world = World(mode)
     fault(world, world.home)
@@ -132,7 +144,7 @@ def test_an_operator_can_promote_a_copy_while_the_disk_of_the_home_fails() -> No
     world.until_served(20.0, but=world.home)
 
 
-@pytest.mark.parametrize("fault", [break_network, lose_engine])
+@pytest.mark.parametrize("fault", [soak(break_network), lose_engine])
 def test_a_fault_on_all_hosts_stops_nothing(fault: Callable[..., None]) -> None:
     world = World()
     for host in (world.home, *world.others):
@@ -156,13 +168,61 @@ def test_a_running_service_is_not_fenced_if_the_others_could_not_elect_a_home() 
 
 
 @in_both_modes
-@pytest.mark.parametrize("broken", [0, 1])
+@pytest.mark.parametrize("broken", [0, soak(1)])
 def test_a_broken_holder_does_not_win_while_there_is_a_better_one(mode: Partition, broken: int) -> None:
     world = World(mode)
     break_network(world, world.others[broken])
     world.cluster.run(5.0)
+    (predicted,) = facts_of(world.cluster).loss({world.home.node})["replicas"]
+    assert predicted["to"] == world.others[1 - broken].name
     world.cluster.kill(world.home)
     assert world.until_served(30.0) is world.others[1 - broken]
+
+
+def test_what_if_says_when_no_holder_could_run_the_service() -> None:
+    world = World()
+    for host in world.others:
+        lose_engine(world, host)
+    world.cluster.run(20.0)
+    (predicted,) = facts_of(world.cluster).loss({world.home.node})["replicas"]
+    assert predicted["outcome"] == "stays_down"
+    assert "engine is down" in predicted["reason"]
+
+
+def test_a_held_service_stays_on_a_broken_host_and_the_status_says_how_to_move_it() -> None:
+    world = World(Partition.HOLD)
+    break_network(world, world.home)
+    assert world.stays(world.home, 25.0)
+    (row,) = world.cluster.answer(world.others[0], "status", {"app": "shop"})["replication"]
+    assert row["problems"][0].endswith("run: gary move shop/web/1")
+
+
+@pytest.mark.soak
+def test_a_fault_that_follows_the_service_moves_it_less_and_less_often() -> None:
+    world = World(Partition.HEAL, Replicate(), count=2)
+    moves = []
+    for _ in range(600):
+        for host in world.cluster.hosts:
+            local = group(host).local
+            local.here.conditions.report(HostFault.DATA_UNWRITABLE, "it is full" * local.voter.is_home, "test")
+        world.cluster.run(1.0)
+        moves.append(len(world.homes()) - 1)
+    assert moves[-1] - moves[300] <= 2 < moves[300]
+
+
+@pytest.mark.parametrize("spec", [app(1), soak(database(Partition.HEAL))], ids=["stateless", "heal"])
+@pytest.mark.parametrize("is_back", [False, soak(True)])
+def test_a_power_loss_ends_the_wait_for_a_restarting_agent(spec: Spec, is_back: bool) -> None:
+    world = Replicated()
+    host = world.deploy(spec)
+    world.cluster.run(20.0)
+    world.cluster.stop(host)
+    world.cluster.run(2.0)
+    if is_back:
+        world.cluster.start(host)
+    world.cluster.run(0.3)
+    world.cluster.kill(host)
+    world.until_served(30.0, but=host)
 
 
 def test_a_broken_holder_is_replaced_if_there_is_a_spare_host() -> None:
@@ -197,7 +257,7 @@ def test_an_application_that_breaks_in_a_failover_tries_only_one_more_host() -> 
 
 
 @in_both_modes
-@pytest.mark.parametrize("restarted", [slice(1), slice(1, 2), slice(1, 3), slice(3)], ids=str)
+@pytest.mark.parametrize("restarted", [slice(1), soak(slice(1, 2)), slice(1, 3), soak(slice(3))], ids=str)
 def test_a_power_loss_just_after_agents_have_restarted_fails_over(mode: Partition, restarted: slice) -> None:
     world = World(mode)
     hosts = [world.home, *world.others][restarted]
@@ -212,7 +272,7 @@ def test_a_power_loss_just_after_agents_have_restarted_fails_over(mode: Partitio
     world.until_served(45.0)
 
 
-@in_both_modes
+@pytest.mark.parametrize("mode", [Partition.HEAL, soak(Partition.FAILOVER)])
 def test_a_holder_that_does_not_reach_the_home_copies_from_the_other_holder(mode: Partition) -> None:
     world = World(mode)
     far = world.others[0]

@@ -30,6 +30,7 @@ from gary.core.snapshot_requests import (
     StartFromSnapshot,
     TakeSnapshot,
 )
+from gary.host_faults import HostFault
 from gary.identity import NodeId, Slot
 from gary.spec import Partition
 
@@ -94,7 +95,8 @@ class Home:
 
     def failure(self) -> str:
         """Return why this host cannot serve the group's data, or an empty string."""
-        engine_error = "the container engine is down" if self._is_engine_down(NOTICE_S) else ""
+        is_hung = self._group.here.conditions.is_failing(HostFault.ENGINE_NOT_RESPONDING)
+        engine_error = "the container engine is down" if is_hung or self._is_engine_down(NOTICE_S) else ""
         return self.data_failure() or engine_error or self.resignation.stopped_for
 
     def data_failure(self) -> str:

@@ -21,6 +21,7 @@ from gary.core.replication.fitness import Fitness, Grade, SelfReport, fitness_of
 from gary.core.replication.flushes import Flush
 from gary.core.replication.lease import Lease
 from gary.core.replication.participant import Participant
+from gary.core.snapshot_requests import StartFromSnapshot
 from gary.host_faults import HostFault
 from gary.identity import NodeId
 from gary.spec import Partition
@@ -43,6 +44,8 @@ PAUSE_S_MAX = 600.0
 """The pause between two attempts of one node. It doubles, until there has been no attempt for the longest pause."""
 AT_ONCE_MAX = 4
 """How many of a node's groups send their data at the same time, unless their leases are ending."""
+NO_BETTER_HOLDER = "no holder would serve it better"
+NOT_REPLACEABLE = "no holder can take over until the home can stop the service"
 
 
 @dataclass(slots=True)
@@ -62,7 +65,10 @@ class _Attempt:
 
 
 class Resignation:
+    """``waiting``: why the home keeps the group although it has a fault."""
+
     def __init__(self, group: Participant, lease: Lease, home: Home) -> None:
+        self.waiting = ""
         self._group = group
         self._lease = lease
         self._home = home
@@ -115,20 +121,24 @@ class Resignation:
             self._pause_s = min(PAUSE_S_MAX, 2 * self._pause_s) if is_repeated else PAUSE_S
             self._not_before = group.now + self._pause_s
             group.wake(group.now)
-        self._attempt, self._faulty_since, group.intent = None, None, Intent.STAYS
+        self._attempt, self._faulty_since, self.waiting, group.intent = None, None, "", Intent.STAYS
 
     # Whether
 
     def _fault(self) -> Fitness:
         """Return this home's fitness according to its checks. It needs no image or capacity for what runs."""
         group, here = self._group, self._group.here
-        obstacle = self._home.data_failure() or group.host_obstacle() or self._lease_error()
+        obstacle = self._home.data_failure() or group.host_obstacle() or self._lease_error() or self._start_error()
         if not obstacle and not here.conditions.faults:
             return Fitness()
         return fitness_of(here, group.state, group.slots, here.node, SelfReport(obstacle=obstacle))
 
     def _lease_error(self) -> str:
         return self._lease.error if len(self._group.record.all_voters) > 1 else ""
+
+    def _start_error(self) -> str:
+        store = self._group.store
+        return store.errors.get(StartFromSnapshot, "") if self._group.saved.stage is Stage.STARTING else ""
 
     def _consider(self) -> None:
         group, home, cause = self._group, self._home, self._fault()
@@ -143,17 +153,21 @@ class Resignation:
         is_urgent = len(group.record.all_voters) > 1 and not group.now + 2 * RENEW_S < self._lease.until
         is_urgent = is_urgent and bool(group.state_failure or self._lease.error or home.data_failure())
         due_at = self._faulty_since + RENEW_S if is_urgent else max(self._faulty_since + NOTICE_S, self._not_before)
-        is_free = not home.is_operating or cause.grade is Grade.UNABLE
+        is_free = not (home.is_operating and self._can_hand_over())
         if not group.is_due(due_at) or not is_free or group.is_exiting or (is_urgent and self._has_just_ended()):
             return
         if not is_urgent and sum(each.home.resignation.is_sending for each in group.all_groups()) >= AT_ONCE_MAX:
             return
         is_running = group.is_running() and not (is_start_failure or is_urgent or home.data_failure())
         attempt = _Attempt(cause, is_running, is_start_failure)
-        if self._successors(attempt) and (self._can_hand_over() or self._can_be_replaced(attempt)):
+        if not self._successors(attempt):
+            self.waiting = NO_BETTER_HOLDER
+        elif not (self._can_hand_over() or self._can_be_replaced(attempt)):
+            self.waiting = NOT_REPLACEABLE
+        else:
             if home.is_operating:
                 home.end_operations(cause.reason)
-            self._attempt, group.intent = attempt, Intent.MAY_RESIGN
+            self._attempt, self.waiting, group.intent = attempt, "", Intent.MAY_RESIGN
             group.tell(f"passing the service on to another host: {cause.reason}")
 
     def _has_just_ended(self) -> bool:
@@ -193,10 +207,12 @@ class Resignation:
         if attempt.resigned_at is not None:
             if group.is_due(attempt.resigned_at + TAKEOVER_S):
                 self._give_up("no holder has taken over")
-        elif self._home.data_failure() and (group.writes.error or not group.store.has_live_data):
+        elif group.writes.error or (
+            not group.store.has_live_data and (self._home.data_failure() or self._start_error())
+        ):
             self._resign(attempt)
         elif not self._successors(attempt):
-            self._give_up("no holder would serve it better")
+            self._give_up(NO_BETTER_HOLDER)
         elif attempt.stopping_since is None:
             self._catch_up(attempt)
         else:
@@ -245,7 +261,7 @@ class Resignation:
     def _resign(self, attempt: _Attempt) -> None:
         group = self._group
         if not self._can_be_replaced(attempt):
-            self._give_up("the holders cannot take over without this node")
+            self._give_up(NOT_REPLACEABLE)
             return
         attempt.stopping_since = attempt.resigned_at = group.now
         attempt.needs_fence |= self._lease.covers_all or group.saved.is_fenced
@@ -254,6 +270,7 @@ class Resignation:
     def _give_up(self, reason: str) -> None:
         self._group.tell(f"the service stays on this host: {reason}")
         self.end()
+        self.waiting = reason
 
     def _drop_flush(self, attempt: _Attempt) -> None:
         if attempt.flush is not None and not attempt.flush.is_over:

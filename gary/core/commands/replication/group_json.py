@@ -15,7 +15,8 @@ from gary.core.deployments.data_mounts import data_left_behind
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.home_nodes import home_of
 from gary.core.failover.protocol import reaches_minimum
-from gary.core.replication.fitness import Grade
+from gary.core.replication.fitness import Grade, SelfReport, fitness_of, is_worth_moving
+from gary.host_faults import HostFault
 from gary.identity import NodeId
 from gary.shell_commands import shell_command
 from gary.spec import Partition
@@ -84,13 +85,16 @@ class GroupJson:
         else:
             age_s = None if report.newest is None else self.age_s(report.newest)
         is_old = survey.spec is not None and (age_s is None or age_s > survey.spec.settings.max_data_loss_s)
+        # The home cannot know the age of a copy that comes through another holder.
+        is_relayed = home is not None and report is not None and not is_old and not report.errors
+        is_late = (is_old and report is not None) if home is None else node in home.late and not is_relayed
         return {
             "node": node,
             "node_name": self.names(node),
             "is_reachable": report is not None,
             "age_s": age_s,
             "bytes_per_minute": None if report is None else _bytes_per_minute(report),
-            "is_late": (is_old and report is not None) if home is None else node in home.late,
+            "is_late": is_late,
             "problem": "" if report is None else "; ".join(report.errors),
             "is_damaged": report is not None and bool(report.damage),
             "verified_age_s": max(0, round(self._now_s - report.verified_at))
@@ -125,6 +129,7 @@ class GroupJson:
         if not survey.is_active:
             return [f"not replicated: {self.names(home)}: {error}" for error in errors] or ["not replicated yet"]
         found = [f"{self.names(home)}: {error}" for error in errors]
+        found += self._held_on_broken_host(survey) if survey.spec.mode is Partition.HOLD else ()
         placed, wanted = len(survey.record.holders), survey.spec.settings.copies
         if placed < wanted:
             declined = {} if survey.home is None else survey.home.declined
@@ -135,6 +140,18 @@ class GroupJson:
         if survey.spec.mode is Partition.FAILOVER and len(survey.record.all_voters) == 1 and len(survey.reports) < 3:
             found.append("it cannot fail over until the cluster has three nodes that are up and not drained")
         return found
+
+    def _held_on_broken_host(self, survey: Survey) -> Iterator[str]:
+        home, here, state = survey.record.home, self._node, self._state
+        if survey.home is None or not survey.home.is_serving or home not in here.cluster.faults:
+            return
+        own = fitness_of(here, state, survey.slots, home, SelfReport())
+        grades = (survey.fitness(here, state, node).grade for node, _ in survey.copies())
+        if any(is_worth_moving(own.grade, grade, is_running=True) for grade in grades):
+            remedy = shell_command("run: gary move {}/{}", self._name, survey.name)
+            if HostFault.STATE_UNWRITABLE in here.cluster.faults[home]:  # A move must be stored.
+                remedy = HostFault.STATE_UNWRITABLE.fix
+            yield f"{self.names(home)}: {own.reason}, and partition: hold keeps the service there; {remedy}"
 
     def waiting(self, survey: Survey) -> tuple[str, str]:
         """Return why no node serves the group, as a code and as a sentence. Both are empty if one does."""
@@ -169,8 +186,8 @@ class GroupJson:
         holders = {node: survey.fitness(self._node, self._state, node) for node, _ in copies if node != record.home}
         if not holders and home is not None:
             return "no_copy", f"{cause}, and no other reachable node has a copy"
-        if all(each.grade is Grade.UNABLE for each in holders.values()):
-            obstacles += [f"{self.names(node)} cannot take over: {each.reason}" for node, each in holders.items()]
+        if holders and all(each.grade is Grade.UNABLE for each in holders.values()):
+            obstacles = [f"{self.names(node)} cannot take over: {each.reason}" for node, each in holders.items()]
         return "taking_over", f"{cause}; {next(iter(obstacles), 'another node is about to take over')}"
 
     def snapshots(self, survey: Survey, history_of: NodeId) -> list[Json]:

@@ -63,7 +63,7 @@ class MemberReport:
       ``lacks_only_lease``: it could serve if it had a lease.
     - ``is_running``: it is the home, and the services are healthy. ``failing``: why one of them fails.
     - ``errors``: those of its store. ``obstacle``: why it could not run the services.
-    - ``waiting``: why it does not take over. ``awaits_home``: see ``Voter``.
+    - ``waiting``: why it does not take over, or does not resign. ``awaits_home``: see ``Voter``.
     - ``ages_s``, ``late``, ``unplaced`` and ``declined``: what the home knows about the copies.
     - ``damage``: see ``LocalStore``. ``verified_at``: see ``Integrity``. ``damaged_images``: see ``StoreContents``.
     - ``has_failed_to_start``: see ``Report``. ``is_unreadable``: its disk has failed, so its snapshots are of no use.
@@ -162,7 +162,7 @@ def own_report(group: Group) -> MemberReport:
         failing=failing,
         errors=list(dict.fromkeys(filter(None, (local.problem(), *local.store.errors.values(), contents.size_error)))),
         obstacle=local.obstacle(),
-        waiting=group.candidacy.waiting,
+        waiting=group.candidacy.waiting or group.home.resignation.waiting,
         awaits_home=local.voter.awaits_home,
         pulled_bytes=group.transfers.last_bytes,
         ages_s={node: round(age_s) for node, age_s in group.late_copies.ages_s().items()},

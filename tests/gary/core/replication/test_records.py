@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from gary.core.failover import records
 from gary.core.failover.protocol import Election, Position, Record, Term, Voter
-from gary.core.failover.records import Kind, Report, SavedGroup, Snapshot, Stage
+from gary.core.failover.records import Intent, Kind, Report, SavedGroup, Snapshot, Stage
 from gary.data.snapshots import Store, StoredSnapshot
 
 NODE = st.sampled_from([digit * 32 for digit in "abc"])
@@ -24,7 +24,19 @@ POSITIONS = st.lists(POSITION, max_size=2).map(tuple)
 VOTERS = st.lists(NODES, max_size=2).map(tuple)
 RECORD = st.builds(Record, TERM, NUMBER, VOTERS, NUMBER, NODES, POSITIONS, NODE | st.just(""), st.booleans())
 TEXT = st.sampled_from(["", "no space", "ü\n"])
-REPORT = st.builds(Report, st.sampled_from(Kind), NUMBER, TERM, RECORD, st.none() | POSITION, TEXT, TEXT, since=TERM)
+REPORT = st.builds(
+    Report,
+    st.sampled_from(Kind),
+    NUMBER,
+    TERM,
+    RECORD,
+    st.none() | POSITION,
+    TEXT,
+    TEXT,
+    since=TERM,
+    intent=st.sampled_from(Intent),
+    has_failed_to_start=st.booleans(),
+)
 
 
 def _as_json(fields: object) -> Any:
@@ -47,13 +59,23 @@ def test_a_report_survives_encoding(
 def test_a_voter_remembers_everything_after_a_restart(voter: Voter, stage: Stage, is_fenced: bool) -> None:
     store = Store("deployment", "shop", "group", "db/1")
     saved = SavedGroup(
-        store, voter, ("db/1",), stage, Position(voter.term, 3), is_fenced, not is_fenced, (("run", voter.term),)
+        store,
+        voter,
+        ("db/1",),
+        stage,
+        Position(voter.term, 3),
+        is_fenced,
+        not is_fenced,
+        (("run", voter.term),),
+        restarting_at_s=1.5,
     )
 
     assert records.decode_saved("deployment", "group", _as_json(records.encode_saved(saved))) == saved
 
 
-@given(st.builds(Snapshot, POSITION, POSITIONS, st.floats(0, 2e9), NODE, TEXT))
+@given(
+    st.builds(Snapshot, POSITION, POSITIONS, st.floats(0, 2e9), NODE, TEXT, monotonic_s=st.none() | st.floats(0, 2e9))
+)
 def test_a_snapshot_is_read_from_its_name_and_note(snapshot: Snapshot) -> None:
     assert len(snapshot.name) <= 200
     assert records.read_snapshot(StoredSnapshot(snapshot.name, records.note_of(snapshot))) == snapshot
