@@ -173,7 +173,7 @@ class Group:
             self.home.end_operations("another node has taken over")
             self._step_down()
         elif local.voter.is_home:
-            self.candidacy.advance(has_failed=bool(self.home.data_failure() or self.home.resignation.stopped_for))
+            self.candidacy.advance(has_failed=bool(self.home.data_failure()) or self.home.resignation.is_running)
             self.home.advance(is_candidate=self.candidacy.election is not None)
         else:
             self.home.resignation.end()
