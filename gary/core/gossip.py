@@ -39,7 +39,7 @@ REMOVAL_NOTICE_INTERVAL_S = 60.0
 class Gossip:
     """The handler for effects of ``gossip.Swim``. ``have_peers_changed``: the peer list on disk is out of date."""
 
-    def __init__(self, here: Node, found_duplicate: Callable[[], None] = lambda: None) -> None:
+    def __init__(self, here: Node, found_duplicate: Callable[[], None]) -> None:
         self.have_peers_changed = True
         self._here = here
         self._found_duplicate = found_duplicate

@@ -36,7 +36,7 @@ def _local_address(config: AgentConfig) -> str:
     return advertised
 
 
-def is_on_host(address: str) -> bool | None:
+def is_on_host(address: str, *, or_can_bind: bool = False) -> bool | None:
     """Whether an interface of this host has the IP of ``address``. None if it is a host name. Sends nothing."""
     try:
         ip = ip_address(split_address(address)[0])
@@ -47,7 +47,8 @@ def is_on_host(address: str) -> bool | None:
     try:
         with socket.socket(socket.AF_INET6 if ip.version == 6 else socket.AF_INET, socket.SOCK_DGRAM) as probe:
             probe.bind((str(ip), 0))
-            probe.connect((str(ip), 9))  # With ip_nonlocal_bind, only this fails.
+            if not or_can_bind:
+                probe.connect((str(ip), 9))  # With ip_nonlocal_bind, only this fails.
     except OSError as error:
         return False if error.errno in (errno.EADDRNOTAVAIL, errno.ENETUNREACH) else None
     return True

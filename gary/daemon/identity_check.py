@@ -60,7 +60,7 @@ class IdentityCheck:
     async def run(self, cancelled: asyncio.Event) -> tuple[Stored, LocationRecord] | None:
         """Return the disk's state once the agent may start, or None if ``cancelled`` is set first."""
         record = first_record(self._here)
-        if is_on_host(self._config.bind) is False:
+        if is_on_host(self._config.bind, or_can_bind=True) is False:
             reason = f"{missing_address(self._config, record)}; {HostFault.ADDRESS_GONE.fix}"
             raise ConfigError([ConfigProblem("--bind", reason)])
         if self._saved is not None and self._identity.is_founded:

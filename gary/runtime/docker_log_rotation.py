@@ -7,15 +7,20 @@ the first container is created without options, and again with a limit if it got
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+import re
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from pathlib import Path
 from typing import Any, Final
 
 import aiodocker
 
+from gary.runtime.docker_api import is_podman
 from gary.runtime.docker_logs import unrotated_path
 
 _OPTIONS: Final = {"max-size": "20m", "max-file": "5"}
 """The limits of Docker's ``local`` log driver. Podman keeps one file."""
+_PODMAN_DIRECTORIES: Final = ("/usr/share/containers", "/etc/containers", "~/.config/containers")
 
 
 class LogRotation:
@@ -43,7 +48,10 @@ class LogRotation:
             if (default := self._default) is None:
                 created = await create_with({})
                 container = docker.containers.container(created["Id"])
-                default = self._default = rotation_for(await container.show())
+                default = rotation_for(await container.show())
+                if default and sets_log_size(_PODMAN_DIRECTORIES) and is_podman(await docker.version()):
+                    default = {}
+                self._default = default
                 if not default:
                     return created
                 await container.delete()
@@ -55,3 +63,14 @@ def rotation_for(inspected: Mapping[str, Any]) -> dict[str, Any]:
     if unrotated_path(inspected) is None or inspected["HostConfig"]["LogConfig"].get("Config"):
         return {}
     return {"LogConfig": {"Type": inspected["HostConfig"]["LogConfig"]["Type"], "Config": _OPTIONS}}
+
+
+def sets_log_size(directories: Iterable[str]) -> bool:
+    """Whether a readable ``containers.conf`` has ``log_size_max``, which Podman's Docker API does not show."""
+    for directory in directories:
+        with suppress(OSError, RuntimeError):  # The latter means that the user has no home directory.
+            root = Path(directory).expanduser()
+            for path in (*root.glob("containers.conf"), *root.glob("containers.conf.d/*.conf")):
+                if re.search(rb"(?m)^\s*log_size_max\s*=", path.read_bytes()):
+                    return True
+    return False

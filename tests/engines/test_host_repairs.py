@@ -68,6 +68,10 @@ def rules(host: Host) -> list[str]:
     return sorted([line for line in saved if line.startswith("-A")] + host.machine.run(["nft", "list tables"]).split())
 
 
+def bridge_of(host: Host) -> str:
+    return host.docker("network", "ls", "--filter=label=gary.network", "--format={{.Name}}").strip()
+
+
 def send(host: Host, program: str, number: signal.Signals) -> None:
     for pid in host.machine.processes():
         with suppress(FileNotFoundError, ProcessLookupError):
@@ -88,7 +92,7 @@ def test_a_flushed_firewall_and_a_deleted_tunnel_are_restored(pair: Cluster) -> 
 @pytest.mark.soak
 def test_each_part_that_traffic_needs_is_repaired(pair: Cluster) -> None:
     first, second = deploy(pair)
-    network = first.docker("network", "ls", "--filter=label=gary.network", "--format={{.Name}}").strip()
+    network = bridge_of(first)
     veth, started = network.replace("gary", "rca6c"), pair.placed()
     for damage in (
         "echo 0 >/proc/sys/net/ipv4/ip_forward",
@@ -112,6 +116,21 @@ def test_each_part_that_traffic_needs_is_repaired(pair: Cluster) -> None:
         pair, "a deleted namespace", lambda: ROUTER in first.machine.run(["ip", "netns"]) and is_served(first, second)
     )
     assert pair.placed() == started
+
+
+@pytest.mark.soak
+def test_a_setup_that_keeps_failing_and_a_deleted_bridge_are_reported(pair: Cluster) -> None:
+    first, second = deploy(pair)
+    first.machine.run(["sh", "-ec", f"mount --bind /bin/false $(which wg); ip -netns {ROUTER} link delete {ROUTER}0"])
+    timed(pair, "a failing setup is reported", lambda: reports(second, HostFault.NETWORK_NOT_CONFIGURED))
+    first.machine.run(["sh", "-ec", "umount --lazy $(which wg)"])
+    timed(pair, "and withdrawn", lambda: not reports(second, HostFault.NETWORK_NOT_CONFIGURED))
+    first.machine.run(["ip", "link", "delete", bridge_of(first)])
+    timed(pair, "a deleted bridge is reported", lambda: reports(second, HostFault.ENGINE_NETWORKS_BROKEN))
+    first.engine.stop()
+    first.engine.start()
+    timed(pair, "and withdrawn", lambda: not reports(second, HostFault.ENGINE_NETWORKS_BROKEN))
+    timed(pair, "requests succeed", lambda: is_served(first, second), DEPLOY_TIMEOUT_S)
 
 
 @pytest.mark.soak
@@ -174,7 +193,7 @@ def test_a_clone_serves_nothing_and_becomes_a_new_node_with_its_volumes(pair: Cl
         assert "cannot continue as this node" in copy.agent.run("join", second.agent.address).talk
         copy.agent.gary_lines("leave")
         pair.eventually(lambda: copy.agent.ask("/v1/nodes"), REPAIR_S, "the new node runs")
-        copy.agent.gary("join", second.agent.invite())
+        copy.agent.gary("join", "--token", second.agent.invite())
         pair.eventually(lambda: pair.sees(second, [first, second, copy]), REPAIR_S, "there are three nodes")
         assert "shop_data" in copy.docker("volume", "ls")
         assert is_served(first, second)

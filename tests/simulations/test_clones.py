@@ -12,7 +12,7 @@ from simulations.faults.addresses import change_address, copy_disk, start_checke
 from simulations.host import Host
 from simulations.network import Impairment
 from tests.simulations.replicated import Replicated, database, live_data
-from tests.simulations.support import app, cluster_of
+from tests.simulations.support import app, cluster_of, replace_with_release
 
 
 def _cloned(count: int = 3) -> tuple[Cluster, Host, Host]:
@@ -57,6 +57,16 @@ def test_a_clone_disturbs_nothing_and_stays_out_after_the_original_dies(count: i
     assert _boot(cluster, original, 0.6)
 
 
+@pytest.mark.long
+def test_nodes_of_an_older_release_answer_a_clone() -> None:
+    cluster, original, clone = _cloned(2)
+    for host in cluster.live():
+        replace_with_release(cluster, host, "0.14.0")
+    cluster.run(5.0)
+    assert not _boot(cluster, clone)
+    assert _original_of(clone) == original.address
+
+
 def test_a_clone_finds_an_original_that_has_moved_since_the_copy() -> None:
     cluster, original, clone = _cloned()
     clone.address = original.address
@@ -71,6 +81,7 @@ def test_a_clone_that_reaches_only_the_peers_does_not_start() -> None:
     cluster, original, clone = _cloned()
     cluster.network.impair(Impairment(lambda *ends: set(ends) == {original.address, clone.address}, None))
     assert not _boot(cluster, clone, 2 * REBOOT_S)
+    assert _original_of(clone) == original.address
 
 
 @pytest.mark.parametrize("with_host", [False, True])
@@ -92,6 +103,7 @@ def test_a_clone_that_has_started_gives_way_to_an_original_that_boots_soon() -> 
     assert _is_known(cluster, original)
 
 
+@pytest.mark.long
 def test_a_disk_in_new_hardware_keeps_its_place_when_the_old_host_boots_much_later() -> None:
     cluster, old, new = _cloned()
     cluster.kill(old)
@@ -102,6 +114,7 @@ def test_a_disk_in_new_hardware_keeps_its_place_when_the_old_host_boots_much_lat
     assert _is_known(cluster, new)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_clone_cut_off", [False, True])
 def test_a_clone_gives_way_when_a_long_partition_from_the_original_ends(is_clone_cut_off: bool) -> None:
     cluster, original, clone = _cloned()
@@ -111,6 +124,7 @@ def test_a_clone_gives_way_when_a_long_partition_from_the_original_ends(is_clone
     assert cluster.run_until(lambda: clone.agent is None and _is_known(cluster, original), 30.0)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("reboots", [False, True])
 def test_the_home_of_a_database_serves_at_its_new_address(reboots: bool) -> None:
     world = Replicated()
@@ -126,7 +140,7 @@ def test_the_home_of_a_database_serves_at_its_new_address(reboots: bool) -> None
 
 @pytest.mark.long
 def test_the_clone_of_a_home_joins_as_a_new_node_and_its_stale_data_is_kept_but_not_served() -> None:
-    world = Replicated(release="0.14.0")
+    world = Replicated()
     home, cluster = world.deploy(database()), world.cluster
     cluster.run(20.0)
     clone = cluster.add()
@@ -136,6 +150,6 @@ def test_the_clone_of_a_home_joins_as_a_new_node_and_its_stale_data_is_kept_but_
     clone.storage.write(new_node_writes(clone.storage.load()))
     cluster.start(clone)
     assert cluster.join(clone, home).error is None
-    cluster.run(120.0)
+    cluster.run(60.0)
     assert cluster.sees_all()
     assert (world.serving(), live_data(clone)) == ([home], data)

@@ -6,6 +6,6 @@ A copy has the node's key, so peers cannot tell the two apart. The copy has to f
 - After a reboot or in another place, the agent first looks for another process with its id (``start_check``).
 - If it finds none, it starts, and gives way if the original turns up at the old address (``original_watch``).
 
-Only an answer from a process with the same key makes a host a clone. Addresses and hardware decide only how long to
+Only a sign of life from a process with the same key makes a host a clone. Addresses and hardware decide how long to
 look, and which of two hosts gives way.
 """

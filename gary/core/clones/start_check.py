@@ -10,7 +10,7 @@ from typing import Final
 from gary.core.clones.location import GAVE_WAY, WAITING, Location, LocationRecord
 from gary.identity import NodeId
 from gary.storage.base import DeleteRecord, DropDocument, Stored, Write
-from gossip import Claim, Lane, Peer, Send
+from gossip import Claim, Lane, Peer, Send, Status
 from gossip.inquiry import Answered, Asked, answer, inquiry, read
 
 ROUND_S: Final = 0.5
@@ -77,6 +77,9 @@ class StartCheck:
         self._claim, address = claim, claim.member.address
         self._down_since = now - claim.down_for_s
         self._unanswered.clear()
+        is_alive_there = claim.member.status is Status.ALIVE and address in self.elsewhere
+        if is_alive_there and not self.original and now > self._began_at + REBOOT_S:
+            self.original = address  # This host cannot reach it, but the peers would have noticed its death by now.
         if address in (*self.elsewhere, self._here.advertised, self._here.local):
             return []
         self.elsewhere.append(address)

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from contextlib import aclosing
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 from gary.runtime import docker_log_rotation
-from gary.runtime.docker_log_rotation import rotation_for
+from gary.runtime.docker_log_rotation import rotation_for, sets_log_size
 from tests.engines.engines import Engine
 from tests.gary.runtime.test_docker import bench_on, inspected
 
@@ -26,6 +27,14 @@ from tests.gary.runtime.test_docker import bench_on, inspected
 )
 def test_only_an_engine_without_log_settings_gets_a_limit(defaults: dict[str, Any], is_limited: bool) -> None:
     assert bool(rotation_for({"HostConfig": {"LogConfig": defaults}})) is is_limited
+
+
+def test_the_limit_of_podman_is_found_in_its_files(tmp_path: Path) -> None:
+    (tmp_path / "containers.conf").write_text("[containers]\n#log_size_max = -1\n")
+    assert not sets_log_size([str(tmp_path), str(tmp_path / "missing")])
+    (tmp_path / "containers.conf.d").mkdir()
+    (tmp_path / "containers.conf.d/logs.conf").write_text("[containers]\nlog_size_max = 50000\n")
+    assert sets_log_size([str(tmp_path)])
 
 
 @pytest.mark.engine
