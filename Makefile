@@ -151,7 +151,7 @@ soak-hosts: ## Failing hosts and image transfers on real engines
 	$(SOAK_PYTEST) -m "soak and engine and not booted" $(SOAK_UNLISTED)
 
 soak-chaos: ## Each fault of `make chaos` twice, in a new random order
-	@$(MAKE) chaos ARGS="--faults 38 --clusters 2"
+	@$(MAKE) chaos ARGS="--faults 40 --clusters 2"
 
 soak-networks: ## Private networks, proxies and ssh on real engines
 	$(SOAK_PYTEST) -m soak $(SOAK_NETWORKS)

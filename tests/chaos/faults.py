@@ -74,14 +74,17 @@ def _full_disk(scene: Scene) -> Iterator[Check]:
         yield lambda: "" if len(replicas()) >= wanted else "the replicas that exited were not replaced"
 
 
-def _disk_errors(inject: Callable[[Host], AbstractContextManager[None]]) -> Fault:
-    @contextmanager
-    def until_power_cycle(scene: Scene) -> Iterator[None]:
-        with ExitStack() as power_cycle, inject(scene.host):
-            yield
-            power_cycle.enter_context(scene.client.exempting(scene.host.name))
+@contextmanager
+def _disk_errors(scene: Scene) -> Iterator[None]:
+    with ExitStack() as power_cycle, host_faults.failing_disk(scene.host):
+        yield
+        power_cycle.enter_context(scene.client.exempting(scene.host.name))
 
-    return Fault(until_power_cycle, destroys_data=True)
+
+@contextmanager
+def _volume_errors(scene: Scene) -> Iterator[None]:
+    host_faults.break_volumes(scene.host)
+    yield
 
 
 @contextmanager
@@ -135,6 +138,14 @@ def _power_loss(scene: Scene) -> Iterator[None]:
         scene.host.power_off_losing_writes()
         yield
         scene.system.boot(scene.host)
+
+
+@contextmanager
+def _power_cycle(scene: Scene) -> Iterator[None]:
+    with scene.client.exempting(scene.host.name):
+        scene.host.power_off_losing_writes()
+        scene.system.boot(scene.host)
+    yield
 
 
 def _power_loss_after(prepare: Callable[[Scene], None]) -> Fault:
@@ -217,13 +228,14 @@ FAULTS = {
     "firewall-reload": _network(_firewall_reload),
     "new-address": Fault(_new_address, limit_s=NETWORK_LIMIT_S),
     "full-disk": Fault(_full_disk, is_stateless=True),
-    "disk-errors": _disk_errors(host_faults.failing_disk),
-    "volume-errors": _disk_errors(host_faults.failing_volumes),
+    "disk-errors": Fault(_disk_errors, destroys_data=True),
+    "volume-errors": Fault(_volume_errors, destroys_data=True),
     "hung-engine": Fault(lambda scene: host_faults.hung_engine(scene.host), is_stateless=True),
     "stopped-engine": Fault(_stopped_engine, ("cache", "db"), is_stateless=True),
     "failing-runc": Fault(_failing_runc, ("db", "job", "other"), is_stateless=True),
     "clone": Fault(_clone),
     "power-loss": Fault(_power_loss, hold_s=0, is_stateless=True, destroys_data=True),
+    "power-cycle": Fault(_power_cycle, hold_s=0, is_stateless=True, destroys_data=True),
     "firewall-then-loss": _power_loss_after(_reload_other_firewalls),
     "prune-then-loss": _power_loss_after(_prune_others),
     "restart-then-loss": _power_loss_after(_restart_agent),

@@ -5,7 +5,8 @@ from __future__ import annotations
 import os
 import subprocess
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
+from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -59,19 +60,15 @@ def run(
     while done < len(plan):
         first, recording = done, Recording(options.system, "", options.slack, job_runs=None if options.is_swarm else [])
         with cluster(len(HOSTS), has_disks=True) as hosts:
-            system = Swarm(hosts) if options.is_swarm else Gary(hosts, release)
-            system.install()
-            _share_cpu(hosts.hosts[0].cgroup)
-            client = Client(system, recording)
-            with client.running():
-                runner = _Runner(system, client, recording, options)
-                runner.settle(time.time())
-                while done < len(plan) and runner.is_settled:
-                    verdict = judge.judge(recording, runner.step(*plan[done]))
+            runner = _Runner(Swarm(hosts) if options.is_swarm else Gary(hosts, release), recording, options)
+            with closing(runner.steps(plan[first:])) as steps:
+                for step in steps:
                     done += 1
+                    recording.steps.append(step)
                     recording.replay = options.replay(plan[first:done])
+                    verdict = judge.judge(recording, step)
                     if verdict.failures:
-                        runner.keep_logs(logs / f"{done}-{verdict.step.fault}")
+                        runner.keep_logs(logs / f"{done}-{step.fault}")
                     on_step(recording, verdict)
 
 
@@ -83,15 +80,33 @@ def _share_cpu(cgroup: str) -> None:
 
 
 class _Runner:
-    def __init__(self, system: System, client: Client, recording: Recording, options: Options) -> None:
+    def __init__(self, system: System, recording: Recording, options: Options) -> None:
         self._system = system
-        self._client = client
+        self._client = Client(system, recording)
         self._recording = recording
         self._options = options
         self._before_repair = ""
-        self.is_settled = True
+        self._is_settled = True
 
-    def step(self, name: str, target: str) -> Step:
+    def steps(self, plan: Sequence[tuple[str, str]]) -> Generator[Step]:
+        """Start the application, and run faults for as long as it settles. A failed start fails the first fault."""
+        with ExitStack() as running:
+            try:
+                self._system.install()
+                _share_cpu(self._system.hosts[0].cgroup)
+                running.enter_context(self._client.running())
+                self._settle(time.time())
+            except _STEP_ERRORS as error:
+                now = time.time()
+                yield Step(
+                    *plan[0], [], 0, now, now, now, now, now, problems=[f"cannot start the application: {error}"]
+                )
+                return
+            for name, target in plan:
+                if self._is_settled:
+                    yield self._step(name, target)
+
+    def _step(self, name: str, target: str) -> Step:
         fault, placement, steps = FAULTS[name], self._system.placement(), self._recording.steps
         host, peer, _ = (self._client.entries[each] for each in aim(target, placement))
         scene = Scene(self._system, self._client, host, peer, self._options.busy_s)
@@ -110,19 +125,18 @@ class _Runner:
                 if step.unrecovered or step.problems:
                     self._before_repair += self._system.cluster.report()
                 step.repaired_at = time.time()
-            self.settle(step.began_at)
+            self._settle(step.began_at)
             step.ended_at = time.time()
             step.stored = {route: self._client.stored(route) for route in self._system.routes if route in STORES}
         except _STEP_ERRORS as error:
             step.problems.append(f"{type(error).__name__}: {error}")
             step.ended_at = time.time()
             step.injected_at, step.repaired_at = step.injected_at or step.ended_at, step.repaired_at or step.ended_at
-            self.is_settled = False
+            self._is_settled = False
         step.load = os.getloadavg()[0]
-        steps.append(step)
         return step
 
-    def settle(self, began_at: float) -> None:
+    def _settle(self, began_at: float) -> None:
         """Wait until the cluster serves, and could survive another fault. Raises ``TimeoutError``."""
         deadline = time.time() + SETTLE_TIMEOUT_S * self._options.slack
         time.sleep(QUIET_S)

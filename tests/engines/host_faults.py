@@ -59,20 +59,6 @@ def failing_disk(host: Host) -> Iterator[None]:
 
 
 @contextmanager
-def failing_volumes(host: Host) -> Iterator[None]:
-    """Make only the images of replicated data return EIO. The repair is a power cycle."""
-    devices = [btrfs.device(mount).path for mount in host.replicated_mounts() if btrfs.is_btrfs(mount)]
-    assert devices, f"{host} has no replicated data"
-    for device in devices:
-        break_device(device)
-    try:
-        yield
-    finally:
-        host.power_off()
-    host.boot()
-
-
-@contextmanager
 def hung_engine(host: Host) -> Iterator[None]:
     """Freeze dockerd, and with it the DNS server at 127.0.0.11. The containers keep running."""
     host.engine.hang()
@@ -102,17 +88,6 @@ def failing_runc(host: Host) -> Iterator[None]:
     finally:
         if host.is_on:
             host.machine.run(["umount", "--lazy", runc])
-
-
-@contextmanager
-def flushed_firewall(host: Host) -> Iterator[None]:
-    """Like ``flush_firewall``. The repair restarts dockerd."""
-    flush_firewall(host)
-    try:
-        yield
-    finally:
-        host.engine.stop()
-    host.engine.start()
 
 
 @contextmanager
@@ -149,6 +124,14 @@ def clone(host: Host) -> Iterator[Host]:
     finally:
         copy.power_off()
         shutil.rmtree(copy.directory)
+
+
+def break_volumes(host: Host) -> None:
+    """Make only the images of replicated data return EIO, until they are mounted again."""
+    devices = [btrfs.device(mount).path for mount in host.replicated_mounts() if btrfs.is_btrfs(mount)]
+    assert devices, f"{host} has no replicated data"
+    for device in devices:
+        break_device(device)
 
 
 def flush_firewall(host: Host) -> None:
