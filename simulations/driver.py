@@ -98,7 +98,7 @@ OPERATE_S_MAX = 120.0
 LOOK_S_MAX = 30.0
 """How long the real Docker client (``gary.runtime.docker``) waits for an engine that hangs."""
 
-NOTICE_S = {HostFault.ENGINE_NOT_RESPONDING: 18.0, HostFault.DATA_UNWRITABLE: 10.0}
+NOTICE_S = {HostFault.ENGINE_NOT_RESPONDING: 18.0, HostFault.DATA_UNWRITABLE: 20.0}
 """The longest time in which ``gary.daemon.host_watch`` notices each fault."""
 CANARY_S = 0.3
 

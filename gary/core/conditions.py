@@ -32,9 +32,9 @@ class MovePacer:
     def __init__(self) -> None:
         self._last_at = -math.inf
 
-    def reserve(self, now: float) -> float:
-        """Return the time at which one more move may begin."""
-        earliest = now + LASTING_S
+    def reserve(self, now: float, *, has_lasted: bool = False) -> float:
+        """Return the time at which one more move may begin. ``has_lasted``: the fault is known not to be brief."""
+        earliest = now if has_lasted else now + LASTING_S
         self._last_at = max(self._last_at, earliest - MOVES_AT_ONCE * MOVE_INTERVAL_S) + MOVE_INTERVAL_S
         return max(earliest, self._last_at)
 

@@ -18,6 +18,8 @@ from gary.runtime.errors import EngineUnavailable
 PING_S_MAX = 8.0
 WRITE_S_MAX = 20.0
 """A disk that takes longer for one small write is taken to hang."""
+ROUNDS_PER_WRITE = 2
+"""A write costs more CPU time than a ping, so a disk that works is checked less often."""
 _STEPS = 8
 
 
@@ -67,13 +69,16 @@ class HostWatch:
         self._ping_s_max = ping_s_max
         self._errors: dict[HostFault, str] = {}
         self._is_pinging = self._is_writing = False
+        self._rounds = 0
 
     def check(self) -> None:
         """Begin a round of checks, except those that are still running."""
         if not self._is_pinging and not self._is_down():
             self._is_pinging = True
             self._spawn(self._ping())
-        if not self._is_writing and self._runtime.data_root:
+        self._rounds += 1
+        is_due = self._rounds % ROUNDS_PER_WRITE == 0 or self._errors.get(HostFault.DATA_UNWRITABLE)
+        if is_due and not self._is_writing and self._runtime.data_root:
             self._is_writing = True
             self._spawn(self._write(Path(self._runtime.data_root)))
 

@@ -182,9 +182,7 @@ class DockerRuntime:
             raise EngineUnavailable(self.name, error.message) from error
 
     async def ping(self) -> None:
-        with suppress(DockerError):  # An error is an answer too.
-            async with self._connection.engine(REQUEST_S_MAX) as docker, docker._query("_ping") as response:
-                await response.read()
+        await self._connection.ping()
 
     async def start_canary(self, name: str) -> str:
         from gary.runtime.docker_canary import start_canary

@@ -7,8 +7,9 @@ from __future__ import annotations
 
 import asyncio
 import math
+import socket
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
-from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
 from typing import Any, Final
 
 import aiodocker
@@ -94,6 +95,19 @@ class Connection:
         """Connect to the engine and query its version, unless that has already been done."""
         async with self.engine(REQUEST_S_MAX):
             pass
+
+    async def ping(self) -> None:
+        """Wait for any answer of the engine. An idle agent does this often, so a local one is asked without aiohttp."""
+        if not self._url.startswith("unix://"):
+            with suppress(DockerError):
+                async with self.engine(REQUEST_S_MAX) as docker, docker._query("_ping"):
+                    pass
+            return
+        with self.translated(), socket.socket(socket.AF_UNIX) as connection:
+            connection.setblocking(False)
+            connection.connect(self._url.removeprefix("unix://"))
+            connection.send(b"HEAD /_ping HTTP/1.0\r\n\r\n")
+            await asyncio.get_running_loop().sock_recv(connection, 4096)
 
     async def _connected_client(self) -> aiodocker.Docker:
         """Return the Docker client, after creating it and negotiating the API version if necessary."""

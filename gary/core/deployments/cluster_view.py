@@ -13,7 +13,7 @@ from gary.spec import RuntimeName, Service
 
 DEGRADED, UNUSABLE = 1, 2
 """The severities of faults. A degraded host can still start a replica, and an unusable one cannot."""
-_DEGRADING = (HostFault.DATA_UNWRITABLE, HostFault.TUNNEL_BLOCKED)
+_DEGRADING = (HostFault.DATA_UNWRITABLE, HostFault.TUNNEL_BLOCKED, HostFault.FORWARDING_BLOCKED, HostFault.ADDRESS_GONE)
 
 
 class BootEpochs(Protocol):

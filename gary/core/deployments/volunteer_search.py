@@ -292,7 +292,10 @@ class Recruitment:
             if missing and missing not in due_at:
                 due_at[missing] = self._failover.due_at(state, view, missing, now, wake_up)
             if assignment.holder is not None and assignment.holder.node in view.unwritable:
-                self._take_over_at[slot] = self._take_over_at.get(slot) or self._node.conditions.move_pacer.reserve(now)
+                if slot not in self._take_over_at:
+                    # A node with a second fault has usually waited already, and then failed to record its offer.
+                    has_lasted = len(view.faults[assignment.holder.node]) > 1
+                    self._take_over_at[slot] = self._node.conditions.move_pacer.reserve(now, has_lasted=has_lasted)
                 at = max(vacant_since, self._take_over_at[slot]) + rank_delay_s
             elif not missing:
                 at = vacant_since + rank_delay_s
