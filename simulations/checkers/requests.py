@@ -79,6 +79,13 @@ class _Traffic:
                     replica = _Replica(host, host.private_network, id, request)
                     self._replicas.setdefault(target, {})[attachment.address] = replica
 
+    def inputs(self) -> object:
+        """Return all that the outcomes depend on. Comparing it costs much less than following the routes again."""
+        hosts = list(self._wire.hosts.values())
+        replicas = [(each.host, each.id, self._defect(each)) for of in self._replicas.values() for each in of.values()]
+        links = [self._wire.size_bytes_max(one, other) for one in hosts for other in hosts if one is not other]
+        return replicas, [(host, host.applied) for host in hosts], links
+
     def enter(self, entry: MemoryNetwork) -> Iterator[tuple[str, int, list[_Failure]]]:
         """Yield the application and the number of each ingress port of a host, with the ways in which requests fail."""
         for network in entry.applied.networks:
@@ -155,17 +162,23 @@ class Requests(Checker):
     def __init__(self) -> None:
         super().__init__()
         self._known: dict[_Target, StartRequest] = {}
+        self._inputs: object = None
+        self._outcomes: dict[MemoryNetwork, list[tuple[str, int, list[_Failure]]]] = {}
         self._outages: dict[tuple[Host, int], _Outage] = {}
 
     def look(self, cluster: Cluster) -> None:
         if cluster.wire is None:
             return
         traffic, now = _Traffic(cluster, cluster.wire, self._known), cluster.clock.now
+        if (inputs := traffic.inputs()) != self._inputs:
+            self._inputs, self._outcomes = inputs, {}
         before, self._outages = self._outages, {}
         for host in cluster.live():
             if (entry := host.private_network) is None:
                 continue
-            for app, port, failures in traffic.enter(entry):
+            if entry not in self._outcomes:
+                self._outcomes[entry] = list(traffic.enter(entry))
+            for app, port, failures in self._outcomes[entry]:
                 cluster.counters["requests_failed" if failures else "requests_served"] += 1
                 if not failures:
                     continue

@@ -17,6 +17,7 @@ from simulations.faults import (
     operators,
     poison,
     replication,
+    stores,
     versions,
 )
 from simulations.faults.base import Fault
@@ -115,6 +116,8 @@ KINDS: Final[dict[str, Kind]] = _named(
     Kind(maintenance.Rebalance, 2, is_harmless=True),
     Kind(maintenance.Shutdown, 2, hosts_max=2, stops_agents=True, is_harmless=True),
     Kind(replication.TransfersBlocked, 3, hosts_max=3, needs_replication=True),
+    Kind(stores.StoreErrors, 0, needs_replication=True),
+    Kind(stores.StoreHang, 0, needs_replication=True),
     Kind(replication.Promote, 6, needs_replication=True),
     Kind(replication.RestoreSnapshot, 1, needs_replication=True),
     Kind(replication.SetReplication, 4, needs_replication=True, is_harmless=True),

@@ -107,7 +107,7 @@ SCENARIOS = {
         for = "60s"
         hosts = [{ count = 3, containers = 2 }]
         deployments = [{ frontends = 3 }]
-        faults = [{ kind = "engine-hang", at = "20s", where = { hosts = ["n0"] } }]
+        faults = [{ kind = "engine-hang", at = "20s", lasts = "35s", where = { hosts = ["n0"] } }]
         expect = { served = true }
     """,
     "home-shut-down": """
