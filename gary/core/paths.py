@@ -30,6 +30,8 @@ RECOVERY_S: Final = 5.0
 """How long a path must be better before it is used. This doubles each time that it fails again within ``STABLE_S``."""
 RECOVERY_S_MAX: Final = 80.0
 STABLE_S: Final = 300.0
+LINGER_S: Final = 3.0
+"""How long probes continue after a peer's agent has died, while this node finds out whether its host is up."""
 BLAME_S: Final = 5.0
 """How long the reports must agree before ``TUNNEL_BLOCKED`` is set or cleared. Hosts probe at different moments."""
 
@@ -147,10 +149,15 @@ class Paths:
 
     def _answers_probes(self, node: NodeId) -> bool:
         cluster = self._cluster
-        if node == self._node or not (node in cluster.alive or node in cluster.awaited):
+        if node == self._node or self._probed_until(node) <= self._clock.now:
             return False
         profile = cluster.profile(node)
         return profile is not None and profile.tunnel_port > 0 and profile.reads >= PROBES_SINCE
+
+    def _probed_until(self, node: NodeId) -> float:
+        if node in self._cluster.alive or node in self._cluster.awaited:
+            return math.inf
+        return self._cluster.missing_since(node) + LINGER_S if node in self.probed else -math.inf
 
     def _measured(self, node: NodeId) -> int | None:
         return (self._sizes or {}).get(probe_address(node))
@@ -185,7 +192,8 @@ class Paths:
             self._blame_changes_at = min(self._blame_changes_at, self._clock.now + BLAME_S)
 
     def _set_alarm(self) -> None:
-        at = min([self._blame_changes_at, *(path.recovers_at for path in self._paths.values())])
+        recoveries = (path.recovers_at for path in self._paths.values())
+        at = min([self._blame_changes_at, *recoveries, *map(self._probed_until, self.probed)])
         if self._clock.now < at < self._alarm_at:
             self._alarm_at = at
             self._clock.after(at - self._clock.now, self._on_alarm)

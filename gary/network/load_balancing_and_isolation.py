@@ -36,6 +36,7 @@ table ip gary {{
     }}
     chain passing {{
         type filter hook forward priority filter; policy drop;
+        tcp flags & (syn | ack) == syn | ack ct mark set 0
         {passing}
     }}
     chain leaving {{
@@ -82,7 +83,8 @@ def ruleset(wanted: Wanted) -> str:
 def marked(wanted: Wanted) -> frozenset[int]:
     """Return the conntrack marks of all load-balanced replicas. A mark is the replica's IPv4 address as a number.
 
-    The kernel puts it on UDP flows, so that the flows to a removed replica can be found and deleted.
+    The kernel puts it on UDP flows and on TCP connections that are not accepted yet, so that those to a removed replica
+    can be deleted. Otherwise a retry, or a new connection from the same port, would go to that replica again.
     """
     chosen = [vip.replicas for network in wanted.networks for vip in network.virtual]
     chosen += [port.replicas for network in wanted.networks for port in network.ingress]
@@ -150,7 +152,7 @@ def _postrouting_rules(networks: Sequence[PrivateNetwork]) -> list[str]:
     Without them, a replica on the client's host would reply directly, from an address that the client did not connect
     to. Traffic from a published host port gets the router's address in the network as its source.
     """
-    rules = ["ct status dnat meta l4proto udp ct mark set ip daddr map @replicas"]
+    rules = ["ct status dnat meta l4proto { tcp, udp } ct mark set ip daddr map @replicas"]
     rules += [
         f"ip saddr != {network.addresses} ip daddr {network.addresses} snat to {router_of(network.subnets[0])}"
         for network in networks

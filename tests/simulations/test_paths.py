@@ -149,3 +149,13 @@ def test_a_peer_that_never_answers_probes_and_reports_nothing_keeps_its_traffic(
     cluster.run(30.0)
     conditions = node_of(cluster.hosts[0]).conditions
     assert (conditions.paths.silent, conditions.unreachable) == ((node_of(cluster.hosts[1]).node,), ())
+
+
+def test_a_rebooted_host_gets_no_traffic_while_its_agent_is_awaited() -> None:
+    cluster = running(Spec("shop", (Service("web", image="web", replicas=3),)))
+    assert cluster.wire is not None
+    cluster.kill(cluster.hosts[2], with_host=False)
+    cluster.wire.take_out(network_of(cluster.hosts[2]))
+    cluster.run(9.0)
+    assert node_of(cluster.hosts[0]).cluster.awaited
+    assert not cluster.run_until(lambda: requests(cluster.hosts[0]) != [True] * 2, 15.0)

@@ -9,7 +9,7 @@ from dataclasses import replace
 
 import pytest
 
-from gary.network.base import Ingress, Wanted
+from gary.network.base import Ingress, VirtualAddress, Wanted
 from gary.network.testing import SHOP, container, network, part
 from tests.gary.network.hosts import PATIENCE_S, Host, hosts
 
@@ -94,3 +94,24 @@ def test_a_changed_endpoint_replaces_that_of_an_open_session() -> None:
         moved = replace(peer, endpoint=f"{second.place.address}:51821")
         assert first.agent.apply(replace(wanted, peers=(moved,))) == ""
         assert moved.endpoint in first.in_router("wg", "show", "gary0", "endpoints")
+
+
+def test_only_unanswered_connections_leave_a_replica_that_is_removed() -> None:
+    ours, virtual = network(SHOP, 1), "10.130.31.250"
+    with hosts(1) as (host,):
+
+        def balance(replica: str) -> None:
+            assert host.agent.apply(Wanted((replace(ours, virtual=(VirtualAddress(virtual, (replica,)),)),))) == ""
+
+        host.make_bridge(ours)
+        client, live, dead = (host.run_container(ours, container(SHOP, 1, number)) for number in range(3))
+        dead.ip("route add blackhole 10.130.16.16/28")
+        balance(live.address)
+        with live.listen() as listening, client.connect(virtual) as opened, listening.accept()[0] as served:
+            balance(dead.address)
+            exchange(opened, served)
+            with client.inside(socket.socket) as waiting:
+                waiting.setblocking(False)
+                waiting.connect_ex((virtual, 80))
+                balance(live.address)
+                listening.accept()[0].close()
