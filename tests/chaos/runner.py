@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import subprocess
+import threading
 import time
 from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import ExitStack, closing
@@ -26,6 +27,8 @@ QUIET_S = 7.0
 CHECK_TIMEOUT_S = JOB_INTERVAL_S + judge.HOST_LIMIT_S
 SETTLE_TIMEOUT_S = 150.0
 POLL_INTERVAL_S = 1.0
+_INSTALLING = threading.Semaphore(2)
+"""Loading images takes much CPU time, so the other clusters wait."""
 _STEP_ERRORS = (*UNREACHABLE, GaryCommandError, CommandError, subprocess.TimeoutExpired)
 
 
@@ -74,9 +77,12 @@ def run(
 
 def _share_cpu(cgroup: str) -> None:
     """Give the containers the weight of 20 processes. Their common cgroup counts as one, and would starve first."""
-    for name, one_process in ((f"cpu/{cgroup}/cpu.shares", 1024), (f"{cgroup}/cpu.weight", 100)):
-        for path in Path("/sys/fs/cgroup").glob(name):
-            path.write_text(str(20 * one_process))
+    root = Path("/sys/fs/cgroup")
+    is_v1 = (root / "cpu" / "cpu.shares").exists()
+    weight = root / "cpu" / cgroup / "cpu.shares" if is_v1 else root / cgroup / "cpu.weight"
+    weight.parent.mkdir(exist_ok=True)
+    if weight.exists():  # Without the CPU controller, each process already has its own weight.
+        weight.write_text(str(20 * int(weight.read_text())))
 
 
 class _Runner:
@@ -92,8 +98,9 @@ class _Runner:
         """Start the application, and run faults for as long as it settles. A failed start fails the first fault."""
         with ExitStack() as running:
             try:
-                self._system.install()
                 _share_cpu(self._system.hosts[0].cgroup)
+                with _INSTALLING:
+                    self._system.install()
                 running.enter_context(self._client.running())
                 self._settle(time.time())
             except _STEP_ERRORS as error:

@@ -17,6 +17,7 @@ from tests.engines.hosts import Cluster, Host, in_parallel
 from tests.engines.networked import TUNNEL_PORT
 from tests.engines.releases import Release
 
+DEPLOY_TIMEOUT_S = 300.0
 NO_ANSWER = "no answer"
 UNREACHABLE = (AgentError, EngineError, OSError, http.client.HTTPException, AssertionError)
 """The errors of a question to a broken host. A machine asserts that it is on."""
@@ -43,6 +44,8 @@ class Gary:
             host.agent.detects_address = True
             for name, archive in images.items():
                 host.engine.import_image(archive, name)
+            # Otherwise the agent's first fsync waits for the images.
+            host.machine.run(["sync", "--file-system", str(host.engine.data)], timeout_s=DEPLOY_TIMEOUT_S)
 
         in_parallel(prepare, self.hosts)
         self.cluster.start_agents(len(self.hosts), release=self._release)
@@ -50,7 +53,8 @@ class Gary:
 
     def deploy(self, host: Host) -> None:
         self._version += 1
-        self.cluster.deploy(host, application.compose_file(self._version))
+        file = self.cluster.write(application.compose_file(self._version))
+        host.agent.gary("deploy", str(file), timeout_s=DEPLOY_TIMEOUT_S)
 
     def boot(self, host: Host) -> None:
         host.boot()
