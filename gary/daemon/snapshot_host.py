@@ -75,7 +75,14 @@ class SnapshotHost:
             case OpenStore(_, size_bytes):
                 directory.disk.sizes[directory.path] = size_bytes
             case ScrubSnapshot(_, name, cursor, now_s, is_newest):
-                return await asyncio.to_thread(directory.scrub, name, cursor, now_s, is_newest=is_newest)
+                return await asyncio.to_thread(
+                    directory.scrub,
+                    name,
+                    cursor,
+                    now_s,
+                    is_newest=is_newest,
+                    disk_error=lambda: self._check(request.store).error,
+                )
             case PullSnapshot():
                 transferred_bytes = await self._pull(directory, request)
                 return PulledSnapshot(await asyncio.to_thread(directory.contents), transferred_bytes)

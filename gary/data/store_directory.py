@@ -12,7 +12,7 @@ import os
 import re
 import stat
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass, fields, replace
 from pathlib import Path
@@ -100,14 +100,21 @@ class StoreDirectory:
     def integrity(self) -> Integrity:
         return self.disk.integrity.get(self.path.name)
 
-    def scrub(self, name: str, cursor: ScrubCursor, now_s: float, *, is_newest: bool) -> ScrubStep:
-        """Take one step of a scrub. See ``ScrubSnapshot``."""
+    def scrub(
+        self, name: str, cursor: ScrubCursor, now_s: float, *, is_newest: bool, disk_error: Callable[[], str]
+    ) -> ScrubStep:
+        """Take one step of a scrub. See ``ScrubSnapshot``.
+
+        A read that fails during a ``disk_error()`` is not recorded as damage, because the data may be intact.
+        """
         try:
             if cursor.inode:
                 following, read_bytes = scrubbing.check_files(self.existing(name), cursor)
             else:
                 following, read_bytes = self.disk.check_metadata(cursor.offset)
         except scrubbing.Damaged as damage:
+            if cursor.inode and (error := disk_error()):  # Damaged metadata makes writes fail too.
+                raise DataError(error) from damage
             names = {LIVE, name, *self._names()} if is_newest or not cursor.inode else {name}
             self._note(replace(self.integrity.failed(names, str(damage)), is_image_damaged=not cursor.inode))
             return ScrubStep(self.contents(), None, is_damaged=True)

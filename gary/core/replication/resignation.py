@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from gary.core.replication.home import Home
 
 NOTICE_S = 10.0
-"""How long a fault must last."""
+"""How long a fault must last. Half of it is enough if the engine answers and the services do not run."""
 STOP_S = 12.0
 """How long the services may take to stop before their fence is closed."""
 PATIENCE_S = 10.0
@@ -152,7 +152,8 @@ class Resignation:
         # The holders of a home that cannot renew its lease take over anyway, and would lose its last writes.
         is_urgent = len(group.record.all_voters) > 1 and not group.now + 2 * RENEW_S < self._lease.until
         is_urgent = is_urgent and bool(group.state_failure or self._lease.error or home.data_failure())
-        due_at = self._faulty_since + RENEW_S if is_urgent else max(self._faulty_since + NOTICE_S, self._not_before)
+        notice_s = NOTICE_S / 2 if self._can_hand_over() and not (is_start_failure or group.is_running()) else NOTICE_S
+        due_at = self._faulty_since + RENEW_S if is_urgent else max(self._faulty_since + notice_s, self._not_before)
         is_free = not (home.is_operating and self._can_hand_over())
         if not group.is_due(due_at) or not is_free or group.is_exiting or (is_urgent and self._has_just_ended()):
             return

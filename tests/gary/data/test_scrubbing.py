@@ -12,9 +12,10 @@ from gary.core.snapshot_requests import (
     ListStores,
     OpenStore,
     RemoveStore,
+    ScrubSnapshot,
     StartFromSnapshot,
 )
-from gary.data.snapshots import LIVE
+from gary.data.snapshots import LIVE, ScrubCursor
 from gary.data.store_directory import DATA
 from gary.data.store_disks import MIB
 from tests.gary.data.hosts import described, shell
@@ -95,6 +96,15 @@ async def test_an_image_with_damaged_metadata_is_set_aside_once_nothing_needs_it
     assert {each.store for each in await holder.ask(ListStores())} == {STORE, other}
     assert not (await holder.ask(OpenStore(STORE))).damaged_images
     assert holder.directory.has("1")
+
+
+@pytest.mark.usefixtures("copied")
+async def test_a_read_error_while_the_whole_disk_fails_is_not_recorded_as_damage(holder: StoreHost) -> None:
+    await holder.damage(ROW)
+    root = holder.directory.disk.root
+    shell(root.parent, f"mount -o remount,ro {root}")
+    assert "cannot write" in await holder.refusal(ScrubSnapshot(STORE, "1", ScrubCursor(inode=1), 0.0))
+    assert not await damaged(holder)
 
 
 async def test_a_scrub_reads_all_data_in_steps_and_no_holes(home: StoreHost) -> None:
