@@ -38,6 +38,7 @@ from gary.core.engines import EngineFacts
 from gary.core.io_requests import Dial, DiskFacts
 from gary.daemon.host_diagnostics import dial, inspect_disk, resolved
 from gary.errors import CommandError
+from gary.host_faults import Condition
 from gossip import Member, Status
 from gossip.member import Incarnation
 from tests.gary.agent_double import AgentDouble, PreparedCommands
@@ -378,3 +379,8 @@ def test_without_an_agent_invalid_settings_skip_the_remaining_checks(tmp_path: P
     findings = json.loads(result.stdout)["findings"]
     assert [finding["check"] for finding in findings] == ["agent", "settings"]
     assert "GARY_BIND" in findings[1]["what"]
+
+
+def test_no_check_says_ok_about_a_condition_that_fails() -> None:
+    facts = HostFacts(disk=DISK, engines=(PROCESS,), failed_conditions=frozenset({Condition.ENGINE}))
+    assert [finding.check for finding in examine(facts)] == ["disk", "privacy"]

@@ -11,7 +11,8 @@ from collections.abc import Callable, Iterable
 
 from gary.core.commands.doctor import capacity, certificates, conditions, deployments, host, networks, peers, versions
 from gary.core.commands.doctor.facts import HostFacts
-from gary.core.commands.doctor.findings import Finding
+from gary.core.commands.doctor.findings import Finding, Severity
+from gary.host_faults import Condition
 
 Check = Callable[[HostFacts], Iterable[Finding]]
 
@@ -45,8 +46,22 @@ CHECKS: tuple[Check, ...] = (
     deployments.transfers,
     deployments.content,
 )
+_CONDITION_OF: dict[Check, Condition] = {
+    host.engines: Condition.ENGINE,
+    host.disk: Condition.STORAGE,
+    networks.network: Condition.NETWORK,
+}
+"""These checks see only a part of a condition, so they do not report ``ok`` while it fails."""
 
 
 def examine(facts: HostFacts) -> list[Finding]:
     """Run all checks and return their findings, in the order of ``CHECKS``."""
-    return peers.without_lost_addresses([finding for check in CHECKS for finding in check(facts)], facts)
+    return peers.without_lost_addresses(
+        [
+            finding
+            for check in CHECKS
+            for finding in check(facts)
+            if finding.verdict is not Severity.OK or _CONDITION_OF.get(check) not in facts.failed_conditions
+        ],
+        facts,
+    )

@@ -241,6 +241,7 @@ class Examination:
         ]
         return HostFacts(
             host_problems=tuple(self._host_problems()),
+            failed_conditions=frozenset(fault.condition for fault in here.conditions.faults),
             applications=tuple(sorted(self._applications, key=lambda summary: summary["name"])),
             disk=self._disk,
             write_failure=next(filter(None, failures), ""),

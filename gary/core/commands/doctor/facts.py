@@ -10,6 +10,7 @@ from typing import Any
 from gary.core.engines import EngineFacts
 from gary.core.io_requests import DiskFacts
 from gary.core.node_profile import Amounts
+from gary.host_faults import Condition
 
 
 @dataclass(frozen=True, slots=True)
@@ -237,6 +238,8 @@ class HostFacts:
     """The errors in the agent's settings."""
     host_problems: tuple[Mapping[str, Any], ...] | None = None
     """The problems of all live hosts. Those of this host also have the text of their ``error``."""
+    failed_conditions: frozenset[Condition] = frozenset()
+    """Those of this host."""
     applications: tuple[Mapping[str, Any], ...] = ()
     """The ``name`` and the ``problems`` of each application that this node is a member of."""
     disk: DiskFacts | None = None
