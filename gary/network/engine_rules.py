@@ -16,10 +16,11 @@ Rules = Mapping[str, Sequence[str]]
 _BRIDGE: Final = r"docker0|docker_gwbridge|br-[0-9a-f]{12}|gary-[0-9a-f]{8}"
 _DOCKERS: Final = re.compile(
     rf":DOCKER|-A DOCKER|-A (?:PREROUTING|FORWARD|OUTPUT|POSTROUTING) .*?(?:-j DOCKER|-[io] (?:{_BRIDGE}) )"
+    r"|-A POSTROUTING -s (?P<hairpin>\S+) -d (?P=hairpin) .*-j MASQUERADE"
 )
 _DEVICE: Final = re.compile(r" -[io] (\S+)")
 _NAT_TARGET: Final = re.compile(r"--to-destination \[?([^\]\s]+?)\]?:\d")
-_DESTINATION: Final = re.compile(r" -d (\S+)/(?:32|128) ! -i (?!lo )")
+_DESTINATION: Final = re.compile(r" -d (\S+)/(?:32|128) (?:! -i (?!lo )|.*-j MASQUERADE)")
 _TARGET: Final = re.compile(r" -[jg] (\S+)")
 _USER_CHAIN: Final = "DOCKER-USER"
 

@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from gary.core.clones.location import read_location
 from gary.core.clones.original_watch import RECENT_S
 from gary.core.clones.start_check import REBOOT_S, new_node_writes
+from gary.spec import Partition
 from simulations.cluster import Cluster
 from simulations.faults.addresses import change_address, copy_disk, start_checked
+from simulations.faults.replication import OFTEN
 from simulations.host import Host
 from simulations.network import Impairment
-from tests.simulations.replicated import Replicated, database, live_data
+from tests.simulations.replicated import Replicated, database, live_data, snapshots
 from tests.simulations.support import app, cluster_of, replace_with_release
 
 
@@ -138,18 +142,41 @@ def test_the_home_of_a_database_serves_at_its_new_address(reboots: bool) -> None
     assert reboots or cluster.started() == started
 
 
+@pytest.mark.parametrize(("count", "keeps_address", "within_s"), [(3, True, 0.6), (1, False, 5.6)])
+def test_new_hardware_does_not_wait_with_the_same_address_or_without_peers(
+    count: int, keeps_address: bool, within_s: float
+) -> None:
+    cluster, old, new = _cloned(count)
+    cluster.kill(old)
+    new.address = old.address if keeps_address else new.address
+    assert _boot(cluster, new, within_s)
+
+
 @pytest.mark.long
-def test_the_clone_of_a_home_joins_as_a_new_node_and_its_stale_data_is_kept_but_not_served() -> None:
+@pytest.mark.parametrize("is_replicated", [False, True])
+def test_the_stale_data_of_a_clone_that_became_a_new_node_is_never_served(is_replicated: bool) -> None:
     world = Replicated()
-    home, cluster = world.deploy(database()), world.cluster
+    spec = database(replicate=replace(OFTEN, copies=4)) if is_replicated else database(Partition.HOLD, None)
+    home, cluster = world.deploy(spec), world.cluster
     cluster.run(20.0)
     clone = cluster.add()
     copy_disk(home, clone)
-    assert not _boot(cluster, clone)
-    data = live_data(clone)
+    stale = live_data(clone)
+    cluster.answer(home, "restart", {"app": "shop"})
     clone.storage.write(new_node_writes(clone.storage.load()))
     cluster.start(clone)
     assert cluster.join(clone, home).error is None
-    cluster.run(60.0)
+    cluster.run(30.0)
     assert cluster.sees_all()
-    assert (world.serving(), live_data(clone)) == ([home], data)
+    assert world.serving() == [home]
+    current = live_data(home)
+    if is_replicated:
+        assert current != stale
+        assert stale in snapshots(clone).values()
+        cluster.answer(home, "move", {"app": "shop", "slot": "web/1", "to": clone.name})
+        assert world.until_served(but=home) is clone
+        assert {run.started_s for run in current} <= {run.started_s for run in live_data(clone)}
+    else:
+        cluster.kill(home)
+        cluster.run(60.0)
+        assert not world.serving()
