@@ -30,7 +30,10 @@ ONLY_IN = {
     "automerge": ("crdt/",),
     "aiodocker": (
         "gary/runtime/docker.py",
+        "gary/runtime/docker_canary.py",
         "gary/runtime/docker_connection.py",
+        "gary/runtime/docker_log_rotation.py",
+        "gary/runtime/docker_network_checks.py",
         "gary/runtime/docker_pull_stream.py",
         "gary/runtime/docker_volume_store.py",
     ),

@@ -6,9 +6,9 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator
 from functools import partial
 from typing import Protocol, runtime_checkable
 
+from gary.daemon.engine_network_watch import Engine, EngineWatch
 from gary.host_faults import HostFault
 from gary.network.base import HostNetwork
-from gary.network.engine_watch import Engine, EngineWatch
 from gary.runtime.base import ContainerRuntime
 
 

@@ -1,4 +1,4 @@
-"""The requests to Docker that ``gary.network.engine_watch`` needs."""
+"""The requests to Docker that ``gary.daemon.engine_network_watch`` needs."""
 
 from __future__ import annotations
 

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from types import SimpleNamespace
+from typing import cast
 
 import pytest
 
@@ -11,7 +13,9 @@ from gary.core.clones.original_watch import RECENT_S
 from gary.core.clones.start_check import REBOOT_S, new_node_writes
 from gary.spec import Partition
 from simulations.cluster import Cluster
-from simulations.faults.addresses import change_address, copy_disk, start_checked
+from simulations.faults.addresses import AddressChange, Clone, FirewallFlush, change_address, copy_disk, start_checked
+from simulations.faults.base import Fault, FaultContext
+from simulations.faults.catalogue import name_of
 from simulations.faults.replication import OFTEN
 from simulations.host import Host
 from simulations.network import Impairment
@@ -180,3 +184,16 @@ def test_the_stale_data_of_a_clone_that_became_a_new_node_is_never_served(is_rep
         cluster.kill(home)
         cluster.run(60.0)
         assert not world.serving()
+
+
+@pytest.mark.parametrize("fault", [AddressChange(), Clone(), FirewallFlush()], ids=name_of)
+def test_each_replica_runs_once_after_the_fault(fault: Fault) -> None:
+    cluster, host, _ = _cloned()
+    undo = fault.inject(cast(FaultContext, SimpleNamespace(cluster=cluster, start=cluster.start)), [host])
+    assert undo is not None
+    cluster.run(30.0)
+    assert ([host.name] in cluster.running().values()) is not isinstance(fault, FirewallFlush)
+    undo()
+    cluster.run(5.0)
+    assert _is_known(cluster, host)
+    assert [len(hosts) for hosts in cluster.running().values()] == [1, 1, 1]

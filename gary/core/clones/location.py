@@ -64,7 +64,7 @@ def read_location(stored: Stored) -> LocationRecord | None:
             str(original),
             *_,
         ]:
-            return LocationRecord(Location(*at[:4]), was_local, tuple(map(str, former)), is_recent, original)
+            return LocationRecord(Location(*map(str, at[:4])), was_local, tuple(map(str, former)), is_recent, original)
     return None
 
 
