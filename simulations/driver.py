@@ -506,8 +506,9 @@ class Driver:
                 failures = [f"{address}: {reason}"] if reason else []
                 self._answer(host, life, DIAL_TIMEOUT_S if reason == SILENT else DIAL_S, number, failures)
             case StartCanary():
+                error = host.engine.start_error or host.canary_error
                 is_away = host.engine.is_down or host.engine_hangs
-                self._answer(host, life, CANARY_S, number, IoFailure("down") if is_away else host.engine.start_error)
+                self._answer(host, life, CANARY_S, number, IoFailure("down") if is_away else error)
             case InspectDisk():
                 self._answer(host, life, INSPECT_S, number, DiskFacts("the disk", FREE_BYTES_LOW))
             case ListVolumes():

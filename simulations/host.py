@@ -64,6 +64,7 @@ class Host:
     Container engine:
 
     - ``engine.go_down`` stops it. While ``engine_hangs``, requests wait in ``hanging``.
+    - ``canary_error``: why the canary fails even while other containers start.
     - ``findings``: the error that each periodic check of the daemon would find now.
     - ``engine_error_chance``: the probability of a false response.
     - ``engine_down_since``: when the engine stopped responding, or None.
@@ -113,6 +114,7 @@ class Host:
     credentials: Credentials = NO_CREDENTIALS
     backup: MemoryStorage | None = None
     engine_hangs: bool = False
+    canary_error: str = ""
     findings: dict[HostFault, str] = field(default_factory=dict)
     engine_error_chance: float = 0.0
     overdue: list[Callable[[], None]] = field(default_factory=list)

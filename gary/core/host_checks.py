@@ -1,7 +1,8 @@
 """Decide whether failures of the container engine and of the agent's disk are faults of this host.
 
 A container that does not start, or fails its health check, may be a broken application. So the host starts a *canary*,
-a container that uses nothing of any application. Only if that fails too is the host at fault.
+a container that uses nothing of any application. Only if that fails too is the host at fault. A canary that
+keeps failing although other containers start does not suit the engine, and is ignored.
 
 Nothing here runs while the host works. The periodic checks are in ``gary.daemon.host_watch``.
 """
@@ -35,6 +36,8 @@ STOP_RETRY_S = 3.0
 """The pause after a failed stop. A broken host refuses every attempt to stop a replica that has moved."""
 HEALTH_RECOVERY_S = 35.0
 """How long health checks get to pass once containers can start again. Their default interval is 30 s."""
+HEALTH_DOUBT_S_MAX = 300.0
+"""How long a canary that has never worked here can hide failed health checks. The restart then tests the host."""
 WRITE_CHECK_S = 2.5
 """Longer than the pause before a failed write is retried, so that a single failure is not a fault."""
 RESYNC_CHECKS_MAX = 4
@@ -68,6 +71,8 @@ class EngineChecks:
         self._waiting: list[Callable[[], None]] = []
         self._checked_at = self._started_at = self._health_counts_from = -math.inf
         self._retry = 0
+        self._failing_since = math.inf
+        self._has_canary_worked = self._is_canary_refuted = False
         self._unhealthy: set[str] = set()
         """The containers whose health check failed although the host could start containers."""
 
@@ -102,21 +107,31 @@ class EngineChecks:
             self.check_start(done)  # The deployment must know whether the failure is its own.
         else:
             if is_docker and not operation.container_id and not operation.only_creates:
-                self._started_at = self._clock.now
-                self._report_start("")
+                self._container_started()
             done()
+
+    def _container_started(self) -> None:
+        self._started_at = self._clock.now
+        if self._cannot_start:
+            self._is_canary_refuted = True  # Until it passes, which it does next if the host was repaired.
+            self._clock.after(CANARY_RETRY_S, lambda now: self.check_start())
+            self._report_start("")
 
     @property
     def _cannot_start(self) -> bool:
         return self._conditions.is_failing(HostFault.CANNOT_START_CONTAINERS)
 
     def _canary_ended(self, asked_at: float, error: str) -> None:
-        self._report_start("" if self._started_at > asked_at else error)  # The engine may only be busy.
+        self._has_canary_worked |= not error
+        is_unsuitable = self._is_canary_refuted and not self._has_canary_worked
+        is_only_busy = self._started_at > asked_at
+        self._report_start("" if is_unsuitable or is_only_busy else error)
         self._finish()
 
     def _report_start(self, error: str) -> None:
         if self._cannot_start and not error:
             self._health_counts_from = self._clock.now + HEALTH_RECOVERY_S
+        self._failing_since = min(self._failing_since, self._clock.now) if error else math.inf
         self._conditions.report(HostFault.CANNOT_START_CONTAINERS, error)
 
     def _finish(self) -> None:
@@ -133,7 +148,8 @@ class EngineChecks:
 
         A host that cannot start containers cannot run health checks either. It would stop a container that still works.
         """
-        if runtime != RuntimeName.DOCKER:
+        is_unproven = not self._has_canary_worked and self._clock.now >= self._failing_since + HEALTH_DOUBT_S_MAX
+        if runtime != RuntimeName.DOCKER or is_unproven:
             return containers
         failed = {container.id for container in containers if container.health is Health.UNHEALTHY}
         self._unhealthy &= failed

@@ -660,7 +660,7 @@ class Daemon:
         self._enqueue(Agent.start_is_slow)
 
     async def _start_canary(self) -> str | IoFailure:
-        runtime = self._runtimes.get("docker")
+        runtime: object = self._runtimes.get("docker")
         if not isinstance(runtime, CheckedRuntime):
             return ""
         try:

@@ -30,6 +30,7 @@ def if_overdue(limit_s: float, overdue: Callable[[], None]) -> Iterator[None]:
     The time is counted in steps, so a pause of the agent or of the whole host uses up only one of them.
     """
     loop = asyncio.get_running_loop()
+    timer: asyncio.TimerHandle
 
     def step(left: int) -> None:
         nonlocal timer

@@ -9,7 +9,9 @@ import pytest
 
 from gary.core.conditions import LASTING_S, MOVES_AT_ONCE
 from gary.core.effects import StopContainer
+from gary.core.host_checks import HEALTH_DOUBT_S_MAX
 from gary.host_faults import HostFault
+from gary.runtime.base import Health
 from gary.runtime.memory import Behaviour
 from gary.spec import Constraint, Healthcheck, Mount, MountType, Partition, RestartCondition, RestartPolicy, Service
 from simulations.cluster import Cluster
@@ -145,6 +147,19 @@ def test_a_restarting_or_slow_engine_is_no_fault(cluster: Cluster, fault: Fault,
     cluster.run(20.0)
     assert cluster.started() == before
     assert events(cluster.hosts[1]) == []
+
+
+def test_a_canary_that_never_works_is_ignored_once_a_restart_succeeds() -> None:
+    cluster = settled(cluster_of(1, 1), app(1, healthcheck=CHECK))
+    (host,) = cluster.hosts
+    host.canary_error = "not on this engine"
+    for limit_s in (HEALTH_DOUBT_S_MAX + 80.0, 10.0):
+        (sick,) = cluster.started()
+        host.engine.set_health(sick, Health.UNHEALTHY)
+        cluster.run(limit_s)
+        assert runs(cluster, 1)
+        assert sick not in cluster.started()
+    assert len(events(host)) == 2
 
 
 def test_a_broken_application_is_no_fault_and_moves_no_other(cluster: Cluster) -> None:
