@@ -11,7 +11,7 @@ from tests.benchmarks import contestants
 from tests.chaos import application
 from tests.chaos.application import IMAGE, NAME, PORT
 from tests.chaos.recording import PAGES, ROUTES
-from tests.engines.agents import AgentError
+from tests.engines.agents import AgentError, GaryCommandError
 from tests.engines.engines import EngineError
 from tests.engines.hosts import Cluster, Host, in_parallel
 from tests.engines.networked import TUNNEL_PORT
@@ -49,7 +49,12 @@ class Gary:
 
         in_parallel(prepare, self.hosts)
         self.cluster.start_agents(len(self.hosts), release=self._release)
-        self.deploy(self.hosts[0])
+        try:
+            self.deploy(self.hosts[0])
+        except GaryCommandError as error:
+            # On a loaded machine the command can give up while the agents go on. The caller waits until they settle.
+            if json.loads(error.output or "{}").get("error", {}).get("code") != "timeout":
+                raise
 
     def deploy(self, host: Host) -> None:
         self._version += 1

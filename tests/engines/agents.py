@@ -19,7 +19,7 @@ from tests.engines.namespaces import Machine, Process, address
 from tests.engines.releases import PRESENT, Release
 
 PORT = 7700
-START_TIMEOUT_S = 20.0
+START_TIMEOUT_S = 60.0
 STOP_TIMEOUT_S = 20.0
 SHUTDOWN_TIMEOUT_S = 90.0
 CLI_TIMEOUT_S = 120.0

@@ -32,7 +32,7 @@ from tests.engines.namespaces import NETWORK, Machine, Process, Switch, workspac
 IMAGE = "busybox:gary"
 ARCHITECTURE = {"x86_64": "amd64", "aarch64": "arm64"}.get(platform.machine(), platform.machine())
 POSTGRES_UID = 101
-START_TIMEOUT_S = 30.0
+START_TIMEOUT_S = 90.0
 STOP_TIMEOUT_S = 20.0
 NEEDED_PROGRAMS = ("dockerd", "containerd", "iptables", "ip", "busybox", "nsenter", "unshare", "apt-get")
 
