@@ -1,0 +1,25 @@
+"""A short chaos run. Its time limits are tripled for loaded machines; the rules for data are unchanged."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import pytest
+
+from tests.chaos.__main__ import main
+from tests.engines.conftest import KEEP_LOGS
+from tests.engines.requirement import require_btrfs, require_engines, require_programs
+
+pytestmark = pytest.mark.engine
+
+FAULTS = ("small-mtu:db", "broken-path:db", "clone:db", "full-disk:other", "hung-engine:other", "disk-errors:db")
+
+
+@pytest.mark.timeout(1200)
+def test_an_application_keeps_serving_and_keeps_its_data_on_broken_hosts(tmp_path: Path) -> None:
+    require_engines()
+    require_btrfs()
+    require_programs("go", "nft", "mkfs.ext4")
+    output = Path(os.environ.get(KEEP_LOGS, tmp_path), "chaos")
+    assert main([*FAULTS, "--slack=3", "--hold=0", f"--output={output}"]) == 0
