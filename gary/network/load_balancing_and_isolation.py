@@ -36,7 +36,6 @@ table ip gary {{
     }}
     chain passing {{
         type filter hook forward priority filter; policy drop;
-        tcp flags & (syn | ack) == syn | ack ct mark set 0
         {passing}
     }}
     chain leaving {{
@@ -143,7 +142,8 @@ def _forward_rules(wanted: Wanted, idle: Sequence[str]) -> list[str]:
     # Clients outside the cluster may never get the ICMP error that reports a lower MTU.
     clamp = "tcp flags & syn == syn tcp option maxseg size set rt mtu"
     clamping = [clamp] if any(peer.mtus for peer in wanted.peers) else []
-    return [*clamping, replies, cross_network, *refusals, unassigned, "accept"]
+    unmarking = ["tcp flags & (syn | ack) == syn | ack ct mark set 0"] if marked(wanted) else []
+    return [*unmarking, *clamping, replies, cross_network, *refusals, unassigned, "accept"]
 
 
 def _postrouting_rules(networks: Sequence[PrivateNetwork]) -> list[str]:
