@@ -55,6 +55,8 @@ _log = logging.getLogger(__name__)
 _REQUIRED_CAPABILITIES: Final = 1 << 12 | 1 << 21  # CAP_NET_ADMIN, and CAP_SYS_ADMIN to enter a namespace
 _FAILING_S: Final = 4.0
 """A setup that still fails after this long is a fault of the host."""
+_QUIET_S: Final = 570.0
+"""For this long after a full repair, a periodic one skips the router unless there is a sign of damage."""
 _BURST_S: Final = 10.0
 """For this long after a full repair, a change runs only the affected setup steps. A deploy causes many changes."""
 
@@ -109,6 +111,10 @@ class LinuxNetwork:
         self._done: dict[int, object] = {}
         """The input that each setup step last applied, since the full repair at ``_repaired_at``."""
         self._repaired_at = 0.0
+        self._repaired_links = 0
+        """The host's device change counter at that time."""
+        self._is_kept_repaired = False
+        self._quiet_repairs = 0
         self._plugged: tuple[Mapping[str, str], int] = {}, 0
         """The bridges and veth ports that were last connected, and the device change counter at that time."""
         self._lock = asyncio.Lock()
@@ -138,9 +144,11 @@ class LinuxNetwork:
         async with self._lock:
             if wanted.unheard and self._namespace.identity and self._tunnel.name in (await self._list_devices()).links:
                 wanted = wanted.keeping(await self._tunnel.peers())
-            if wanted == self._plan.requested or time.monotonic() > self._repaired_at + _BURST_S:
+            if wanted == self._plan.requested and self._is_quiet():
+                self._quiet_repairs += 1  # The kernel does not announce damage to helper processes or legacy iptables.
+            elif wanted == self._plan.requested or time.monotonic() > self._repaired_at + _BURST_S:
                 self._done.clear()
-                self._repaired_at = time.monotonic()
+                self._repaired_at, self._repaired_links = time.monotonic(), self._bridges.changes
             if wanted != self._plan.requested:
                 self._plan = _plan(wanted)
             failures = list(map(NetworkFailed, self._plan.errors))
@@ -150,6 +158,11 @@ class LinuxNetwork:
                 await self._take_down()
         if failures:
             raise NetworkFailed("; ".join(map(str, failures)), [port for each in failures for port in each.taken_ports])
+
+    def _is_quiet(self) -> bool:
+        """Whether the router is watched for damage, all peers answer, and no device of the host has changed."""
+        is_recent = time.monotonic() < self._repaired_at + _QUIET_S and self._repaired_links == self._bridges.changes
+        return self._is_kept_repaired and is_recent and all(map(self._paths.reaches, self._plan.valid.peers))
 
     async def answer_names(self, networks: Sequence[PrivateNetwork]) -> None:
         wanted = Wanted(tuple(networks))
@@ -174,7 +187,7 @@ class LinuxNetwork:
 
         One application's invalid network or taken port is no such error. An empty one means that the setup works again.
         """
-        self._report = report
+        self._report, self._is_kept_repaired = report, True
         while True:
             has_changed = await self._damage.wait()
             self._dns.kill_if_hung()
@@ -230,7 +243,7 @@ class LinuxNetwork:
             (self._set_firewall, plan.firewall),
             (self._guard_bridges, layout),
             (partial(allow_fragments, self._host_tables, self._namespace.name, self._settings.mtu), True),
-            (self._update_dns, plan.names),
+            (self._update_dns, (plan.names, self._quiet_repairs)),
             (
                 self._set_devices,
                 (layout, plan.valid.probe_address, [peer.mtus for peer in plan.valid.peers if peer.mtus]),
@@ -238,7 +251,7 @@ class LinuxNetwork:
             (self._set_peers, (layout, plan.valid.peers)),
             (partial(self._paths.probe, plan.valid), plan.valid.peers),
             (self._plug_in_all, layout),
-            (partial(self._ingress.publish, plan.valid.networks), ports),
+            (partial(self._ingress.publish, plan.valid.networks), (ports, self._quiet_repairs)),
         )
         for number, (step, step_input) in enumerate(steps):
             if self._done.get(number) != step_input:

@@ -7,7 +7,7 @@ import time
 from collections.abc import Mapping
 from typing import Final
 
-from gary.network.base import Wanted
+from gary.network.base import Peer, Wanted
 from gary.network.mtu_probe import Pinger
 from gary.network.namespace import Namespace
 
@@ -42,6 +42,9 @@ class PathWatch:
             self._running = pinger, asyncio.create_task(self._run(pinger))
         elif self._targets.keys() - before.keys():
             self._is_due.set()
+
+    def reaches(self, peer: Peer) -> bool:
+        return bool(self._sizes.get(peer.probe_address))
 
     async def changed(self, known: Mapping[str, int] | None) -> Mapping[str, int]:
         while self._sizes == known:
