@@ -124,6 +124,12 @@ def test_a_home_whose_disk_fails_is_replaced_and_later_keeps_a_copy(mode: Partit
     assert world.serving() == [new]
 
 
+def test_a_home_with_a_slow_disk_keeps_its_lease(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = World()
+    monkeypatch.setattr(snapshot_stores, "CHANGE_S", 6.0)
+    assert world.stays(world.home, 100.0)
+
+
 def test_a_held_service_stays_on_a_failed_disk_and_restarts_when_that_works_again() -> None:
     world = World(Partition.HOLD)
     world.stores.failing.add(world.home)

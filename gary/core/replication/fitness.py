@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from enum import IntEnum
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from gary.core.deployments.addresses import networks_of
 from gary.core.deployments.data_moves import refusal_to_receive, services_of
@@ -15,8 +15,16 @@ from gary.identity import NodeId, Slot
 from gary.spec import needs_network
 
 if TYPE_CHECKING:
-    from gary.core.commands.node_interface import CommandedNode
-    from gary.core.deployments.node_interface import MemberNode
+    from gary.core.cluster import Cluster
+    from gary.core.deployments.node_interface import PrivateNetworks
+
+
+class AssessingNode(Protocol):
+    @property
+    def cluster(self) -> Cluster: ...
+
+    @property
+    def networks(self) -> PrivateNetworks: ...
 
 
 class Grade(IntEnum):
@@ -44,9 +52,7 @@ class SelfReport(NamedTuple):
     has_failed_to_start: bool = False
 
 
-def fitness_of(
-    here: MemberNode | CommandedNode, state: State, slots: Sequence[Slot], node: NodeId, said: SelfReport
-) -> Fitness:
+def fitness_of(here: AssessingNode, state: State, slots: Sequence[Slot], node: NodeId, said: SelfReport) -> Fitness:
     """Return the worst that is known about ``node``, from its profile and from what it has ``said``."""
     failed = "the service has recently failed to start there" if said.has_failed_to_start else ""
     reported = Fitness(Grade.UNABLE, said.obstacle), Fitness(Grade.FAULTY, said.problem or failed)
@@ -54,9 +60,7 @@ def fitness_of(
     return max(found, key=lambda each: each.grade, default=Fitness())
 
 
-def _from_profile(
-    here: MemberNode | CommandedNode, state: State, slots: Sequence[Slot], node: NodeId
-) -> Iterator[Fitness]:
+def _from_profile(here: AssessingNode, state: State, slots: Sequence[Slot], node: NodeId) -> Iterator[Fitness]:
     cluster, services = here.cluster, services_of(state, slots).values()
     has_network = any(map(networks_of, services))
     for fault in cluster.faults.get(node, ()):

@@ -201,18 +201,17 @@ class Home:
             lease.remove_leftover()
         elif is_alone and not is_wanted and group.durable.voter.record.all_voters == {group.here.node}:
             lease.remove()
-        elif self._may_renew():
-            lease.renew(lambda: None if is_candidate else self._raise_minimum())
+        elif not self.data_failure() and not group.here.is_expelled and not self._is_store_overdue():
+            lease.renew(lambda: None if is_candidate else self._raise_minimum(), self._may_begin_renewal)
 
-    def _may_renew(self) -> bool:
+    def _may_begin_renewal(self) -> bool:
         """A renewal that makes the last usable copy too old needs proof that this home can still write."""
         group, record = self._group, self._group.record
-        if self.data_failure() or group.here.is_expelled or self._is_store_overdue():
-            return False
         copies = [r.newest for r in map(group.report_of, record.holders) if r is not None and r.newest is not None]
         if not copies or not reaches_minimum(record, max(copies)) or group.store.contents is None:
             return True
-        return max(copies).sequence >= self._minimum(group.now + RENEW_S) or group.writes.confirm()
+        within_s = math.inf if group.spec is None else group.spec.settings.max_data_loss_s / 3
+        return max(copies).sequence >= self._minimum(group.now + RENEW_S) or group.writes.confirm(within_s)
 
     def _is_store_overdue(self) -> bool:
         """Whether opening the store hangs. The minimum cannot rise then, so the lease must end."""
@@ -337,7 +336,7 @@ class Home:
         handover = self.handover
         is_final = handover and handover.stopping_since is not None and (handover.is_shutdown or not handover.is_over)
         # A handover cannot stop the services without their engine, so it takes no final snapshot then.
-        is_stuck = group.engine_away_since() is not None and not self._has_final_snapshot()
+        is_stuck = self.resignation.is_running or (group.host_obstacle() and not self._has_final_snapshot())
         if spec is None or contents is None or (is_final and not is_stuck):
             return
         if waiting and (error := group.store.errors.get(TakeSnapshot)):

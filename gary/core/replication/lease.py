@@ -90,17 +90,17 @@ class Lease:
         current = one_offs.union(*map(self.addresses_of, self._group.slots))
         return current if self._group.has_stopped() else current | self.addresses
 
-    def renew(self, before: Callable[[], None]) -> None:
+    def renew(self, before: Callable[[], None], may_begin: Callable[[], bool]) -> None:
         """Take the next step of a renewal. ``before`` may update the record before grants are requested."""
         group, renewal = self._group, self._renewal
         if self._is_busy or not group.is_due(self._retry_at):
             return
         if renewal is None:
-            if group.is_due(self._renew_at) or self._is_outdated():
+            if (group.is_due(self._renew_at) or self._is_outdated()) and may_begin():
                 self._prepare(before)
         elif group.is_durable and holds_lease(group.voter, renewal.record, renewal.grants):
             self._activate(renewal)
-        elif group.is_due(renewal.began_at + RENEWAL_S_MAX):
+        elif group.is_due(renewal.began_at + RENEWAL_S_MAX) and may_begin():
             self._prepare(before)
         elif group.is_due(renewal.sent_at + RESEND_S):
             renewal.sent_at = group.now

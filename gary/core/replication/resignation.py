@@ -154,8 +154,8 @@ class Resignation:
         is_urgent = is_urgent and bool(group.state_failure or self._lease.error or home.data_failure())
         notice_s = NOTICE_S / 2 if self._can_hand_over() and not (is_start_failure or group.is_running()) else NOTICE_S
         due_at = self._faulty_since + RENEW_S if is_urgent else max(self._faulty_since + notice_s, self._not_before)
-        is_free = not (home.is_operating and self._can_hand_over())
-        if not group.is_due(due_at) or not is_free or group.is_exiting or (is_urgent and self._has_just_ended()):
+        is_free = not ((home.is_operating or group.is_exiting) and self._can_hand_over())
+        if not group.is_due(due_at) or not is_free or (is_urgent and self._has_just_ended()):
             return
         if not is_urgent and sum(each.home.resignation.is_sending for each in group.all_groups()) >= AT_ONCE_MAX:
             return
@@ -166,7 +166,7 @@ class Resignation:
         elif not (self._can_hand_over() or self._can_be_replaced(attempt)):
             self.waiting = NOT_REPLACEABLE
         else:
-            if home.is_operating:
+            if home.is_operating and not group.is_exiting:  # A shutdown waits as long as its handover runs.
                 home.end_operations(cause.reason)
             self._attempt, self.waiting, group.intent = attempt, "", Intent.MAY_RESIGN
             group.tell(f"passing the service on to another host: {cause.reason}")
@@ -237,7 +237,8 @@ class Resignation:
         is_silent = lease.is_closed if attempt.needs_fence else bool(group.host_obstacle()) and not group.is_running()
         if (has_stopped and not attempt.is_complete) or (is_silent and attempt.flush is None):
             self._drop_flush(attempt)
-            attempt.flush, attempt.is_complete = self._home.flush(PATIENCE_S), has_stopped
+            patience_s = PATIENCE_S if attempt.was_running else LAST_WRITES_S / 2  # Giving up would lose writes.
+            attempt.flush, attempt.is_complete = self._home.flush(patience_s), has_stopped
         flush = attempt.flush
         if error := "it took too long" if group.is_due(since + LAST_WRITES_S) else flush and flush.error:
             if attempt.was_running or attempt.is_start_failure:

@@ -18,8 +18,8 @@ from gary.reasons import ReasonCode, code_of, describe
 if TYPE_CHECKING:
     from gary.core.replication.participant import Participant
 
-WAITING_S = 10.0
-"""How long a container may wait for its network, its lease or its files before that counts as a failure."""
+WAITING_S = 120.0
+"""How long a container may wait for its network, its lease or its files without an error. The host may only be busy."""
 REMEMBERED_S = 600.0
 """How long a node is blamed after it has given up the services, once they are healthy on another one."""
 _PROGRAM_FAILURES = ReasonCode.EXITED, ReasonCode.UNHEALTHY
@@ -80,6 +80,8 @@ class StartFailures:
             return ""
         if awaited_before_start(group.state, group.deployment.view(), promise):
             return ""
+        if promise.state is PromiseState.FAILING or (promise.yielding and not group.here.advertising.is_draining):
+            return promise.reason
         since = self._waiting_since[slot] = waiting_since.get(slot, group.now)
         return (promise.reason or "its network or its files are not ready") if group.is_due(since + WAITING_S) else ""
 

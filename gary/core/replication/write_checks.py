@@ -63,10 +63,10 @@ class WriteChecks:
             self._reported = error
             self._group.here.conditions.report(HostFault.DATA_UNWRITABLE, error, f"store:{self._group.id}")
 
-    def confirm(self) -> bool:
-        """Return whether a check has just passed. If not, begin one."""
+    def confirm(self, within_s: float) -> bool:
+        """Return whether a check has passed ``within_s``, and keep checking."""
         self.check(RENEW_S)
-        return self._running_since is None and not self.error
+        return self._group.now < self._checked_at + max(RENEW_S, within_s) and not self.error
 
     def remount(self) -> None:
         """Unmount the store, so that the group opens it again. No container of the application may use it."""
