@@ -76,7 +76,7 @@ class Group:
         deployment: Deployment,
         saved: SavedGroup,
         look_soon: Callable[[], None],
-        all_groups: Callable[[], Iterable[Group]],
+        all_groups: Callable[[], Iterable[Participant]],
     ) -> None:
         self.local = Participant(here, deployment, saved, look_soon, all_groups)
         self.lease = Lease(self.local)
@@ -205,7 +205,7 @@ class Group:
             local.writes.check(RENEW_S)
             local.wake(local.now + RENEW_S)
         if local.writes.needs_remount:
-            sharing = (each.local for each in local.all_groups() if each.local.deployment is local.deployment)
+            sharing = (each for each in local.all_groups() if each.deployment is local.deployment)
             if all(each.voter.live is None or each.has_stopped() for each in sharing):
                 local.writes.remount()
 

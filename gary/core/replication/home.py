@@ -193,7 +193,7 @@ class Home:
         if is_wanted and not group.saved.is_fenced:
             lease.begin()
             group.save(replace(group.saved, is_fenced=True))
-        if self.resignation.is_sending and not is_alone:
+        if group.is_resigning and not is_alone:
             lease.postpone_elections()
         if self.resignation.needs_fence:
             lease.cut_off()

@@ -71,7 +71,13 @@ class ReplicationManager:
             from gary.core.replication.group import Group  # An agent without replicated data never loads it.
 
             known = self._groups.setdefault(deployment, known)
-            known[id] = Group(here, held, saved, partial(self._touched.setdefault, deployment), self.all_groups)
+            known[id] = Group(
+                here,
+                held,
+                saved,
+                partial(self._touched.setdefault, deployment),
+                lambda: (each.local for each in self.all_groups()),
+            )
         return known
 
     def all_groups(self) -> Iterator[Group]:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterable
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 from gary.core import stored_records
 from gary.core.data_requests import DataOwner
@@ -41,9 +40,6 @@ from gary.identity import NodeId, Slot
 from gary.runtime.base import ContainerState
 from gary.spec import Service
 
-if TYPE_CHECKING:
-    from gary.core.replication.group import Group
-
 EARLY_S = 0.001
 """A timer may fire this much too early."""
 
@@ -59,7 +55,7 @@ class Participant:
       the longer wait after a boot.
     - ``continued_terms``: earlier terms of which its live data is known to have every write.
     - ``is_exiting``: the agent is about to exit. ``was_confirmed``: a peer has named it as the home since it started.
-    - ``all_groups()``: this node's groups of all deployments.
+    - ``all_groups()``: this node's groups of all deployments. ``is_resigning``: it sends its data in order to resign.
     """
 
     def __init__(
@@ -68,7 +64,7 @@ class Participant:
         deployment: Deployment,
         saved: SavedGroup,
         look_soon: Callable[[], None],
-        all_groups: Callable[[], Iterable[Group]],
+        all_groups: Callable[[], Iterable[Participant]],
     ) -> None:
         self.here = here
         self.deployment = deployment
@@ -83,7 +79,7 @@ class Participant:
         self.wait_until = here.clock.now + (BOOT_WAIT_S if self.has_booted else WAIT_S)
         self.grants_end_at = here.clock.now + WAIT_S
         self.continued_terms: set[Term] = set()
-        self.is_exiting = self.was_confirmed = False
+        self.is_resigning = self.is_exiting = self.was_confirmed = False
         self.only_puller: NodeId = ""
         self.scrubs_asked: dict[NodeId, int] = {}
         self.scrub_passed = 0

@@ -13,9 +13,9 @@ from __future__ import annotations
 
 import math
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import Protocol
 
-from gary.core.failover.protocol import RENEW_S, WAIT_S
+from gary.core.failover.protocol import RENEW_S, WAIT_S, Position
 from gary.core.failover.records import RESIGNS_SINCE, Intent, Kind, Stage
 from gary.core.replication.fitness import Fitness, Grade, SelfReport, fitness_of, is_worth_moving
 from gary.core.replication.flushes import Flush
@@ -25,9 +25,6 @@ from gary.core.snapshot_requests import StartFromSnapshot
 from gary.host_faults import HostFault
 from gary.identity import NodeId
 from gary.spec import Partition
-
-if TYPE_CHECKING:
-    from gary.core.replication.home import Home
 
 NOTICE_S = 10.0
 """How long a fault must last. Half of it is enough if the engine answers and the services do not run."""
@@ -46,6 +43,23 @@ AT_ONCE_MAX = 4
 """How many of a node's groups send their data at the same time, unless their leases are ending."""
 NO_BETTER_HOLDER = "no holder would serve it better"
 NOT_REPLACEABLE = "no holder can take over until the home can stop the service"
+
+
+class ResigningHome(Protocol):
+    """The part of ``Home`` that a resignation uses."""
+
+    @property
+    def is_operating(self) -> bool: ...
+
+    def data_failure(self) -> str: ...
+
+    def ranked_holders(self, since: float) -> list[NodeId]: ...
+
+    def end_operations(self, error: str) -> None: ...
+
+    def flush(self, patience_s: float) -> Flush: ...
+
+    def release(self, target: NodeId, final: Position) -> None: ...
 
 
 @dataclass(slots=True)
@@ -67,7 +81,7 @@ class _Attempt:
 class Resignation:
     """``waiting``: why the home keeps the group although it has a fault."""
 
-    def __init__(self, group: Participant, lease: Lease, home: Home) -> None:
+    def __init__(self, group: Participant, lease: Lease, home: ResigningHome) -> None:
         self.waiting = ""
         self._group = group
         self._lease = lease
@@ -80,10 +94,6 @@ class Resignation:
     @property
     def is_running(self) -> bool:
         return self._attempt is not None
-
-    @property
-    def is_sending(self) -> bool:
-        return self._attempt is not None and self._attempt.resigned_at is None
 
     @property
     def needs_fence(self) -> bool:
@@ -117,6 +127,7 @@ class Resignation:
         group = self._group
         if self._attempt is not None:
             self._drop_flush(self._attempt)
+            group.is_resigning = False
             is_repeated = group.now < self._not_before + PAUSE_S_MAX
             self._pause_s = min(PAUSE_S_MAX, 2 * self._pause_s) if is_repeated else PAUSE_S
             self._not_before = group.now + self._pause_s
@@ -157,7 +168,7 @@ class Resignation:
         is_free = not ((home.is_operating or group.is_exiting) and self._can_hand_over())
         if not group.is_due(due_at) or not is_free or (is_urgent and self._has_just_ended()):
             return
-        if not is_urgent and sum(each.home.resignation.is_sending for each in group.all_groups()) >= AT_ONCE_MAX:
+        if not is_urgent and sum(each.is_resigning for each in group.all_groups()) >= AT_ONCE_MAX:
             return
         is_running = group.is_running() and not (is_start_failure or is_urgent or home.data_failure())
         attempt = _Attempt(cause, is_running, is_start_failure)
@@ -169,6 +180,7 @@ class Resignation:
             if home.is_operating and not group.is_exiting:  # A shutdown waits as long as its handover runs.
                 home.end_operations(cause.reason)
             self._attempt, self.waiting, group.intent = attempt, "", Intent.MAY_RESIGN
+            group.is_resigning = True
             group.tell(f"passing the service on to another host: {cause.reason}")
 
     def _has_just_ended(self) -> bool:
@@ -267,7 +279,7 @@ class Resignation:
             return
         attempt.stopping_since = attempt.resigned_at = group.now
         attempt.needs_fence |= self._lease.covers_all or group.saved.is_fenced
-        group.intent, self._asked_at = Intent.HAS_RESIGNED, -math.inf
+        group.intent, group.is_resigning, self._asked_at = Intent.HAS_RESIGNED, False, -math.inf
 
     def _give_up(self, reason: str) -> None:
         self._group.tell(f"the service stays on this host: {reason}")

@@ -7,16 +7,13 @@ it was healthy is a broken application, and is no longer known to work.
 from __future__ import annotations
 
 import math
-from typing import TYPE_CHECKING
 
 from gary.core.deployments.dependencies import awaited_before_start
 from gary.core.deployments.restart_backoff import RestartState
 from gary.core.deployments.state import Promise, PromiseState, State
+from gary.core.replication.group_interface import CheckedGroup
 from gary.identity import NodeId, Slot, service_of
 from gary.reasons import ReasonCode, code_of, describe
-
-if TYPE_CHECKING:
-    from gary.core.replication.participant import Participant
 
 WAITING_S = 120.0
 """How long a container may wait for its network, its lease or its files without an error. The host may only be busy."""
@@ -26,7 +23,7 @@ _PROGRAM_FAILURES = ReasonCode.EXITED, ReasonCode.UNHEALTHY
 
 
 class StartFailures:
-    def __init__(self, group: Participant) -> None:
+    def __init__(self, group: CheckedGroup) -> None:
         self._group = group
         self._seen: State | None = None
         self._healthy: dict[Slot, tuple[object, NodeId]] = {}

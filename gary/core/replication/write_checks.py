@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 import math
-from typing import TYPE_CHECKING
 
 from gary.core.failover.protocol import RENEW_S
+from gary.core.replication.group_interface import CheckedGroup
 from gary.core.snapshot_requests import CheckStore, CloseStore
 from gary.data.snapshots import WriteCheck
 from gary.host_faults import HostFault
-
-if TYPE_CHECKING:
-    from gary.core.replication.participant import Participant
 
 CHECK_S = 8.0
 HUNG_S = 20.0
@@ -22,7 +19,7 @@ REMOUNT_S = 30.0
 class WriteChecks:
     """The checks run beside the store's other requests, which may be slow for good reasons."""
 
-    def __init__(self, group: Participant) -> None:
+    def __init__(self, group: CheckedGroup) -> None:
         self._group = group
         self._result = WriteCheck()
         self._reported = ""
