@@ -102,7 +102,7 @@ def request(
     path: Path, method: str, target: str, body: bytes = b"", content_type: str = "application/json"
 ) -> tuple[int, bytes]:
     """Send an HTTP request to the Unix socket at ``path``, and return the status and body. Raises ``OSError``."""
-    connection = UnixConnection(path)
+    connection = UnixConnection(path, 30.0 + 2 * len(body) / 2**20)  # An image takes longer to load.
     with contextlib.closing(connection):
         connection.request(method, target, body or None, {"Content-Type": content_type})
         answer = connection.getresponse()
