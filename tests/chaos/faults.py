@@ -186,6 +186,7 @@ def _clone(scene: Scene) -> Iterator[None]:
     with scene.client.exempting("clone"), host_faults.clone(scene.host) as clone:
         scene.client.entries["clone"] = clone
         clone.boot()
+        time.sleep(HOLD_S)  # It can do harm only once it has had the time to start its containers.
         yield
         del scene.client.entries["clone"]
 
@@ -233,7 +234,7 @@ FAULTS = {
     "hung-engine": Fault(lambda scene: host_faults.hung_engine(scene.host), is_stateless=True),
     "stopped-engine": Fault(_stopped_engine, ("cache", "db"), is_stateless=True),
     "failing-runc": Fault(_failing_runc, ("db", "job", "other"), is_stateless=True),
-    "clone": Fault(_clone),
+    "clone": Fault(_clone, hold_s=0),
     "power-loss": Fault(_power_loss, hold_s=0, is_stateless=True, destroys_data=True),
     "power-cycle": Fault(_power_cycle, hold_s=0, is_stateless=True, destroys_data=True),
     "firewall-then-loss": _power_loss_after(_reload_other_firewalls),
