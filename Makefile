@@ -33,7 +33,7 @@ PROFILE := fast
 
 MAKEFLAGS += --no-print-directory
 .DEFAULT_GOAL := help
-.PHONY: help package wheel env demo test quick check check-foreground check-background soak soak-edits $(SOAK) lint long engines booted simulations seeds chaos compiled format docs lock clean
+.PHONY: help package wheel env demo test quick check check-foreground check-background soak soak-edits $(SOAK) lint long engines booted simulations seeds chaos short-chaos compiled format docs lock clean
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1\t\2/p' $(MAKEFILE_LIST) | expand -t 18
@@ -71,7 +71,7 @@ check-foreground:
 	@$(MAKE) test
 	@$(MAKE) long
 	@$(MAKE) engines
-	@$(MAKE) booted
+	@$(MAKE) --jobs=2 --output-sync booted short-chaos
 	@$(MAKE) engines DOCKER=installed ON_ENGINES=old_docker
 
 # Simulations use virtual time, so they can run at idle CPU priority. Their output is printed when they finish.
@@ -87,7 +87,7 @@ long: $(STAMP) ## Run the slower tests that need no container engine, such as th
 	$(PYTEST) -m "long and not (engine or soak)" --ignore tests/simulations --numprocesses auto $(ARGS)
 
 engines: $(STAMP) ## Run the tests on real container engines, with DOCKER=current, classic or installed; needs root
-	GARY_TEST_DOCKER=$(DOCKER) $(PYTEST) -m "$(ON_ENGINES) and not (booted or soak)" $(ENGINE_TESTS) --numprocesses 2 $(ARGS)
+	GARY_TEST_DOCKER=$(DOCKER) $(PYTEST) -m "$(ON_ENGINES) and not (booted or soak)" --ignore tests/chaos $(ENGINE_TESTS) --numprocesses 2 $(ARGS)
 
 booted: $(STAMP) ## Run the tests on hosts that boot Debian 12 and install the package; needs root
 	$(PYTEST) -m "booted and not soak" tests/installing $(ARGS)
@@ -132,6 +132,7 @@ soak-mutations: ## Deliberate bugs, which the simulator's checkers must find
 
 soak-seeds: ## Random faults with fixed and new seeds, with and without replication
 	@$(MAKE) seeds
+	$(BIN)/python -m simulations seeds --compiled --strict --fixed $(KNOWN) --fresh 1m --broken-hosts
 
 soak-edits: $(SOAK_EDIT_PARTS) ## 2,000 simulated sequences of file edits and host losses, in the parts soak-edits-1 to -4
 
@@ -180,6 +181,9 @@ soak-lowest: ## The quick tests with the lowest library versions that pyproject.
 
 chaos: $(STAMP) ## Run an application on real engines under random faults; needs root; ARGS=--help lists the options
 	@$(BIN)/python -m tests.chaos $(ARGS)
+
+short-chaos: $(STAMP) ## Run the few faults of `make chaos` that CI runs; needs root
+	$(PYTEST) -m engine tests/chaos $(ARGS)
 
 compiled: $(STAMP) ## Compile the modules that simulations spend the most time in
 	@$(BIN)/python -m simulations seeds --compiled --fixed 0 --fresh 0s

@@ -65,9 +65,9 @@ def router_of(subnet: str) -> str:
 class NetworkFailed(Exception):
     """The host's network could not be configured as requested. The message gives the cause and, if known, a fix."""
 
-    def __init__(self, message: str, taken_ports: Sequence[tuple[str, int]] = ()) -> None:
+    def __init__(self, *args: object, taken_ports: Sequence[tuple[str, int]] = ()) -> None:
         """``taken_ports``: the protocol and the number of each ingress port that another program uses."""
-        super().__init__(message)
+        super().__init__(*args)
         self.taken_ports = tuple(taken_ports)
 
 

@@ -127,7 +127,9 @@ class HostIngress:
             await self._set_firewall(self._watching[0])
             await self._proxies.serve(self._targets)
         if taken:
-            raise PortsTaken("; ".join(f"{name(port)} is already in use on this host" for port in taken), taken)
+            raise PortsTaken(
+                "; ".join(f"{name(port)} is already in use on this host" for port in taken), taken_ports=taken
+            )
 
     async def take_down(self) -> None:
         """Unpublish all ingress ports, leaving only the veth pair to the router. Raises ``NetworkFailed``."""

@@ -157,7 +157,8 @@ class LinuxNetwork:
             else:
                 await self._take_down()
         if failures:
-            raise NetworkFailed("; ".join(map(str, failures)), [port for each in failures for port in each.taken_ports])
+            taken = [port for each in failures for port in each.taken_ports]
+            raise NetworkFailed("; ".join(map(str, failures)), taken_ports=taken)
 
     def _is_quiet(self) -> bool:
         """Whether the router is watched for damage, all peers answer, and no device of the host has changed."""

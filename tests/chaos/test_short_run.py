@@ -13,7 +13,15 @@ from tests.engines.requirement import require_btrfs, require_engines, require_pr
 
 pytestmark = pytest.mark.engine
 
-FAULTS = ("small-mtu:db", "broken-path:db", "clone:db", "full-disk:other", "hung-engine:other", "disk-errors:db")
+FAULTS = (
+    "small-mtu:db",
+    "broken-path:db",
+    "new-address:other",
+    "clone:db",
+    "full-disk:other",
+    "hung-engine:other",
+    "disk-errors:db",
+)
 
 
 @pytest.mark.timeout(1200)

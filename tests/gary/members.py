@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from ipaddress import IPv4Network
-from types import SimpleNamespace
+from types import MappingProxyType, SimpleNamespace
 
 from crdt import Replica
 from gary import formats
@@ -233,6 +233,7 @@ class _Cluster(_Collaborator):
     owners = staticmethod(lambda deployment: ())
     advertised = room = staticmethod(lambda node: None)
     left = frozenset()
+    paths = MappingProxyType({})
     knows = staticmethod(lambda node: True)
 
     @property
