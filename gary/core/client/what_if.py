@@ -12,7 +12,7 @@ from typing import Any
 
 from gary.core.capabilities import Capabilities
 from gary.core.deployments.placement import ZONE, AvailableResources, NodeSize, Vacancy, after, distribute, requirement
-from gary.core.replication.fitness import Fitness, Grade
+from gary.core.replication.grades import Fitness, Grade
 from gary.identity import NodeId, Slot, service_of, slot_order
 from gary.spec import Partition, Port, Resources, RuntimeName, Service
 

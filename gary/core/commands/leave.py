@@ -14,7 +14,7 @@ from gary.core.commands.stuck_handovers import explain_stuck
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.state import Promise
 from gary.core.failover.records import Stage
-from gary.core.replication.fitness import Grade
+from gary.core.replication.grades import Grade
 from gary.core.replication.operations import Handover
 from gary.core.rpc import Responder
 from gary.errors import CommandError, ErrorCode

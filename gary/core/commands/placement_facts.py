@@ -24,7 +24,7 @@ from gary.core.deployments.placement import NO_NETWORKS, per_node_max, refusal, 
 from gary.core.deployments.state import State
 from gary.core.deployments.volunteer_search import TOO_OLD
 from gary.core.failover.protocol import reaches_minimum
-from gary.core.replication.fitness import Fitness
+from gary.core.replication.grades import Fitness
 from gary.identity import NodeId
 from gary.spec import Mode, Partition, Service, has_home, needs_network, sources
 

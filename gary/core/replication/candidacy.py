@@ -29,7 +29,7 @@ from gary.core.failover.protocol import (
 )
 from gary.core.failover.records import Intent, Kind, Stage, name_of
 from gary.core.replication.document_entry import publish
-from gary.core.replication.fitness import Grade
+from gary.core.replication.grades import Grade
 from gary.core.replication.lease import Lease
 from gary.core.replication.operations import Promotion
 from gary.core.replication.participant import Participant

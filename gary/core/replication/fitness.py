@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from enum import IntEnum
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from gary.core.deployments.addresses import networks_of
 from gary.core.deployments.data_moves import refusal_to_receive, services_of
 from gary.core.deployments.placement import NO_NETWORKS, objection, requirement, supports
 from gary.core.deployments.state import State
+from gary.core.replication.grades import Fitness, Grade
 from gary.host_faults import Condition, HostFault
 from gary.identity import NodeId, Slot
 from gary.spec import needs_network
@@ -25,23 +25,6 @@ class AssessingNode(Protocol):
 
     @property
     def networks(self) -> PrivateNetworks: ...
-
-
-class Grade(IntEnum):
-    """Best first. ``gary what-if`` receives the numbers."""
-
-    ABLE = 0
-    LIMITED = 1
-    """It would serve, but is draining, short of capacity or cut off from some hosts. No home resigns for that."""
-    FAULTY = 2
-    """It could start the services, but their traffic or their writes may fail."""
-    UNABLE = 3
-    """It is not expected to start them."""
-
-
-class Fitness(NamedTuple):
-    grade: Grade = Grade.ABLE
-    reason: str = ""
 
 
 class SelfReport(NamedTuple):

@@ -13,8 +13,8 @@ from gary.core.deployments.replicated_groups import is_replicating, replica_with
 from gary.core.failover.protocol import RENEW_S, Position, Record, hand_over, reaches_minimum, revise, step_down
 from gary.core.failover.records import Kind, Stage, name_of
 from gary.core.replication.document_entry import publish
-from gary.core.replication.fitness import Grade
 from gary.core.replication.flushes import Flush
+from gary.core.replication.grades import Grade
 from gary.core.replication.history import is_in_lineage, sources_at
 from gary.core.replication.lease import Lease, next_renewal_at
 from gary.core.replication.operations import DATA_MISSING, Handover, Restoration, RestoredImport, SnapshotHold

@@ -28,7 +28,8 @@ from gary.core.failover.records import (
 )
 from gary.core.messages import GroupReport
 from gary.core.moves.node_interface import owner_of
-from gary.core.replication.fitness import Fitness, SelfReport, fitness_of
+from gary.core.replication.fitness import SelfReport, fitness_of
+from gary.core.replication.grades import Fitness
 from gary.core.replication.local_store import LocalStore
 from gary.core.replication.node_interface import ReplicatingNode
 from gary.core.replication.start_failures import StartFailures

@@ -10,7 +10,8 @@ from gary.core.deployments.placement import is_suitable
 from gary.core.failover.protocol import Record, change_voters, revise
 from gary.core.replication.choices import OTHER_VOTERS, choose_holders, choose_voters
 from gary.core.replication.declined_nodes import DeclinedNodes
-from gary.core.replication.fitness import Grade, SelfReport, fitness_of
+from gary.core.replication.fitness import SelfReport, fitness_of
+from gary.core.replication.grades import Grade
 from gary.core.replication.participant import Participant
 from gary.identity import NodeId, rendezvous
 from gary.spec import Partition

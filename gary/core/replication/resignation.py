@@ -17,8 +17,9 @@ from typing import Protocol
 
 from gary.core.failover.protocol import RENEW_S, WAIT_S, Position
 from gary.core.failover.records import RESIGNS_SINCE, Intent, Kind, Stage
-from gary.core.replication.fitness import Fitness, Grade, SelfReport, fitness_of, is_worth_moving
+from gary.core.replication.fitness import SelfReport, fitness_of, is_worth_moving
 from gary.core.replication.flushes import Flush
+from gary.core.replication.grades import Fitness, Grade
 from gary.core.replication.lease import Lease
 from gary.core.replication.participant import Participant
 from gary.core.snapshot_requests import StartFromSnapshot

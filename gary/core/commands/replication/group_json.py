@@ -15,7 +15,8 @@ from gary.core.deployments.data_mounts import data_left_behind
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.home_nodes import home_of
 from gary.core.failover.protocol import reaches_minimum
-from gary.core.replication.fitness import Grade, SelfReport, fitness_of, is_worth_moving
+from gary.core.replication.fitness import SelfReport, fitness_of, is_worth_moving
+from gary.core.replication.grades import Grade
 from gary.host_faults import HostFault
 from gary.identity import NodeId
 from gary.shell_commands import shell_command

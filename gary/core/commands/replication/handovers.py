@@ -16,7 +16,8 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.replicated_groups import group_with
 from gary.core.deployments.restores import unfinished
 from gary.core.moves.planning import REASONS_SHOWN_MAX, ranked_targets
-from gary.core.replication.fitness import Grade, SelfReport, fitness_of
+from gary.core.replication.fitness import SelfReport, fitness_of
+from gary.core.replication.grades import Grade
 from gary.core.replication.operations import Handover
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, Slot

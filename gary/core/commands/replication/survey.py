@@ -22,7 +22,8 @@ from gary.core.deployments.replicated_groups import (
 )
 from gary.core.deployments.state import State
 from gary.core.failover.protocol import Record
-from gary.core.replication.fitness import Fitness, SelfReport, fitness_of
+from gary.core.replication.fitness import SelfReport, fitness_of
+from gary.core.replication.grades import Fitness
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, Slot, index_of, service_of
 from gary.shell_commands import shell_command
