@@ -65,7 +65,7 @@ class StatusCommands:
     def _verdict(self, condition: str, deployment: Deployment, surveys: Sequence[Survey]) -> Json:
         """Return the overall state with its causes. ``condition`` is the state according to the document alone."""
         condition = _with_replication(condition, deployment, surveys)
-        if condition == "whole" and not deployment.replication.is_synced:
+        if condition == "whole" and not deployment.replication.is_synced and not deployment.state.is_shared_resource:
             condition = "converging"  # The document may be outdated.
         found = problem_rows(self._node, deployment, surveys)
         return {"state": "degraded" if found else condition, "converged": condition == "whole", "problems": found}

@@ -17,6 +17,11 @@ from tests.gary.state.asking import answers
 from tests.gary.state.recorded import FOLDERS, HERE, UNRELEASED, recorded_answers
 
 PACKED = sorted(path.with_suffix(".tar.xz") for path in HERE.glob("*/*.json"))
+CORRECTED = {
+    # No engine answers the agent, so its replicated data is not served.
+    HERE / folder / "diary.tar.xz": ["/ps/deployments/0/state was 'converging' and is 'degraded'"]
+    for folder in ("0.14.0", "format-7")
+}
 
 
 def differences(recorded: Any, now: Any, where: str = "") -> Iterator[str]:
@@ -41,7 +46,7 @@ def load(packed: Path, directory: Path) -> Any:
 
 @pytest.mark.parametrize("packed", PACKED, ids=lambda path: f"{path.parent.name} {path.name.partition('.')[0]}")
 def test_a_recorded_state_directory_loads_completely(tmp_path: Path, packed: Path) -> None:
-    assert list(differences(recorded_answers(packed), load(packed, tmp_path))) == []
+    assert list(differences(recorded_answers(packed), load(packed, tmp_path))) == CORRECTED.get(packed, [])
 
 
 def test_every_release_has_directories() -> None:
