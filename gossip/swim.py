@@ -151,6 +151,7 @@ class Swim:
         self._joining = Joiner(
             config=config, rng=rng, membership=self._membership, outbox=self._outbox, ping=self._prober.ping
         )
+        self._join_requests: dict[str, tuple[str, float]] = {}
         self._welcomes = RateLimit(config.join_retry_s / 2, each=1, all_=config.joins_answered_max)
         self._version_replies = RateLimit(config.answer_interval_s, each=1, all_=config.joins_answered_max)
         self._quiet_from = ""
@@ -174,6 +175,11 @@ class Swim:
     def member(self, node: str) -> Member | None:
         """Return the member with the id ``node``, whatever its status, or None if it is unknown."""
         return self._membership.get(node)
+
+    def heard_elsewhere_at(self, node: str) -> float | None:
+        """Return when ``node`` last asked to join from an address that the member list does not show yet, or None."""
+        member, (address, at) = self._membership.get(node), self._join_requests.get(node, ("", None))
+        return None if member is None or member.address == address else at
 
     @property
     def known(self) -> int:
@@ -634,6 +640,9 @@ class Swim:
             self._outbox.send(peer, Lane.PROBE, refusal)
             return
         self._counters["joins_welcomed"] += 1
+        if held is not None and held.address != join.address:
+            pending = {node: each for node, each in self._join_requests.items() if self.heard_elsewhere_at(node)}
+            self._join_requests = pending | {sender: (join.address, now)}
         nodes = [self.node, *(member.node for member in self._membership.members() if member.node != self.node)]
         pieces = self._reconciliation.pieces(nodes, now)
         self._outbox.send(peer, Lane.BULK, Welcome(join.attempt, self._welcome()), next(pieces))

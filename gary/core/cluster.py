@@ -391,6 +391,11 @@ class Cluster:
         profile = self._profiles.get(node)
         return node[:8] if profile is None else profile.name
 
+    def address_error(self, node: NodeId) -> str:
+        """Return the cause and the fix if ``node`` says that it cannot be dialled, or an empty string."""
+        gone = HostFault.ADDRESS_GONE
+        return f"{gone.cause}; there, {gone.fix}" if gone in self.faults.get(node, ()) else ""
+
     def view(self, state: State) -> ClusterView:
         """Return a snapshot of the cluster for the placement decisions of the deployment with this ``state``."""
         eligible = {

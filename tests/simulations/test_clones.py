@@ -11,6 +11,7 @@ import pytest
 from gary.core.clones.location import read_location
 from gary.core.clones.original_watch import RECENT_S
 from gary.core.clones.start_check import REBOOT_S, new_node_writes
+from gary.host_faults import HostFault
 from gary.spec import Partition
 from simulations.cluster import Cluster
 from simulations.faults.addresses import AddressChange, Clone, FirewallFlush, change_address, copy_disk, start_checked
@@ -144,6 +145,31 @@ def test_the_home_of_a_database_serves_at_its_new_address(reboots: bool) -> None
     cluster.run(40.0)
     assert len(world.serving()) == 1
     assert reboots or cluster.started() == started
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("rejoins", [True, False])
+def test_a_heal_waits_for_a_home_that_is_slow_to_rejoin_from_a_new_address(rejoins: bool) -> None:
+    world = Replicated()
+    home, cluster = world.deploy(database(Partition.HEAL)), world.cluster
+    cluster.run(20.0)
+    started = cluster.started()
+    change_address(cluster, home, lambda host: None)
+    cluster.run(18.0)
+    if rejoins:
+        cluster.start(home)
+    cluster.run(25.0)
+    assert (cluster.started() == started) is rejoins
+
+
+@pytest.mark.long
+def test_a_failed_copy_names_the_lost_address_of_its_source() -> None:
+    world, gone = Replicated(), HostFault.ADDRESS_GONE
+    home = world.deploy(database(Partition.HOLD))
+    home.fails_transfers = True
+    world.cluster.act(home, lambda agent, now: agent.host_checked(gone, "it is gone", "", now))
+    world.cluster.run(20.0)
+    assert f"cannot copy from {home.name}: {gone.cause}" in str(world.cluster.answer(home, "status", {"app": "shop"}))
 
 
 @pytest.mark.parametrize(("count", "keeps_address", "within_s"), [(3, True, 0.6), (1, False, 5.6)])

@@ -91,6 +91,8 @@ class PeerRequests:
             source, after = source_in(response, self._node.swim.member(node), name), response.get("after")
             if source is None or not isinstance(after, str):
                 failed(f"{name} did not return a valid download ticket")
+            elif error := self._node.cluster.address_error(node):
+                failed(f"{name}: {error}")
             else:
                 given(source, after if after != self._node.node and after in self._deployment.state.holders else "")
 

@@ -165,6 +165,8 @@ class Receiver:
             source = source_in(response, here.swim.member(move.source), name)
             if not self._is_wanted():
                 self._succeeded(_Step.COPY)
+            elif error := here.cluster.address_error(move.source):
+                failed(f"{name}: {error}")
             elif source is not None:
                 here.questions.ask(CopyData(move.id, source, is_final), copied, failed)
             elif self._has_waited_for_stop(move):

@@ -52,6 +52,8 @@ ISOLATED_S = 60.0
 """With ``heal``, a node that reaches no other one waits this long, because it may be the one that is cut off."""
 RECONNECTED_S = 10.0
 """With ``heal``, how long a node that was cut off waits for news of the home."""
+REJOIN_S = 30.0
+"""With ``heal``, how long a holder waits for a home that it has heard at a new address. Its services still run."""
 PROMOTION_S = WAIT_S + 13.0
 """How long a promotion waits for votes."""
 
@@ -167,6 +169,9 @@ class Candidacy:
         if not may_heal or not is_down or not group.is_due(group.wait_until):
             return None
         missing_since = here.cluster.missing_since(responsible)
+        heard_at = here.swim.heard_elsewhere_at(responsible)
+        if heard_at is not None and not group.is_due(min(heard_at, missing_since) + REJOIN_S):
+            return None
         if self._connected_at == math.inf:
             return group.is_due(missing_since + ISOLATED_S) or None
         return group.is_due(max(missing_since + STAGGER_S, self._connected_at + RECONNECTED_S)) or None

@@ -50,7 +50,7 @@ class Transfers:
 
         def transfer_failed(reason: str) -> None:
             self._failures += source in here.cluster.alive
-            failed(reason)
+            failed(here.cluster.address_error(source) or reason)
 
         def pulled(result: PulledSnapshot) -> None:
             store.running, self._failures = None, 0
