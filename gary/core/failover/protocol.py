@@ -176,6 +176,26 @@ def holds_lease(voter: Voter, record: Record, grants: Collection[NodeId]) -> boo
     return voter.is_home and voter.live == record.term and voter.node in grants and record.has_majority(grants)
 
 
+def lacks_only_minimum(stored: Voter, voter: Voter) -> bool:
+    """Whether ``stored`` has all that a lease needs of ``voter``, except the minimum."""
+    record = replace(voter.record, version=stored.record.version, minimum=stored.record.minimum)
+    is_same = (voter.term, voter.grantee, voter.live, record) == (
+        stored.term,
+        stored.grantee,
+        stored.live,
+        stored.record,
+    )
+    return is_same and len(record.voters) == 1
+
+
+def upholds_minimum(record: Record, stored: Record, copy: Position | None) -> bool:
+    """Whether a voter would refuse a candidate below the minimum of ``record``, even after a restart.
+
+    A ``copy`` that reaches the minimum is as good as the stored record, because no candidate's copy may be older.
+    """
+    return stored.rank >= record.rank or reaches_minimum(record, copy)
+
+
 def revise(voter: Voter, record: Record) -> Voter:
     """Return the home's state with ``record`` as the next version of its record, if that differs."""
     assert voter.is_home

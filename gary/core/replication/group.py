@@ -118,7 +118,7 @@ class Group:
                 answer = Kind.GRANT
                 local.save_voter(voter)
         elif report.kind is Kind.GRANT:
-            self.lease.granted(sender, report.number)
+            self.lease.granted(sender, report)
         elif report.kind is Kind.ELECT and election is not None and election.term.candidate == sender:
             # A store that cannot be opened has no copy to offer. One that is still being opened may have a newer one.
             is_known = not local.saved.has_store or local.store.contents is not None or OpenStore in local.store.errors
@@ -186,7 +186,7 @@ class Group:
             elif may_begin:
                 self.candidacy.found()
         self.home.check_holds()
-        if local.store.contents is not None and local.is_durable:
+        if local.store.contents is not None and (local.is_durable or local.is_stored_enough):
             self._thin()
         self.late_copies.advance()
         self.job_results.advance()
@@ -200,6 +200,8 @@ class Group:
         elif local.now >= self._checked_at + CHECK_AGAIN_S:
             self._checked_at = local.now
             local.writes.check()
+            if local.home_intent is not Intent.STAYS:
+                local.save(local.saved, even_if_unchanged=True)  # Only a write shows whether it could store a vote.
             local.here.host_checks.check_start()
         if local.store.errors or local.problem():
             local.writes.check(RENEW_S)
@@ -361,6 +363,13 @@ class Group:
         return {position for position in needed if position is not None}
 
     # Containers
+
+    def failure(self) -> str:
+        """Return why this node does not serve the data although it is the home, or an empty string."""
+        if not self.local.voter.is_home:
+            return ""
+        has_no_lease = self.local.saved.is_fenced and self.lease.has_expired
+        return self.home.failure() or ((self.lease.error or "it has no lease") if has_no_lease else "")
 
     def reason_to_stop(self) -> str:
         """Return why the group's containers on this node must be stopped, or an empty string."""

@@ -7,8 +7,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 
 from gary.core.deployments.host_networks import attachments
-from gary.core.failover.protocol import LEASE_S, RENEW_S, Record, grant, holds_lease
-from gary.core.failover.records import Kind
+from gary.core.failover.protocol import LEASE_S, RENEW_S, Record, grant, holds_lease, upholds_minimum
+from gary.core.failover.records import Kind, Report
 from gary.core.fence_requests import ActivateLease, CloseFence, FenceRequest, PrepareLease, RemoveFence
 from gary.core.replication.participant import EARLY_S, Participant
 from gary.identity import NodeId, Slot
@@ -98,7 +98,7 @@ class Lease:
         if renewal is None:
             if (group.is_due(self._renew_at) or self._is_outdated()) and may_begin():
                 self._prepare(before)
-        elif group.is_durable and holds_lease(group.voter, renewal.record, renewal.grants):
+        elif (group.is_durable or group.is_stored_enough) and holds_lease(group.voter, renewal.record, renewal.grants):
             self._activate(renewal)
         elif group.is_due(renewal.began_at + RENEWAL_S_MAX) and may_begin():
             self._prepare(before)
@@ -112,9 +112,14 @@ class Lease:
         is_current = (self.record.term, self.record.voters) == (record.term, record.voters)
         return not is_current or not self._wanted_addresses() <= self.addresses
 
-    def granted(self, node: NodeId, number: int) -> None:
-        if self._renewal is not None and self._renewal.number == number:
-            self._renewal.grants.add(node)
+    def granted(self, node: NodeId, report: Report) -> None:
+        renewal = self._renewal
+        if (
+            renewal
+            and renewal.number == report.number
+            and upholds_minimum(renewal.record, report.record, report.newest)
+        ):
+            renewal.grants.add(node)
 
     def _prepare(self, before: Callable[[], None]) -> None:
         group, number = self._group, self._group.here.next_number()

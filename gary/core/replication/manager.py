@@ -216,6 +216,10 @@ class ReplicationManager:
         groups = self.groups(deployment).values()
         return {slot: reason for group in groups if (reason := group.reason_to_stop()) for slot in group.local.slots}
 
+    def failures(self, deployment: DeploymentId) -> dict[tuple[Slot, ...], str]:
+        groups = (group for group in self.groups(deployment).values() if group.local.spec is not None)
+        return {group.local.slots: failure for group in groups if (failure := group.failure())}
+
     def is_reclaiming(self, deployment: DeploymentId, slot: Slot) -> bool:
         return any(slot in group.local.slots and group.is_reclaiming for group in self.groups(deployment).values())
 

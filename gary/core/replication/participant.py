@@ -13,7 +13,19 @@ from gary.core.deployments.data_moves import services_of
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.replicated_groups import GroupSpec, is_replicating, replicated_groups
 from gary.core.deployments.state import State
-from gary.core.failover.protocol import BOOT_WAIT_S, NO_TERM, RENEW_S, WAIT_S, Election, Position, Record, Term, Voter
+from gary.core.failover.protocol import (
+    BOOT_WAIT_S,
+    NO_TERM,
+    RENEW_S,
+    WAIT_S,
+    Election,
+    Position,
+    Record,
+    Term,
+    Voter,
+    lacks_only_minimum,
+    upholds_minimum,
+)
 from gary.core.failover.records import (
     Intent,
     Kind,
@@ -153,6 +165,26 @@ class Participant:
         return self.here.write_queue.failure or self._error_of(HostFault.STATE_UNWRITABLE)
 
     @property
+    def is_stored_enough(self) -> bool:
+        """Whether this node's disk fails, and it takes part in leases with the state that it has stored.
+
+        A home does so only if the others could not replace it.
+        """
+        if not self.state_failure or (self.voter.is_home and self.can_others_elect()):
+            return False
+        stored = self.durable
+        return replace(self.saved, voter=stored.voter) == stored and lacks_only_minimum(stored.voter, self.voter)
+
+    def unwritable_voters(self) -> set[NodeId]:
+        """Return the other voters that report that they cannot store their state."""
+        faults, others = self.here.cluster.faults, self.record.all_voters - {self.here.node}
+        return {node for node in others if HostFault.STATE_UNWRITABLE in faults.get(node, ())}
+
+    def can_others_elect(self) -> bool:
+        others = self.record.all_voters - self.unwritable_voters() - {self.here.node}
+        return self.record.has_majority([node for node in others if node in self.here.cluster.alive])
+
+    @property
     def is_converting(self) -> bool:
         """Whether this node has yet to move the group's data into or out of replicated storage."""
         if self.is_dropped:
@@ -203,14 +235,14 @@ class Participant:
 
     # Durable state and messages
 
-    def save(self, saved: SavedGroup) -> None:
+    def save(self, saved: SavedGroup, *, even_if_unchanged: bool = False) -> None:
         def written(now: float) -> None:
             self.durable = saved
             self._unwritten -= 1
             self._flush()
             self._look_soon()
 
-        if saved != self.saved and not self.is_dropped:
+        if (even_if_unchanged or saved != self.saved) and not self.is_dropped:
             self.saved = saved
             self._unwritten += 1
             write = stored_records.put_group(saved.store.deployment, self.id, encode_saved(saved))
@@ -229,13 +261,15 @@ class Participant:
     ) -> None:
         """Send this node's present state to the members among ``nodes``, once it is on disk.
 
-        While the disk fails, a message that grants nothing and asks for no lease is sent with the stored state.
+        While the disk fails, a message that promises nothing beyond the stored state is sent with that state.
         """
         if self.is_dropped:
             return
         is_stalled = bool(self.state_failure) and kind in (Kind.QUERY, Kind.REPLY, Kind.RENEW) and not number
-        voter = self.durable.voter if is_stalled else self.voter
         newest = None if self.writes.error else self.store.newest
+        if kind in (Kind.RENEW, Kind.GRANT) and self.is_stored_enough:
+            is_stalled = kind is Kind.RENEW or upholds_minimum(self.record, self.durable.voter.record, newest)
+        voter = self.durable.voter if is_stalled else self.voter
         report = Report(
             kind, number, voter.term, voter.record, newest, self.problem(), self.obstacle(), election, since
         )

@@ -35,6 +35,8 @@ class Recruiting:
     def advance(self, leased: Record | None, target: NodeId) -> None:
         """Revise the record. ``leased``: that of the current lease, if any. ``target``: that of a move, if any."""
         group, spec = self._group, self._group.spec
+        if not group.record.has_majority(group.record.all_voters - group.unwritable_voters()):
+            return  # They could not store a new record, and so would grant no more leases.
         lost = self._lost()
         if spec is not None:
             holders = self._holders(spec.settings.copies, lost, target)

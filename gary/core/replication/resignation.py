@@ -23,7 +23,6 @@ from gary.core.replication.grades import Fitness, Grade
 from gary.core.replication.lease import Lease
 from gary.core.replication.participant import Participant
 from gary.core.snapshot_requests import StartFromSnapshot
-from gary.host_faults import HostFault
 from gary.identity import NodeId
 from gary.spec import Partition
 
@@ -207,12 +206,11 @@ class Resignation:
 
     def _can_be_replaced(self, attempt: _Attempt) -> bool:
         """Whether the holders can take over while this node keeps its live data, and so does not vote."""
-        group, cluster = self._group, self._group.here.cluster
+        group = self._group
         if len(group.record.all_voters) == 1:
             is_healing = group.spec is not None and group.spec.mode is Partition.HEAL
             return is_healing and (self._lease.covers_all or not attempt.was_running)
-        up = (node for node in group.record.all_voters - {group.here.node} if node in cluster.alive)
-        return group.record.has_majority([n for n in up if HostFault.STATE_UNWRITABLE not in cluster.faults.get(n, ())])
+        return group.can_others_elect()
 
     # How
 
