@@ -6,7 +6,7 @@ Container addresses come from the deployments' documents. Host addresses and liv
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from ipaddress import IPv4Network
@@ -16,6 +16,8 @@ from gary.core.clock import Clock
 from gary.core.cluster import Cluster
 from gary.core.cluster_sockets import ClusterSockets
 from gary.core.conditions import Conditions
+from gary.core.deployments.address_allocation import is_occupied
+from gary.core.deployments.address_claims import ingress_network
 from gary.core.deployments.addresses import SharedEndpoint
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.connection_draining import Wait
@@ -104,6 +106,9 @@ class Networking:
         """The network and address of each container in the last applied configuration."""
         self._unconnected: set[DeploymentId] = set()
         """The deployments with a container that waits for its network to be set up."""
+        self._taken_ports: set[tuple[str, int]] = set()
+        self._blocked_ports: dict[DeploymentId, set[tuple[str, int]]] = {}
+        """The ingress ports that this host cannot forward, because it uses their network's range for something else."""
         self._revision = 0
         """How many times the desired configuration has been computed."""
         self._applied_revision = 0
@@ -231,6 +236,22 @@ class Networking:
             held = self._deployments.get(id)
             if held is not None and any(claim.node == self._swim.node for claim in held.state.subnets):
                 self._deployments_with_networks.add(id)
+        if changed or any(id not in self._deployments for id in self._blocked_ports):
+            ids = (id for id in (*changed, *self._blocked_ports) if id in self._deployments)
+            self._blocked_ports = {id: ports for id in ids if (ports := set(self._find_blocked_ports(id)))}
+            self._publish_ports()
+
+    def _find_blocked_ports(self, id: DeploymentId) -> Iterator[tuple[str, int]]:
+        deployment = self._deployments[id]
+        state = deployment.state
+        for service in (each for each in state.services.values() if each.ingress):
+            network = ingress_network(state, deployment.view(), service)
+            is_outside = network in state.allocation.ranges and self._swim.node not in state.allocation.subnets(network)
+            if is_outside and is_occupied(state.allocation.ranges[network], self.occupied(id)):
+                yield from ((port.protocol, port.host) for port in service.ingress if port.host is not None)
+
+    def _publish_ports(self) -> None:
+        self._paths.publish_ports(sorted(self._taken_ports.union(*self._blocked_ports.values())))
 
     def _is_starting_up(self) -> bool:
         """Whether the agent has just started and still lacks the peer data to configure networks.
@@ -309,7 +330,8 @@ class Networking:
             self._evaluate(id)
         self._applied_revision = self._revision
         users = Counter((*taken, *((to.protocol, to.host_port) for each in wanted.networks for to in each.ingress)))
-        self._paths.publish_ports(sorted(port for port, count in users.items() if count > 1))
+        self._taken_ports = {port for port, count in users.items() if count > 1}
+        self._publish_ports()
         if failure != self.failure:
             self.failure = failure
             self._events.tell("network", failure or "the private networks are configured correctly again")

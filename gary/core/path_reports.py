@@ -22,7 +22,8 @@ class PathReport:
     - ``mtus``: the peers that only smaller packets reach, with the largest size that does.
     - ``witnesses``: the nodes that are asked to exchange probes with this one, although they share no network.
     - ``reaches_others``: a path is broken, but another one works.
-    - ``taken_ports``: the ingress ports, as protocol and number, that another program or application also uses.
+    - ``taken_ports``: the ingress ports, as protocol and number, that another program or application also uses, or
+      whose network the host cannot join.
     """
 
     broken: tuple[NodeId, ...] = ()

@@ -18,6 +18,7 @@ from gary.core.agent import Agent
 from gary.core.commands.doctor.conditions import application_findings
 from gary.core.commands.problem_json import problem_gauges
 from simulations.host import Host
+from tests.simulations.replicated import Replicated, database
 from tests.simulations.support import cluster_of, settled
 
 
@@ -127,3 +128,51 @@ def test_a_port_that_is_used_twice_degrades_only_the_applications_that_publish_i
     listing = cluster.answer(cluster.hosts[0], "ps")
     assert [row["state"] for row in listing["deployments"]] == ["degraded", "degraded", "whole"]
     assert "  n1: another program or application also uses port 80/tcp" in degraded_lines(listing)
+
+
+def test_an_ingress_port_is_reported_while_a_route_keeps_a_member_out_of_the_network() -> None:
+    cluster = cluster_of(2, 1, has_private_networks=True)
+    first, second = cluster.hosts
+    assert second.private_network is not None
+    second.private_network.routes = ("10.0.0.0/8",)
+    cluster.run(61.0)
+    web = "{image: web, ports: [{target: 80, published: 80, mode: ingress}]}"
+    cluster.deploy(first, load(None, {}, text=f"{{name: shop, services: {{web: {web}}}}}"))
+    cluster.run(15.0)
+    cause = "port 80/tcp is closed, because the network's address range is in use on the host"
+    assert degraded_lines(cluster.answer(first, "ps"))[1:] == [f"  {second.name}: {cause}"]
+    second.private_network.routes = ()
+    cluster.run(61.0)
+    assert cluster.answer(first, "ps")["deployments"][0]["state"] == "whole"
+
+
+def test_a_node_does_not_say_whole_before_it_has_synced() -> None:
+    shop = Shop("")
+    assert isinstance(shop.witness.agent, Agent)
+    (deployment,) = shop.witness.agent.deployments.values()
+    assert shop.ask("ps", shop.witness)["deployments"][0]["state"] == "whole"
+    shop.cluster.cut(shop.witness)
+    deployment.replication.resume(shop.witness.agent.here.clock.now)
+    assert shop.cluster.answer(shop.witness, "ps")["deployments"][0]["state"] == "converging"
+
+
+@pytest.mark.long
+def test_a_home_without_a_lease_has_an_event_and_a_metric_until_it_serves_again() -> None:
+    world = Replicated()
+    home, cluster = world.deploy(database()), world.cluster
+    assert isinstance(home.agent, Agent)
+    here, others = home.agent.here, [host for host in cluster.hosts if host is not home]
+    cluster.run(20.0)
+    for host in others:
+        cluster.kill(host)
+    cluster.run(25.0)
+    line = f"{home.name}: the data of web/1 is not served: it has no lease"
+    assert degraded_lines(cluster.answer(home, "ps"))[1:] == [f"  {line}"]
+    assert problem_gauges(here)["problems"] == {(("host", home.name), ("cause", "data_not_served")): 1}
+    for host in others:
+        cluster.start(host)
+    world.until_served(30.0)
+    assert [each.message for each in here.events.past if each.kind == "problem"] == [
+        f"began on {line}",
+        f"ended on {line}",
+    ]

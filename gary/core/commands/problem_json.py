@@ -9,11 +9,9 @@ from typing import TYPE_CHECKING
 from gary.core.commands.command import Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.problems import Problem, host_problems, problems
+from gary.core.deployments.problems import Problem, host_problems, of_home, problems
 from gary.core.deployments.state import State
 from gary.identity import NodeId
-from gary.problem_codes import ProblemCode
-from gary.shell_commands import shell_command
 from gossip import Status
 
 if TYPE_CHECKING:
@@ -34,17 +32,16 @@ def problem_rows(here: CommandedNode, deployment: Deployment, surveys: Sequence[
     members = filter(None, map(here.swim.member, state.holders))
     suspects = {member.node for member in members if member.status is Status.SUSPECT}
     found = problems(state, deployment.view(), here.cluster.paths, names, here.clock.wall_s(), suspects)
-    found += _of_homes(state, surveys)
+    found += (
+        _of_homes(state, surveys) if surveys else of_home(state, here.node, here.replicator.failures(deployment.id))
+    )
     return [problem.to_json(names) for problem in found[:PROBLEMS_MAX]]
 
 
 def _of_homes(state: State, surveys: Sequence[Survey]) -> Iterator[Problem]:
     for each in surveys:
-        has_run = any(p.once_healthy and p.slot in each.slots for p in state.promises_of(each.record.home))
-        if each.is_active and has_run and each.home is not None and each.home.failure:
-            cause = f"the data of {each.name} is not served: {each.home.failure}"
-            fix = shell_command("for the state of its copies, see: gary status {}", state.name)
-            yield Problem(each.record.home, ProblemCode.DATA_NOT_SERVED, cause, fix)
+        if each.is_active and each.home is not None and each.home.failure:
+            yield from of_home(state, each.record.home, {each.slots: each.home.failure})
 
 
 def host_problem_rows(here: CommandedNode) -> list[Json]:

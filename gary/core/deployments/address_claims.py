@@ -173,14 +173,15 @@ def is_internal(state: State, network: str) -> bool:
     return any(candidate.name == network and candidate.internal for candidate in networks)
 
 
-def ingress_network(state: State, view: ClusterView, service: Service) -> str:
-    """Return the network through which this node forwards the service's published ports; empty if it forwards none.
+def forwarding_network(state: State, service: Service) -> str:
+    """Return the service's first network that is not shared, because not every member is attached to a shared one."""
+    return next((network for network in networks_in_order(state, service) if network in state.networks), "")
 
-    Shared networks are not used for this, because not every member is attached to them.
-    """
-    own = [network for network in networks_in_order(state, service) if network in state.networks]
+
+def ingress_network(state: State, view: ClusterView, service: Service) -> str:
+    """Return the network through which this node forwards the service's published ports; empty if it forwards none."""
     is_entry = not service.entries or view.node in view.entries.get(service.name, ())
-    return own[0] if service.ingress and is_entry and own else ""
+    return forwarding_network(state, service) if service.ingress and is_entry else ""
 
 
 # Ranges

@@ -454,7 +454,7 @@ class Deployment:
         self._operate(containers, now, wake_up)
         if self.state is not state:  # A one-off container may have got its addresses.
             self.slot_supervisor.one_offs.advance(self.state, now, wake_up)
-        self._problems.consider(self.state, view, wake_up)
+        self._problems.consider(self.id, self.state, view, wake_up)
         self.departure.consider(view, containers, now, wake_up, has_pending_deploy=self.pending_deploy is not None)
 
     def _record_membership(self, state: State, draft: Draft) -> None:

@@ -158,6 +158,9 @@ class Replicator(Protocol):
     def look_soon(self, deployment: DeploymentId) -> None:
         """Schedule a check of the deployment's groups, because the next step may be due."""
 
+    def failures(self, deployment: DeploymentId) -> Mapping[tuple[Slot, ...], str]:
+        """Return why this node does not serve the groups whose home it is, by their slots."""
+
     def reasons_to_stop(self, deployment: DeploymentId) -> Mapping[Slot, str]:
         """Return the slots whose containers must not run on this node now, each with the reason."""
 

@@ -9,6 +9,7 @@ from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduled_runs import overdue_times
 from gary.core.deployments.state import State
+from gary.identity import DeploymentId
 from gary.problem_codes import ROUTINE
 
 if TYPE_CHECKING:
@@ -20,17 +21,18 @@ class ProblemLog:
         self._node = here
         self._logged: list[Problem] = []
 
-    def consider(self, state: State, view: ClusterView, wake_up: WakeUp) -> None:
-        paths = self._node.cluster.paths
-        if not (self._logged or paths or view.faults or view.unreachable or view.entries or state.runs):
+    def consider(self, id: DeploymentId, state: State, view: ClusterView, wake_up: WakeUp) -> None:
+        paths, failures = self._node.cluster.paths, self._node.replicator.failures(id)
+        if not (self._logged or paths or failures or view.faults or view.unreachable or view.entries or state.runs):
             return
-        from gary.core.deployments.problems import problems
+        from gary.core.deployments.problems import of_home, problems
 
         clock, names = self._node.clock, self._node.cluster.display_name
         for _, _, overdue_s in overdue_times(state, view):
             if overdue_s > clock.wall_s():
                 wake_up.by(overdue_s - clock.wall_offset_s)
         before, found = self._logged, problems(state, view, paths, names, clock.wall_s())
+        found += of_home(state, view.node, failures)
         self._logged = [each for each in found if each.code not in ROUTINE]
         for change, listed, others in (("ended", before, self._logged), ("began", self._logged, before)):
             for problem in (each for each in listed if each not in others):

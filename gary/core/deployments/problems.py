@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
 
-from gary.core.deployments.address_claims import networks_in_order
+from gary.core.deployments.address_claims import forwarding_network, networks_in_order
 from gary.core.deployments.addresses import networks_of
 from gary.core.deployments.assignment import (
     current_assignments,
@@ -58,6 +58,14 @@ def of_paths(node: NodeId, view: ClusterView, names: Naming, is_needed: Callable
         if peer in view.alive and is_needed(peer) and all(each.condition is not Condition.NETWORK for each in faults):
             fix = "allow the WireGuard port (by default UDP 51820) between the two hosts"
             yield Problem(node, ProblemCode.UNREACHABLE, f"container traffic does not reach {names(peer)}", fix)
+
+
+def of_home(state: State, node: NodeId, failures: Mapping[tuple[Slot, ...], str]) -> Iterator[Problem]:
+    """``failures``: why the home ``node`` does not serve replicated data, by the slots of each group."""
+    for slots, failure in failures.items():
+        if any(promise.once_healthy and promise.slot in slots for promise in state.promises_of(node)):
+            fix = shell_command("for the state of its copies, see: gary status {}", state.name)
+            yield Problem(node, ProblemCode.DATA_NOT_SERVED, f"the data of {slots[0]} is not served: {failure}", fix)
 
 
 def host_problems(node: NodeId, view: ClusterView, names: Naming) -> list[Problem]:
@@ -153,10 +161,14 @@ def _not_responding(node: NodeId) -> Problem:
 
 def _of_ports(state: State, view: ClusterView, paths: Mapping[NodeId, PathReport]) -> Iterator[Problem]:
     for node in filter(paths.__contains__, live_members(state, view)):
-        for port in (port for service in _published_on(state, view, node) for port in service.ingress):
+        for service, port in ((each, port) for each in _published_on(state, view, node) for port in each.ingress):
             if (port.protocol, port.host) in paths[node].taken_ports:
-                cause = f"another program or application also uses port {port.host}/{port.protocol}"
-                yield Problem(node, ProblemCode.PORT_CLOSED, cause, "free the port, or publish another one")
+                network, name = forwarding_network(state, service), f"port {port.host}/{port.protocol}"
+                cause, fix = f"another program or application also uses {name}", "free the port, or publish another one"
+                if network and node not in state.allocation.subnets(network):
+                    cause = f"{name} is closed, because the network's address range is in use on the host"
+                    fix = "remove the route that overlaps it, or exclude the host with x-gary.entries"
+                yield Problem(node, ProblemCode.PORT_CLOSED, cause, fix)
     for service in (service for service, nodes in view.entries.items() if not nodes):
         cause, fix = f"no live node may publish the ports of {service}", "compare its x-gary.entries with 'gary nodes'"
         yield Problem("", ProblemCode.PORT_CLOSED, cause, fix)

@@ -155,9 +155,9 @@ def own_report(group: Group) -> MemberReport:
         _snapshots(group),
         _operations(group),
         is_home=is_home,
-        failure=_failure(group) if is_home else "",
+        failure=group.failure(),
         is_data_missing=is_home and group.home.failure() == DATA_MISSING,
-        lacks_only_lease=is_home and bool(_failure(group)) and not group.home.failure(),
+        lacks_only_lease=bool(group.failure()) and not group.home.failure(),
         is_running=is_running,
         failing=failing,
         errors=list(dict.fromkeys(filter(None, (local.problem(), *local.store.errors.values(), contents.size_error)))),
@@ -181,11 +181,6 @@ def operation_id(group: Group, kind: str, operation: Operation) -> str:
     here = group.local.here
     named = here.node, here.boot_epoch, group.local.id, kind, operation.began_at
     return hashlib.blake2b(repr(named).encode(), digest_size=8).hexdigest()
-
-
-def _failure(group: Group) -> str:
-    has_no_lease = group.local.saved.is_fenced and group.lease.has_expired
-    return group.home.failure() or ((group.lease.error or "it has no lease") if has_no_lease else "")
 
 
 def _health(group: Group) -> tuple[bool, str]:
