@@ -183,7 +183,8 @@ class HandshakeLimiter:
         for remote in self._waited & self._waiting.keys():
             self._disconnect(remote)
         self._waited = frozenset(self._waiting)
-        before, self._left_behind = self._left_behind, frozenset(self._closed())
+        may_leak = len(_open_files()) > self._left_behind_max
+        before, self._left_behind = self._left_behind, frozenset(self._closed() if may_leak else ())
         if len((self._left_behind & before) - self._reported) > self._left_behind_max:
             self._reported = self._left_behind
             self._listen_again()
@@ -313,10 +314,10 @@ def open_sockets() -> Iterator[tuple[int, socket.socket]]:
                 sock.detach()
 
 
-def _open_files() -> Iterable[int]:
+def _open_files() -> Sequence[int]:
     """Return this process's open descriptors. If none is free to list them, all up to the limit are in use."""
     try:
-        return [int(entry.name) for entry in OPEN_FILES.iterdir()]
+        return list(map(int, os.listdir(OPEN_FILES)))  # noqa: PTH208 - paths would cost idle CPU time
     except OSError:
         return range(resource.getrlimit(resource.RLIMIT_NOFILE)[0])
 
