@@ -24,6 +24,7 @@ from tests.simulations.support import Safely, app, cluster_of, is_whole, per_hos
 pytestmark = pytest.mark.long
 
 CHECK = Healthcheck(test=("CMD", "true"))
+VOLUME = Mount(MountType.VOLUME, "data", "/data")
 FAULTS = [EngineDown(), EngineHang(), RuncFails(), DiskErrors()]
 
 
@@ -176,17 +177,31 @@ def test_a_broken_application_is_no_fault_and_moves_no_other(cluster: Cluster) -
 @pytest.mark.parametrize(
     "settings",
     [
-        {"mounts": (Mount(MountType.VOLUME, "data", "/data"),), "partition": Partition.HOLD},
+        {"mounts": (VOLUME,), "partition": Partition.HOLD},
+        {"mounts": (VOLUME,), "partition": Partition.HEAL},
         {"mounts": (Mount(MountType.VOLUME, "", "/data"),)},
         {"restart": RestartPolicy(RestartCondition.NONE)},
     ],
-    ids=["volume", "anonymous volume", "runs once"],
+    ids=["volume", "volume with heal", "anonymous volume", "runs once"],
 )
 def test_data_and_running_jobs_stay(cluster: Cluster, fault: HostFault, settings: dict[str, Any]) -> None:
     before = settled(cluster, app(1, **settings)).started()
     report(cluster, split(cluster)[0], fault=fault)
     cluster.run(20.0)
     assert cluster.started() == before
+
+
+@pytest.mark.parametrize("fault", [EngineDown(), RuncFails()], ids=repr)
+def test_a_heal_service_without_copies_leaves_its_data_once_its_container_has_stopped(
+    cluster: Cluster, fault: Fault
+) -> None:
+    host, others = split(settled(cluster, app(1, mounts=(VOLUME,), partition=Partition.HEAL)))
+    (container,) = before = cluster.started()
+    inject(cluster, fault, host)
+    cluster.run(40.0)
+    assert cluster.started() == before
+    host.engine.crash(container, cluster.clock.now)
+    assert cluster.run_until(lambda: runs(cluster, 1, others), 30.0)
 
 
 def test_a_faulty_host_gets_only_the_work_that_no_other_can_take(cluster: Cluster) -> None:

@@ -13,7 +13,7 @@ from gary.core.deployments.updates.choose_settings import is_job
 from gary.host_faults import HostFault
 from gary.identity import NodeId
 from gary.reasons import ReasonCode
-from gary.spec import Mode, RestartCondition, Service
+from gary.spec import Mode, RestartCondition, Service, sources
 
 FAULTS_SINCE = 7
 """Nodes that read this format know of faults."""
@@ -23,7 +23,8 @@ _BLOCKING_UPDATES = (HostFault.ENGINE_NOT_RESPONDING, HostFault.CANNOT_START_CON
 def is_movable(state: State, promise: Promise) -> bool:
     """Whether the document shows that another node could start the slot without losing data or repeating a job.
 
-    A scheduled job can move, because its new node waits for the end of a run.
+    A scheduled job can move, because its new node waits for the end of a run. The volumes of a ``partition: heal``
+    service count as data. Such a slot moves only as any failing one does, once its container has stopped.
     """
     service = state.promised(promise)
     if service is None or state.spec is None or service.mode is Mode.GLOBAL or state.format < HOMES_SINCE:
@@ -32,7 +33,12 @@ def is_movable(state: State, promise: Promise) -> bool:
     if (runs_once and not service.schedule) or promise.reason_code is ReasonCode.COMPLETED:
         return False
     together = (state.promise(promise.node, slot) for slot in (promise.slot, *slots_on_same_host(state, promise.slot)))
-    return not is_stateful(state, promise.slot, [each.slot for each in together if each and each.has_anonymous_data])
+    return not is_stateful(state, promise.slot, ()) and not any(each and _writes_data(state, each) for each in together)
+
+
+def _writes_data(state: State, promise: Promise) -> bool:
+    service = state.promised(promise)
+    return promise.has_anonymous_data or (service is not None and bool(sources(service)))
 
 
 def has_better_node(view: ClusterView, node: NodeId, service: Service | None) -> bool:
