@@ -58,6 +58,11 @@ def colocated_slots(spec: Spec, slot: Slot) -> list[Slot]:
     return [other for other in slots if other != slot]
 
 
+def writes_volume(service: Service | None) -> bool:
+    """Whether the service writes to a named volume or to a directory of its host."""
+    return service is not None and bool(_sources(service, is_written=True))
+
+
 def version_of(service: Service) -> tuple[object, ...]:
     """Return the parts of a service that simulated operators change in an update."""
     return service.image, *(file.payload for file in service.files if not file.external)

@@ -9,10 +9,10 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
+from ipaddress import IPv4Network
 from typing import Any, Final
 
 from gary.host_faults import HostFault
-from gary.network.base import router_of
 from gary.network.memory import MemoryNetwork, MemoryWire
 from gary.runtime.base import StartRequest
 from gary.spec import Partition, Service
@@ -92,7 +92,8 @@ class _Traffic:
             for port in network.ingress:
                 for target, request in self._known.items():
                     if target[0] == network.id and any(each.host == port.host_port for each in request.service.ingress):
-                        failures = self._send(entry, router_of(network.subnets[0]), target, port.replicas)
+                        router = str(IPv4Network(network.subnets[0])[1])
+                        failures = self._send(entry, router, target, port.replicas)
                         yield request.application, port.host_port, list(failures)
 
     def is_cut_off(self, host: MemoryNetwork) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import Final
 
 from gary.core.deployments.document import Document
 from gary.core.deployments.document_entries import PROMISES
@@ -13,8 +14,12 @@ from gary.reasons import ReasonCode
 from gary.storage.base import AppendChanges, PutSnapshot
 from simulations.checkers.base import Checker
 from simulations.checkers.documents import active_groups, active_promises, finished_moves, is_former_member
+from simulations.checkers.expected import writes_volume
 from simulations.cluster import Cluster
 from simulations.host import AnyAgent, Host
+
+UNWRITABLE_S: Final = 200.0
+"""How long a node may count as unable to write after its last refused write. A flapping fault is held for 160 s."""
 
 
 class Takeovers(Checker):
@@ -31,15 +36,15 @@ class Takeovers(Checker):
     def __init__(self) -> None:
         super().__init__()
         self._seen: set[tuple[DeploymentId, Slot, Claim]] = set()
-        self._unwritable: set[NodeId] = set()
-        """The nodes whose disks have refused a write."""
+        self._refused_at_s: dict[NodeId, float] = {}
+        """When each node's disk last refused a write."""
 
     def performs(self, cluster: Cluster, host: Host, effect: Effect) -> None:
         assert isinstance(effect, Persist)
         agent = host.agent
         assert agent is not None
         if host.storage.failing:
-            self._unwritable.add(host.node)
+            self._refused_at_s[host.node] = cluster.clock.now
         stated = (write.deployment for write in effect.writes if isinstance(write, AppendChanges | PutSnapshot))
         for id in dict.fromkeys(stated):
             deployment = agent.deployments.get(id)
@@ -48,7 +53,9 @@ class Takeovers(Checker):
             for mine in deployment.state.promises_of(host.node):
                 if (id, mine.slot, mine.claim) not in self._seen:
                     self._seen.add((id, mine.slot, mine.claim))
-                    for runner in _known_runners(agent, deployment.document, mine, self._unwritable):
+                    since_s = cluster.clock.now - UNWRITABLE_S
+                    unwritable = {node for node, at_s in self._refused_at_s.items() if at_s >= since_s}
+                    for runner in _known_runners(agent, deployment.document, mine, unwritable):
                         name = next(other.name for other in cluster.live() if other.node == runner)
                         self.found(cluster, f"{host.name} took over {mine.slot}, which is healthy on {name}")
 
@@ -72,7 +79,7 @@ def _known_runners(agent: AnyAgent, document: Document, mine: Promise, unwritabl
         # A claim is higher than all that its node knew. The promise may have been rewritten before it was submitted.
         was_known = other.claim.lamport < mine.claim.lamport
         # A node that cannot write cannot correct its report. Its slots without data may be taken.
-        has_data = state.has_data(other.slot) or other.has_anonymous_data
+        has_data = writes_volume(state.service(other.slot)) or other.has_anonymous_data
         is_stale = other.node in unwritable and other.node in mine.instead_of and not has_data
         if (
             is_there
