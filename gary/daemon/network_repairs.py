@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator
 from functools import partial
 from typing import Protocol, runtime_checkable
 
+from gary.daemon.container_link_watch import ContainerLinks, keep_connected
 from gary.daemon.engine_network_watch import Engine, EngineWatch
 from gary.host_faults import HostFault
 from gary.network.base import HostNetwork
@@ -17,9 +18,12 @@ class _RepairingNetwork(Protocol):
     async def keep_repaired(self, report: Callable[[str], None]) -> None: ...
 
 
+class _Checks(Engine, ContainerLinks, Protocol): ...
+
+
 @runtime_checkable
 class _BridgeRuntime(Protocol):
-    def network_checks(self) -> Engine: ...
+    def network_checks(self) -> _Checks: ...
 
 
 def repairs(
@@ -31,3 +35,4 @@ def repairs(
         for runtime in runtimes:
             if isinstance(runtime, _BridgeRuntime):
                 yield EngineWatch(runtime.network_checks(), report).run()
+                yield keep_connected(runtime.network_checks())

@@ -1,10 +1,12 @@
-"""The requests to Docker that ``gary.daemon.engine_network_watch`` needs."""
+"""The requests to Docker that ``gary.daemon.network_repairs`` needs."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Collection
+import logging
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
+from pathlib import Path
 from typing import Any, Final
 
 from aiodocker import DockerError
@@ -12,8 +14,10 @@ from aiodocker import DockerError
 from gary.network.base import network_at
 from gary.runtime.docker_connection import NAME, REQUEST_S_MAX, Connection
 from gary.runtime.docker_errors import shorten_error
-from gary.runtime.docker_networks import LABEL_NETWORK
+from gary.runtime.docker_networks import LABEL_NETWORK, joined
 from gary.runtime.errors import EngineUnavailable
+
+_log = logging.getLogger(__name__)
 
 _TEST_NETWORK: Final = {"Name": "gary-check", "CheckDuplicate": True, "IPAM": {"Config": [{"Subnet": "198.18.0.0/30"}]}}
 """RFC 2544 reserves the subnet, so it hides no real host."""
@@ -40,6 +44,32 @@ class DockerNetworkChecks:
             places = [place for each in networks for place in each.values()]
             return {place.get(key, "") for place in places for key in ("IPAddress", "GlobalIPv6Address")}
 
+    async def attached(self) -> Mapping[str, Sequence[str]]:
+        await self._connection.connect()
+        listed = await self._list("containers/json") if self._is_local_docker() else ()
+        found: dict[str, list[str]] = {}
+        with self._connection.translated():
+            for entry in listed:
+                for name in filter(network_at, joined(entry)):
+                    found.setdefault(name, []).append(entry["Id"])
+        return found
+
+    async def reconnect(self, container: str, bridge: str) -> bool:
+        shown = await self._list(f"containers/{container}/json")
+        with self._connection.translated():
+            place, pid = shown["NetworkSettings"]["Networks"].get(bridge, {}), shown["State"]["Pid"]
+        if not place.get("IPAddress") or not _has_lost(pid, place["IPAddress"]):
+            return False
+        endpoint = {key: place.get(key) for key in ("IPAMConfig", "Links", "MacAddress")}
+        try:
+            async with self._connection.engine(REQUEST_S_MAX) as docker:
+                for verb, body in (("disconnect", {"Force": True}), ("connect", {"EndpointConfig": endpoint})):
+                    await docker._query_json(f"networks/{bridge}/{verb}", "POST", data={"Container": container, **body})
+        except DockerError as error:
+            _log.warning("cannot connect container %.12s to %s again; restart it: %s", container, bridge, error.message)
+            return False
+        return True
+
     async def network_error(self) -> str:
         await self._delete_test_network()
         try:
@@ -63,3 +93,11 @@ class DockerNetworkChecks:
                 return await docker._query_json(path, params=parameters)
         except DockerError as error:
             raise EngineUnavailable(NAME, error.message) from error
+
+
+def _has_lost(pid: int, address: str) -> bool:
+    """Whether the process runs, and its network namespace does not have ``address``."""
+    try:
+        return address not in Path(f"/proc/{pid}/net/fib_trie").read_text().split()
+    except OSError:
+        return False

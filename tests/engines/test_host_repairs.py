@@ -118,6 +118,18 @@ def test_each_part_that_traffic_needs_is_repaired(pair: Cluster) -> None:
     assert pair.placed() == started
 
 
+def test_the_veth_of_a_container_is_repaired_without_a_restart(pair: Cluster) -> None:
+    first, second = deploy(pair)
+    started = pair.placed()
+    veth = f"$(ip -brief link show master {bridge_of(second)} | grep -o '^veth[^@]*')"
+    for damage in (f"ip link set {veth} down", f"ip link delete {veth}"):
+        for host in (first, second):
+            host.machine.run(["sh", "-ec", damage])
+        timed(pair, damage, lambda: is_served(first, second))
+    assert pair.placed() == started
+    assert "8081" in first.docker("ps", "--format={{.Ports}}")
+
+
 @pytest.mark.soak
 def test_a_setup_that_keeps_failing_and_a_deleted_bridge_are_reported(pair: Cluster) -> None:
     first, second = deploy(pair)

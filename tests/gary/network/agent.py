@@ -2,6 +2,7 @@
 
 A ``Wanted`` is applied. None returns the obstacles to having a network, and ``Taken`` the IP ranges in use. A pair is
 the name of another method, and its argument. A list of IO requests goes through the daemon's ``IoHandler`` at once.
+``"keep_repaired"`` starts that method in the background.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ def io_handler(settings: NetworkSettings, network: LinuxNetwork) -> Any:
 
 
 async def main(settings: NetworkSettings) -> None:
-    network, handler = LinuxNetwork(settings), None
+    network, handler, tasks = LinuxNetwork(settings), None, []
     reader = asyncio.StreamReader(limit=1 << 24)
     await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(reader), sys.stdin)
     while line := await reader.readline():
@@ -38,6 +39,8 @@ async def main(settings: NetworkSettings) -> None:
         try:
             if wanted is Taken:
                 result = await network.taken()
+            elif wanted == "keep_repaired":
+                tasks.append(asyncio.create_task(network.keep_repaired(lambda error: None)))
             elif isinstance(wanted, tuple):
                 result = await getattr(network, wanted[0])(wanted[1])
             elif isinstance(wanted, list):

@@ -164,6 +164,9 @@ class Agent:
         assert isinstance(failed, list)
         return failed
 
+    def keep_repaired(self) -> None:
+        self._request("keep_repaired")
+
     def taken(self) -> Sequence[Taken]:
         response = self._request(Taken)
         assert isinstance(response, list)
@@ -183,7 +186,9 @@ class Agent:
         assert isinstance(response, dict), response
         return response
 
-    def _request(self, request: Wanted | list[IoRequest[None]] | tuple[str, object] | type[Taken] | None) -> object:
+    def _request(
+        self, request: Wanted | list[IoRequest[None]] | tuple[str, object] | type[Taken] | str | None
+    ) -> object:
         assert self._process is not None
         assert self._process.stdin is not None
         assert self._process.stdout is not None
