@@ -169,8 +169,8 @@ def _of_ports(state: State, view: ClusterView, paths: Mapping[NodeId, PathReport
                     cause = f"{name} is closed, because the network's address range is in use on the host"
                     fix = "remove the route that overlaps it, or exclude the host with x-gary.entries"
                 yield Problem(node, ProblemCode.PORT_CLOSED, cause, fix)
-    for service in (service for service, nodes in view.entries.items() if not nodes):
-        cause, fix = f"no live node may publish the ports of {service}", "compare its x-gary.entries with 'gary nodes'"
+    for name in (name for name, nodes in view.entries.items() if not nodes):
+        cause, fix = f"no live node may publish the ports of {name}", "compare its x-gary.entries with 'gary nodes'"
         yield Problem("", ProblemCode.PORT_CLOSED, cause, fix)
 
 
