@@ -39,6 +39,7 @@ services:
   job:
     x-gary: {runtime: process}
     command: "true"
+    restart: "no"
   writer:
     x-gary: {runtime: process}
     command: sh -c 'seq -f %0100g 60000; exec sleep 1000'
