@@ -39,6 +39,8 @@ SETTLE_S: Final = 1.5
 """A reload takes several steps. After one of firewalld, Docker restores its rules itself."""
 RETRY_S: Final = 5.0
 RECHECK_S: Final = 30.0
+_NFTABLES_BACKEND: Final = "docker-bridges"
+"""The table that Docker 29 uses instead of iptables with ``firewall-backend: nftables``."""
 _IP_FORWARD: Final = Path("/proc/sys/net/ipv4/ip_forward")
 
 
@@ -107,11 +109,13 @@ class EngineWatch:
         if bridges is None:
             return False
         self._restore_forwarding()
+        chains = [entry["chain"] for entry in await _nft("chains") if "chain" in entry]
+        if own_tables := {chain["family"] for chain in chains if chain["table"] == _NFTABLES_BACKEND}:
+            self._seen.clear()  # Docker deletes its iptables rules when it changes to that backend.
         rules = await self._restore_rules("iptables")
         active = active_tables(rules)
         await self._restore_rules("ip6tables")
-        chains = [entry["chain"] for entry in await _nft("chains") if "chain" in entry]
-        state = active, {chain["table"] for chain in chains if chain["table"].startswith("docker")}
+        state = active, own_tables
         if active >= {"filter", "nat"}:
             self._tested, self._test_error = None, ""
         elif state != self._tested:  # The engine may not use iptables at all.
