@@ -21,6 +21,7 @@ MIB = 1 << 20
 WAIT = "trap 'exit 0' TERM; sleep 1000000 & wait"
 COUNT = f"for n in 1 2 3 4 5; do echo $$n; sleep 0.05; done; printf '%040000d\\n' 6; {WAIT}"
 BUSY = "trap 'exit 0' TERM; held=$$(printf '%020000000d' 0); echo ready; while :; do :; done"
+UNROTATED = {"driver": "json-file"}
 ROTATED = {"driver": "json-file", "options": {"max-size": "10m", "max-file": 3}}
 
 
@@ -33,7 +34,7 @@ def test_logs_stats_and_doctor_show_what_docker_shows(hosts: Cluster) -> None:
     on_second = {"placement": {"constraints": [f"node.hostname == {second.name}"]}}
     services = {
         "probe": service(COUNT, deploy={"mode": "global"}),
-        "terminal": service(COUNT, tty=True, deploy=on_second),
+        "terminal": service(COUNT, tty=True, logging=UNROTATED, deploy=on_second),
         "busy": service(BUSY, cpus=0.2, mem_limit="256m", deploy=on_second),
     }
     hosts.deploy(first, {"name": "shop", "services": services})
