@@ -71,8 +71,8 @@ check-foreground:
 	@$(MAKE) test
 	@$(MAKE) long
 	@$(MAKE) engines
-	@$(MAKE) --jobs=2 --output-sync booted short-chaos
-	@$(MAKE) engines DOCKER=installed ON_ENGINES=old_docker
+	@$(MAKE) booted
+	@$(MAKE) --jobs=2 --output-sync short-chaos engines DOCKER=installed ON_ENGINES=old_docker
 
 # Simulations use virtual time, so they can run at idle CPU priority. Their output is printed when they finish.
 check-background:
