@@ -144,8 +144,9 @@ class LinuxNetwork:
         async with self._lock:
             if wanted.unheard and self._namespace.identity and self._tunnel.name in (await self._list_devices()).links:
                 wanted = wanted.keeping(await self._tunnel.peers())
-            if wanted == self._plan.requested and self._is_quiet():
-                self._quiet_repairs += 1  # DNS and ingress have helper processes, whose state no event announces.
+            if self._is_quiet():  # A full repair would delay the next change, by seconds on a busy host.
+                if wanted == self._plan.requested:
+                    self._quiet_repairs += 1  # DNS and ingress have helper processes, whose state no event announces.
             elif wanted == self._plan.requested or time.monotonic() > self._repaired_at + _BURST_S:
                 self._done.clear()
                 self._repaired_at, self._repaired_links = time.monotonic(), self._bridges.changes
