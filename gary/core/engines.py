@@ -242,6 +242,10 @@ class Engines:
         """
         return self._started_at if runtime not in self._engines else self._engines[runtime].away_since
 
+    def is_awaited(self, runtime: str | None) -> bool:
+        """Whether the agent's first listing of ``runtime`` has neither succeeded nor failed yet."""
+        return runtime in self._engines and self.away_since(runtime) is not None and not self._engines[runtime].reason
+
     def ports_in_use(self, runtime: str) -> Collection[int]:
         """Return the host ports that ``runtime`` last reported as in use."""
         capacity = self._engines[runtime].capacity

@@ -112,7 +112,7 @@ class Home:
 
     def _is_engine_down(self, for_s: float) -> bool:
         away_since = self._group.engine_away_since()
-        return away_since is not None and self._group.is_due(away_since + for_s)
+        return away_since is not None and not self._group.awaits_engine() and self._group.is_due(away_since + for_s)
 
     @property
     def is_operating(self) -> bool:

@@ -352,7 +352,11 @@ class Participant:
 
     def host_obstacle(self) -> str:
         """Return why this node can neither start nor stop containers, or an empty string."""
-        if self.engine_away_since() is not None:
+        return self.host_failure() or ("its container engine has not answered yet" if self.awaits_engine() else "")
+
+    def host_failure(self) -> str:
+        """Like ``host_obstacle``, but a slow start of the agent does not count."""
+        if self.engine_away_since() is not None and not self.awaits_engine():
             return "its container engine is down"
         if self._error_of(HostFault.ENGINE_NOT_RESPONDING):
             return HostFault.ENGINE_NOT_RESPONDING.cause
@@ -369,8 +373,13 @@ class Participant:
         return any(container.labels.slot in self.slots for container in (*running, *engines.living(id)))
 
     def engine_away_since(self) -> float | None:
-        engines = self.here.engines
-        return engines.away_since(engines.runtime_for(self.state.service(self.saved.store.name) or Service("")))
+        return self.here.engines.away_since(self._runtime())
+
+    def awaits_engine(self) -> bool:
+        return self.here.engines.is_awaited(self._runtime())
+
+    def _runtime(self) -> str | None:
+        return self.here.engines.runtime_for(self.state.service(self.saved.store.name) or Service(""))
 
     def has_stopped(self) -> bool:
         """Whether it is certain that no container on this node uses the group's data."""

@@ -139,7 +139,7 @@ class Resignation:
     def _fault(self) -> Fitness:
         """Return this home's fitness according to its checks. It needs no image or capacity for what runs."""
         group, here = self._group, self._group.here
-        obstacle = self._home.data_failure() or group.host_obstacle() or self._lease_error() or self._start_error()
+        obstacle = self._home.data_failure() or group.host_failure() or self._lease_error() or self._start_error()
         if not obstacle and not here.conditions.faults:
             return Fitness()
         return fitness_of(here, group.state, group.slots, here.node, SelfReport(obstacle=obstacle))
