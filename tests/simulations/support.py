@@ -30,6 +30,17 @@ SEEDS = (1, pytest.param(2, marks=pytest.mark.soak))
 """``make soak`` repeats each test with a second seed."""
 
 
+def soak(*values: object) -> object:
+    """Return one set of parameters that only ``make soak`` tries."""
+    return pytest.param(*values, marks=pytest.mark.soak)
+
+
+def first_of(*values: object) -> list[object]:
+    """Return parameters of which ``make soak`` tries all but the first."""
+    rows = [value if isinstance(value, tuple) else (value,) for value in values]
+    return [pytest.param(*row, marks=[pytest.mark.soak] * bool(index)) for index, row in enumerate(rows)]
+
+
 class Safely:
     """Runs all safety checkers as one watcher. ``canaries`` are byte strings that must not leak out of documents."""
 

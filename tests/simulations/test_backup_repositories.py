@@ -9,6 +9,7 @@ import pytest
 
 from gary.errors import CommandError
 from gary.spec import RestartCondition, RestartPolicy, Retention, Service, to_json
+from tests.simulations.support import first_of
 from tests.simulations.test_backups import DB, GIVEN, Site, on, shop
 
 pytestmark = pytest.mark.long
@@ -95,7 +96,7 @@ def back_up_on_each_host(it: Site) -> None:
         assert result["parts"]
 
 
-@pytest.mark.parametrize("seed", [1, 2])
+@pytest.mark.parametrize("seed", first_of(1, 2))
 def test_applications_on_different_hosts_start_on_one_new_repository(seed: int) -> None:
     it = Site(None, seed=seed)
     deploy_on_each_host(it)
@@ -104,7 +105,7 @@ def test_applications_on_different_hosts_start_on_one_new_repository(seed: int) 
     assert len(it.store.creators) == 1
 
 
-@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.parametrize("seed", first_of(1, 2, 3))
 def test_the_loss_of_the_host_that_creates_a_repository_only_delays_the_others(seed: int) -> None:
     it = Site(None, seed=seed)
     deploy_on_each_host(it)

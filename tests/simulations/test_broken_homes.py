@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
-from functools import partial
 
 import pytest
 
@@ -17,11 +16,10 @@ from simulations.checkers.replicated_writes import ReplicatedWrites
 from simulations.content import snapshot_stores
 from simulations.host import Host
 from tests.simulations.replicated import OFTEN, Replicated, database, snapshots
-from tests.simulations.support import app
+from tests.simulations.support import app, soak
 from tests.simulations.test_what_if import facts_of
 
 pytestmark = pytest.mark.long
-soak = partial(pytest.param, marks=pytest.mark.soak)
 in_both_modes = pytest.mark.parametrize("mode", [Partition.FAILOVER, soak(Partition.HEAL)])
 
 

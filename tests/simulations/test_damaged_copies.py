@@ -15,7 +15,7 @@ from simulations.content.data_copies import SIZE_BYTES
 from simulations.content.snapshot_stores import SCRUB_STEPS, UNREADABLE, Blocks
 from simulations.host import Host
 from tests.simulations.replicated import OFTEN, database, live_data, snapshots
-from tests.simulations.support import replace_with_release
+from tests.simulations.support import first_of, replace_with_release
 from tests.simulations.test_replication_commands import Console, events, it
 
 __all__ = ["it"]
@@ -92,7 +92,7 @@ def follow_hint(it: Console) -> None:
     it.run(f"{command} --yes" if command.startswith("move") else command)
 
 
-@pytest.mark.parametrize("mode", [Partition.FAILOVER, Partition.HEAL])
+@pytest.mark.parametrize("mode", first_of(Partition.FAILOVER, Partition.HEAL))
 def test_after_a_failover_to_damaged_data_the_intact_copy_stays_and_the_hint_leads_to_it(
     it: Console, mode: Partition
 ) -> None:
@@ -129,7 +129,7 @@ def test_an_image_that_was_set_aside_shows_until_the_hint_is_followed(it: Consol
     assert is_intact(it, holder)
 
 
-@pytest.mark.parametrize("mode", list(Partition))
+@pytest.mark.parametrize("mode", first_of(Partition.FAILOVER, Partition.HOLD, Partition.HEAL))
 def test_the_only_copy_shows_its_damage_and_starts_only_by_force(it: Console, mode: Partition) -> None:
     (holder,) = it.begin(mode, replicate=replace(OFTEN, copies=1))
     damage_and_notice(it, holder)

@@ -21,7 +21,7 @@ from simulations.content.image_builder import DeclaredImage, ImageBuilder
 from simulations.content.placeholders import blobs_of, filled
 from simulations.host import Host
 from tests.simulations.replicated import Replicated
-from tests.simulations.support import asked, is_whole
+from tests.simulations.support import asked, is_whole, soak
 from tests.simulations.test_upgrading_gary import change
 from tests.simulations.test_what_if import facts_of
 
@@ -107,7 +107,7 @@ def outcomes(answer: Any) -> dict[str, str]:
     return {row["service"]: row["outcome"] for row in answer["host_loss"]}
 
 
-@pytest.mark.parametrize("source", ["./data", "/etc/letsencrypt", "/usr/local/pgdata"])
+@pytest.mark.parametrize("source", ["./data", "/etc/letsencrypt", soak("/usr/local/pgdata")])
 def test_a_path_with_data_is_named_in_the_plan_and_fails_over(source: str) -> None:
     it, spec = Shop(), compose(db=[f"{source}:/data"])
     answer = it.up(spec)
@@ -153,7 +153,7 @@ def test_the_writers_and_readers_of_nested_paths_use_one_store() -> None:
     assert len(it.serving()) == 1
 
 
-@pytest.mark.parametrize("upgraded", [None, "all", "holders", "home"])
+@pytest.mark.parametrize("upgraded", [None, soak("all"), "holders", "home"])
 def test_a_service_with_a_volume_driver_waits_for_its_host(upgraded: str | None) -> None:
     it = Shop(release="0.14.0" if upgraded else "")
     answer, home = it.up(compose(db=["data:/data", "far:/far"])), it.host_of("db")

@@ -25,7 +25,7 @@ from gary.spec import (
 )
 from simulations.cluster import Cluster
 from simulations.host import Host
-from tests.simulations.support import Safely, app, asked, cluster_of, is_whole, per_host, runs, settled
+from tests.simulations.support import Safely, app, asked, cluster_of, first_of, is_whole, per_host, runs, settled
 from tests.simulations.traffic import traffic_of
 
 pytestmark = pytest.mark.long
@@ -271,7 +271,7 @@ def test_a_node_that_is_unknown_down_or_too_old_cannot_be_drained() -> None:
     assert error_of(cluster, first, "drain", node="n1").hint == "upgrade Gary on that node to 0.14.0 or later"
 
 
-@pytest.mark.parametrize("release", ["0.1.0", "0.2.0"])
+@pytest.mark.parametrize("release", first_of("0.2.0", "0.1.0"))
 def test_older_agents_take_over_from_a_drained_node_and_give_it_nothing(release: str) -> None:
     cluster = Cluster(3, 1)
     first, second, new = cluster.hosts

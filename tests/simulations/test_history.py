@@ -12,7 +12,7 @@ from gary.spec import File, Mode, Partition, Payload
 from gary.spec.files import FileKind
 from gary.spec.pins import Origin, Pin, Variant
 from tests.simulations.replicated import database, live_data
-from tests.simulations.support import app, cluster_of
+from tests.simulations.support import app, cluster_of, first_of
 from tests.simulations.test_replication import with_copies
 
 pytestmark = pytest.mark.long
@@ -109,7 +109,7 @@ def test_compaction_keeps_three_versions_and_a_bounded_history(shop):
     assert sorted(map(after.state.number, after.state.specs)) == [20, 21, 22, 23]
 
 
-@pytest.mark.parametrize("release", ["", "0.2.0"])
+@pytest.mark.parametrize("release", first_of("", "0.2.0"))
 def test_old_generations_are_dropped_and_the_others_keep_their_numbers(release):
     shop = Shop(changes_per_epoch=40, upgraded_from=release)
     away = shop.cluster.hosts[2]

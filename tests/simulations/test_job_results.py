@@ -13,6 +13,7 @@ from gary.core.deployments.scheduled_runs import current_record
 from gary.runtime.memory import Behaviour
 from gary.spec import Condition, Dependency, Partition, RestartCondition, RestartPolicy, Service
 from tests.simulations.replicated import database, live_data, snapshots
+from tests.simulations.support import soak
 from tests.simulations.test_last_writes import RARELY, settled, written_until_s
 from tests.simulations.test_one_offs import Run
 from tests.simulations.test_replication import group_on
@@ -82,7 +83,7 @@ def test_the_next_version_of_a_migration_is_copied_too():
     assert it.is_copied()
 
 
-@pytest.mark.parametrize("restarts_after_s", [None, 3.0, 18.0])
+@pytest.mark.parametrize("restarts_after_s", [None, 3.0, soak(18.0)])
 def test_a_migration_whose_result_is_lost_runs_again_when_the_service_is_back(restarts_after_s):
     it = Migration()
     assert it.host is not it.home

@@ -8,6 +8,7 @@ from gary.spec import Partition
 from gary.spec.replication import Replicate
 from simulations.checkers.replicated_writes import writes_in
 from tests.simulations.replicated import live_data, snapshots
+from tests.simulations.support import soak
 from tests.simulations.test_replication import group_on, with_copies, writers
 
 pytestmark = pytest.mark.long
@@ -161,7 +162,7 @@ def test_voters_that_restart_after_the_loss_of_the_home_take_over():
     world.until_served(30.0)
 
 
-@pytest.mark.parametrize("count", [2, 3, 4])
+@pytest.mark.parametrize("count", [2, 3, soak(4)])
 def test_a_holder_that_healed_alone_does_not_depose_the_home(count):
     world, home, others = settled(count, Partition.HEAL)
     holder, started = next(host for host in others if host in world.holders()), world.cluster.started()

@@ -17,7 +17,7 @@ from simulations.releases.archive import releases
 from simulations.releases.release import format_of, release_of
 from tests.gary.spec.test_codec import EVERYTHING
 from tests.simulations.replicated import Replicated, database, live_data
-from tests.simulations.support import Safely, app, is_whole, runs, settled
+from tests.simulations.support import Safely, app, is_whole, runs, settled, soak
 from tests.simulations.test_content import ONE
 from tests.simulations.test_private_networks import all_reach, host_of
 from tests.simulations.test_upgrading_gary import change, deploy, formats_of, refusal
@@ -45,7 +45,7 @@ def cluster_with(*releases: str) -> Cluster:
     return cluster
 
 
-@pytest.mark.parametrize("at", [0, 1], ids=["through an upgraded node", "through a node of 0.2"])
+@pytest.mark.parametrize("at", [soak(0), 1], ids=["through an upgraded node", "through a node of 0.2"])
 def test_networks_secrets_files_pins_and_volumes_work_during_and_after_an_upgrade(at: int) -> None:
     cluster = cluster_with("", SECOND, "", SECOND)
     watch, entry_host = Safely(), cluster.hosts[at]

@@ -10,7 +10,18 @@ from gary.storage.base import Write
 from simulations.checkers import liveness
 from simulations.cluster import Cluster
 from simulations.host import Host
-from tests.simulations.support import SEEDS, Safely, app, cluster_of, has_all, is_whole, per_host, runs, settled
+from tests.simulations.support import (
+    SEEDS,
+    Safely,
+    app,
+    cluster_of,
+    first_of,
+    has_all,
+    is_whole,
+    per_host,
+    runs,
+    settled,
+)
 
 seeds = pytest.mark.parametrize("seed", SEEDS)
 
@@ -52,7 +63,7 @@ def test_a_host_that_was_cut_off_for_seconds_starts_nothing_while_its_peers_reap
     assert before == cluster.started()
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 6))])
+@pytest.mark.parametrize("seed", first_of(*range(6)))
 def test_a_partition_that_heals_starts_nothing(seed: int) -> None:
     """A node may learn that a slot was withdrawn before it learns about the node that now runs the slot."""
     cluster = settled(cluster_of(5, seed), app(20))

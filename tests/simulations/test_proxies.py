@@ -12,7 +12,7 @@ from gary.core.io_requests import RequestIo, ServeSockets
 from gary.errors import CommandError
 from gary.spec import Constraint, Mode, Network, Order, Port, Service, Spec, Update, to_json
 from simulations.checkers.base import Checker
-from tests.simulations.support import cluster_of, replace_with_release, settled
+from tests.simulations.support import cluster_of, replace_with_release, settled, soak
 
 pytestmark = pytest.mark.long
 
@@ -123,7 +123,7 @@ def test_labels_reach_a_shared_network_only_once_it_has_a_proxy_and_each_deploy_
     assert [host.sockets for host in proxy.cluster.hosts] == [{}] * 3
 
 
-@pytest.mark.parametrize("restarted", [(0,), (1,), (0, 1, 2)], ids=str)
+@pytest.mark.parametrize("restarted", [(0,), soak((1,)), (0, 1, 2)], ids=str)
 def test_no_listing_lacks_a_container_while_agents_restart(restarted):
     proxy = Proxy()
     proxy.deploy(site(mode=Mode.GLOBAL), edge())

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from gary.spec import Partition
+from tests.simulations.support import first_of, soak
 from tests.simulations.test_last_writes import assert_takeover_without_loss, settled, status_of
 from tests.simulations.test_replication import group_on, writers
 
@@ -36,7 +37,7 @@ def test_a_service_keeps_running_when_both_other_voters_leave():
     assert any("cannot fail over" in problem for problem in status_of(world, home)["problems"])
 
 
-@pytest.mark.parametrize("count", [3, 4, 5])
+@pytest.mark.parametrize("count", [3, 4, soak(5)])
 def test_a_service_keeps_running_when_both_other_voters_leave_at_once(count):
     world, home, others = settled(count)
     voters = [host for host in others if host.node in group_on(home).local.record.all_voters]
@@ -54,7 +55,7 @@ def test_a_drained_node_does_not_count_as_the_replacement_of_a_voter():
     assert any("cannot fail over" in problem for problem in status_of(world, home)["problems"])
 
 
-@pytest.mark.parametrize("count", [3, 4])
+@pytest.mark.parametrize("count", first_of(3, 4))
 def test_the_last_other_voter_may_leave_only_after_the_lost_one_is_expelled(count):
     world, home, voter, down = with_a_voter_down(count)
     assert f"gary expel {down.name}" in str(world.cluster.command(voter, "leave", {}).error)
@@ -103,7 +104,7 @@ def test_an_expulsion_says_so_if_its_node_cannot_check_an_application():
     assert "cannot check" in output(world, outsider, "expel", node=home.name)
 
 
-@pytest.mark.parametrize("partition", list(Partition))
+@pytest.mark.parametrize("partition", [Partition.FAILOVER, Partition.HOLD, soak(Partition.HEAL)])
 def test_a_home_that_abandons_its_data_hands_over_to_a_holder(partition):
     world, home, _ = settled(6, partition)
     world.cluster.post(home, "leave", {"abandon_data": True})

@@ -4,6 +4,7 @@ import pytest
 
 from gary.spec import Partition
 from tests.simulations.replicated import Replicated, database
+from tests.simulations.support import first_of, soak
 from tests.simulations.test_backups import Site, shop
 
 pytestmark = pytest.mark.long
@@ -24,7 +25,7 @@ def assert_used_after_repair(world, repaired):
     assert world.safely.violations == []
 
 
-@pytest.mark.parametrize("broken_s", [4.0, 7.0, 210.0])
+@pytest.mark.parametrize("broken_s", [4.0, soak(7.0), 210.0])
 @pytest.mark.parametrize("broken", [slice(0, 3), slice(1, 3)], ids=["all", "both holders"])
 def test_a_new_service_gets_all_its_copies(broken, broken_s):
     world = Replicated()
@@ -43,7 +44,7 @@ def test_a_running_service_begins_to_replicate():
     assert_used_after_repair(world, hosts)
 
 
-@pytest.mark.parametrize("repaired", [slice(0, 2), slice(2, 4)], ids=["first two", "last two"])
+@pytest.mark.parametrize("repaired", [soak(slice(0, 2)), slice(2, 4)], ids=["first two", "last two"])
 def test_any_of_several_hosts_is_noticed_and_waiting_for_it_writes_nothing(repaired):
     world = Replicated(5)
     hosts = without_btrfs(world.cluster.hosts[1:])
@@ -55,7 +56,7 @@ def test_any_of_several_hosts_is_noticed_and_waiting_for_it_writes_nothing(repai
     assert_used_after_repair(world, hosts[repaired])
 
 
-@pytest.mark.parametrize("able", range(4))
+@pytest.mark.parametrize("able", first_of(3, 2, 1, 0))
 def test_a_new_service_finds_the_only_host_that_can_replicate(able):
     world = Replicated(4)
     without_btrfs(world.cluster.hosts)[able].lacks_btrfs = False

@@ -11,7 +11,7 @@ from simulations.run import Run
 from simulations.scenarios.library import find
 from simulations.scenarios.reader import ScenarioError
 from tests.simulations.replicated import Replicated, database, live_data
-from tests.simulations.support import growth
+from tests.simulations.support import first_of, growth
 
 pytestmark = pytest.mark.long
 
@@ -95,7 +95,7 @@ def test_a_copy_can_be_promoted_after_its_application_was_removed_and_its_home_w
     assert [run.host for run in live_data(new)] == [home.name, new.name]
 
 
-@pytest.mark.parametrize("partition", [Partition.HOLD, Partition.FAILOVER])
+@pytest.mark.parametrize("partition", first_of(Partition.HOLD, Partition.FAILOVER))
 def test_holders_whose_first_copy_failed_are_soon_asked_again(partition: Partition) -> None:
     world = Replicated()
     for host in world.cluster.hosts:

@@ -9,6 +9,7 @@ import pytest
 from gary.spec import Partition
 from simulations.content.snapshot_stores import SnapshotStores
 from tests.simulations.replicated import OFTEN, VOLUME, Replicated, database, live_data, snapshots
+from tests.simulations.support import soak
 
 pytestmark = pytest.mark.long
 
@@ -89,7 +90,7 @@ def test_heal_takes_over_on_the_last_host():
     assert writers(world.until_served(20.0))[0] == old.name
 
 
-@pytest.mark.parametrize("partition", list(Partition))
+@pytest.mark.parametrize("partition", [Partition.FAILOVER, Partition.HOLD, soak(Partition.HEAL)])
 def test_a_handover_reaches_a_node_that_has_no_copy_yet(partition):
     world, old = with_copies(4, partition)
     (target,) = (host for host in world.cluster.hosts if host not in world.holders())

@@ -12,7 +12,7 @@ from gary.core.failover.records import Kind, Report, encode_report
 from gary.core.messages import GroupReport
 from gary.spec import Partition, to_json
 from tests.simulations.replicated import OFTEN, VOLUME, Replicated, database, live_data, snapshots
-from tests.simulations.support import app
+from tests.simulations.support import app, first_of
 from tests.simulations.test_replication import group_on, with_copies, writers
 
 pytestmark = pytest.mark.long
@@ -107,7 +107,7 @@ def test_with_heal_a_node_that_was_cut_off_first_listens_for_the_home():
     assert (world.serving(), writers(home)) == ([home], [home.name])
 
 
-@pytest.mark.parametrize("seed", range(1, 5))
+@pytest.mark.parametrize("seed", first_of(1, 2, 3, 4))
 def test_two_readers_on_a_former_home_neither_stay_there_nor_restart_those_on_the_new_home(seed):
     world = Replicated(seed=seed)
     old = world.deploy(with_readers(database()))

@@ -37,7 +37,16 @@ from simulations.host import WALL_S, Host
 from simulations.run import Run
 from simulations.scenarios.model import Deployments
 from simulations.scenarios.reader import read
-from tests.simulations.support import Safely, asked, cluster_of, growth, is_whole, replace_with_release, settled
+from tests.simulations.support import (
+    Safely,
+    asked,
+    cluster_of,
+    first_of,
+    growth,
+    is_whole,
+    replace_with_release,
+    settled,
+)
 from tests.simulations.test_backups import SETTINGS
 from tests.simulations.test_content import ONE
 
@@ -49,12 +58,6 @@ MIDNIGHT = 1_700_006_400
 THREE = MIDNIGHT + 3 * HOUR
 NIGHTLY, MINUTELY = "0 3 * * *", "* * * * *"
 DATA: dict[str, Any] = {"mounts": (Mount(MountType.VOLUME, "data", "/data"),), "partition": Partition.HOLD}
-
-
-def first_of(*values: object) -> list[object]:
-    """Return parameters of which ``make soak`` tries all but the first."""
-    rows = [value if isinstance(value, tuple) else (value,) for value in values]
-    return [pytest.param(*row, marks=[pytest.mark.soak] * bool(index)) for index, row in enumerate(rows)]
 
 
 def shop(schedule: str = NIGHTLY, *others: Service, **job: Any) -> Spec:

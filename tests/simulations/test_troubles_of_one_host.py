@@ -12,7 +12,7 @@ from gary.spec import Healthcheck, Mode, Port, RestartCondition, RestartPolicy
 from simulations import driver
 from simulations.cluster import Cluster
 from simulations.host import Host
-from tests.simulations.support import SEEDS, app, cluster_of, has_all, is_whole, per_host, runs, settled
+from tests.simulations.support import SEEDS, app, cluster_of, has_all, is_whole, per_host, runs, settled, soak
 
 pytestmark = pytest.mark.long
 
@@ -55,7 +55,7 @@ def test_new_slots_temporarily_avoid_a_host_that_failed_to_get_the_image() -> No
 
 
 @seeds
-@pytest.mark.parametrize("failure", ["exits", "missing", "refused"])
+@pytest.mark.parametrize("failure", ["exits", soak("missing"), "refused"])
 def test_a_container_that_cannot_run_tries_two_nodes_and_the_document_stops_growing(seed: int, failure: str) -> None:
     cluster = cluster_of(5, seed)
     for host in cluster.hosts:
@@ -311,7 +311,7 @@ def test_failover_works_while_another_host_has_a_full_disk(seed: int) -> None:
 
 
 @seeds
-@pytest.mark.parametrize("skew_s", [-YEAR_S, -3600.0, 3600.0, YEAR_S])
+@pytest.mark.parametrize("skew_s", [-YEAR_S, soak(-3600.0), soak(3600.0), YEAR_S])
 def test_a_clock_an_hour_or_a_year_off_loses_no_update(seed: int, skew_s: float) -> None:
     cluster = cluster_of(5, seed)
     cluster.hosts[1].wall_skew_s = skew_s

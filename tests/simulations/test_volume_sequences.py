@@ -10,7 +10,7 @@ from tests.simulations.marked_cluster import Simulated
 from tests.volume_sequences import MissingMarks, Sequence, run_random
 
 pytestmark = pytest.mark.long
-SEEDS = [pytest.param(seed, marks=() if seed < 20 else pytest.mark.soak) for seed in range(2020)]
+SEEDS = [pytest.param(seed, marks=() if seed < 4 else pytest.mark.soak) for seed in range(2020)]
 
 
 @pytest.mark.parametrize("seed", SEEDS, ids=lambda seed: f"part{seed % 4 + 1}-{seed}")

@@ -13,7 +13,7 @@ from gary.errors import CommandError
 from gary.spec import Constraint, Mode, Partition, Port, Resources, Service, Spec
 from simulations.cluster import Cluster
 from tests.simulations.replicated import VOLUME, database
-from tests.simulations.support import app, asked, settled
+from tests.simulations.support import app, asked, settled, soak
 from tests.simulations.test_network_operation import shown
 
 pytestmark = pytest.mark.long
@@ -68,7 +68,7 @@ def mixed_cluster(seed):
     return cluster
 
 
-CASES = [(1, ["n0"], []), (1, [], ["b"]), (2, [], ["a"])]
+CASES = [(1, ["n0"], []), soak(1, [], ["b"]), (2, [], ["a"])]
 MORE = [
     (seed, hosts, zones)
     for seed in (3, 4, 5)
