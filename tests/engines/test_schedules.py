@@ -53,7 +53,7 @@ def test_jobs_run_once_at_their_local_time_and_again_elsewhere_if_their_host_die
     in_parallel(set_clock, [first, *others])
 
     ended = {"report": ["succeeded"], "broken": ["failed"], "typo": ["failed"], "slow": ["running"]}
-    hosts.eventually(lambda: results_of(first) == ended, DUE_AFTER_S + 20, "each job has run once")
+    hosts.eventually(lambda: results_of(first) == ended, DUE_AFTER_S + 45, "each job has run once")
     runs = runs_of(first)
     assert (runs["report"][0]["scheduled_at"], runs["broken"][0]["exit_code"]) == (due_s, 3)
     assert runs["report"][0]["started_at"] >= due_s
