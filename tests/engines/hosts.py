@@ -21,7 +21,7 @@ from tests.engines.disks import Disk
 from tests.engines.dockers import DEFAULT, buildx
 from tests.engines.engines import MACHINE_SETUP, Engine, EngineError, RunningContainer, image_archive, request
 from tests.engines.loop_devices import losing_writes
-from tests.engines.namespaces import NETWORK, Machine, Switch, address, run, workspace
+from tests.engines.namespaces import NETWORK, CommandError, Machine, Switch, address, run, workspace
 from tests.engines.releases import PRESENT, Release
 
 POLL_INTERVAL_S = 0.2
@@ -217,6 +217,10 @@ def power_off(hosts: Sequence[Host]) -> None:
     """Kill all processes of these hosts simultaneously."""
     for host in hosts:
         host.machine.pull_plug()
+    # On a busy machine, a namespace goes on refusing connections for seconds, as if only the agent were down.
+    for host in (host for host in hosts if host.is_on):
+        with contextlib.suppress(CommandError):  # The link has already gone with the namespace.
+            host.switch.cut(host.number)
     for host in hosts:
         host.machine.wait_off()
         host.agent.gone()
