@@ -42,7 +42,7 @@ class CheckStore(DataIoRequest[WriteCheck]):
 
 @dataclass(frozen=True, slots=True)
 class CloseStore(DataIoRequest[None]):
-    """Request to unmount the store's image if it has failed. After an IO error, btrfs writes only when mounted anew."""
+    """Request to unmount the store's image if it has failed. After an IO error, btrfs needs a new mount to write."""
 
     store: Store
 
