@@ -10,29 +10,57 @@ import pytest
 from gary.network.base import Wanted
 from gary.network.linux import _BURST_S
 from gary.network.testing import SHOP, network
-from tests.gary.network.hosts import hosts
+from tests.gary.network.hosts import PATIENCE_S, Host, hosts
 
 pytestmark = pytest.mark.engine
+
+
+CALLS = "/run/wg-calls"
+_RECORD_CALLS = f"""
+wg=$(command -v wg)
+touch /run/real-wg {CALLS}
+mount --bind $wg /run/real-wg
+printf '#!/bin/sh\\necho >> {CALLS}\\nexec /run/real-wg "$@"\\n' > /run/recording-wg
+chmod +x /run/recording-wg
+mount --bind /run/recording-wg $wg
+"""
+
+
+def set_up(host: Host, wanted: Wanted) -> None:
+    host.machine.run(["sh", "-ec", _RECORD_CALLS])
+    host.agent.keep_repaired()
+    assert repairs_router(host, wanted)
+
+
+def repairs_router(host: Host, wanted: Wanted) -> bool:
+    """Apply ``wanted``, and return whether the driver looked at the tunnel."""
+    before = host.machine.run(["cat", CALLS])
+    assert host.agent.apply(wanted) == ""
+    return host.machine.run(["cat", CALLS]) != before
+
+
+def wait_until_quiet(host: Host, wanted: Wanted) -> None:
+    """The kernel reports the carrier of a new device a second or more later, which causes another full repair."""
+    deadline = time.monotonic() + PATIENCE_S
+    while repairs_router(host, wanted):
+        assert time.monotonic() < deadline, "every periodic repair includes the router"
+        time.sleep(0.2)  # polling interval
 
 
 def test_a_periodic_repair_skips_a_watched_router_until_a_device_changes() -> None:
     with hosts(1) as (host,):
         wanted = Wanted((network(SHOP, 1),))
-        host.agent.keep_repaired()
-        for _ in range(2):  # The first setup itself changes devices.
-            assert host.agent.apply(wanted) == ""
-        host.machine.run(["sh", "-ec", "mount --bind /bin/false $(which wg)"])
-        assert host.agent.apply(wanted) == ""
+        set_up(host, wanted)
+        wait_until_quiet(host, wanted)
         host.make_bridge(network(SHOP, 1))
-        assert "wg" in host.agent.apply(wanted)
+        assert repairs_router(host, wanted)
 
 
 def test_a_change_long_after_the_last_repair_runs_only_its_own_steps() -> None:
     with hosts(1) as (host,):
         shop = network(SHOP, 1)
-        host.agent.keep_repaired()
-        for _ in range(2):
-            assert host.agent.apply(Wanted((shop,))) == ""
-        host.machine.run(["sh", "-ec", "mount --bind /bin/false $(which wg)"])
+        set_up(host, Wanted((shop,)))
+        time.sleep(_BURST_S)  # By now, the kernel has reported all of the setup's own changes.
+        wait_until_quiet(host, Wanted((shop,)))
         time.sleep(_BURST_S)
-        assert host.agent.apply(Wanted((replace(shop, names=(("new", ()),)),))) == ""
+        assert not repairs_router(host, Wanted((replace(shop, names=(("new", ()),)),)))
