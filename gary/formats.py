@@ -43,6 +43,8 @@ OFFLINE_FAILOVER: Final = 7
 """The first format that supports ``network_mode: none`` with ``partition: failover``."""
 JOB_TIMEOUTS: Final = 7
 """The first format that supports ``x-gary.timeout``."""
+FLOATING_ADDRESSES: Final = 7
+"""The first format that supports ``x-gary.address`` and ``x-gary.claim``."""
 VOLUME_LOCATIONS: Final = 7
 """Nodes that read this format keep track of a volume that goes to another service."""
 AUTOMATIC: Final = 3

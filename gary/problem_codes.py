@@ -8,9 +8,13 @@ class ProblemCode(StrEnum):
     PORT_CLOSED = "port_closed"
     RUN_OVERDUE = "run_overdue"
     DATA_NOT_SERVED = "data_not_served"
+    ADDRESS_FAILING = "address_failing"
+    ADDRESS_NOT_HELD = "address_not_held"
     NODE_NOT_RESPONDING = "node_not_responding"
     REPLICA_FAILING = "replica_failing"
 
 
-ROUTINE = (ProblemCode.NODE_NOT_RESPONDING, ProblemCode.REPLICA_FAILING)
-"""Failures that are logged as ``member`` and ``promise`` events, and that ``gary doctor`` only warns about."""
+ROUTINE = (ProblemCode.NODE_NOT_RESPONDING, ProblemCode.REPLICA_FAILING, ProblemCode.ADDRESS_NOT_HELD)
+"""Failures that are logged as ``member``, ``promise`` and ``address`` events, and that ``gary doctor`` only warns
+about.
+"""

@@ -34,6 +34,7 @@ from gary.compose.syntax_hints import with_syntax_hints
 from gary.compose.tree import Entry, Node, Table, entries_under, under
 from gary.shell_commands import shell_command
 from gary.spec import Service, Spec, SpecError, from_json, to_json
+from gary.spec.floating_addresses import address_faults
 from gary.spec.host_data import source_of
 from gary.spec.limits import (
     NAME,
@@ -181,7 +182,7 @@ def _application(
     declarations = read_declarations(entries, directory, assembly.variables, problems)
     context = ServiceContext(directory, lookup, volumes, tuple(everywhere), names, problems, warn, {}, declarations)
     services, builds = _services(name, entries, left_out, tree, context, renamed, assembly.lookups)
-    services = with_replication(services, entries_under(tree, "services"), gary, problems)
+    services = with_replication(_with_claim_commands(services), entries_under(tree, "services"), gary, problems)
     used = {source for service in services for source in service.same_everywhere}
     for source, place in everywhere.items():
         if not left_out and not any(PurePath(path).is_relative_to(source) for path in used):
@@ -198,9 +199,15 @@ def _application(
     return spec, in_build_order(builds, services, problems), declarations
 
 
+def _with_claim_commands(services: Sequence[Service]) -> list[Service]:
+    """Take the default replica from the services that claim an address, because they run only as one-off containers."""
+    names = {service.address_claim for service in services}
+    return [replace(each, replicas=0) if each.name in names and each.replicas == 1 else each for each in services]
+
+
 def _check_conflicts(spec: Spec, tree: Table, problems: Problems) -> None:
     """Record the conflicts between the spec's settings, each at the position of its Compose key."""
-    for fault in (*network_faults(spec), *replication_faults(spec), *schedule_faults(spec)):
+    for fault in (*network_faults(spec), *replication_faults(spec), *schedule_faults(spec), *address_faults(spec)):
         node: Node = tree
         place = tree.place
         for key in fault.keys:

@@ -516,6 +516,14 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
             "`false` overrides the top-level setting. Services that write the same data or share a network namespace "
             "get the same `replicate` and `partition`, and one of them must have one replica or `share_data`."
         ),
+        "address": Supported(
+            "A [floating address](../operating/floating-addresses.md), or a list of them: an IP address that moves to "
+            "a host that serves the published ports. With `claim`, it may be a DNS name."
+        ),
+        "claim": Supported(
+            "The service whose command [directs the address to a host](../operating/claim-commands.md), where ARP "
+            "cannot. That service has no replicas."
+        ),
         "entries": Supported(
             "Constraints, written as in `placement`, that select the nodes that listen on the ports with `mode: "
             "ingress`. These nodes become members of the deployment. Default: all members listen."

@@ -39,9 +39,11 @@ from gary.compose.service_references import volumes_from_mounts, with_network_of
 from gary.compose.settings import read_settings
 from gary.compose.swarm_spellings import normalized_deploy
 from gary.compose.tree import Entry, Items, Node, Table, Text
+from gary.identity import normalized_name
 from gary.spec import templates
+from gary.spec.floating_addresses import checked_address
 from gary.spec.host_data import is_network_volume, source_of
-from gary.spec.limits import COUNT_MAX, REPLICAS_MAX
+from gary.spec.limits import COUNT_MAX, NAME, REPLICAS_MAX
 from gary.spec.model import (
     Constraint,
     EndpointMode,
@@ -203,6 +205,16 @@ def _runtime(written: str) -> RuntimeName:
     return RuntimeName(written)
 
 
+def _addresses(node: Node) -> tuple[str, ...]:
+    return tuple(sorted(set(map(parsed(checked_address), one_or_more(node)))))
+
+
+def _service_name(written: str) -> str:
+    if not NAME.fullmatch(name := normalized_name(written)):
+        raise ValueError(f"invalid service name {written[:64]!r}")
+    return name
+
+
 _SIMPLE: Final[Mapping[str, tuple[str, Reader]]] = {
     "image": ("image", parsed(values.image)),
     "command": ("command", arguments),
@@ -218,6 +230,8 @@ _SIMPLE: Final[Mapping[str, tuple[str, Reader]]] = {
 """Maps each Compose key that sets a single ``Service`` field to that field and its parser."""
 _X_GARY_FIELDS: Final[Mapping[str, tuple[str, Reader]]] = {
     "timeout": ("timeout_s", parsed(values.duration_s)),
+    "address": ("floating_addresses", _addresses),
+    "claim": ("address_claim", parsed(_service_name)),
     "runtime": ("runtime", parsed(_runtime)),
     "share_data": ("share_data", parsed(values.flag)),
 }

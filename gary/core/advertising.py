@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from ipaddress import IPv4Network
 
 from gary import formats
@@ -44,6 +44,7 @@ class Settings:
     - ``network_range``: the address pool for private networks.
     - ``emulates``, ``has_gpus``: see ``capabilities_of``.
     - ``content_port``: the port for image and file transfers; 0 picks a free one.
+    - ``subnets``: see ``Capabilities``. These are the ones at the start; ``Advertising.set_subnets`` changes them.
     """
 
     name: str
@@ -62,6 +63,7 @@ class Settings:
     emulates: tuple[str, ...] = ()
     has_gpus: bool | None = None
     content_port: int = 0
+    subnets: tuple[str, ...] = ()
 
 
 class Advertising:
@@ -71,7 +73,7 @@ class Advertising:
     advertisement to the cluster. ``host_epoch``: see ``Boot``.
 
     The node has three reasons to drain: an operator has drained it (``is_drained``), its host is shutting down, or it
-    is leaving the cluster. Call ``Node.announce_draining`` after changing one.
+    is leaving the cluster. Call ``Node.announce_offers`` after changing one.
     """
 
     def __init__(
@@ -109,7 +111,7 @@ class Advertising:
         self._published: Advertisement | None = None
         self._is_due = False
         self._engine: Capacity | None = None
-        self._known_capabilities = Capabilities()
+        self._known_capabilities = Capabilities(subnets=settings.subnets)
         self._objection: tuple[object, str] = None, ""
 
     @property
@@ -151,8 +153,12 @@ class Advertising:
         engine = self._engines.main_engine()
         if engine is not self._engine:
             self._engine = engine
-            self._known_capabilities = capabilities_of(engine, self._settings.emulates, self._settings.has_gpus)
+            found = capabilities_of(engine, self._settings.emulates, self._settings.has_gpus)
+            self._known_capabilities = replace(found, subnets=self._known_capabilities.subnets)
         return self._known_capabilities
+
+    def set_subnets(self, subnets: tuple[str, ...]) -> None:
+        self._known_capabilities = replace(self._known_capabilities, subnets=subnets)
 
     def profile(self) -> Profile:
         room = self.room()

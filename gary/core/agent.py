@@ -270,6 +270,13 @@ class Agent:
         self.here.conditions.report(fault, error, source)
         return self._finish()
 
+    def subnets_changed(self, subnets: tuple[str, ...], now: float) -> list[Effect]:
+        """Handle a change of the subnets in which this host can hold a floating address."""
+        self.here.clock.now = now
+        self.here.advertising.set_subnets(subnets)
+        self.here.announce_offers()
+        return self._finish()
+
     def observed(
         self,
         runtime: str,

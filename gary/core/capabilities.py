@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 
 from gary.runtime.base import Capacity
 from gary.spec import Service
+from gary.spec.floating_addresses import is_in_subnets
 from gary.spec.platforms import platform
 
 GPU_RUNTIMES = ("nvidia", "amd")
@@ -29,7 +30,8 @@ class Capabilities:
     """The features of a node's container engine.
 
     ``platform`` is the native platform, such as ``linux/amd64``. ``runtimes`` are OCI runtimes, such as ``runc``. Both
-    are empty while unknown. ``emulates`` lists further platforms that the engine can run.
+    are empty while unknown. ``emulates`` lists further platforms that the engine can run. ``subnets``: those in
+    which the host can hold a floating address.
     """
 
     platform: str = ""
@@ -37,6 +39,7 @@ class Capabilities:
     has_gpus: bool = False
     labels: tuple[tuple[str, str], ...] = ()
     emulates: tuple[str, ...] = ()
+    subnets: tuple[str, ...] = ()
 
     @property
     def os(self) -> str:
@@ -63,6 +66,10 @@ class Capabilities:
         if runtime and self.runtimes and runtime not in self.runtimes and not runtime.startswith(_SHIM):
             return f"the node's container engine has no runtime named {runtime}"
         return "the node's container engine has no GPUs" if gpus and not self.has_gpus else None
+
+    def lack_of_subnet(self, addresses: Iterable[str]) -> str | None:
+        outside = next((address for address in addresses if not is_in_subnets(address, self.subnets)), None)
+        return outside and f"the host is not in the subnet of {outside}"
 
 
 def capabilities_of(engine: Capacity | None, emulates: Sequence[str], has_gpus: bool | None) -> Capabilities:

@@ -13,6 +13,7 @@ from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.placement import AvailableResources, is_suitable, supports, unmet_constraint
 from gary.core.deployments.state import PromiseState, State
 from gary.core.engines import Engines
+from gary.core.host_policy import Access
 from gary.core.node_profile import Profile
 from gary.core.path_reports import NO_REPORT, PathReport
 from gary.host_faults import HostFault
@@ -420,7 +421,23 @@ class Cluster:
             drained=frozenset(filter(self.is_drained, draining)),
             faults=self.faults,
             unreachable=self.unreachable,
+            cannot_hold=self._cannot_hold,
         )
+
+    def address_objection(self, node: NodeId, service: Service, address: str) -> str:
+        """Return why the node's policy or subnets rule out that it holds ``address``; empty if they may allow it."""
+        room = self.room(node)
+        if room is None:
+            return ""
+        if room.policy.forbids(Access.ADDRESSES):
+            return f"the node declines {Access.ADDRESSES}"
+        return "" if service.address_claim else room.abilities.lack_of_subnet([address]) or ""
+
+    def _cannot_hold(self, node: NodeId, service: Service, address: str) -> str:
+        taken = self.paths.get(node, NO_REPORT).taken_ports
+        if any((port.protocol, port.host) in taken for port in service.ingress):
+            return "one of its ingress ports is closed"
+        return self.address_objection(node, service, address)
 
     def is_drained(self, node: NodeId) -> bool:
         """Whether an operator has drained ``node``, according to its last known profile."""

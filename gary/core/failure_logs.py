@@ -153,16 +153,17 @@ class Failures:
             # run.
             is_known = container.state is ContainerState.EXITED and last is not None and last.run == _run(container)
             if seen != before.get(container.id) and not (is_known and container.id not in before):
-                self._read(id, container, reason)
+                self.record(id, container.labels.slot, container, reason)
 
-    def _read(self, id: DeploymentId, container: Container, reason: str) -> None:
+    def record(self, id: DeploymentId, slot: Slot, container: Container, reason: str) -> None:
+        """Read the last log lines of ``container``, and keep them as the last failure of ``slot``."""
         runtime, labels, number = self._engines.runtime_of(container.id), container.labels, self._next_number()
         assert runtime is not None
         check_reason = container.reason if container.state is ContainerState.RUNNING else ""
         output = health_check_output(check_reason)[-CHECK_OUTPUT_LENGTH_MAX:]
         failure = Failure(_run(container), labels.generation, labels.fingerprint, self._clock.wall_s(), reason, output)
         deadline = self._clock.after(READ_TIMEOUT_S, partial(self._time_out, number))
-        self._readings[number] = _Reading((id, labels.slot), failure, deadline)
+        self._readings[number] = _Reading((id, slot), failure, deadline)
         self._emit([ReadLogs(number, runtime, container.id, False, LINES_MAX, container.started_at_s, LogWindow())])
 
     def logged(self, number: int, chunk: tuple[str, bytes] | None, at_ns: int = 0) -> None:

@@ -13,6 +13,7 @@ from enum import StrEnum
 
 from gary.core.capabilities import GPU_RUNTIMES
 from gary.spec import Mount, MountType, Service
+from gary.spec.floating_addresses import needs_local_replica
 from gary.spec.host_data import is_within
 
 ALL = "all"
@@ -49,6 +50,7 @@ class Access(StrEnum):
     ENGINE_SOCKET = "engine-socket"
     BIND_MOUNTS = "bind-mounts"
     FOREIGN_RESOURCES = "foreign-resources"
+    ADDRESSES = "addresses"
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,6 +150,8 @@ def _host_path(mount: Mount) -> str:
 
 
 def _access(service: Service) -> Iterator[tuple[Access, str]]:
+    if needs_local_replica(service):
+        yield Access.ADDRESSES, "x-gary.address"
     if service.privileged:
         yield Access.PRIVILEGED, "privileged: true"
         yield Access.DEVICES, "privileged: true"

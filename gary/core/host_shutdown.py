@@ -1,7 +1,7 @@
 """Hand over this node's stateless replicas before its host shuts down, within a time limit.
 
 1. The node drains, as for ``gary drain``, but does not store that. It waits only while the handovers make progress.
-   Meanwhile it stops the replicated services, and sends their final snapshots.
+   Meanwhile it stops the replicated services, sends their final snapshots, and hands over its floating addresses.
 2. It takes the remaining replicas out of service, if their services also run on other nodes.
 3. It waits until the other members know all this, and exits. The container engine then stops what is left.
 """
@@ -41,7 +41,7 @@ class HostShutdown:
             return
         here.events.tell("drain", "the host is shutting down; moving this node's stateless replicas to other nodes")
         here.advertising.is_shutting_down = True
-        here.announce_draining()
+        here.announce_offers()
         here.replicator.shut_down()
         here.clock.after(POLL_S, self._watch_handovers)
 
@@ -53,7 +53,8 @@ class HostShutdown:
         if any(is_advancing(local, here.node) for local in awaited):
             self._advanced_at = now
         is_progressing = awaited and now < self._advanced_at + STALLED_S * here.pace
-        if (is_progressing or here.replicator.is_shutting_down) and now < self._handovers_until:
+        has_address = any(map(here.addresses.is_handing_over, here.deployments))
+        if (is_progressing or has_address or here.replicator.is_shutting_down) and now < self._handovers_until:
             here.clock.after(POLL_S, self._watch_handovers)
         else:
             self._take_out_of_service(unfinished)

@@ -32,6 +32,12 @@ class DataIoRequest(IoRequest[T_co]):
     __slots__ = ()
 
 
+class AddressRequest(IoRequest[T_co]):
+    """Base class of the requests about floating addresses. Their modules are loaded on first use."""
+
+    __slots__ = ()
+
+
 @dataclass(frozen=True, slots=True)
 class IoFailure:
     """The result of an IO request that failed, with the error in ``reason``."""

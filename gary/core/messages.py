@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from ipaddress import ip_network
 from typing import Any
 
 import msgpack
@@ -385,6 +386,7 @@ def _later_room_fields(abilities: Capabilities, policy: Policy) -> list[Any]:
         abilities.has_gpus,
         [list(label) for label in abilities.labels],
         *map(list, (abilities.emulates, policy.declines, policy.bind_dirs, policy.sockets, policy.allowed_resources)),
+        list(abilities.subnets),
     ]
     while fields and not fields[-1]:
         fields.pop()
@@ -392,8 +394,12 @@ def _later_room_fields(abilities: Capabilities, policy: Policy) -> list[Any]:
 
 
 def _capabilities(fields: list[Any]) -> Capabilities:
-    readers: tuple[_Reader, ...] = (_text, _texts, _flag, _pairs, _texts)
+    readers: tuple[_Reader, ...] = (_text, _texts, _flag, _pairs, _texts, _subnets)
     return Capabilities(*(read(value) for read, value in zip(readers, fields, strict=False)))
+
+
+def _subnets(value: Any) -> tuple[str, ...]:
+    return tuple(str(ip_network(text)) for text in _texts(value))
 
 
 def decode_resources(fields: Any) -> AvailableResources:
@@ -410,7 +416,7 @@ def decode_resources(fields: Any) -> AvailableResources:
         free_containers=_signed(containers),
         ports=frozenset((_number(port), _text(protocol)) for port, protocol in _list(ports)),
         accepting=accepting is True,
-        abilities=_capabilities(fields[9:14]),
+        abilities=_capabilities(fields[9:14] + fields[18:19]),
         policy=Policy(*map(_texts, fields[14:18])),
     )
 

@@ -34,6 +34,7 @@ from gary.core.enrolment import Enrolment
 from gary.core.events import EventLog
 from gary.core.external_secrets import ExternalSecrets
 from gary.core.failure_logs import Failures
+from gary.core.floating.manager import AddressManager
 from gary.core.host_checks import EngineChecks, StorageChecks
 from gary.core.io_requests import IoRequests
 from gary.core.messages import Gone
@@ -228,6 +229,7 @@ class Node:
             lambda: self.backups.slots,
             lambda: {g.local.deployment.id for g in self.replicator.all_groups() if g.local.is_converting},
         )
+        self.addresses = AddressManager(self)
         self.commands = Commands(self)
         self._told_too_old = RateLimit(TOO_OLD_AGAIN_S)
 
@@ -413,17 +415,15 @@ class Node:
     def join(self, address: str) -> None:
         self.perform_swim(self.swim.join(address, self.clock.now))
 
-    def announce_draining(self) -> None:
-        """Tell the cluster and this node's deployments that a reason to drain has begun or ended."""
+    def announce_offers(self) -> None:
+        """Tell the cluster and this node's deployments that the work which this node accepts has changed."""
         self.advertising.publish()
         self.members_changed(self.node, NodeChange.OFFERS)
         self.evaluate_all()
 
     def _announce_conditions(self) -> None:
         self.cluster.update_conditions(self.node, self.conditions)
-        self.advertising.publish()
-        self.members_changed(self.node, NodeChange.OFFERS)
-        self.evaluate_all()
+        self.announce_offers()
 
     def abandon(self) -> None:
         """Leave every deployment and stop its containers on this host."""
@@ -565,6 +565,7 @@ class Node:
         self.backups.look_soon(deployment)
         self.moves.look_soon(deployment)
         self.replicator.look_soon(deployment)
+        self.addresses.look_soon(deployment)
         self.secrets.look_soon(deployment)
         self.evaluate(deployment)  # Update its shared networks, since its containers are gone.
         waiting = [] if dropped.pending_deploy is None else [stored_records.drop_waiting(deployment)]
@@ -593,6 +594,7 @@ class Node:
             self.backups.consider()
             self.moves.consider()
             self.replicator.consider()
+            self.addresses.consider()
         elif len(self._touched) > BURST_DEPLOYMENTS:
             factor = min(BURST_FACTOR_MAX, 1 + (len(self._touched) - BURST_DEPLOYMENTS) / BURST_STEP)
             if factor >= self.burst_factor:
@@ -614,6 +616,7 @@ class Node:
                 self.backups.consider()
                 self.moves.consider()
                 self.replicator.consider()
+                self.addresses.consider()
         if not self._touched:
             self.networks.consider()
         elif not self._is_continuing:

@@ -73,6 +73,7 @@ from gary.errors import CommandError, ErrorCode, GaryError, StorageFailed, error
 from gary.host_faults import HostFault
 from gary.identity import NodeId
 from gary.network.base import HostNetwork, NetworkFailed, NetworkSettings, load_network
+from gary.network.host_addresses import lan_subnets, watch_subnets
 from gary.runtime import linux_processes
 from gary.runtime.base import (
     Capacity,
@@ -211,6 +212,7 @@ class Daemon:
         for node in trust.ledger.expulsions:
             self._transport.expel(node)
         await self._transport.start(self)
+        subnets = lan_subnets()
         self._agent = Agent(
             settings=Settings(
                 name=self._config.name,
@@ -227,6 +229,7 @@ class Daemon:
                 policy=self._policy,
                 emulates=self._config.emulates,
                 has_gpus=has_gpus(self._config),
+                subnets=subnets,
             ),
             boot=identity,
             stored=stored,
@@ -249,6 +252,7 @@ class Daemon:
             if isinstance(runtime, ProgramRuntime):
                 self._spawn(self._watch_programs(name, runtime))
         self._spawn(self._do_periodic_work())
+        self._spawn(watch_subnets(subnets, self._report_subnets))
         self._spawn(self._restart_at_new_address(self._agent, record))
         if self._network is not None:
             from gary.daemon.network_repairs import repairs
@@ -655,6 +659,9 @@ class Daemon:
 
     def _report_hung_write(self) -> None:
         self._enqueue(lambda agent, now: agent.write_hangs(f"a write has not finished in {WRITE_S_MAX:g} s", now))
+
+    def _report_subnets(self, subnets: tuple[str, ...]) -> None:
+        self._enqueue(lambda agent, now: agent.subnets_changed(subnets, now))
 
     def _report_slow_start(self) -> None:
         self._enqueue(Agent.start_is_slow)

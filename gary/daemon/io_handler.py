@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from gary.core.fence_requests import ActivateLease, CloseFence, FenceRequest, PrepareLease, RemoveFence
 from gary.core.io_requests import (
+    AddressRequest,
     AnswerNames,
     ApplyNetwork,
     Dial,
@@ -114,6 +115,10 @@ class IoHandler:
                 case PrepareLease() | ActivateLease() | CloseFence() | RemoveFence():
                     await self._change_fence(request)
                     return None
+                case AddressRequest():
+                    from gary.daemon import floating_addresses
+
+                    return await floating_addresses.answer(request)
                 case _:
                     return await self._issuer.ask(request)
         except (IssuerFailed, JoinConnectionFailed, GossipError, NetworkFailed, RuntimeFailure) as error:

@@ -13,6 +13,7 @@ from typing import Final
 LINKS: Final = 0x1
 IPV4_ADDRESSES_AND_ROUTES: Final = 0x50
 IPV6_ADDRESSES_AND_ROUTES: Final = 0x500
+ADDRESSES: Final = 0x110
 IPV4_SETTINGS: Final = 1 << 23
 NFTABLES: Final = 1 << 6
 LOST: Final = 4

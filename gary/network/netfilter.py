@@ -1,4 +1,4 @@
-"""Sends requests to the kernel's netfilter over netlink, in the calling thread's network namespace."""
+"""Sends requests to the kernel over netlink, by default to netfilter, in the calling thread's network namespace."""
 
 from __future__ import annotations
 
@@ -23,9 +23,9 @@ _TIMEOUT_S: Final = 5.0
 _SIZE_BYTES: Final = 1 << 16
 
 
-def request(kind: int, flags: int, body: bytes) -> Iterator[bytes]:
+def request(kind: int, flags: int, body: bytes, protocol: int = NETLINK_NETFILTER) -> Iterator[bytes]:
     """Send a request, and yield the kernel's response messages until the last. Raises ``OSError``."""
-    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, NETLINK_NETFILTER) as kernel:
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, protocol) as kernel:
         kernel.settimeout(_TIMEOUT_S)
         kernel.send(_HEADER.pack(_HEADER.size + len(body), kind, flags, 0, 0) + body)
         while True:
@@ -34,7 +34,7 @@ def request(kind: int, flags: int, body: bytes) -> Iterator[bytes]:
                 size, message_type, _, _, _ = _HEADER.unpack_from(data)
                 message, data = data[_HEADER.size : size], data[size:]
                 if message_type == _ERROR and (failure := -struct.unpack_from("=i", message)[0]):
-                    raise OSError(failure, f"the netfilter request failed: {os.strerror(failure)}")
+                    raise OSError(failure, f"the netlink request failed: {os.strerror(failure)}")
                 if message_type in (_ERROR, _DONE):
                     return
                 yield message

@@ -10,6 +10,7 @@ from typing import Any, Final
 from gary.spec.backups import Backup
 from gary.spec.files import File, FileKind, shown_path
 from gary.spec.fingerprints import fingerprint
+from gary.spec.floating_addresses import address_faults
 from gary.spec.limits import REPLICAS_MAX
 from gary.spec.model import (
     Alias,
@@ -93,7 +94,7 @@ def scaled(spec: Spec, replicas: Mapping[str, int]) -> Spec:
             raise SpecError(f"services.{name}.replicas", f"must be a whole number from 0 to {REPLICAS_MAX}")
     services = (replace(service, replicas=replicas.get(service.name, service.replicas)) for service in spec.services)
     result = replace(spec, services=tuple(services))
-    for fault in replica_count_faults(result):
+    for fault in (*replica_count_faults(result), *address_faults(result)):
         raise SpecError(".".join(fault.keys), fault.reason)
     return result
 
@@ -157,6 +158,8 @@ _TITLES: Final[Mapping[str, str]] = {
     "healthcheck": "health check",
     "restart": "restart policy",
     "timeout_s": "timeout (s)",
+    "floating_addresses": "address",
+    "address_claim": "claim command",
     "stop_grace_period_s": "stop grace period (s)",
     "stop_signal": "stop signal",
     "read_only": "read-only",

@@ -17,6 +17,7 @@ import msgpack
 from gary.spec import external, limits
 from gary.spec.backups import BackupPart
 from gary.spec.fingerprints import NOT_IN_CONTAINER, edition, fingerprint
+from gary.spec.floating_addresses import address_faults
 from gary.spec.model import (
     RuntimeName,
     Spec,
@@ -119,7 +120,7 @@ def from_json(value: object) -> Spec:
         )
     if spec.restore is not None and spec.backup is None:
         raise SpecError("restore", "a restore needs backup settings")
-    for fault in (*network_faults(spec), *replication_faults(spec), *schedule_faults(spec)):
+    for fault in (*network_faults(spec), *replication_faults(spec), *schedule_faults(spec), *address_faults(spec)):
         raise SpecError(".".join(fault.keys), fault.reason)
     if len(pack(plain_spec(spec))) > limits.SIZE_BYTES_MAX:
         raise SpecError("", f"the spec is too large: the limit is {limits.SIZE_BYTES_MAX} bytes")

@@ -10,6 +10,7 @@ from gary.formats import (
     BACKUPS,
     DATA_SELECTION,
     FIRST,
+    FLOATING_ADDRESSES,
     JOB_TIMEOUTS,
     OFFLINE_FAILOVER,
     PROXIES,
@@ -83,6 +84,8 @@ _SINCE: Final[Mapping[str, tuple[int, str]]] = {
     "include_data": (DATA_SELECTION, "x-gary.include_data"),
     "exclude_data": (DATA_SELECTION, "x-gary.exclude_data"),
     "timeout_s": (JOB_TIMEOUTS, "x-gary.timeout"),
+    "floating_addresses": (FLOATING_ADDRESSES, "x-gary.address"),
+    "address_claim": (FLOATING_ADDRESSES, "x-gary.claim"),
 }
 """For each service field added after the first format: the format that introduced it, and its Compose key."""
 NEW_DIRECTORIES_SINCE: Final = 3

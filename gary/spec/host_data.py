@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final
 
+from gary.spec.floating_addresses import placed_together
 from gary.spec.model import Mode, Mount, MountType, Partition, Service, Spec
 
 # System paths that exist separately on every host: its configuration, devices, state and sockets.
@@ -144,8 +145,8 @@ def _is_data(mount: Mount) -> bool:
 def sharing(spec: Spec) -> dict[str, frozenset[str]]:
     """Map each service to the group of services, including itself, that must run on the same host.
 
-    Services are grouped if one uses data that another writes, or if they share a network namespace. The result has only
-    services that share something, possibly just among their own replicas.
+    Services are grouped if one uses data that another writes, or if they share a network namespace or a floating
+    address. The result has only services that share something, possibly just among their own replicas.
     """
     writers: dict[str, set[str]] = {}
     users: dict[str, set[str]] = {}
@@ -165,6 +166,7 @@ def sharing(spec: Spec) -> dict[str, frozenset[str]]:
     replicated = {service.name for service in spec.services if service.mode is Mode.REPLICATED}
     groups += [pair for service in spec.services if (pair := {service.name, service.network_of}) <= replicated]
     groups += [group for group in _users_of_selected(spec) if len(group) > 1]
+    groups += [{service.name for service in group} for group in placed_together(spec.services)]
     found: dict[str, frozenset[str]] = {}
     for group in groups:
         together = group.union(*(found.get(name, frozenset()) for name in group))

@@ -353,6 +353,8 @@ class Service:
     - ``replicate``: how the data that the service writes is copied to other hosts, or None if it is not.
     - ``schedule``: a cron expression in ``timezone``. If it is set, the containers run only at those times.
     - ``timeout_s``: how long the container of a job may run, or 0 for no limit.
+    - ``floating_addresses``: the IP addresses or DNS names that one serving node holds for the service's clients.
+    - ``address_claim``: the service whose command directs them to a node. Empty on a LAN, where ARP or NDP does.
     - ``docker_socket``: the path in the container of a socket that lists the containers in the service's networks.
     - ``routing_labels``: further prefixes of the labels that such sockets show for this service.
     - ``include_data``, ``exclude_data``: the targets of mounts that do, or do not, hold the service's data, whatever
@@ -453,6 +455,8 @@ class Service:
     include_data: tuple[str, ...] = ()
     exclude_data: tuple[str, ...] = ()
     timeout_s: float = 0.0
+    floating_addresses: tuple[str, ...] = ()
+    address_claim: str = ""
 
     @property
     def fixed_ports(self) -> tuple[Port, ...]:

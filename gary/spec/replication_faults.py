@@ -87,7 +87,9 @@ def _difference_faults(first: Service, group: Sequence[Service]) -> Iterator[Fau
             key = "partition"
         else:
             continue
-        reason = f"differs from {key} of service {first.name}, but the two share data or a network namespace"
+        reason = (
+            f"differs from {key} of service {first.name}, but the two share data, a network namespace or an address"
+        )
         yield Fault(_key(service, "x-gary", key), reason, f"Give both services the same {key}")
 
 

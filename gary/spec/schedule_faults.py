@@ -11,6 +11,7 @@ def schedule_faults(spec: Spec) -> Iterator[Fault]:
     """Yield the settings that need a scheduled job to keep running, and the timeouts of services that are no jobs."""
     scheduled = {service.name for service in spec.services if service.schedule}
     awaited = {d.service for each in spec.services for d in each.depends_on if d.condition is Condition.COMPLETED}
+    awaited.update(service.address_claim for service in spec.services)
     for service in spec.services:
         keys = "services", service.name
         for name in sorted(scheduled.intersection(dependency.service for dependency in service.depends_on)):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 
@@ -29,7 +29,7 @@ from gary.core.commands.mounts.path_search import PathSearch, PathSearchResult
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.commands.operators import parse_credential
-from gary.core.commands.preconditions import check_not_expelled
+from gary.core.commands.preconditions import check_not_expelled, not_held
 from gary.core.commands.release_data import unshared_data_notes
 from gary.core.deployments.assignment import resilience
 from gary.core.deployments.deployment import Deployment
@@ -75,11 +75,28 @@ class DeploymentCommands:
     def deploy(self, command: Command) -> None:
         """Create or update a deployment, for a client on this node's own API socket."""
         spec = self._spec(command)
-        self._deploy(spec, self._lookup.to_deploy(spec.name), command)
+        self._check_addresses(spec, command, lambda: self._deploy(spec, self._lookup.to_deploy(spec.name), command))
 
     def update(self, command: Command, deployment: Deployment) -> None:
         """Update a deployment, for an operator whose signed command was relayed through another node."""
-        self._deploy(self._spec(command, deployment), deployment, command)
+        spec = self._spec(command, deployment)
+
+        def go_on() -> None:
+            if self._lookup.held(deployment.id) is not deployment:
+                raise not_held()
+            self._deploy(spec, deployment, command)
+
+        self._check_addresses(spec, command, go_on)
+
+    def _check_addresses(self, spec: Spec, command: Command, go_on: Callable[[], None]) -> None:
+        """A restore is not refused. While the original still has the address, the restored application waits for it."""
+        if command.operation == restored_specs.RESTORE or not any(each.floating_addresses for each in spec.services):
+            go_on()
+            return
+        from gary.core.commands.deploy_address_check import check_addresses
+
+        self._lookup.to_deploy(spec.name)  # Only a member knows which addresses the application already has.
+        check_addresses(self._node, self._lookup.id_of(spec.name), spec, command, go_on)
 
     def _deploy(
         self, given: Spec, deployment: Deployment | None, command: Command, found: PathSearchResult | None = None

@@ -114,7 +114,7 @@ class DrainCommands:
                 here.advertising.is_drained = wanted
                 what = "drained, and takes no new replicas" if wanted else "no longer drained"
                 here.events.tell("drain", f"this node is {what} (requested on {here.cluster.display_name(asker)})")
-                here.announce_draining()
+                here.announce_offers()
             self._report(asker, arguments, done)
 
         here.persist([put_drained(is_drained=wanted)], stored)
@@ -157,7 +157,7 @@ class DrainCommands:
     def _is_done(self, *, has_unfinished: bool) -> bool:
         """Whether the host may go down: nothing is left to move, and the other members have stored that."""
         here = self._node
-        if has_unfinished:
+        if has_unfinished or any(map(self._node.addresses.is_handing_over, self._node.deployments)):
             self._replication = None
             return False
         if self._replication is None:

@@ -241,6 +241,12 @@ class Handlers:
         return partial(answer_check, self._node)
 
     @cached_property
+    def answer_address_check(self) -> ClusterOperation:
+        from gary.core.commands.deploy_address_check import answer_check
+
+        return partial(answer_check, self._node)
+
+    @cached_property
     def answer_measurement(self) -> DeploymentOperation:
         from gary.core.commands.deploy_disk_estimate import answer_measurement
 

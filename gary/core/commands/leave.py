@@ -83,7 +83,7 @@ class LeaveCommands:
     def _set_leaving(self, responder: Responder | None) -> None:
         self._leaving = responder
         self._node.advertising.is_leaving = responder is not None
-        self._node.announce_draining()
+        self._node.announce_offers()
 
     def _release_data(self, command: Command) -> None:
         """Release the replicas whose data is on this node, so that they can start elsewhere.

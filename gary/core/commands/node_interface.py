@@ -21,6 +21,7 @@ from gary.core.enrolment import Enrolment
 from gary.core.events import EventLog
 from gary.core.external_secrets import ExternalSecrets
 from gary.core.failure_logs import Failures
+from gary.core.floating.manager import AddressManager
 from gary.core.io_requests import IoRequests
 from gary.core.moves.manager import MoveManager
 from gary.core.networking import Networking
@@ -74,6 +75,7 @@ class CommandedNode(Protocol):
     supply: ContentManager
     moves: MoveManager
     replicator: ReplicationManager
+    addresses: AddressManager
     backups: BackupManager
 
     @property
@@ -108,7 +110,7 @@ class CommandedNode(Protocol):
     def join(self, address: str) -> None:
         """Start joining the node at ``address``. The result goes to ``JoinCommands.joined`` or ``join_failed``."""
 
-    def announce_draining(self) -> None:
+    def announce_offers(self) -> None:
         """Tell the cluster and this node's deployments that a reason to drain has begun or ended."""
 
     def evaluate(self, deployment: DeploymentId) -> None:

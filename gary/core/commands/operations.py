@@ -106,6 +106,7 @@ FOR_ANY_NODE: ClusterTable = {
     "dial_back": lambda load: load.doctor_requests.dial_back,
     "drain_node": lambda load: load.drain.requested,
     "check_replication": lambda load: load.answer_check,
+    "check_addresses": lambda load: load.answer_address_check,
     "lock_repository_creation": lambda load: load.lock_creation,
     "search_paths": lambda load: load.answer_search,
     "local_events": lambda load: load.events.local_events,

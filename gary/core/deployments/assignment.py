@@ -19,7 +19,9 @@ from gary.core.deployments.cluster_view import BootEpochs, ClusterView
 from gary.core.deployments.faulty_hosts import is_movable
 from gary.core.deployments.home_nodes import (
     follows_owner,
+    group_of,
     home_of,
+    is_stateful,
     network_owner,
     places,
     recorded_home_nodes,
@@ -274,6 +276,19 @@ def is_separated_from_its_data(state: State, view: ClusterView, own: Promise) ->
         return False
     writers = {slot for slot in slots_on_same_host(state, own.slot) if state.has_data(slot)}
     return not any(promise.slot in writers for promise in state.promises_of(own.node))
+
+
+def is_apart_from_its_address(state: State, view: ClusterView, own: Promise) -> bool:
+    """Whether a stateless slot must move to the first of the slots with which it shares a floating address.
+
+    They run apart if they began to share it later, or if each side of a partition has won one of them.
+    """
+    service, first = state.service(own.slot), group_of(state, own.slot)
+    if service is None or not service.floating_addresses or first == own.slot or is_stateful(state, own.slot, ()):
+        return False
+    target = next((p.node for p in live_promises(state, view, first) if not p.yielding), own.node)
+    beside = (promise.slot for promise in state.promises_of(target) if promise.slot != own.slot)
+    return target != own.node and service.name not in map(service_of, beside)
 
 
 def replaced_nodes(state: State, view: ClusterView, own: Promise) -> tuple[NodeId, ...]:

@@ -47,6 +47,7 @@ class ClusterView:
     - ``host_epoch(node)``: the node's first boot epoch since its host booted, or 0 if no reboot is known.
     - ``faults``: what each node, up or down, last reported to be wrong with its host. Only nodes with a fault appear.
     - ``unreachable``: likewise, the peers that each node's container traffic does not reach.
+    - ``cannot_hold(node, service, address)``: why the node's host cannot serve a floating address; empty if it can.
     """
 
     node: NodeId
@@ -63,6 +64,7 @@ class ClusterView:
     drained: frozenset[NodeId] = frozenset()
     faults: Mapping[NodeId, tuple[HostFault, ...]] = field(default_factory=dict)
     unreachable: Mapping[NodeId, tuple[NodeId, ...]] = field(default_factory=dict)
+    cannot_hold: Callable[[NodeId, Service, str], str] = field(default=lambda *_: "", compare=False, repr=False)
 
     def faults_for(self, node: NodeId, service: Service | None) -> tuple[HostFault, ...]:
         """Return the faults of ``node`` in the parts of its host that ``service`` uses."""

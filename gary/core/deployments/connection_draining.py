@@ -1,9 +1,9 @@
 """Connection draining: take a container out of service before a planned stop.
 
 The container's promise has moved on or was withdrawn, so DNS names, service addresses and ingress ports no longer lead
-to it. Hosts need time to apply that. The stop signal is delayed until all live members have received the change and
-this host has updated its firewall rules, and then a little longer. There is no delay if no other replica is serving,
-because that would only lengthen the outage.
+to it. Hosts need time to apply that. The stop signal is delayed until all live members have received the change, this
+host has updated its firewall rules and handed over its floating addresses, and then a little longer. There is no delay
+if no other replica is serving, because that would only lengthen the outage.
 """
 
 from __future__ import annotations
@@ -28,6 +28,8 @@ PROXY_DRAIN_S = 5.0
 """The drain time if a proxy may send traffic to the container's own address. Traefik delays changes by up to 2 s."""
 HEARING_S_MAX = 10.0
 """How long to wait for live members to acknowledge that a container was taken out of service."""
+ADDRESS_S_MAX = 30.0
+"""That wait if another node must first take a floating address, which may need a request to a provider."""
 LOOK_AGAIN_S = 0.25
 
 Wait = Callable[[], bool]
@@ -80,7 +82,8 @@ class Drains:
             duration_s = _duration_s(state, view, container)
             if drain is None and duration_s:
                 duration_s = max(duration_s, PROXY_DRAIN_S) if self._has_proxy() else duration_s
-                drain = _Drain(self._announce(now + HEARING_S_MAX), now + HEARING_S_MAX, duration_s)
+                until_s = now + (ADDRESS_S_MAX if state.address_users else HEARING_S_MAX)
+                drain = _Drain(self._announce(until_s), until_s, duration_s)
             if drain is None:
                 continue
             self._drains[container.id] = drain
@@ -102,8 +105,9 @@ def _duration_s(state: State, view: ClusterView, container: Container) -> float:
     if own is not None and serves(own):
         service = state.promised(own)
         return OVERLAP_DRAIN_S if service is not None and may_overlap(service) else 0.0
-    if not container.labels.wiring:
-        return 0.0  # The container is in no private network, so Gary sends it no traffic.
+    service = state.service(slot)
+    if not container.labels.wiring and not (service and service.floating_addresses):
+        return 0.0  # Gary sends it no traffic.
     replicas = (other for other in current_slots(state, view) if service_of(other) == service_of(slot))
     return DRAIN_S if any(_is_served(state, view, other) for other in replicas) else 0.0
 

@@ -78,6 +78,7 @@ class Departure:
         others = [node for node in staying_members(state, view) if node != self._node.node]
         is_in_use = state.runs_on(self._node.node) or bool(self._supervisor.containers()) or self._supervisor.is_busy
         is_in_use = is_in_use or self._node.node in state.data_moves.nodes or self._is_needed_as_voter(view)
+        is_in_use = is_in_use or self._node.addresses.is_handing_over(self._id)
         return not is_in_use and len(others) >= max(1, resilience(state, view))
 
     def _is_needed_as_voter(self, view: ClusterView) -> bool:

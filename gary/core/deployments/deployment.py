@@ -424,6 +424,7 @@ class Deployment:
         self._node.secrets.look_soon(self.id)
         self._node.supply.look_soon(self.id)
         self._node.replicator.look_soon(self.id)
+        self._node.addresses.look_soon(self.id)
         if self.state.sends or self._node.moves.holds_volumes(self.id):
             self._node.moves.look_soon(self.id)
         if self.state.format >= BACKUPS:
@@ -614,7 +615,8 @@ class Deployment:
 
     def _announce(self, until_s: float) -> Sequence[Wait]:
         self._node.networks.look_soon(self.id)  # Shared networks must learn which containers are about to stop.
-        return self.when_replicated(until_s), *self._node.networks.announce(self.network_state, until_s)
+        waits = self.when_replicated(until_s), *self._node.networks.announce(self.network_state, until_s)
+        return *waits, lambda: not self._node.addresses.is_handing_over(self.id)
 
     def _has_proxy(self) -> bool:
         shared = self._node.networks.shared(self.network_state).values()

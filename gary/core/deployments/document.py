@@ -30,6 +30,7 @@ network. The facts are decoded into a ``state.State``.
   numbers/<node>/<instance>              see ``generation_numbers``; only by <node>
   endings/<node>/<slot>                  the slot's container has exited permanently; only by <node>
   runs/<node>/<slot>                     see ``run_records``; only by <node>
+  holds/<node>/<address>                 see ``address_holds``; only by <node>
   trials/<node>/<slot>                   the status of the slot's update; only by <node>
   rollbacks/<node>/<service>             the service was rolled back, and why; only by <node>, which decided it
   guests/<node>/<slot>                   a user of a shared network or an external secret; only by <node>
@@ -52,6 +53,7 @@ from crdt import Replica
 from gary import formats
 from gary import spec as specs
 from gary.core.deployments import backup_records
+from gary.core.deployments.address_holds import AddressHold, decode_hold, encode_hold
 from gary.core.deployments.address_keys import slot_at
 from gary.core.deployments.addresses import (
     MEMBER_SUBNETS,
@@ -77,6 +79,7 @@ from gary.core.deployments.document_entries import (
     GROUPS,
     GUESTS,
     HISTORY,
+    HOLDS,
     HOMES,
     MEMBERS,
     META,
@@ -331,6 +334,10 @@ class Draft:
         assert record.node == self._node
         self._writes[RUNS, f"{record.node}/{record.slot}"] = _pack(encode_runs(record))
 
+    def hold_address(self, hold: AddressHold) -> None:
+        assert hold.node == self._node
+        self._writes[HOLDS, f"{hold.node}/{hold.address}"] = _pack(encode_hold(hold))
+
     def record_update_status(self, status: UpdateStatus) -> None:
         """Record the status of a slot's update on this node."""
         assert status.node == self._node
@@ -529,6 +536,7 @@ class Document:
             restores=tuple(registers(RESTORES, lambda key, raw: backup_records.decode_restore(key, _unpack(raw)))),
             endings=tuple(registers(ENDINGS, _terminal_status)),
             runs=tuple(registers(RUNS, lambda key, raw: decode_runs(key, _unpack(raw)))),
+            holds=tuple(registers(HOLDS, lambda key, raw: decode_hold(key, _unpack(raw)))),
             trials=tuple(registers(TRIALS, _update_status)),
             rollbacks=tuple(registers(ROLLBACKS, _rollback)),
             ranges=tuple(registers(RANGES, _range)),

@@ -28,6 +28,7 @@ and every reader passes them on, even if it does not know the kind:
                                    the reply of <node>, which is the target of that move
   meta/endings/<node>/<slot>       the slot's container on <node> has exited permanently
   meta/runs/<node>/<slot>          the last runs of a scheduled job on <node>
+  meta/holds/<node>/<address>      whether <node> holds a floating address
   meta/trials/<node>/<slot>        the status of the slot's update on <node>
   meta/rollbacks/<node>/<service>  <node> decided to roll back the service
   meta/history/<node>/<generation> who made a generation of <node>, and what it changed
@@ -77,6 +78,7 @@ FORMATS = "formats"
 GROUPS = "groups"
 GUESTS = "guests"
 HISTORY = "history"
+HOLDS = "holds"
 HOMES = "homes"
 MOVES = "moves"
 NUMBERS = "numbers"

@@ -182,6 +182,16 @@ class Replicator(Protocol):
         """Return the replicated data that a container of ``slot`` must use, if any."""
 
 
+class FloatingAddresses(Protocol):
+    """Takes, renews and releases floating addresses on this node."""
+
+    def look_soon(self, deployment: DeploymentId) -> None:
+        """Schedule a check of the deployment's addresses, because another node may now suit them better."""
+
+    def is_handing_over(self, deployment: DeploymentId) -> bool:
+        """Whether this node still holds one of the deployment's addresses, which another node is about to take."""
+
+
 class MemberNode(Protocol):
     """The services that a node provides to its deployments. ``pace``: the factor that scales timeouts; 1 in a LAN."""
 
@@ -235,6 +245,9 @@ class MemberNode(Protocol):
 
     @property
     def backups(self) -> BackupRunner: ...
+
+    @property
+    def addresses(self) -> FloatingAddresses: ...
 
     def next_number(self) -> int:
         """Return a number that is unique within this process, for use as a message or request id."""

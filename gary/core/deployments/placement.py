@@ -18,6 +18,7 @@ from gary.core.deployments.replica_counts import DEPLOYMENT, ReplicaCounts
 from gary.core.host_policy import HostUse, Policy, host_use
 from gary.identity import DeploymentId, NodeId, Slot, index_of, rendezvous
 from gary.spec import Constraint, Mode, RuntimeName, Service
+from gary.spec.floating_addresses import lan_addresses, needs_local_replica
 from gary.spec.platforms import architecture
 
 DEFAULT_MEMORY_BYTES = 32 * 1024 * 1024
@@ -40,7 +41,7 @@ class Requirement:
     """The resources and features that one replica needs from a node. ``ports``: fixed host ports as (port, protocol).
 
     ``platforms``: the node must support one of them; empty means any. ``image_platforms``: the same, but only if the
-    node runs the pinned image.
+    node runs the pinned image. ``addresses``: the floating addresses in whose subnets the host must be.
     """
 
     runtime: RuntimeName
@@ -54,6 +55,7 @@ class Requirement:
     has_image: bool = True
     use: HostUse = field(default_factory=HostUse)
     image_platforms: frozenset[str] = frozenset()
+    addresses: tuple[str, ...] = ()
 
     def shown(self) -> Requirement:
         """Return the part of the requirement that is sent to other nodes. The sender checks the rest against their
@@ -138,6 +140,7 @@ def requirement(service: Service) -> Requirement:
         image_platforms=frozenset(
             () if service.pin is None else (variant.platform for variant in service.pin.variants)
         ),
+        addresses=lan_addresses(service) if needs_local_replica(service) else (),
     )
 
 
@@ -175,6 +178,7 @@ def objection(needed: Requirement, available: AvailableResources) -> str | None:
     )
     declined = available.policy.objection(needed.use, is_process=is_process)
     unable = declined or available.abilities.lack(needed.platforms, needed.engine_runtime, gpus=needed.gpus)
+    unable = unable or available.abilities.lack_of_subnet(needed.addresses)
     return unable or (None if is_process else _platform_mismatch(needed.image_platforms, available.abilities))
 
 

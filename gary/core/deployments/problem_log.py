@@ -23,7 +23,8 @@ class ProblemLog:
 
     def consider(self, id: DeploymentId, state: State, view: ClusterView, wake_up: WakeUp) -> None:
         paths, failures = self._node.cluster.paths, self._node.replicator.failures(id)
-        if not (self._logged or paths or failures or view.faults or view.unreachable or view.entries or state.runs):
+        may_have_any = paths or failures or view.faults or view.unreachable or view.entries or state.runs
+        if not (self._logged or may_have_any or state.address_users):
             return
         from gary.core.deployments.problems import of_home, problems
 

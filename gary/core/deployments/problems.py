@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from gary.core.deployments.address_claims import forwarding_network, networks_in_order
+from gary.core.deployments.address_holders import grade, holder_of, serving_replicas, successors, valid_holds
 from gary.core.deployments.addresses import networks_of
 from gary.core.deployments.assignment import (
     current_assignments,
@@ -90,6 +91,7 @@ def problems(
     found = (
         *(_of_hosts(state, view, names, suspects) if view.faults or view.unreachable or suspects else ()),
         *_of_ports(state, view, paths),
+        *(problem for address in state.address_users for problem in _of_address(state, view, address)),
         *_of_runs(state, view, now_s),
         *_of_replicas(state, view),
     )
@@ -172,6 +174,27 @@ def _of_ports(state: State, view: ClusterView, paths: Mapping[NodeId, PathReport
     for name in (name for name, nodes in view.entries.items() if not nodes):
         cause, fix = f"no live node may publish the ports of {name}", "compare its x-gary.entries with 'gary nodes'"
         yield Problem("", ProblemCode.PORT_CLOSED, cause, fix)
+
+
+def _of_address(state: State, view: ClusterView, address: str) -> Iterator[Problem]:
+    users, holder = state.address_users[address], holder_of(state, view, address)
+    failed = [each for each in valid_holds(state, view, address) if each.problem and each.node in view.alive]
+    for each in failed:
+        fix = "free the address, or choose another one"
+        if claim := users[0].address_claim:
+            fix = shell_command("for its output, see: gary logs {}/{} --previous", state.name, claim)
+        yield Problem(each.node, ProblemCode.ADDRESS_FAILING, f"cannot hold {address}: {each.problem}", fix)
+    if failed or not all(serving_replicas(state, view, service) for service in users):
+        return
+    if successors(state, view, address):
+        if holder is None or (holder.node in view.alive and grade(state, view, address, holder.node).unserved):
+            cause = f"no serving node holds {address} yet"
+            yield Problem("", ProblemCode.ADDRESS_NOT_HELD, cause, shell_command("see: gary events {}", state.name))
+    elif holder is None or grade(state, view, address, holder.node).unserved:
+        objections = (view.cannot_hold(node, each, address) for node in live_members(state, view) for each in users)
+        why = "; ".join(sorted(set(filter(None, objections)))) or "none serves all of its services"
+        fix = "run its services on a host that can hold it; for ingress ports, select such hosts with x-gary.entries"
+        yield Problem("", ProblemCode.ADDRESS_FAILING, f"no node can hold {address}: {why}", fix)
 
 
 def _of_runs(state: State, view: ClusterView, now_s: float) -> Iterator[Problem]:

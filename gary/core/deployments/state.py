@@ -15,6 +15,7 @@ from itertools import islice
 from gary import formats
 from gary import spec as specs
 from gary.core.deployments.address_allocation import Allocation
+from gary.core.deployments.address_holds import AddressHold
 from gary.core.deployments.addresses import (
     RangeClaim,
     SharedEndpoint,
@@ -37,6 +38,7 @@ from gary.core.failover.records import GroupEntry
 from gary.identity import Claim, Generation, NodeId, Slot, index_of, service_of, slot_order
 from gary.reasons import ReasonCode, code_of
 from gary.spec import FailureAction, Mode, Network, Payload, Service, Spec
+from gary.spec.floating_addresses import users_by_address
 
 UNASSIGNED_MAX = 128
 """The maximum number of unassigned slots per service that are placed at a time."""
@@ -220,6 +222,7 @@ class State:
     """The highest claim number among invalidated promises. A new claim must be higher, so that it differs from them."""
     numberings: tuple[Numbering, ...] = ()
     located: tuple[Location, ...] = ()
+    holds: tuple[AddressHold, ...] = ()
 
     @cached_property
     def view_results(self) -> dict[object, tuple[object, object]]:
@@ -557,6 +560,11 @@ class State:
     def sharing(self) -> Mapping[str, frozenset[str]]:
         """For each service that shares data with other services, the services that must run on the same node."""
         return {} if self.spec is None else specs.sharing(self.spec)
+
+    @cached_property
+    def address_users(self) -> Mapping[str, tuple[Service, ...]]:
+        """The services of each floating address, except the stopped ones."""
+        return users_by_address(self.services.values())
 
     @cached_property
     def network_owners(self) -> frozenset[str]:

@@ -16,6 +16,7 @@ from gary import spec as specs
 from gary.core.deployments.assignment import (
     Withdrawal,
     assignment_of,
+    is_apart_from_its_address,
     is_believed_healthy,
     is_separated_from_its_data,
     is_wanted,
@@ -474,7 +475,10 @@ class SlotSupervisor:
             stated = promise_with_living_process(promise)
         if update is not None and stated.state is PromiseState.HEALTHY:
             stated = with_update_delay(promise, stated, update)
-        if self.handover.must_yield(state, promise.slot) or is_separated_from_its_data(state, view, promise):
+        is_apart = is_separated_from_its_data(state, view, promise) or (
+            bool(state.address_users) and is_apart_from_its_address(state, view, promise)
+        )
+        if is_apart or self.handover.must_yield(state, promise.slot):
             return replace(stated, yielding=True)
         return replace(stated, instead_of=replaced_nodes(state, view, stated))
 

@@ -9,6 +9,7 @@ from ipaddress import IPv4Address
 from typing import Final
 
 from gary.spec import limits
+from gary.spec.floating_addresses import checked_address
 from gary.spec.model import (
     Alias,
     Condition,
@@ -339,5 +340,7 @@ SERVICE = Record(
         "include_data": set_of(WORD),
         "exclude_data": set_of(WORD),
         "timeout_s": SECONDS,
+        "floating_addresses": set_of(parsed(checked_address)),
+        "address_claim": NAME,
     }
 )

@@ -1,0 +1,312 @@
+"""Take, renew and release one floating address on this node.
+
+A node first makes the address work, and then records that in the document. The former holder releases it when it reads
+that entry, so a planned move leaves no gap. The kernel removes an address that is not renewed, so a crash between the
+two steps needs no cleanup.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+
+from gary.core.address_requests import HoldAddress, HoldResult, ReleaseAddress
+from gary.core.deployments.address_holders import (
+    live_holder,
+    lost_holder,
+    majority_margin,
+    next_turn,
+    successors,
+    valid_holds,
+)
+from gary.core.deployments.address_holds import PROBLEM_LENGTH_MAX, AddressHold, HoldState
+from gary.core.deployments.assignment import live_members
+from gary.core.deployments.cluster_view import ClusterView
+from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.state import State
+from gary.core.floating.claim_command import ClaimCommand
+from gary.core.moves.node_interface import MovingNode
+from gary.identity import DeploymentId, NodeId, service_of
+from gary.spec.floating_addresses import ip_of, needs_local_replica
+
+LIFETIME_S = 15
+"""How long the host keeps an address without a renewal. As for a lease, an agent has 12 s to restart."""
+RENEW_S = 3.0
+RETRY_S = 1.0
+"""The interval of the attempts to take an address, and of its first announcements."""
+ANNOUNCING_S = 5.0
+REFRESH_S = 60.0
+"""How often the holder announces an address without a cause, for routers that never ask again."""
+RANK_DELAY_S = 2.0
+"""How long a node leaves the address to each node that ranks before it."""
+CLAIM_DELAY_S = 1.5
+"""How long a holder must be down before another node runs the claim command. On a LAN, a probe replaces this wait."""
+DOUBT_S = 10.0
+"""How long a holder must be down before it loses the address, if its host may well be serving."""
+
+
+def addresses_to_manage(state: State, node: NodeId) -> list[str]:
+    """Return the addresses that the spec asks for, and those whose entries ``node`` still has to end."""
+    own = (each for each in state.holds if each.node == node and (each.problem or each.state is not HoldState.RELEASED))
+    return sorted({*state.address_users, *(each.address for each in own)})
+
+
+class Holder:
+    """``is_taken()``: this node has the address for another deployment. ``wake()`` causes a call of ``advance``."""
+
+    def __init__(
+        self, here: MovingNode, id: DeploymentId, address: str, is_taken: Callable[[], bool], wake: Callable[[], object]
+    ) -> None:
+        self._node = here
+        self._id = id
+        self._address = address
+        self._is_taken = is_taken
+        self._wake = wake
+        holds = here.deployments[id].state.holds
+        self._hold = next(
+            (each for each in holds if (each.node, each.address) == (here.node, address)),
+            AddressHold(here.node, address),
+        )
+        """The entry that this node stands by. The document has it too, unless the deployment is ending here."""
+        self._is_on_host = self._hold.state is not HoldState.RELEASED and ip_of(address) is not None
+        """Whether the host may have the address."""
+        self._command = ClaimCommand(here, address, self._claim_ended, wake)
+        self._is_busy = False
+        self._request_at = -math.inf
+        self._announced_at = self._announce_until = -math.inf
+        self._wanted_since: float | None = None
+        self._rival_since: float | None = None
+        self._rivals: object = None
+        """The live members and their entries when the address was last announced."""
+        self._timer = (0, math.inf)
+
+    @property
+    def is_idle(self) -> bool:
+        is_released = self._hold.state is HoldState.RELEASED
+        return is_released and not (self._is_on_host or self._is_busy or self._command.is_running)
+
+    @property
+    def is_handing_over(self) -> bool:
+        """Whether clients still come to this host, although another node has taken the address or is about to."""
+        deployment = self._node.deployments.get(self._id)
+        if deployment is None or self._hold.state is not HoldState.HELD:
+            return False
+        state, view = deployment.state, deployment.view()
+        if self._address not in state.address_users:
+            return False
+        return self._is_replaced(state, view) or bool(successors(state, view, self._address))
+
+    def advance(self) -> None:
+        """Take the next step. It can be called at any time."""
+        deployment = self._node.deployments.get(self._id)
+        if self._is_busy:
+            return
+        if deployment is None or not self._may_hold(deployment):
+            self._release()
+            return
+        state, view = deployment.state, deployment.view()
+        if self._hold.state is HoldState.HELD:
+            self._keep(deployment, state, view)
+        elif self._may_take(deployment, state, view):
+            self._take(deployment, state, view)
+
+    # Deciding
+
+    def _may_hold(self, deployment: Deployment) -> bool:
+        """Whether the address is in use, and no lease or reboot has ended this node's right to it."""
+        here, state = self._node, deployment.state
+        users = state.address_users.get(self._address, ())
+        if not users or here.is_expelled or deployment.replication.is_leaving or state.is_gone(here.node):
+            return False
+        if self._hold.state is not HoldState.RELEASED and self._hold.boot_epoch < here.cluster.host_epoch(here.node):
+            return False
+        local = {service.name for service in users if needs_local_replica(service)}
+        own = {promise.slot for promise in state.promises_of(here.node) if service_of(promise.slot) in local}
+        is_fenced = bool(own) and own <= here.replicator.reasons_to_stop(self._id).keys()
+        return not is_fenced and not any(here.cluster.address_objection(here.node, s, self._address) for s in users)
+
+    def _is_replaced(self, state: State, view: ClusterView) -> bool:
+        holder = live_holder(state, view, self._address)
+        return holder is not None and holder.node != view.node
+
+    def _may_take(self, deployment: Deployment, state: State, view: ClusterView) -> bool:
+        """Whether it is this node's turn to try. If it is no candidate, it ends what it has begun."""
+        here, holder = self._node, live_holder(state, view, self._address)
+        is_informed = deployment.replication.is_synced_with_all and (not holder or here.cluster.profile(holder.node))
+        order = successors(state, view, self._address) if is_informed else []
+        if here.node not in order:
+            self._wanted_since = None
+            self._release()
+            return False
+        if self._hold.state is HoldState.CLAIMING:
+            return True
+        before = order[: order.index(here.node)]
+        if any(
+            each.state is HoldState.CLAIMING and each.node in before for each in valid_holds(state, view, self._address)
+        ):
+            self._wanted_since = None
+            return False
+        if self._wanted_since is None:
+            self._wanted_since = here.clock.now
+        return self._is_due(self._wanted_since + len(before) * RANK_DELAY_S * here.pace)
+
+    def _claim_service(self, state: State) -> str:
+        return state.address_users[self._address][0].address_claim
+
+    # Taking
+
+    def _take(self, deployment: Deployment, state: State, view: ClusterView) -> None:
+        here, has_holder = self._node, live_holder(state, view, self._address) is not None
+        lost = None if has_holder else lost_holder(state, view, self._address)
+        down_at = math.inf if lost is None else here.cluster.missing_since(lost.node)
+        has_majority = majority_margin(state, view) > 0
+        if self._is_taken():
+            self._record(problem="another application uses it")
+            self._is_due(here.clock.now + RENEW_S)
+        elif not (claim := self._claim_service(state)):
+            is_ours = has_holder or (has_majority and here.clock.now >= down_at + DOUBT_S * here.pace)
+            if self._is_due(self._request_at):
+                self._request(HoldAddress(self._address, LIFETIME_S, True, not is_ours, True), is_awaited=bool(lost))
+        elif lost is None or self._is_due(
+            down_at + here.pace * (CLAIM_DELAY_S if has_majority and lost.node not in view.awaited else DOUBT_S)
+        ):
+            if self._hold.state is HoldState.RELEASED and not self._hold.problem:
+                self._record(state=HoldState.CLAIMING)
+            self._run_claim(deployment, claim)
+
+    def _taken(self) -> None:
+        if (deployment := self._node.deployments.get(self._id)) is not None:
+            state, view = deployment.state, deployment.view()
+            self._record(state=HoldState.HELD, turn=next_turn(state, view, self._address), problem="")
+            self._rivals, self._wanted_since = self._rivals_in(state, view), None
+            self._announce_until = self._node.clock.now + ANNOUNCING_S
+
+    # Holding
+
+    def _keep(self, deployment: Deployment, state: State, view: ClusterView) -> None:
+        here, now = self._node, self._node.clock.now
+        is_contested = self._rival_since is not None and now >= self._rival_since + RENEW_S
+        may_be_replaced = majority_margin(state, view) < 0 or here.node in view.unwritable
+        if self._is_replaced(state, view) or (is_contested and may_be_replaced):
+            self._release()
+            return
+        if (rivals := self._rivals_in(state, view)) != self._rivals:
+            self._rivals = rivals
+            self._announce_again()
+        if claim := self._claim_service(state):
+            self._run_claim(deployment, claim)
+            return
+        self._command.stop()
+        if self._is_due(self._request_at):
+            announces = now < self._announce_until or now >= self._announced_at + REFRESH_S
+            self._request(HoldAddress(self._address, LIFETIME_S, True, True, announces))
+
+    def _rivals_in(self, state: State, view: ClusterView) -> object:
+        """Return a value that changes whenever another member may have drawn the address's traffic to itself."""
+        others = (each for each in state.holds if each.address == self._address and each.node != view.node)
+        ended = frozenset(each for each in others if each.state is HoldState.RELEASED)
+        return ended, live_members(state, view), self._claim_service(state)
+
+    def _announce_again(self) -> None:
+        self._announce_until, self._request_at = self._node.clock.now + ANNOUNCING_S, -math.inf
+        self._command.repeat()
+
+    def _run_claim(self, deployment: Deployment, claim: str) -> None:
+        """Run the claim command when it is due. Many providers deliver packets to the IP itself, so the host has it."""
+        if ip_of(self._address) is not None and self._is_due(self._request_at):
+            self._request(HoldAddress(self._address, LIFETIME_S, is_on_lan=False))
+        elif deployment.replication.is_synced_with_all and (self._is_on_host or ip_of(self._address) is None):
+            self._is_due(self._command.advance(deployment, claim))
+
+    def _claim_ended(self, failure: str) -> None:
+        if self._hold.state is HoldState.HELD:
+            self._record(problem=failure)
+        elif failure:
+            self._record(state=HoldState.RELEASED, problem=failure)
+        else:
+            self._taken()
+
+    # The host
+
+    def _request(self, request: HoldAddress, *, is_awaited: bool = False) -> None:
+        """``is_awaited``: a rival is probably the lost holder, whose address is about to expire."""
+        self._is_busy = True
+        if request.announces:
+            self._announced_at = self._node.clock.now
+        self._node.questions.ask(request, partial(self._answered, request, is_awaited), self._failed)
+
+    def _answered(self, request: HoldAddress, is_awaited: bool, result: HoldResult) -> None:
+        now, in_use = self._node.clock.now, f"another machine uses it (MAC address {result.rival})"
+        self._is_busy, self._is_on_host = False, result.is_held
+        if not result.is_held:
+            self._rival_since = None
+            self._record(state=HoldState.RELEASED, problem="" if is_awaited else in_use)
+        elif request.is_on_lan and self._hold.state is not HoldState.HELD:
+            self._taken()
+        elif result.rival:
+            self._rival_since = now if self._rival_since is None else self._rival_since
+            if now > self._rival_since + LIFETIME_S:  # A former holder would have lost it by now.
+                self._record(problem=in_use)
+        elif self._rival_since is not None:
+            self._rival_since, self._announce_until = None, now + ANNOUNCING_S
+            self._record(problem="")
+        self._request_at = now + (RETRY_S if now < self._announce_until or not result.is_held else RENEW_S)
+        self._wake()
+
+    def _failed(self, reason: str) -> None:
+        self._is_busy, self._request_at = False, self._node.clock.now + RENEW_S
+        self._release(reason)
+        self._wake()
+
+    def _release(self, problem: str = "") -> None:
+        """Give the address up. The entry changes last, because it makes the next holder claim the address again."""
+        self._rival_since = None
+        self._command.stop()
+        if self._is_on_host:
+            self._is_busy, self._is_on_host = True, False
+            self._node.questions.ask(ReleaseAddress(self._address), self._released, self._released)
+        if self._command.is_running and not problem:
+            self._is_due(self._node.clock.now + RETRY_S)
+        else:
+            self._record(state=HoldState.RELEASED, problem=problem)
+
+    def _released(self, failure: str | None) -> None:
+        self._is_busy = False
+        if failure:
+            self._node.events.tell("address", f"cannot remove a floating address, which will expire: {failure}")
+        self._wake()
+
+    def _record(self, *, problem: str | None = None, state: HoldState | None = None, turn: int | None = None) -> None:
+        """Change the given fields of this node's entry."""
+        here, before = self._node, self._hold
+        problem = before.problem if problem is None else problem[:PROBLEM_LENGTH_MAX]
+        hold = replace(before, state=state or before.state, turn=before.turn if turn is None else turn, problem=problem)
+        if hold == before and not (problem and before.boot_epoch < here.cluster.host_epoch(here.node)):
+            return
+        self._hold, deployment = replace(hold, boot_epoch=here.boot_epoch), here.deployments.get(self._id)
+        if deployment is None:
+            return
+        if (hold.state is HoldState.HELD) is not (before.state is HoldState.HELD):
+            verb = "holds" if hold.state is HoldState.HELD else "has released"
+            here.events.tell("address", f"{here.settings.name} {verb} {self._address}", deployment=deployment.name)
+        if not deployment.replication.is_leaving and not deployment.state.is_removed:
+            draft = deployment.document.draft()
+            draft.hold_address(self._hold)
+            deployment.write(draft, here.clock.now)
+            here.evaluate(self._id)
+
+    def _is_due(self, at: float) -> bool:
+        """Whether the time ``at`` has come. If not, ``advance`` is called again by then."""
+        clock = self._node.clock
+        if at <= clock.now + 1e-6:
+            return True
+        if at < self._timer[1]:
+            clock.forget(self._timer[0])
+            self._timer = clock.after(at - clock.now, self._on_timer), at
+        return False
+
+    def _on_timer(self, now: float) -> None:
+        self._timer = (0, math.inf)
+        self._wake()

@@ -1,0 +1,124 @@
+"""Executes ``gary.core.address_requests`` on this host."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from ipaddress import IPv4Address, IPv6Address, ip_address
+from pathlib import Path
+from typing import Any, Final
+
+from gary.core.address_requests import CheckAddress, HoldAddress, HoldResult, ReleaseAddress
+from gary.core.io_requests import AddressRequest
+from gary.network import neighbours
+from gary.network.base import NetworkFailed
+from gary.network.host_addresses import HostAddress, Ip, Link, add_floating, host_addresses, links, remove_floating
+
+PROBES: Final = 2
+"""How many probes must go unanswered before an address counts as free."""
+_THREADS = ThreadPoolExecutor(32, thread_name_prefix="address")
+"""A renewal must not wait in the default pool, whose threads may all be waiting for a disk."""
+
+
+async def answer(request: AddressRequest[Any]) -> object:
+    """Raises ``NetworkFailed``."""
+    try:
+        return await asyncio.get_running_loop().run_in_executor(_THREADS, _execute, request)
+    except PermissionError as error:
+        raise NetworkFailed("the agent has no permission to configure this host's network: run it as root") from error
+    except OSError as error:
+        raise NetworkFailed(
+            f"cannot configure the address: {os.strerror(error.errno) if error.errno else error}"
+        ) from error
+
+
+def _execute(request: AddressRequest[Any]) -> object:
+    present = host_addresses()
+    match request:
+        case HoldAddress():
+            return _hold(request, present)
+        case CheckAddress(address, is_on_lan):
+            return _check(ip_address(address), present, is_on_lan=is_on_lan)
+    assert isinstance(request, ReleaseAddress)
+    for each in _floating(ip_address(request.address), present):
+        remove_floating(each)
+    return None
+
+
+def _floating(ip: Ip, present: list[HostAddress]) -> list[HostAddress]:
+    return [each for each in present if each.ip == ip and each.is_floating]
+
+
+def _hold(request: HoldAddress, present: list[HostAddress]) -> HoldResult:
+    ip = ip_address(request.address)
+    if not request.is_on_lan:
+        # A provider's guide may have told the operator to configure the address on every host.
+        if not any(each.ip == ip and not each.is_floating for each in present):
+            _put(ip, socket.if_nametoindex("lo"), request.lifetime_s, present)
+        return HoldResult(is_held=True)
+    lan = links(present)
+    if (link := _link_of(ip, lan)) is None:
+        raise NetworkFailed("the host has no address in its subnet")
+    if reason := _reserved(ip, link, present):
+        raise NetworkFailed(reason)
+    if not link.is_up:
+        raise NetworkFailed(f"the link of {link.name} is down")
+    is_new = not any(each.device == link.index for each in _floating(ip, present))
+    if is_new and request.must_be_free and (rival := _rival(ip, link, lan, PROBES)):
+        return HoldResult(False, rival)
+    _put(ip, link.index, request.lifetime_s, present)
+    if is_new or request.announces:
+        neighbours.announce(link, ip)
+    return HoldResult(True, "" if is_new else _rival(ip, link, lan, 1))
+
+
+def _put(ip: Ip, device: int, lifetime_s: int, present: list[HostAddress]) -> None:
+    add_floating(ip, device, lifetime_s)
+    for elsewhere in (each for each in _floating(ip, present) if each.device != device):
+        remove_floating(elsewhere)
+
+
+def _check(ip: Ip, present: list[HostAddress], *, is_on_lan: bool) -> str:
+    lan = links(present)
+    if not is_on_lan or (link := _link_of(ip, lan)) is None:
+        return ""
+    if reason := _reserved(ip, link, present):
+        return reason
+    try:
+        rival = _rival(ip, link, lan, PROBES) if link.is_up else ""
+    except PermissionError:
+        return ""  # The node that takes the address probes again.
+    return rival and f"another machine uses it (MAC address {rival})"
+
+
+def _link_of(ip: Ip, lan: list[Link]) -> Link | None:
+    return next((link for link in lan if ip in link.subnet), None)
+
+
+def _reserved(ip: Ip, link: Link, present: list[HostAddress]) -> str:
+    """Return why ``ip`` is not free although no other machine may answer for it."""
+    if any(each.ip == ip and not each.is_floating for each in present):
+        return "it is one of the host's own addresses"
+    if ip == link.subnet.network_address or (ip.version == 4 and ip == link.subnet.broadcast_address):
+        return f"it is the network or broadcast address of {link.subnet}"
+    return "it is the host's gateway" if not _floating(ip, present) and ip in _gateways() else ""
+
+
+def _gateways() -> set[Ip]:
+    found: set[Ip] = set()
+    for route in map(bytes.split, Path("/proc/net/route").read_bytes().splitlines()[1:]):
+        found.add(IPv4Address(int(route[2], 16).to_bytes(4, sys.byteorder)))
+    with suppress(FileNotFoundError):  # The kernel has no IPv6.
+        for route in map(bytes.split, Path("/proc/net/ipv6_route").read_bytes().splitlines()):
+            found.add(IPv6Address(int(route[4], 16)))
+    return found
+
+
+def _rival(ip: Ip, link: Link, lan: list[Link], probes: int) -> str:
+    own_macs = {each.mac for each in lan}
+    mac = next(filter(None, (neighbours.probe(link, ip, own_macs) for _ in range(probes))), None)
+    return "" if mac is None else "unknown" if mac == neighbours.UNKNOWN_MAC else mac.hex(":")

@@ -1,0 +1,169 @@
+"""Floating addresses on a LAN of real hosts, judged by a machine that knows only the address."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from tests.engines.floating import (
+    CLIENT_NUMBER,
+    FLOATING,
+    PORT,
+    Visitor,
+    holders,
+    mac,
+    the_holder,
+    visitor,
+    web,
+)
+from tests.engines.hosts import Cluster, Host
+from tests.engines.namespaces import GATEWAY, address
+
+pytestmark = pytest.mark.engine
+
+PATIENCE_S = 60.0
+
+
+@pytest.fixture
+def client(hosts: Cluster) -> Iterator[Visitor]:
+    with visitor(hosts) as machine:
+        yield machine
+
+
+def shop(name: str = "shop", **services: Any) -> dict[str, Any]:
+    return {"name": name, "services": services}
+
+
+def without(hosts: list[Host], host: Host) -> list[Host]:
+    return [each for each in hosts if each is not host]
+
+
+def is_served(hosts: Cluster, client: Visitor, ip: str = FLOATING, port: int = PORT) -> None:
+    hosts.eventually(lambda: client.get(ip, port=port, timeout_s=0.5), PATIENCE_S, f"{ip} serves the client")
+
+
+def is_whole(hosts: Cluster, host: Host) -> None:
+    hosts.eventually(lambda: host.agent.ask("/v1/deployments/shop")["state"] == "whole", PATIENCE_S, "shop is whole")
+
+
+def test_the_address_survives_host_losses_down_to_one_host_and_is_not_taken_back(
+    hosts: Cluster, client: Visitor
+) -> None:
+    three = hosts.start_agents(3)
+    hosts.deploy(three[0], shop(web=web()))
+    assert client.get(path="/cgi-bin/client") in (address(CLIENT_NUMBER), f"[::ffff:{address(CLIENT_NUMBER)}]")
+    (first,) = holders(three)
+
+    first.power_off()
+    is_served(hosts, client)
+    (second,) = holders(three)
+    second.power_off()
+    is_served(hosts, client)
+    (last,) = holders(three)
+
+    first.boot()
+    second.boot()
+    is_whole(hosts, first)
+    hosts.always(lambda: holders(three) == [last], 4.0, "the address stays")
+    last.agent.gary("remove", "shop")
+    hosts.eventually(lambda: not holders(three), 5.0, "the address is removed with the application")
+
+
+def test_updates_drains_and_shutdowns_move_the_address_before_the_replica_stops(
+    hosts: Cluster, client: Visitor
+) -> None:
+    three = hosts.start_agents(3)
+    hosts.deploy(three[0], shop(web=web()))
+    with client.browsing(timeout_s=10.0) as results:
+        hosts.deploy(three[0], shop(web=web(environment={"VERSION": "2"})))
+        drained = the_holder(hosts, three)
+        drained.agent.gary_lines("drain")
+        assert drained not in holders(three)
+        drained.agent.gary_lines("undrain")
+        leaving = the_holder(hosts, three)
+        leaving.agent.stop(is_host_shutting_down=True)
+        assert leaving not in holders(three)
+        leaving.power_off()
+        is_served(hosts, client)
+    moves = sum(host.agent.log.read_text().count(f"holds {FLOATING}") for host in three) - 1
+    errors = [error for _, error in results if error]
+    # A move resets the one connection that is open at that moment. A closed port would refuse many.
+    assert len(errors) <= moves <= 4, errors
+    assert not any("refused" in error for error in errors)
+
+
+def test_an_agent_restart_interrupts_nothing_and_a_dead_agent_loses_the_address(
+    hosts: Cluster, client: Visitor
+) -> None:
+    three = hosts.start_agents(3)
+    hosts.deploy(three[0], shop(web=web()))
+    (first,) = holders(three)
+    with client.browsing(timeout_s=10.0) as results:
+        for end in (first.agent.stop, first.agent.kill):
+            end()
+            first.agent.start()
+            hosts.always(lambda: holders(three) == [first], 4.0, "the address stays")
+    assert not [error for _, error in results if error]
+
+    first.agent.kill()
+    hosts.eventually(lambda: first not in holders(three), 20.0, "the kernel removes the address")
+    second = the_holder(hosts, three)
+    is_served(hosts, client)
+    first.agent.start()
+    is_whole(hosts, first)
+    assert holders(three) == [second]
+
+
+def test_the_winner_announces_again_after_a_partition(hosts: Cluster, client: Visitor) -> None:
+    three = hosts.start_agents(3)
+    hosts.deploy(three[0], shop(web=web()))
+    (first,) = holders(three)
+    hosts.switch.separate([[first.number, CLIENT_NUMBER]])
+    second = the_holder(hosts, without(three, first))
+    hosts.always(lambda: client.get() and client.mac_of() == mac(first), 7.0, "both sides have a holder")
+    hosts.switch.unite([*(host.number for host in hosts.hosts), CLIENT_NUMBER])
+    # The client sends nothing, so only an announcement can correct its cache.
+    hosts.eventually(lambda: client.mac_of() == mac(second), PATIENCE_S, "the client learns of the winner")
+    assert the_holder(hosts, three) is second
+    assert client.get()
+
+
+def test_an_address_in_use_is_refused(hosts: Cluster, client: Visitor) -> None:
+    one, two = hosts.start_agents(2)
+    hosts.deploy(one, {**shop("blog", web=web(1, port=8081)), "x-gary": {"resilience": 1}})
+    outsider = one if not one.agent.ask("/v1/deployments")["deployments"] else two
+    for used, reason in {
+        two.ip: "it is the address of node h2",
+        GATEWAY: "it is the host's gateway",
+        address(255): "it is the network or broadcast address of 10.77.0.0/24",
+        address(CLIENT_NUMBER): f"another machine uses it (MAC address 02:00:00:00:00:{CLIENT_NUMBER:02x})",
+        FLOATING: "another application uses it",
+        "192.0.2.7": "no host is in its subnet",
+    }.items():
+        refused = outsider.agent.run("deploy", str(hosts.write(shop(web=web(floating=used)))))
+        assert refused.exit_code
+        assert f"cannot use the address {used}: {reason}" in " ".join(refused.talk.split())
+
+
+def test_only_willing_hosts_in_the_subnet_run_the_service(hosts: Cluster, client: Visitor) -> None:
+    one, two, three, four = all_hosts = hosts.start_agents(4)
+    three.agent.stop()
+    three.agent.start(arguments=["--decline", "all"])
+    ip = "10.78.0.50"
+    for number, machine in ((2, two.machine), (3, three.machine), (200, client.machine)):
+        machine.run(["ip", "address", "add", f"10.78.0.{number}/24", "dev", "eth0"])
+    try:
+        file = hosts.write(shop(web=web(1, floating=ip), api=web(1, floating=ip, port=8081)))
+        hosts.eventually(lambda: not one.agent.run("deploy", str(file)).exit_code, PATIENCE_S, "the subnet is known")
+        assert hosts.running(all_hosts) == {"h1": [], "h2": ["api/1", "web/1"], "h3": [], "h4": []}
+        assert (client.get(ip), client.get(ip, port=8081)) == ("served", "served")
+        four.machine.run(["ip", "address", "add", "10.78.0.4/24", "dev", "eth0"])
+        two.power_off()
+        is_served(hosts, client, ip)
+        is_served(hosts, client, ip, 8081)
+        assert holders(all_hosts, ip) == [four]
+    finally:
+        for host in (host for host in all_hosts if host.is_on):
+            host.machine.run(["ip", "address", "flush", "dev", "eth0", "to", "10.78.0.0/24"])
