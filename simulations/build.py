@@ -4,14 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from ipaddress import ip_network
 
 from gary.runtime.base import Capacity
+from gary.spec.floating_addresses import lan_addresses
 from gary.spec.replication_defaults import replicates_by_default
 from gossip import PROFILES, VERSIONS, VersionRange
 from simulations.cluster import Cluster
 from simulations.faults.replication import SetReplication
 from simulations.host import Host
 from simulations.network import Link
+from simulations.scenarios.deployment_specs import specs_of
 from simulations.scenarios.model import Hosts, LinkSettings, Scenario, Topology
 
 
@@ -36,6 +39,7 @@ def build(scenario: Scenario) -> tuple[Cluster, list[tuple[Host, Hosts]]]:
         has_private_networks=has_replication(scenario)
         or scenario.expect.served
         or any(group.networks or group.frontends for group in scenario.deployments),
+        subnets=_subnets(scenario),
     )
     hosts: list[tuple[Host, Hosts]] = []
     zones = scenario.topology.zones
@@ -75,6 +79,13 @@ def has_replication(scenario: Scenario) -> bool:
         or any(service.replicate or replicates_by_default(service) for service in composed)
         or any(isinstance(planned.fault, SetReplication) for planned in scenario.faults)
     )
+
+
+def _subnets(scenario: Scenario) -> tuple[str, ...]:
+    """Return a subnet around each address that an application announces on the LAN."""
+    services = (service for group in scenario.deployments for spec in specs_of(group) for service in spec.services)
+    addresses = (address for service in services for address in lan_addresses(service))
+    return tuple(sorted({str(ip_network((each, 64 if ":" in each else 24), strict=False)) for each in addresses}))
 
 
 def _links(topology: Topology, places: dict[str, Place]) -> Callable[[str, str], Link]:

@@ -41,6 +41,7 @@ from simulations.clock import Clock
 from simulations.content.files import IN_MEMORY
 from simulations.driver import Driver
 from simulations.host import AnyAgent, Host
+from simulations.lan import Lan
 from simulations.network import Endpoint, Link, Network
 from simulations.releases.agent import create_released_agent
 from simulations.releases.release import format_of
@@ -73,7 +74,10 @@ class Watcher(Protocol):
 
 
 class Cluster:
-    """A simulated cluster of ``count`` hosts whose agents have not started. All randomness comes from ``seed``."""
+    """A simulated cluster of ``count`` hosts whose agents have not started. All randomness comes from ``seed``.
+
+    ``subnets``: those in which its hosts can hold floating addresses.
+    """
 
     def __init__(
         self,
@@ -88,6 +92,7 @@ class Cluster:
         handshake_s: float = 0.005,
         agent_wait_s: float = WAIT_S,
         has_private_networks: bool = False,
+        subnets: tuple[str, ...] = (),
     ) -> None:
         self.seed = seed
         self.clock = Clock()
@@ -104,6 +109,7 @@ class Cluster:
         self._swim = swim or SwimConfig()
         self._changes_per_epoch = changes_per_epoch
         self._agent_wait_s = agent_wait_s
+        self._subnets = subnets
         self.wire = Tunnels(self.clock, self.network) if has_private_networks else None
         self._commands = 0
         self.resolving: set[int] = set()
@@ -113,10 +119,13 @@ class Cluster:
         # A separate generator, so that operator commands do not change the other random events.
         self._operators_rng = random.Random(f"operators {seed}")
         self.operator_key = KeyPair(self._operators_rng.randbytes(SEED_SIZE_BYTES))
-        self.driver = Driver(self.clock, self.network, self.rng, self.counters, partial(self.kill, with_host=False))
+        self.hosts: list[Host] = []
+        self.lan = Lan(self.clock, self.network, self.hosts, self.counters)
+        kill = partial(self.kill, with_host=False)
+        self.driver = Driver(self.clock, self.network, self.lan, self.rng, self.counters, kill)
+        self.provider = self.driver.provider
         self.transfer_service = self.driver.transfer_service
         self.registry = self.transfer_service.registry
-        self.hosts: list[Host] = []
         for _ in range(count):
             self.add(capacity)
 
@@ -148,6 +157,7 @@ class Cluster:
         host = Host(name, address, MemoryEngine(host=name, capacity=capacity), MemoryStorage(), timing)
         host.labels = {"zone": f"z{index % 3}"} if labels is None else labels
         host.containers_max, host.version, host.vouches = containers_max, version, vouches
+        host.subnets = self._subnets
         host.engine.listen(partial(self.driver.engine_changed, host))
         self.hosts.append(host)
         return host
@@ -193,6 +203,7 @@ class Cluster:
             speaks=host.speaks,
             policy=host.policy,
             tunnel_port=0 if self.wire is None or host.lacks_network else TUNNEL_PORT,
+            subnets=host.subnets,
         )
         wall_s = host.wall_offset_s + self.clock.now
         if host.release:
@@ -334,6 +345,7 @@ class Cluster:
             host.files.lose(IN_MEMORY)
             host.engine.lose_power(self.clock.now)
             host.fences.clear()
+            host.floating.clear()
 
     def pause(self, host: Host) -> None:
         """Pause the agent's process, as SIGSTOP does. Its containers keep running."""

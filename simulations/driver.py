@@ -35,6 +35,7 @@ from gary.core.effects import (
 )
 from gary.core.host_checks import StartCanary
 from gary.core.io_requests import (
+    AddressRequest,
     AnswerNames,
     ApplyNetwork,
     ContainerLoad,
@@ -72,6 +73,7 @@ from simulations.clock import Clock
 from simulations.content.host_data import Run
 from simulations.content.transfer_workers import TransferWorkers
 from simulations.host import WALL_S, AnyAgent, Host, HungRequest
+from simulations.lan import Lan, Provider
 from simulations.network import SILENT, Endpoint, Network
 
 _pack_time: Final = struct.Struct("<d").pack
@@ -134,14 +136,17 @@ class Driver:
         self,
         clock: Clock,
         network: Network,
+        lan: Lan,
         rng: random.Random,
         counters: defaultdict[str, int],
         kill: Callable[[Host], None],
     ) -> None:
         self.ended: Callable[[Host, Exception], None] | None = None
         self.transfer_service = TransferWorkers(clock, network, counters)
+        self.provider = Provider(clock)
         self._clock = clock
         self._network = network
+        self._lan = lan
         self._rng = rng
         self._counters = counters
         self._kill = kill
@@ -389,6 +394,7 @@ class Driver:
         container = self._run_container_request(host, request, host.engine.start)
         if container.started_at_s == self._clock.now:  # Otherwise the container was already running.
             host.data.started(container.id, Run(host.name, request.labels.slot, self._clock.now))
+            self.provider.started(host, request, container)
             for see in self._watching_starts:
                 see(host, request)
         return container
@@ -505,6 +511,8 @@ class Driver:
                 reason = self._network.connect_error(host.address, address)
                 failures = [f"{address}: {reason}"] if reason else []
                 self._answer(host, life, DIAL_TIMEOUT_S if reason == SILENT else DIAL_S, number, failures)
+            case AddressRequest():
+                self._lan.ask(host, question, partial(self._answer, host, life, 0.0, number))
             case StartCanary():
                 error = host.engine.start_error or host.canary_error
                 is_away = host.engine.is_down or host.engine_hangs

@@ -84,6 +84,7 @@ class Host:
     - ``public_key``: the node key for which that driver was made.
     - ``lacks_network``: the host does not support private networks.
     - ``fences``: the fences in its kernel, by ID.
+    - ``subnets``: those in which it can hold a floating address. ``floating``: when each one expires, on its clock.
     """
 
     name: str
@@ -139,6 +140,8 @@ class Host:
     fails_transfers: bool = False
     is_joining: bool = False
     fences: dict[str, Fence] = field(default_factory=dict)
+    subnets: tuple[str, ...] = ()
+    floating: dict[str, float] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         self.mark = self.name.encode()
