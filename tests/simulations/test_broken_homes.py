@@ -213,6 +213,13 @@ def test_a_fault_that_follows_the_service_moves_it_less_and_less_often() -> None
         moves.append(len(world.homes()) - 1)
     assert moves[-1] - moves[300] <= 2 < moves[300]
 
+    # The pause that has built up does not keep the service on a host with another fault.
+    for host in world.cluster.hosts:
+        group(host).local.here.conditions.report(HostFault.DATA_UNWRITABLE, "", "test")
+    (home,) = world.serving()
+    stop_engine(world, home)
+    world.until_served(50.0, but=home)
+
 
 @pytest.mark.parametrize("spec", [app(1), soak(database(Partition.HEAL))], ids=["stateless", "heal"])
 @pytest.mark.parametrize("is_back", [False, soak(True)])
