@@ -27,7 +27,7 @@ _THREADS = ThreadPoolExecutor(32, thread_name_prefix="address")
 async def answer(request: AddressRequest[Any]) -> object:
     """Raises ``NetworkFailed``."""
     try:
-        return await asyncio.get_running_loop().run_in_executor(_THREADS, _execute, request)
+        return await asyncio.get_running_loop().run_in_executor(_THREADS, execute, request)
     except PermissionError as error:
         raise NetworkFailed("the agent has no permission to configure this host's network: run it as root") from error
     except OSError as error:
@@ -36,7 +36,8 @@ async def answer(request: AddressRequest[Any]) -> object:
         ) from error
 
 
-def _execute(request: AddressRequest[Any]) -> object:
+def execute(request: AddressRequest[Any]) -> object:
+    """Execute a request in the calling thread. Raises ``NetworkFailed`` or ``OSError``."""
     present = host_addresses()
     match request:
         case HoldAddress():

@@ -38,7 +38,9 @@ def main(arguments: Sequence[str]) -> int:
         parser.error(f"cannot run {', '.join(unfit)} on Swarm: only the stateless cases apply")
     if reason := missing_for_engines():
         parser.error(f"cannot run here: {reason}")
-    options = runner.Options(chosen.release or "", chosen.swarm, chosen.slack, chosen.hold, chosen.busy)
+    options = runner.Options(
+        chosen.release or "", chosen.swarm, chosen.slack, chosen.hold, chosen.busy, chosen.each_host
+    )
     seed = "" if chosen.plan else f" from --seed {chosen.seed}"
     print(f"{options.system}: {len(plan)} faults{seed}. Starting the hosts; results go to {output}", flush=True)
     return _present(_record(plan, options, chosen.clusters, output), output)
@@ -92,6 +94,7 @@ def _parser() -> argparse.ArgumentParser:
     system = parser.add_mutually_exclusive_group()
     system.add_argument("--release", type=_commit, metavar="COMMIT", help="test this commit instead of the checkout")
     system.add_argument("--swarm", action="store_true", help="test Docker Swarm, in the stateless cases")
+    add("--each-host", action="store_true", help="send requests to every host, and use no floating address")
     add("--slack", type=float, default=1.0, metavar="FACTOR", help="multiply the time limits, for a loaded machine")
     add("--hold", type=float, metavar="SECONDS", help="keep each fault for at least this long (default: up to 20)")
     add("--busy", type=float, default=runner.Options.busy_s, metavar="SECONDS", help="duration of the fault 'busy'")

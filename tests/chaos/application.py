@@ -62,8 +62,8 @@ def stateless_services(version: int) -> dict[str, Any]:
     }
 
 
-def compose_file(version: int) -> dict[str, Any]:
-    """Return the whole application. Another ``version`` replaces the stateless replicas."""
+def compose_file(version: int, floating: str) -> dict[str, Any]:
+    """Return the whole application, with ``floating`` as its address. A new ``version`` replaces web and pages."""
     replicate = {"every": f"{MAX_DATA_LOSS_S // 3}s"}
     failover = {"replicate": replicate, "partition": "failover"}
     heal = {"replicate": replicate, "partition": "heal"}
@@ -83,6 +83,8 @@ def compose_file(version: int) -> dict[str, Any]:
         "cache": {**_service("files"), "volumes": ["cache:/files"], "x-gary": heal},
         "job": {**_service("connect", f"{address(CLIENT_NUMBER)}:{JOB_PORT}"), "x-gary": {"schedule": "* * * * *"}},
     }
+    if floating:
+        services["web"]["x-gary"] = {"address": floating}
     volumes = {name: {} for name in SERVICES.values()}
     return {"name": NAME, "services": services, "volumes": volumes, "networks": {"admin": {}}}
 

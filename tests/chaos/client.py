@@ -1,4 +1,4 @@
-"""The client: a machine outside the cluster that sends requests to every host at a fixed rate, and records them."""
+"""The client: a machine outside the cluster that sends requests at a fixed rate, and records them."""
 
 from __future__ import annotations
 
@@ -12,7 +12,16 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 from tests.chaos.application import CLIENT_NUMBER, JOB_PORT, PAGE, PORT, upload
-from tests.chaos.recording import PAGES, REQUEST_INTERVAL_S, STATUS_INTERVAL_S, Exemption, Recording, Request, Status
+from tests.chaos.recording import (
+    ADDRESS,
+    PAGES,
+    REQUEST_INTERVAL_S,
+    STATUS_INTERVAL_S,
+    Exemption,
+    Recording,
+    Request,
+    Status,
+)
 from tests.chaos.systems import System
 from tests.engines.hosts import Host
 from tests.engines.namespaces import Machine
@@ -22,7 +31,7 @@ LIST_TIMEOUT_S = 20.0
 
 
 class Client:
-    """Writes to ``recording`` while it is ``running``. ``entries`` are the hosts that get requests, by name."""
+    """Writes to ``recording`` while it is ``running``. ``clone`` gets requests too, while it is set."""
 
     def __init__(self, system: System, recording: Recording) -> None:
         self._system = system
@@ -33,7 +42,13 @@ class Client:
         self._ids = itertools.count(1)
         self._acknowledged = dict.fromkeys(system.routes, 0)
         self._pending: dict[int, Request] = {}
-        self.entries = {host.name: host for host in system.hosts}
+        self.clone: Host | None = None
+
+    def _entries(self) -> list[tuple[str, str]]:
+        """Return the name and IP of each request's destination: the floating address, or without one, every host."""
+        floating = self._system.floating
+        entries = [(ADDRESS, floating) if floating else (host.name, host.ip) for host in self._system.hosts]
+        return entries + [("clone", clone.ip) for clone in filter(None, [self.clone])]
 
     @contextlib.contextmanager
     def running(self) -> Iterator[None]:
@@ -65,7 +80,7 @@ class Client:
 
     def stored(self, route: str) -> list[int]:
         """Return all IDs that a store has. Raises ``OSError``."""
-        listing = self._pool.submit(_http, self._system.hosts[0].ip, f"GET /{route}", b"", LIST_TIMEOUT_S)
+        listing = self._pool.submit(_http, self._entries()[0][1], f"GET /{route}", b"", LIST_TIMEOUT_S)
         return sorted(map(int, listing.result().split()))
 
     def job_has_run(self, since: float) -> bool:
@@ -76,9 +91,9 @@ class Client:
     def _send_requests(self) -> None:
         order, sending = random.Random(0), []
         for _ in self._ticks(REQUEST_INTERVAL_S):
-            targets = list(itertools.product(self._system.routes, self.entries.copy().items()))
+            targets = list(itertools.product(self._system.routes, self._entries()))
             order.shuffle(targets)  # A fixed order could always meet the same turn of a round-robin balancer.
-            sending += [self._pool.submit(self._request, route, name, host.ip) for route, (name, host) in targets]
+            sending += [self._pool.submit(self._request, route, name, ip) for route, (name, ip) in targets]
             while sending and sending[0].done():
                 sending.pop(0).result()
 

@@ -13,12 +13,13 @@ from dataclasses import dataclass
 from tests.chaos.application import NAME
 from tests.chaos.client import Client
 from tests.chaos.judge import HOST_LIMIT_S, NETWORK_LIMIT_S
+from tests.chaos.recording import ADDRESS
 from tests.chaos.systems import Swarm, System
 from tests.engines import host_faults
 from tests.engines.hosts import Host
 
 HOSTS = ("h1", "h2", "h3")
-TARGETS = ("db", "cache", "job", "other", *HOSTS)
+TARGETS = ("db", "cache", "job", ADDRESS, "other", *HOSTS)
 HOLD_S = 20.0
 """Longer than a lease, so that a late reaction to a fault is seen too."""
 Check = Callable[[], str]
@@ -45,7 +46,7 @@ class Fault:
     """A kind of fault. It stays for at least ``hold_s``. Only a fault that ``is_stateless`` applies to Swarm."""
 
     inject: Callable[[Scene], AbstractContextManager[Check | None]]
-    targets: Sequence[str] = ("db", "db", "cache", "other")
+    targets: Sequence[str] = ("db", "db", "cache", ADDRESS, ADDRESS, "other")
     prepare: Callable[[Scene], None] = lambda scene: None
     limit_s: float = HOST_LIMIT_S
     hold_s: float = HOLD_S
@@ -149,7 +150,7 @@ def _power_cycle(scene: Scene) -> Iterator[None]:
 
 
 def _power_loss_after(prepare: Callable[[Scene], None]) -> Fault:
-    return Fault(_power_loss, ("db", "db", "cache"), prepare, hold_s=0, destroys_data=True)
+    return Fault(_power_loss, ("db", "db", "cache", ADDRESS), prepare, hold_s=0, destroys_data=True)
 
 
 @contextmanager
@@ -184,11 +185,11 @@ def _new_address(scene: Scene) -> Iterator[Check]:
 def _clone(scene: Scene) -> Iterator[None]:
     """The clone gets requests too. It may refuse them, but must not answer from its own data."""
     with scene.client.exempting("clone"), host_faults.clone(scene.host) as clone:
-        scene.client.entries["clone"] = clone
+        scene.client.clone = clone
         clone.boot()
         time.sleep(HOLD_S)  # It can do harm only once it has had the time to start its containers.
         yield
-        del scene.client.entries["clone"]
+        scene.client.clone = None
 
 
 @contextmanager

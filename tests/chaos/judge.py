@@ -47,6 +47,8 @@ def judge(recording: Recording, step: Step) -> Verdict:
         _judge_outages(recording, in_phase, phase, verdict)
         _judge_statuses(recording, in_phase, phase, verdict)
     verdict.failures += [f"{route} did not recover before the repair" for route in step.unrecovered]
+    if step.holders is not None and len(step.holders) != 1:
+        verdict.failures.append(f"after the repair, the address was on {' and '.join(step.holders) or 'no host'}")
     for route in step.stored:
         _judge_data(recording, route, verdict)
     delay_s = job_delay_s(recording, step.began_at, step.ended_at)

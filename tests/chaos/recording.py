@@ -8,18 +8,20 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
 
+ADDRESS = "address"
+"""The floating address, as an entry and as a target."""
 PAGES = "pages"
 STORES = ("orders", "uploads", "cache")
 ROUTES = (PAGES, *STORES)
 REQUEST_INTERVAL_S = 1.0
-"""The time between two requests for one route at one host."""
+"""The time between two requests for one route at one host. The floating address gets those of all hosts."""
 STATUS_INTERVAL_S = 2.0
 JOB_INTERVAL_S = 60
 MAX_DATA_LOSS_S = 30
 
 
 class Request(NamedTuple):
-    """A request to the published port of the host ``entry``. It succeeded if ``error`` is empty.
+    """A request to the published port of ``entry``: ``ADDRESS`` or a host. It succeeded if ``error`` is empty.
 
     A request to a store writes the ID ``write``, and reads the last acknowledged ID. ``missed`` is that ID if the store
     did not have it.
@@ -72,6 +74,8 @@ class Step:
     """The real machine's load average at the end."""
     unrecovered: list[str] = field(default_factory=list)
     """The routes that were still failing when the repair began."""
+    holders: list[str] | None = None
+    """The hosts whose kernels had the floating address after the repair. None if that was not checked."""
     stored: dict[str, list[int]] = field(default_factory=dict)
     """The IDs that each store had after ``ended_at``."""
     problems: list[str] = field(default_factory=list)

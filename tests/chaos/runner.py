@@ -18,6 +18,7 @@ from tests.chaos.faults import FAULTS, HOSTS, Check, Scene, aim
 from tests.chaos.recording import JOB_INTERVAL_S, STORES, Recording, Request, Step
 from tests.chaos.systems import UNREACHABLE, Gary, Swarm, System
 from tests.engines.agents import GaryCommandError
+from tests.engines.floating import FLOATING, holders
 from tests.engines.hosts import cluster
 from tests.engines.namespaces import CommandError
 from tests.engines.releases import PRESENT, installed
@@ -41,6 +42,7 @@ class Options:
     slack: float = 1.0
     hold_s: float | None = None
     busy_s: float = 10.0
+    uses_each_host: bool = False
 
     @property
     def system(self) -> str:
@@ -48,6 +50,7 @@ class Options:
 
     def replay(self, plan: Sequence[tuple[str, str]]) -> str:
         words = [f"{name}:{target}" for name, target in plan] + ["--swarm"] * self.is_swarm
+        words += ["--each-host"] * self.uses_each_host
         for name in ("release", "slack", "hold_s", "busy_s"):
             if getattr(self, name) != getattr(Options, name):
                 words.append(f"--{name.removesuffix('_s')}={getattr(self, name)}")
@@ -59,11 +62,11 @@ def run(
 ) -> None:
     """Run all faults of ``plan``. A cluster that does not settle is replaced. Failed steps leave files in ``logs``."""
     release = installed(options.release) if options.release else PRESENT
-    done = 0
+    floating, done = "" if options.uses_each_host else FLOATING, 0
     while done < len(plan):
         first, recording = done, Recording(options.system, "", options.slack, job_runs=None if options.is_swarm else [])
         with cluster(len(HOSTS), has_disks=True) as hosts:
-            runner = _Runner(Swarm(hosts) if options.is_swarm else Gary(hosts, release), recording, options)
+            runner = _Runner(Swarm(hosts) if options.is_swarm else Gary(hosts, release, floating), recording, options)
             with closing(runner.steps(plan[first:])) as steps:
                 for step in steps:
                     done += 1
@@ -115,7 +118,8 @@ class _Runner:
 
     def _step(self, name: str, target: str) -> Step:
         fault, placement, steps = FAULTS[name], self._system.placement(), self._recording.steps
-        host, peer, _ = (self._client.entries[each] for each in aim(target, placement))
+        hosts = {host.name: host for host in self._system.hosts}
+        host, peer, _ = (hosts[each] for each in aim(target, placement))
         scene = Scene(self._system, self._client, host, peer, self._options.busy_s)
         hit = [host.name, peer.name] if fault.hits_peer else [host.name]
         step = Step(name, target, hit, fault.limit_s, steps[-1].ended_at if steps else time.time())
@@ -134,6 +138,8 @@ class _Runner:
                 step.repaired_at = time.time()
             self._settle(step.began_at)
             step.ended_at = time.time()
+            if self._system.floating:
+                step.holders = [each.name for each in holders(self._system.hosts, self._system.floating)]
             step.stored = {route: self._client.stored(route) for route in self._system.routes if route in STORES}
         except _STEP_ERRORS as error:
             step.problems.append(f"{type(error).__name__}: {error}")

@@ -10,9 +10,10 @@ from typing import Any
 from tests.benchmarks import contestants
 from tests.chaos import application
 from tests.chaos.application import IMAGE, NAME, PORT
-from tests.chaos.recording import PAGES, ROUTES
+from tests.chaos.recording import ADDRESS, PAGES, ROUTES
 from tests.engines.agents import AgentError, GaryCommandError
 from tests.engines.engines import EngineError
+from tests.engines.floating import holders
 from tests.engines.hosts import Cluster, Host, in_parallel
 from tests.engines.networked import TUNNEL_PORT
 from tests.engines.releases import Release
@@ -24,14 +25,15 @@ UNREACHABLE = (AgentError, EngineError, OSError, http.client.HTTPException, Asse
 
 
 class Gary:
-    """Gary with its default settings, and the whole application."""
+    """Gary with its default settings, and the whole application. Clients use the address ``floating``, if it is set."""
 
     routes = ROUTES
     tunnel_port = TUNNEL_PORT
     stateless_labels = tuple(f"gary.slot={service}/{index}" for service in ("web", "pages") for index in (1, 2))
     all_labels = ("gary.slot",)
 
-    def __init__(self, cluster: Cluster, release: Release) -> None:
+    def __init__(self, cluster: Cluster, release: Release, floating: str) -> None:
+        self.floating = floating
         self.cluster = cluster
         self.hosts = cluster.hosts
         self._release = release
@@ -58,7 +60,7 @@ class Gary:
 
     def deploy(self, host: Host) -> None:
         self._version += 1
-        file = self.cluster.write(application.compose_file(self._version))
+        file = self.cluster.write(application.compose_file(self._version, self.floating))
         host.agent.gary("deploy", str(file), timeout_s=DEPLOY_TIMEOUT_S)
 
     def boot(self, host: Host) -> None:
@@ -79,9 +81,14 @@ class Gary:
         return host.agent.ask(f"/v1/deployments/{NAME}")
 
     def placement(self) -> dict[str, list[str]]:
-        """Return the services of each host."""
+        """Return the services of each host, and ``address`` for the one that has the floating address."""
         slots = self.status(self.hosts[0])["slots"]
-        return {host.name: [each["service"] for each in slots if each["node_name"] == host.name] for host in self.hosts}
+        found = {
+            host.name: [each["service"] for each in slots if each["node_name"] == host.name] for host in self.hosts
+        }
+        for host in holders(self.hosts, self.floating) if self.floating else ():
+            found[host.name].append(ADDRESS)
+        return found
 
     def unsettled(self) -> Iterator[str]:
         """Yield the reasons why the cluster is not ready for another fault."""
@@ -105,6 +112,7 @@ class Swarm:
     """
 
     routes = (PAGES,)
+    floating = ""
     tunnel_port = 4789
     stateless_labels = all_labels = (f"com.docker.swarm.service.name={NAME}_pages",)
 

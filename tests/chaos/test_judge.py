@@ -56,6 +56,12 @@ def test_a_step_fails_without_recovery_or_requests_or_with_a_problem() -> None:
     assert "no request" in failure(Recording("Gary", "", steps=recorded().steps))
 
 
+def test_exactly_one_host_must_have_the_address_after_the_repair() -> None:
+    assert not failure(recorded(holders=["h2"]))
+    assert failure(recorded(holders=[])).endswith("the address was on no host")
+    assert failure(recorded(holders=["h1", "h2"])).endswith("the address was on h1 and h2")
+
+
 @pytest.mark.parametrize(("entry", "until", "exempt"), [("h1", None, 40), ("h1", 59, 10), ("h2", None, 0)])
 def test_an_exemption_covers_only_its_host_and_time(entry: str, until: int | None, exempt: int) -> None:
     recording = recorded(*range(50, 90))

@@ -14,12 +14,12 @@ from tests.engines.requirement import require_btrfs, require_engines, require_pr
 pytestmark = pytest.mark.engine
 
 FAULTS = (
-    "small-mtu:db",
+    "small-mtu:address",
     "broken-path:db",
     "new-address:other",
     "clone:db",
     "full-disk:other",
-    "hung-engine:other",
+    "hung-engine:address",
     "disk-errors:db",
 )
 

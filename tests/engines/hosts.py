@@ -283,6 +283,7 @@ class Cluster:
             host.reset_docker_client()
             host.engine.remove_everything()
             host.machine.run(["sh", "-c", _REMOVE_ROUTERS])
+            host.machine.run(["ip", "address", "flush", "dev", "eth0", "dynamic"])  # floating addresses
             host.end_ingress_proxies()
 
         in_parallel(restore, self.hosts)

@@ -19,7 +19,7 @@ from tests.engines.floating import (
     web,
 )
 from tests.engines.hosts import Cluster, Host
-from tests.engines.namespaces import GATEWAY, address
+from tests.engines.namespaces import GATEWAY, Machine, address
 
 pytestmark = pytest.mark.engine
 
@@ -151,19 +151,26 @@ def test_only_willing_hosts_in_the_subnet_run_the_service(hosts: Cluster, client
     one, two, three, four = all_hosts = hosts.start_agents(4)
     three.agent.stop()
     three.agent.start(arguments=["--decline", "all"])
-    ip = "10.78.0.50"
+    ip, ipv6 = "10.78.0.50", "fd78::50"
+
+    def join_subnets(machine: Machine, number: int) -> None:
+        lines = f"address add 10.78.0.{number}/24 dev eth0\naddress add fd78::{number}/64 dev eth0 nodad\n"
+        machine.run(["ip", "-batch", "-"], stdin=lines)
+
     for number, machine in ((2, two.machine), (3, three.machine), (200, client.machine)):
-        machine.run(["ip", "address", "add", f"10.78.0.{number}/24", "dev", "eth0"])
+        join_subnets(machine, number)
     try:
-        file = hosts.write(shop(web=web(1, floating=ip), api=web(1, floating=ip, port=8081)))
+        file = hosts.write(shop(web=web(1, floating=[ip, ipv6]), api=web(1, floating=ip, port=8081)))
         hosts.eventually(lambda: not one.agent.run("deploy", str(file)).exit_code, PATIENCE_S, "the subnet is known")
         assert hosts.running(all_hosts) == {"h1": [], "h2": ["api/1", "web/1"], "h3": [], "h4": []}
-        assert (client.get(ip), client.get(ip, port=8081)) == ("served", "served")
-        four.machine.run(["ip", "address", "add", "10.78.0.4/24", "dev", "eth0"])
+        assert (client.get(ip), client.get(ipv6), client.get(ip, port=8081)) == ("served",) * 3
+        join_subnets(four.machine, 4)
         two.power_off()
         is_served(hosts, client, ip)
         is_served(hosts, client, ip, 8081)
-        assert holders(all_hosts, ip) == [four]
+        is_served(hosts, client, ipv6)
+        assert holders(all_hosts, ip) == holders(all_hosts, ipv6) == [four]
     finally:
         for host in (host for host in all_hosts if host.is_on):
-            host.machine.run(["ip", "address", "flush", "dev", "eth0", "to", "10.78.0.0/24"])
+            for subnet in ("10.78.0.0/24", "fd78::/64"):
+                host.machine.run(["ip", "address", "flush", "dev", "eth0", "to", subnet])
