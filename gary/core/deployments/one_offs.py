@@ -25,7 +25,7 @@ from gary.core.deployments.state import Promise, PromiseState, State
 from gary.core.io_requests import RemoveVolume
 from gary.identity import ONE_OFF_INDEX, ONE_OFF_SUFFIX, Claim, DeploymentId, Slot, index_of, is_one_off, service_of
 from gary.runtime.base import Container, ContainerState, StartRequest
-from gary.spec import Network, Service
+from gary.spec import EndpointMode, Network, Service
 
 POLL_S = 0.5
 RETRY_S = 5.0
@@ -103,6 +103,8 @@ class OneOffs:
         taken = {*state.services, *map(service_of, in_use)}
         names = (f"{plan.service.name[:_BASE_NAME_LENGTH_MAX]}{ONE_OFF_SUFFIX}{number}" for number in count(1))
         service = replace(plan.service, name=next(name for name in names if name not in taken))
+        if not self._node.networks.are_on:  # There is no service address to avoid, and ``dnsrr`` would need a network.
+            service = replace(service, endpoint_mode=EndpointMode.VIP)
         run = OneOff(replace(plan, service=service), changed)
         self.runs[run.slot], self._local = run, None
         return run
