@@ -96,9 +96,10 @@ simulations: compiled ## Run the long simulation tests and the first known seeds
 	$(PYTEST) -m "long and not soak" tests/simulations --numprocesses auto $(ARGS)
 	@$(MAKE) seeds KNOWN=8 FOR=0s
 
-seeds: $(STAMP) ## Simulate random faults: KNOWN fixed seeds, then new ones for the duration FOR; again with replication
+seeds: $(STAMP) ## Simulate random faults: KNOWN fixed seeds, then new ones for the duration FOR; again with replication and addresses
 	$(BIN)/python -m simulations seeds --compiled --strict --fixed $(KNOWN) --fresh $(FOR)
 	$(BIN)/python -m simulations seeds --compiled --strict --fixed $(KNOWN) --fresh $(FOR) --replicated
+	$(BIN)/python -m simulations seeds --compiled --strict --fixed $(KNOWN) --fresh $(FOR) --addresses
 
 soak: ## Run all the parts below, which are too slow for CI; each takes at most 40 minutes
 	@$(MAKE) --keep-going --jobs=1 $(SOAK)
@@ -111,7 +112,7 @@ SOAK_EDITS := tests/simulations/test_volume_sequences.py
 SOAK_REAL_EDITS := tests/engines/test_volume_sequences.py
 SOAK_DATA := $(patsubst %,tests/engines/test_%.py,backups failover one_offs store_images) tests/gary/backup tests/gary/runtime
 SOAK_MOVES := $(patsubst %,tests/engines/test_%.py,homes moving orders)
-SOAK_NETWORKS := $(patsubst %,tests/engines/test_%.py,compose_parity networks networks_in_trouble proxies ssh)
+SOAK_NETWORKS := $(patsubst %,tests/engines/test_%.py,claim_commands compose_parity networks networks_in_trouble proxies ssh)
 SOAK_UPGRADES := $(patsubst %,tests/engines/test_%.py,mixed_pythons upgrading volumes) tests/releases
 SOAK_KERNELS := tests/gary/data tests/gary/network
 SOAK_PYTHONS := tests/installing/test_pythons.py
@@ -130,7 +131,7 @@ soak-simulations: ## Simulation tests with more seeds and larger clusters
 soak-mutations: ## Deliberate bugs, which the simulator's checkers must find
 	$(SOAK_PYTEST) -m soak $(SOAK_MUTATIONS)
 
-soak-seeds: ## Random faults with fixed and new seeds, with and without replication
+soak-seeds: ## Random faults with fixed and new seeds, also with replication and floating addresses
 	@$(MAKE) seeds
 	$(BIN)/python -m simulations seeds --compiled --strict --fixed $(KNOWN) --fresh 1m --broken-hosts
 

@@ -19,6 +19,7 @@ from simulations.checkers.decisions import Decisions
 from simulations.checkers.disk_records import DiskRecords
 from simulations.checkers.draining import DrainedNodes
 from simulations.checkers.durability import Durability
+from simulations.checkers.floating_addresses import AddressHolders
 from simulations.checkers.idle import GossipSettled, IdleActivity
 from simulations.checkers.images import Copies, ImageWait, SameImage
 from simulations.checkers.membership import Membership, Trust
@@ -85,6 +86,7 @@ def healed(acknowledged: Acknowledged, disk_log: DiskRecords | None = None) -> t
         SameImage(),
         Copies(),
         SecretValues(),
+        AddressHolders(),
         acknowledged,
         GossipSettled(),
     )

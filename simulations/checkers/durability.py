@@ -5,7 +5,7 @@ from __future__ import annotations
 from gary.core.deployments.state import PromiseState
 from gary.core.effects import CreateContainer, Effect, StartContainer
 from gary.core.messages import Invitation, LedgerStatements, Message, Snapshot, Sync
-from gary.identity import DeploymentId, Slot
+from gary.identity import ONE_OFF_INDEX, DeploymentId, Slot
 from gary.storage.base import Table
 from gossip import Lane, Send
 from gossip.transport import GUEST
@@ -52,6 +52,8 @@ class Durability(Checker):
                 pass
 
     def _check_start(self, cluster: Cluster, host: Host, id: DeploymentId, slot: Slot) -> None:
+        if slot.endswith(f"/{ONE_OFF_INDEX}"):
+            return  # A one-off container is no replica, and has no promise.
         state = self._disk_log.on_disk(host, id)
         mine = None if state is None else state.promise(host.node, slot)
         if mine is None or mine.state is PromiseState.WITHDRAWN:

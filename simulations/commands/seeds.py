@@ -3,6 +3,7 @@
 Odd seeds run the bad-day scenario, with few hosts and many simultaneous faults. In every fourth of those, half of the
 hosts start on the latest Gary release, and agents are upgraded and downgraded. With --replicated, all
 seeds run the replicated-data scenario instead, in turn with each mode of replication and each shape of service.
+With --addresses, they run the floating-address scenario, on a LAN and with a claim command in turn.
 
 Prints the seeds, and a replay command for each one that fails. Exits with 1 if a fixed seed fails. A new seed affects
 the exit code only with --strict, because its failure is probably unrelated to the change under test.
@@ -24,6 +25,7 @@ from simulations.commands.run_scenario import PLAIN, replay_command
 from simulations.releases.archive import releases
 from simulations.result import Result
 from simulations.run import Run
+from simulations.scenarios.deployment_specs import ADDRESS_KINDS
 from simulations.scenarios.library import Overrides, find
 from simulations.trials import run_all
 
@@ -33,6 +35,7 @@ MIXED_EVERY = 8
 """One in this many seeds runs a cluster with mixed Gary versions."""
 REPLICATED_DATA = "replicated-data"
 BROKEN_HOSTS = "broken-hosts"
+FLOATING_ADDRESS = "floating-address"
 _MODES = ("failover", "hold", "failover", "heal", "failover")
 _SHAPES = (
     (),
@@ -41,6 +44,16 @@ _SHAPES = (
     (("hosts.0.count", "3"),),
     (("deployments.0.volume", '""'), ("deployments.0.anonymous-volume", "true"), ("hosts.0.count", "4")),
     (("hosts", "[{ count = 4 }, { btrfs = false }]"),),
+)
+_ADDRESS_SHAPES = (
+    (),
+    (("deployments.0.replicas", "1"),),
+    (("deployments.0.frontends", "2"), ("hosts.0.count", "4")),
+    (("deployments.0.replicas", "1"), ("deployments.0.volume", "data"), ("deployments.0.readers", "1")),
+    (
+        *(("deployments.0.replicas", "1"), ("deployments.0.volume", "data"), ("deployments.0.replicate", "failover")),
+        *(("hosts.0.count", "4"), ("expect.whole-within", "300s")),
+    ),
 )
 
 
@@ -61,6 +74,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     only = parser.add_mutually_exclusive_group()
     only.add_argument("--replicated", action="store_true", help="run only small clusters with replicated services")
     only.add_argument("--broken-hosts", action="store_true", help="break one live host at a time, and send requests")
+    only.add_argument("--addresses", action="store_true", help="run only applications with a floating address")
     parser.add_argument("--strict", action="store_true", help="also exit with 1 if a new seed fails")
     parser.add_argument("--workers", type=int, default=0, help="number of processes (default: one per core)")
 
@@ -81,6 +95,8 @@ def run(options: argparse.Namespace) -> int:
             scenario, trials = REPLICATED_DATA, [replicated_data(seed) for seed in seeds]
         elif options.broken_hosts:
             scenario, trials = BROKEN_HOSTS, [broken_hosts(seed) for seed in seeds]
+        elif options.addresses:
+            scenario, trials = FLOATING_ADDRESS, [floating_address(seed) for seed in seeds]
         else:
             scenario, trials = BAD_DAY, [bad_day(seed) if seed % 2 else replace(usual, seed=seed) for seed in seeds]
         results = run_all(partial(play, scenario=scenario), trials, workers=options.workers)
@@ -119,6 +135,12 @@ def broken_hosts(seed: int) -> Overrides:
     """Return the overrides of the ``broken-hosts`` scenario for ``seed``."""
     mode = "deployments.0.replicate", _MODES[seed % len(_MODES)]
     return Overrides(seed=seed, sets=(mode, ("hosts.0.count", str(3 + seed % 2))))
+
+
+def floating_address(seed: int) -> Overrides:
+    """Return the overrides of the ``floating-address`` scenario for ``seed``."""
+    kind = "deployments.0.address", ADDRESS_KINDS[seed % len(ADDRESS_KINDS)]
+    return Overrides(seed=seed, sets=(kind, *_ADDRESS_SHAPES[seed % len(_ADDRESS_SHAPES)]))
 
 
 def play(changes: Overrides, scenario: str = BAD_DAY) -> Result:

@@ -121,6 +121,8 @@ class Deployments:
     - ``networks``: the number of private networks, each with one extra service that is only in that network. With 0,
       containers use the default network, if any deployment has networks.
     - ``frontends``: the number of containers of a stateless service that has an ingress port and calls the others.
+    - ``address``: one of ``ADDRESS_KINDS`` gives a floating address to the frontends, or else to the services with
+      ``replicas`` and ``readers``.
     - ``files``: whether containers mount secrets, a config and an uploaded directory.
     - ``at_s``: when they are deployed, each through a random host, all within ``within_s``.
     """
@@ -139,6 +141,7 @@ class Deployments:
     within_s: Seconds = 0.0
     replicate: str = ""
     frontends: int = 0
+    address: str = ""
 
     @property
     def title(self) -> str:

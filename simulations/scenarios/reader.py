@@ -27,7 +27,7 @@ from simulations.faults.replication import MODES, SetReplication
 from simulations.releases.archive import releases
 from simulations.scenarios import toml_lines
 from simulations.scenarios.compose_outline import parse_outline
-from simulations.scenarios.deployment_specs import specs_of
+from simulations.scenarios.deployment_specs import ADDRESS_KINDS, specs_of
 from simulations.scenarios.model import Deployments, Hosts, PlannedFault, Scenario
 
 T = TypeVar("T")
@@ -276,6 +276,9 @@ class _Reader:
             return
         if group.replicate and group.replicate not in MODES:
             self.add_problem((*path, "replicate"), f"{group.replicate!r} is not one of {', '.join(MODES)}")
+            return
+        if group.address and group.address not in ADDRESS_KINDS:
+            self.add_problem((*path, "address"), f"{group.address!r} is not one of {', '.join(ADDRESS_KINDS)}")
             return
         try:
             to_json(*specs_of(replace(group, count=1)))

@@ -40,6 +40,23 @@ SCENARIOS = {
         hosts = [{ count = 3 }]
         faults = [{ kind = "update", at = "10s" }]
     """,
+    "address-holder-lost": """
+        for = "30s"
+        hosts = [{ count = 3 }]
+        deployments = [{ replicas = 1, address = "lan" }]
+        faults = [{ kind = "isolation", at = "10s", for = "15s", where = { running = "app" } }]
+        expect = { whole-within = "30s" }
+    """,
+    "address-claimed-on-both-sides": """
+        for = "45s"
+        hosts = [{ count = 3 }]
+        deployments = [{ replicas = 3, address = "claim" }]
+        faults = [
+            { kind = "isolation", at = "10s", for = "14s", where = { hosts = ["n0"] } },
+            { kind = "isolation", at = "27s", for = "17s", where = { hosts = ["n0"] } },
+        ]
+        expect = { whole-within = "30s" }
+    """,
     "idle-group": """
         for = "15s"
         hosts = [{ count = 3 }]
@@ -627,6 +644,30 @@ MUTATIONS = (
         old="sorted(usable)[:1]",
         new="[]",
         scenario="pairs-cut",
+    ),
+    Mutation(
+        check="addresses",
+        bug="a holder that was replaced keeps the address",
+        file="gary/core/floating/holder.py",
+        old="if self._is_replaced(state, view) or (is_contested and may_be_replaced):",
+        new="if False:",
+        scenario="address-holder-lost",
+    ),
+    Mutation(
+        check="addresses",
+        bug="the holder does not renew the address",
+        file="gary/core/floating/holder.py",
+        old="elif self._is_due(self._request_at):",
+        new="elif False:",
+        scenario="address-holder-lost",
+    ),
+    Mutation(
+        check="addresses",
+        bug="the winner does not claim the address again after a partition",
+        file="gary/core/floating/holder.py",
+        old="self._command.repeat()",
+        new="pass",
+        scenario="address-claimed-on-both-sides",
     ),
     Mutation(
         check="answering",

@@ -138,6 +138,23 @@ def test_a_held_service_stays_on_a_failed_disk_and_restarts_when_that_works_agai
     assert world.until_served(10.0) is world.home
 
 
+def test_a_holder_that_could_not_unmount_its_store_recovers_when_another_group_has_remounted_it(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def is_busy(stores: object, host: Host, store: object) -> None:
+        world.stores._aborted.clear()
+        raise snapshot_stores.ContentFailed("target is busy")
+
+    world = World()
+    holder = world.others[0]
+    world.stores.failing.add(holder)
+    world.cluster.run(15.0)
+    monkeypatch.setattr(type(world.stores), "_check_unused", is_busy)
+    world.stores.failing.clear()
+    assert world.cluster.run_until(lambda: "target is busy" in group(holder).local.store.errors.values(), 30.0)
+    assert world.cluster.run_until(lambda: not group(holder).local.problem(), 60.0)
+
+
 def test_an_operator_can_promote_a_copy_while_the_disk_of_the_home_fails() -> None:
     world = World(Partition.HOLD)
     world.stores.failing.add(world.home)

@@ -153,7 +153,7 @@ def test_built_in_scenarios_parse_and_have_a_name_and_description(name: str) -> 
 def test_the_expected_built_in_scenarios_exist() -> None:
     assert names() == [
         *("bad-day", "broken-hosts", "changing-secrets"),
-        *("clock-chaos", "failover", "flapping-links", "maintenance", "majority-loss"),
+        *("clock-chaos", "failover", "flapping-links", "floating-address", "maintenance", "majority-loss"),
         *("mixed-versions", "moving-data", "one-left-standing"),
         *(
             "poison-document",

@@ -16,10 +16,9 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 
 from gary.core.deployments.cluster_view import BootEpochs, ClusterView
-from gary.core.deployments.faulty_hosts import is_movable
+from gary.core.deployments.faulty_hosts import is_movable, writes_data
 from gary.core.deployments.home_nodes import (
     follows_owner,
-    group_of,
     home_of,
     is_stateful,
     network_owner,
@@ -279,16 +278,19 @@ def is_separated_from_its_data(state: State, view: ClusterView, own: Promise) ->
 
 
 def is_apart_from_its_address(state: State, view: ClusterView, own: Promise) -> bool:
-    """Whether a stateless slot must move to the first of the slots with which it shares a floating address.
+    """Whether a slot without data must move to the slots with which it shares a floating address.
 
-    They run apart if they began to share it later, or if each side of a partition has won one of them.
+    They run apart if they began to share it later, or if each side of a partition has won one of them. The first one
+    that writes data stays where it is, or else the first one.
     """
-    service, first = state.service(own.slot), group_of(state, own.slot)
-    if service is None or not service.floating_addresses or first == own.slot or is_stateful(state, own.slot, ()):
+    service = state.service(own.slot)
+    if service is None or not service.floating_addresses or is_stateful(state, own.slot, ()) or writes_data(state, own):
         return False
-    target = next((p.node for p in live_promises(state, view, first) if not p.yielding), own.node)
-    beside = (promise.slot for promise in state.promises_of(target) if promise.slot != own.slot)
-    return target != own.node and service.name not in map(service_of, beside)
+    together = sorted((own.slot, *slots_on_same_host(state, own.slot)))
+    staying = (promise for slot in together for promise in live_promises(state, view, slot) if not promise.yielding)
+    first = min(staying, key=lambda promise: not writes_data(state, promise), default=own)
+    beside = (promise.slot for promise in state.promises_of(first.node) if promise.slot != own.slot)
+    return first.slot != own.slot and first.node != own.node and service.name not in map(service_of, beside)
 
 
 def replaced_nodes(state: State, view: ClusterView, own: Promise) -> tuple[NodeId, ...]:

@@ -33,10 +33,10 @@ def is_movable(state: State, promise: Promise) -> bool:
     if (runs_once and not service.schedule) or promise.reason_code is ReasonCode.COMPLETED:
         return False
     together = (state.promise(promise.node, slot) for slot in (promise.slot, *slots_on_same_host(state, promise.slot)))
-    return not is_stateful(state, promise.slot, ()) and not any(each and _writes_data(state, each) for each in together)
+    return not is_stateful(state, promise.slot, ()) and not any(each and writes_data(state, each) for each in together)
 
 
-def _writes_data(state: State, promise: Promise) -> bool:
+def writes_data(state: State, promise: Promise) -> bool:
     service = state.promised(promise)
     return promise.has_anonymous_data or (service is not None and bool(sources(service)))
 

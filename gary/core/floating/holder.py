@@ -11,6 +11,7 @@ import math
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
+from itertools import takewhile
 
 from gary.core.address_requests import HoldAddress, HoldResult, ReleaseAddress
 from gary.core.deployments.address_holders import (
@@ -53,6 +54,10 @@ def addresses_to_manage(state: State, node: NodeId) -> list[str]:
     return sorted({*state.address_users, *(each.address for each in own)})
 
 
+def _accepts_entries(deployment: Deployment) -> bool:
+    return not deployment.replication.is_leaving and not deployment.state.is_removed
+
+
 class Holder:
     """``is_taken()``: this node has the address for another deployment. ``wake()`` causes a call of ``advance``."""
 
@@ -64,14 +69,11 @@ class Holder:
         self._address = address
         self._is_taken = is_taken
         self._wake = wake
-        holds = here.deployments[id].state.holds
-        self._hold = next(
-            (each for each in holds if (each.node, each.address) == (here.node, address)),
-            AddressHold(here.node, address),
-        )
-        """The entry that this node stands by. The document has it too, unless the deployment is ending here."""
-        self._is_on_host = self._hold.state is not HoldState.RELEASED and ip_of(address) is not None
+        self._hold = AddressHold(here.node, address)
+        """This node's entry in the document. While the deployment is ending here, changes are kept only in memory."""
+        self._is_on_host = False
         """Whether the host may have the address."""
+        self._read_entry(here.deployments[id].state)
         self._command = ClaimCommand(here, address, self._claim_ended, wake)
         self._is_busy = False
         self._request_at = -math.inf
@@ -103,6 +105,8 @@ class Holder:
         deployment = self._node.deployments.get(self._id)
         if self._is_busy:
             return
+        if deployment is not None and _accepts_entries(deployment):
+            self._read_entry(deployment.state)
         if deployment is None or not self._may_hold(deployment):
             self._release()
             return
@@ -113,6 +117,14 @@ class Holder:
             self._take(deployment, state, view)
 
     # Deciding
+
+    def _read_entry(self, state: State) -> None:
+        """Follow the document. A node whose disk has lost writes gets its own later entries from its peers."""
+        node, address = self._node.node, self._address
+        own = (each for each in state.holds if (each.node, each.address) == (node, address))
+        if (hold := next(own, AddressHold(node, address))) != self._hold:
+            self._hold = hold
+            self._is_on_host |= hold.state is not HoldState.RELEASED and ip_of(address) is not None
 
     def _may_hold(self, deployment: Deployment) -> bool:
         """Whether the address is in use, and no lease or reboot has ended this node's right to it."""
@@ -132,25 +144,24 @@ class Holder:
         return holder is not None and holder.node != view.node
 
     def _may_take(self, deployment: Deployment, state: State, view: ClusterView) -> bool:
-        """Whether it is this node's turn to try. If it is no candidate, it ends what it has begun."""
+        """Whether it is this node's turn to try. It ends its attempt if it is no candidate, or a better one claims."""
         here, holder = self._node, live_holder(state, view, self._address)
         is_informed = deployment.replication.is_synced_with_all and (not holder or here.cluster.profile(holder.node))
         order = successors(state, view, self._address) if is_informed else []
-        if here.node not in order:
+        before = list(takewhile(lambda node: node != here.node, order))
+        if here.node not in order or self._is_claimed_by(before, state, view):
             self._wanted_since = None
-            self._release()
+            self._release(self._hold.problem if here.node in order else "")
             return False
         if self._hold.state is HoldState.CLAIMING:
             return True
-        before = order[: order.index(here.node)]
-        if any(
-            each.state is HoldState.CLAIMING and each.node in before for each in valid_holds(state, view, self._address)
-        ):
-            self._wanted_since = None
-            return False
         if self._wanted_since is None:
             self._wanted_since = here.clock.now
         return self._is_due(self._wanted_since + len(before) * RANK_DELAY_S * here.pace)
+
+    def _is_claimed_by(self, nodes: list[NodeId], state: State, view: ClusterView) -> bool:
+        holds = valid_holds(state, view, self._address)
+        return any(each.state is HoldState.CLAIMING and each.node in nodes for each in holds)
 
     def _claim_service(self, state: State) -> str:
         return state.address_users[self._address][0].address_claim
@@ -195,11 +206,14 @@ class Holder:
         if (rivals := self._rivals_in(state, view)) != self._rivals:
             self._rivals = rivals
             self._announce_again()
-        if claim := self._claim_service(state):
+        claim = self._claim_service(state)
+        if claim and not self._is_claimed_by(successors(state, view, self._address), state, view):
             self._run_claim(deployment, claim)
             return
-        self._command.stop()
-        if self._is_due(self._request_at):
+        self._command.stop()  # A run that ended after a successor's would take the traffic back.
+        if claim:
+            self._keep_on_loopback()
+        elif self._is_due(self._request_at):
             announces = now < self._announce_until or now >= self._announced_at + REFRESH_S
             self._request(HoldAddress(self._address, LIFETIME_S, True, True, announces))
 
@@ -214,11 +228,16 @@ class Holder:
         self._command.repeat()
 
     def _run_claim(self, deployment: Deployment, claim: str) -> None:
-        """Run the claim command when it is due. Many providers deliver packets to the IP itself, so the host has it."""
-        if ip_of(self._address) is not None and self._is_due(self._request_at):
-            self._request(HoldAddress(self._address, LIFETIME_S, is_on_lan=False))
-        elif deployment.replication.is_synced_with_all and (self._is_on_host or ip_of(self._address) is None):
+        if self._keep_on_loopback() and deployment.replication.is_synced_with_all:
             self._is_due(self._command.advance(deployment, claim))
+
+    def _keep_on_loopback(self) -> bool:
+        """Return whether the host is ready for a claim. Many providers deliver packets to the IP itself."""
+        if ip_of(self._address) is None:
+            return True
+        if self._is_due(self._request_at):
+            self._request(HoldAddress(self._address, LIFETIME_S, is_on_lan=False))
+        return self._is_on_host and not self._is_busy
 
     def _claim_ended(self, failure: str) -> None:
         if self._hold.state is HoldState.HELD:
@@ -291,7 +310,7 @@ class Holder:
         if (hold.state is HoldState.HELD) is not (before.state is HoldState.HELD):
             verb = "holds" if hold.state is HoldState.HELD else "has released"
             here.events.tell("address", f"{here.settings.name} {verb} {self._address}", deployment=deployment.name)
-        if not deployment.replication.is_leaving and not deployment.state.is_removed:
+        if _accepts_entries(deployment):
             draft = deployment.document.draft()
             draft.hold_address(self._hold)
             deployment.write(draft, here.clock.now)
