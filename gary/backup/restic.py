@@ -18,7 +18,7 @@ from typing import Any, Final, TypeVar
 
 from gary.data import paths
 from gary.data.errors import DataError
-from gary.data.sandbox import Bind, Sandbox, error_text, require
+from gary.data.sandbox import Bind, Sandbox, error_text, kill, require
 from gary.spec.repositories import CERTIFICATE, SSH_HOSTS, SSH_KEY, Backend, Repository, ssh_destination
 
 OPEN_TIMEOUT_S: Final = 20.0
@@ -239,8 +239,7 @@ class Restic:
         finally:
             self.percents.pop(process, None)
             reading.cancel()
-            with suppress(ProcessLookupError):
-                process.kill()
+            kill(process)
             await asyncio.gather(reading, errors, return_exceptions=True)
             await process.communicate()
 
@@ -294,15 +293,11 @@ async def _errors_of(process: asyncio.subprocess.Process, *, gives_up: bool) -> 
     assert process.stderr is not None
     data, is_cut, timer = b"", False, None
 
-    def kill() -> None:
-        with suppress(ProcessLookupError):
-            process.kill()
-
     while chunk := await process.stderr.read(1 << 16):
         is_cut = is_cut or len(data) + len(chunk) > _ERRORS_BYTES_MAX
         data = (data + chunk)[-_ERRORS_BYTES_MAX:]
         if gives_up and timer is None and any(map(_error_text, data.split(b"\n")[:-1])):
-            timer = asyncio.get_running_loop().call_later(OPEN_TIMEOUT_S, kill)
+            timer = asyncio.get_running_loop().call_later(OPEN_TIMEOUT_S, kill, process)
     if timer is not None:
         timer.cancel()
     messages = [text for line in data.split(b"\n") if (text := _error_text(line))]

@@ -17,7 +17,7 @@ from enum import StrEnum
 from typing import Final
 
 from gary.data.errors import DataError
-from gary.data.sandbox import Bind, Sandbox, error_text
+from gary.data.sandbox import Bind, Sandbox, error_text, kill
 from gary.data.staging import DATA
 
 PARTIAL_STATUSES: Final = (23, 24)
@@ -111,7 +111,7 @@ class Rsync:
         return self._process.wait(), error_text(self._output)
 
     def close(self) -> None:
-        self._process.kill()
+        kill(self._process)
         self.socket.close()
         self.wait()
 

@@ -10,6 +10,8 @@ from __future__ import annotations
 import asyncio
 import os
 import shutil
+import signal
+import subprocess
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -74,7 +76,9 @@ class Sandbox:
     def options(self) -> dict[str, Any]:
         """The keyword arguments that ``Popen`` or ``create_subprocess_exec`` needs for ``command``."""
         environment = {"PATH": f"{_PROGRAMS}:{_SYSTEM_PATH}", "LC_ALL": "C", **self.environment}
-        return {"env": environment, "pass_fds": [bind.descriptor for bind in self.binds], "cwd": "/"}
+        descriptors = [bind.descriptor for bind in self.binds]
+        # The new session has no terminal. With bubblewrap's --new-session, ``kill`` would not reach the program.
+        return {"env": environment, "pass_fds": descriptors, "cwd": "/", "start_new_session": True}
 
     async def run(self, *arguments: str) -> str:
         """Run a program that prints little, and return its output. Raises ``DataError`` if it fails.
@@ -90,8 +94,7 @@ class Sandbox:
             output, errors = await asyncio.gather(_beginning(process.stdout), _beginning(process.stderr))
             status = await process.wait()
         except asyncio.CancelledError:
-            with suppress(ProcessLookupError):
-                process.kill()
+            kill(process)
             await process.wait()
             raise
         if status:
@@ -99,7 +102,7 @@ class Sandbox:
         return output.decode(errors="replace")
 
     def _isolation(self) -> Iterator[str]:
-        yield from ("--die-with-parent", "--new-session", "--unshare-pid", "--unshare-ipc", "--unshare-uts")
+        yield from ("--die-with-parent", "--unshare-pid", "--unshare-ipc", "--unshare-uts")
         yield from ("--hostname", self.hostname)
         yield from () if self.has_network else ("--unshare-net",)
         yield from ("--cap-drop", "ALL")
@@ -116,6 +119,16 @@ class Sandbox:
         for bind in self.binds:
             yield from ("--bind-fd" if bind.is_writable else "--ro-bind-fd", str(bind.descriptor), bind.target)
         yield from ("--remount-ro", "/", "--chdir", "/")
+
+
+def kill(process: subprocess.Popen[bytes] | asyncio.subprocess.Process) -> None:
+    """Kill a process that leads its own session, with its children.
+
+    Killing only bubblewrap is not enough. While it starts, its child would survive, and could hold its pipes for ever.
+    """
+    if process.returncode is None:
+        with suppress(ProcessLookupError):
+            os.killpg(process.pid, signal.SIGKILL)
 
 
 def find_program(name: str) -> str:

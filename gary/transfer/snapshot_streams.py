@@ -20,7 +20,7 @@ from typing import IO, Any, Final
 from gary.data import paths, send_stream
 from gary.data.errors import DataError
 from gary.data.read_ahead import read_changes_ahead
-from gary.data.sandbox import Bind, Sandbox, error_text, find_program
+from gary.data.sandbox import Bind, Sandbox, error_text, find_program, kill
 from gary.data.store_directory import copy_for_sending
 from gary.data.store_disks import free_bytes, used_bytes
 from gary.transfer.errors import DiskFull, TransferFailed
@@ -40,7 +40,7 @@ Count = Callable[[str, int], None]
 
 
 class _Program:
-    """A running program, and the start of its error output."""
+    """A program that runs in its own session, and the start of its error output."""
 
     def __init__(self, command: list[str], **options: Any) -> None:
         self.process = subprocess.Popen(command, stderr=subprocess.PIPE, bufsize=0, **options)
@@ -59,7 +59,7 @@ class _Program:
         return (error_text(output) or f"exit status {status}") if status else ""
 
     def close(self) -> None:
-        self.process.kill()
+        kill(self.process)
         with self.process:
             self._reader.join()
 
@@ -77,7 +77,8 @@ def send(connection: Connection, offer: SnapshotOffer, request: Message, count: 
 
         def start(name: str, *arguments: str, stdin: IO[bytes] | int | None) -> _Program:
             command = [find_program(name), *arguments]
-            return stack.enter_context(closing(_Program(command, stdin=stdin, stdout=subprocess.PIPE, env={})))
+            program = _Program(command, stdin=stdin, stdout=subprocess.PIPE, env={}, start_new_session=True)
+            return stack.enter_context(closing(program))
 
         path = stack.enter_context(copy_for_sending(offer.path))
         if offer.parent is not None:
@@ -168,7 +169,7 @@ def _limiting_space(request: ReceiveSnapshot, receiver: _Program) -> Iterator[No
             while not failures and not is_over.wait(_SPACE_CHECK_S):
                 check()
         finally:
-            receiver.process.kill()
+            kill(receiver.process)
 
     watcher = threading.Thread(target=watch, daemon=True)
     watcher.start()

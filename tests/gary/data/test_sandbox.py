@@ -3,17 +3,30 @@
 from __future__ import annotations
 
 import os
+import select
+import subprocess
+import time
 from pathlib import Path
 
 import pytest
 
 from gary.data.errors import DataError
 from gary.data.paths import opened
-from gary.data.sandbox import Bind, Sandbox
+from gary.data.sandbox import Bind, Sandbox, kill
 from tests.engines.requirement import require_copying
 from tests.gary.data.hosts import write
 
 pytestmark = pytest.mark.long
+
+
+def test_a_sandbox_that_is_killed_while_it_starts_leaves_no_process() -> None:
+    require_copying()
+    sandbox = Sandbox(("sleep",))
+    for step in range(100):
+        with subprocess.Popen(sandbox.command("sleep", "30"), stderr=subprocess.PIPE, **sandbox.options) as process:
+            time.sleep(step / 5000)
+            kill(process)
+            assert select.select([process.stderr], [], [], 20.0)[0], "a process still holds the pipe"
 
 
 @pytest.mark.parametrize("is_writable", [False, True])
