@@ -51,6 +51,7 @@ from gary.core.replication.participant import Participant
 from gary.core.replication.scrubs import Scrubs
 from gary.core.replication.transfers import Transfers
 from gary.core.snapshot_requests import (
+    CloseStore,
     DeleteSnapshots,
     DiscardLiveData,
     ImportData,
@@ -210,6 +211,8 @@ class Group:
             sharing = (each for each in local.all_groups() if each.deployment is local.deployment)
             if all(each.voter.live is None or each.has_stopped() for each in sharing):
                 local.writes.remount()
+        else:
+            local.store.forget_failure(CloseStore)  # Another group in the same image may have remounted it.
 
     def _may_be_needed(self) -> bool:
         """Whether this node is a holder, and its home is down, is late for its lease, or wants to hand over."""
