@@ -56,11 +56,11 @@ def connect(client: Host, host: str, port: int, timeout_s: float) -> socket.sock
 
 
 class Browser:
-    """One keep-alive connection from ``client`` to the site ``name`` at ``entry``. It trusts only ``root``."""
+    """One keep-alive connection from ``client`` to the site ``name`` at ``ip``. It trusts only ``root``."""
 
-    def __init__(self, client: Host, entry: Host, name: str, root: str, timeout_s: float = 10.0) -> None:
+    def __init__(self, client: Host, ip: str, name: str, root: str, timeout_s: float = 10.0) -> None:
         self._connection = http.client.HTTPConnection(name)
-        with connect(client, address(entry.number), 443, timeout_s) as plain:
+        with connect(client, ip, 443, timeout_s) as plain:
             sock = self._connection.sock = ssl.create_default_context(cadata=root).wrap_socket(
                 plain, server_hostname=name
             )
@@ -89,8 +89,8 @@ class Acme:
 
 
 @contextlib.contextmanager
-def acme_server(hosts: Cluster, host: Host, entry: Host, directory: Path) -> Iterator[Acme]:
-    """Run Pebble on ``host``. It resolves every name to ``entry``, and validates challenges on the standard ports."""
+def acme_server(hosts: Cluster, host: Host, ip: str, directory: Path) -> Iterator[Acme]:
+    """Run Pebble on ``host``. It resolves every name to ``ip``, and validates challenges on the standard ports."""
     own, certificate, key, log = (
         address(host.number),
         directory / "pebble.pem",
@@ -103,7 +103,7 @@ def acme_server(hosts: Cluster, host: Host, entry: Host, directory: Path) -> Ite
     settings = {"listenAddress": ":14000", "managementListenAddress": ":15000", "httpPort": 80, "tlsPort": 443}
     settings |= {"certificate": str(certificate), "privateKey": str(key)}
     (directory / "pebble.json").write_text(json.dumps({"pebble": settings}))
-    dns = ["pebble-challtestsrv", "-defaultIPv4", address(entry.number), "-defaultIPv6=", "-http01=", "-https01="]
+    dns = ["pebble-challtestsrv", "-defaultIPv4", ip, "-defaultIPv6=", "-http01=", "-https01="]
     pebble = ["pebble", "-config", str(directory / "pebble.json"), "-dnsserver", "127.0.0.1:8053"]
     root = ["sh", "-c", f"curl -s --noproxy '*' --cacert {certificate} https://{own}:15000/roots/0 || true"]
     with contextlib.ExitStack() as stack:

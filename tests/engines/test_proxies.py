@@ -28,6 +28,8 @@ from tests.engines.requirement import proxy_tools, require_btrfs
 pytestmark = pytest.mark.engine
 
 PATIENCE_S = 60.0
+ADDRESS = address(151)
+"""All that the client and Pebble know of the cluster."""
 
 
 @dataclass
@@ -52,16 +54,26 @@ class Sites:
         (host,) = (host for host in self.live if any(each.slot == "traefik/1" for each in host.running()))
         return host
 
-    def browser(self, site: str, entry: Host | None = None, timeout_s: float = 10.0) -> contextlib.closing[Browser]:
+    def browser(self, site: str, timeout_s: float = 10.0) -> contextlib.closing[Browser]:
         name = f"{site}.example.com"
-        return contextlib.closing(Browser(self.client, entry or self.live[-1], name, self.acme.root, timeout_s))
+        return contextlib.closing(Browser(self.client, ADDRESS, name, self.acme.root, timeout_s))
 
-    def page(self, site: str, entry: Host | None = None) -> str:
+    def page(self, site: str) -> str:
         try:
-            with self.browser(site, entry, timeout_s=1.0) as browser:
+            with self.browser(site, timeout_s=1.0) as browser:
                 return browser.get()
         except (OSError, http.client.HTTPException) as error:
             return repr(error)
+
+    def logged_clients(self) -> set[str]:
+        """Return the IP addresses that Traefik's access log has for requests to the sites."""
+        host = self.proxy_host
+        (container,) = (each for each in host.running() if each.slot == "traefik/1")
+
+        def read() -> set[str]:
+            return {line.split()[0] for line in host.docker("logs", container.id).splitlines() if '"GET / ' in line}
+
+        return self.cluster.eventually(read, PATIENCE_S, "Traefik has logged a request")
 
     def seconds_until(self, is_done: Callable[[], bool], why: str) -> float:
         started = time.monotonic()
@@ -80,12 +92,13 @@ def sites(engines: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterato
     if engines.is_used:
         engines.reset()
     engines.is_used = True
-    hosts, client = engines.start_agents(3, labels=lambda host: ["public=yes"]), engines.hosts[3]
+    hosts, client = engines.start_agents(3), engines.hosts[3]
     load_nginx(hosts, directory)
-    with acme_server(engines, client, hosts[0], directory) as acme:
+    with acme_server(engines, client, ADDRESS, directory) as acme:
         edge = guide_files()["edge"]
         traefik = edge["services"]["traefik"]
         traefik |= {"image": "nginx", "entrypoint": ["/traefik"], "stop_signal": "TERM"}  # That image has a C library.
+        traefik["x-gary"]["address"] = ADDRESS
         traefik["environment"] = {"LEGO_CA_CERTIFICATES": "/pebble.pem"}
         traefik["volumes"] += [f"{tools / 'traefik'}:/traefik:ro", f"{acme.certificate}:/pebble.pem:ro"]
         traefik["command"] += [f"--certificatesresolvers.letsencrypt.acme.caserver={acme.url}"]
@@ -100,9 +113,9 @@ def sites(engines: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterato
     engines.is_used = False
 
 
-def test_two_applications_that_both_have_a_web_are_served_over_https_on_every_host(sites: Sites) -> None:
-    for host in sites.hosts:
-        assert [sites.page(site, host).split()[1][:8] for site in ("shop", "blog")] == ["shop-web", "blog-web"]
+def test_two_applications_that_both_have_a_web_are_served_over_https_at_one_address(sites: Sites) -> None:
+    assert [sites.page(site).split()[1][:8] for site in ("shop", "blog")] == ["shop-web", "blog-web"]
+    assert sites.logged_clients() == {sites.client.ip}
     with sites.browser("shop") as browser:
         assert len({browser.get() for _ in range(4)}) == 2, "both replicas get requests"
 
@@ -156,7 +169,7 @@ def test_routes_outlive_the_agent_and_the_sockets_server_and_new_ones_appear(sit
     before = [each for each in sites.cluster.placed([host]) if each.slot == "traefik/1"]
     with ThreadPoolExecutor(1) as pool, sites.browser("shop") as shop:
         host.agent.kill()
-        restart = pool.submit(host.agent.start, arguments=["--label", "public=yes"])
+        restart = pool.submit(host.agent.start)
         while not restart.done():
             assert "shop-web" in shop.get()
         restart.result()
@@ -187,7 +200,7 @@ def test_the_proxy_is_recreated_if_the_agent_and_the_sockets_server_are_both_kil
     before = {each.id for each in host.running() if each.slot == "traefik/1"}
     host.agent.kill()
     os.kill(socket_server(host), signal.SIGKILL)
-    host.agent.start(arguments=["--label", "public=yes"])
+    host.agent.start()
     sites.seconds_until(lambda: not before & {each.id for each in host.running()}, "the old container is gone")
     sites.seconds_until(lambda: "shop-web" in sites.page("shop"), "the site is back")
 
@@ -233,18 +246,20 @@ def test_nginx_reaches_a_service_by_name_and_prometheus_scrapes_every_replica(si
 @pytest.mark.soak
 def test_kept_connections_through_the_proxy_recover_after_a_replicas_host_dies(sites: Sites) -> None:
     entry = sites.proxy_host
-    with sites.browser("shop", entry, 30.0) as shop, sites.browser("blog", entry, 30.0) as blog:
+    with sites.browser("shop", 30.0) as shop, sites.browser("blog", 30.0) as blog:
         prefix = blog.get().split()[1]
         (lost,) = (host for host in sites.hosts if prefix in host.docker("ps", "--format={{.Names}}"))
         lost = lost if lost is not entry else next(host for host in sites.hosts if host is not entry)
         lost.power_off()
         sites.seconds_until(lambda: all("-web" in each.get() for each in (shop, blog) * 4), "both sites answer")
     lost.power_on()
-    lost.agent.start(arguments=["--label", "public=yes"])
-    sites.seconds_until(lambda: "-web" in sites.page("shop", lost), "the host forwards again")
+    lost.agent.start()
+    sites.seconds_until(lambda: sites.cluster.sees(lost, sites.hosts), "the host is back")
 
 
-def test_the_sites_return_with_the_same_certificates_after_the_proxys_host_dies(sites: Sites) -> None:
+def test_the_sites_return_at_the_same_address_with_the_same_certificates_after_the_proxys_host_dies(
+    sites: Sites,
+) -> None:
     def certificates() -> list[bytes | None]:
         with sites.browser("shop") as shop, sites.browser("blog") as blog:
             return [shop.certificate, blog.certificate]
@@ -264,3 +279,4 @@ def test_the_sites_return_with_the_same_certificates_after_the_proxys_host_dies(
         lambda: all(f"{site}-web" in sites.page(site) for site in ("shop", "blog") * 3), "both sites are back"
     )
     assert (certificates(), sites.acme.log.read_text().count("Issued certificate")) == (before, issued)
+    assert sites.logged_clients() == {sites.client.ip}
