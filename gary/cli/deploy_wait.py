@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Protocol
 from gary.cli import failed_container_logs, rolling_update_status
 from gary.cli.client import Answer, Client, brief_status
 from gary.cli.exit_codes import TRANSIENT_ERRORS, AgentUnreachable, JobFailed, NotConverged
+from gary.cli.output.addresses import holder_lines
 from gary.cli.output.cells import cell, reason_cell, rows_of
 from gary.cli.output.deploy_progress import progress_page, service_summaries
 from gary.cli.output.networks import network_warnings
@@ -123,6 +124,8 @@ def _is_settled(status: Answer) -> bool:
         return True
     if rolling_update_status.are_in_progress(status):
         return False
+    if any(row.get("code") == ProblemCode.ADDRESS_NOT_HELD for row in rows_of(status, "problems")):
+        return False  # A claim command may still be running. It has its own time limit.
     if status.get("state") == "converging" and any(
         group.get("mode") and not group.get("is_replicated") for group in status.get("replication", ())
     ):
@@ -147,11 +150,12 @@ class ProgressView(Protocol):
 
 
 class ProgressLines:
-    """A progress display for logs and pipes, which prints a line whenever a replica's state changes."""
+    """A progress display for logs and pipes, which prints a line whenever a replica's state or a holder changes."""
 
     def __init__(self) -> None:
         self._shown: dict[object, tuple[object, ...]] = {}
         self._reasons: set[str] = set()
+        self._holders: list[str] = []
 
     def update(self, status: Answer) -> None:
         for slot in status.get("slots", ()):
@@ -167,6 +171,9 @@ class ProgressLines:
                 is_repeated = len(reason) > REASON_LENGTH_MAX and reason in self._reasons
                 self._reasons.add(reason)
                 print_stderr(slot_line({**slot, "reason": "as above"} if is_repeated else slot))
+        before, self._holders = self._holders, holder_lines(status)
+        for line in (line for line in self._holders if line not in before):
+            print_stderr(line)
 
     def close(self) -> None:
         pass

@@ -10,7 +10,9 @@ from typing import Any, Final
 
 from gary.cli.application_names import is_application
 from gary.cli.client import SUMMARIES_AT_ONCE, Answer
+from gary.cli.output.deploy_plan import address_change
 from gary.core.client.what_if import Outcome, Prediction, Remedy, live_nodes, predict, zones
+from gary.core.client.what_if_addresses import AddressOutcome, AddressPrediction, predict_addresses
 from gary.core.commands.node_names import counted, find_node, listed
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
@@ -55,15 +57,17 @@ class ClusterFacts:
         }
 
     def loss(self, lost: Collection[NodeId]) -> dict[str, Any]:
-        """Describe the loss of the given nodes, with a row for each affected replica."""
+        """Describe the loss of the given nodes, with a row for each affected replica and address."""
         names, predictions = self.names, predict(self.nodes, self.applications, lost)
         counts = Counter(each.outcome for each in predictions)
         failing_over = (each.lost_writes_s for each in predictions if each.outcome is Outcome.FAILS_OVER)
+        addresses = predict_addresses(self.applications, predictions, lost, names.keys() - lost)
         return {
             "nodes": sorted(names[node] for node in lost),
             "counts": {outcome.value: counts[outcome] for outcome in Outcome},
             "lost_writes_s": max((age for age in failing_over if age is not None), default=None),
             "replicas": [_row(each, names) for each in predictions],
+            "addresses": [_address_row(each, names) for each in addresses],
         }
 
     def each_loss(self) -> list[dict[str, Any]]:
@@ -112,6 +116,17 @@ def _row(prediction: Prediction, names: dict[NodeId, str]) -> dict[str, Any]:
     }
 
 
+def _address_row(prediction: AddressPrediction, names: dict[NodeId, str]) -> dict[str, Any]:
+    return {
+        "application": prediction.application,
+        "address": prediction.address or None,
+        "services": list(prediction.services),
+        "outcome": prediction.outcome.value,
+        "to": names.get(prediction.to),
+        "reason": prediction.reason,
+    }
+
+
 def _remedy(prediction: Prediction) -> dict[str, str] | None:
     app, slot = prediction.application, prediction.slot
     match prediction.remedy:
@@ -138,3 +153,33 @@ def detail(row: Answer) -> str:
     if (age_s := row["lost_writes_s"]) is not None:
         parts.append(f"loses the last {age_s} s of writes" if row["to"] else f"its newest copy is {age_s} s old")
     return "; ".join(filter(None, parts))
+
+
+def address_line(row: Answer) -> str:
+    """Describe what one loss does to an address."""
+    app = row["application"]
+    if row["outcome"] == AddressOutcome.CHANGES:
+        return address_change([f"{app}/{service}" for service in row["services"]])
+    if row["outcome"] == AddressOutcome.LOST:
+        return f"{app}: {row['address']} is lost: {row['reason']}"
+    return f"{app}: {row['address']} moves, probably to {row['to']}"
+
+
+def address_risks(losses: Sequence[Answer]) -> list[str]:
+    """Return a line for each floating address that some loss ends, and for each application that needs one."""
+    fatal: dict[str, list[str]] = {}
+    changing: dict[str, set[str]] = {}
+    for loss in sorted(losses, key=lambda loss: loss["kind"] == "zone"):
+        for row in loss["addresses"]:
+            if row["outcome"] == AddressOutcome.LOST:
+                fatal.setdefault(f"{row['application']}: {row['address']} is lost", []).append(loss_name(loss))
+            elif row["outcome"] == AddressOutcome.CHANGES:
+                changing.setdefault(row["application"], set()).update(row["services"])
+    return [
+        *(f"{what} with {' or '.join(names)}" for what, names in sorted(fatal.items())),
+        *(address_change([f"{app}/{name}" for name in sorted(names)]) for app, names in sorted(changing.items())),
+    ]
+
+
+def loss_name(loss: Answer) -> str:
+    return f"zone {loss['name']}" if loss["kind"] == "zone" else str(loss["name"])

@@ -45,7 +45,7 @@ def endpoints(
     ] = None,
     as_json: AsJson = False,
 ) -> None:
-    """List an application's published ports and DNS names.
+    """List an application's published ports, floating addresses and DNS names.
 
     Only the ports of healthy replicas are listed. A SLOT is one replica, such as web/1.
     """

@@ -27,7 +27,7 @@ def what_if(
     ] = None,
     as_json: AsJson = False,
 ) -> None:
-    """Predict what happens to each replica if a host dies now. Nothing is changed."""
+    """Predict what happens to each replica and address if a host dies now. Nothing is changed."""
     from gary.cli.output.what_if import loss_page, losses_table
     from gary.cli.what_if import cluster_facts
 

@@ -11,6 +11,7 @@ from gary.cli.dashboard.elements import Command, Node, actions, badge, lines, li
 from gary.cli.dashboard.page_data import PageData
 from gary.cli.dashboard.spans import spans_by_slot
 from gary.cli.dashboard.timeline import timeline
+from gary.cli.output.addresses import port_list
 from gary.cli.output.backups import age, status_lines
 from gary.cli.output.cells import as_mapping, local_time, reason_cell, rows_of
 from gary.cli.output.events import event_line
@@ -40,6 +41,7 @@ def application_page(data: PageData, app: str, source: str) -> list[Node]:
     return [
         tag("p", badge(status["state"]), f" generation {status['generation']}, stored on {copies.get('have')} hosts"),
         problems and section("Problems", problems),
+        _addresses(status),
         _services(app, status),
         section(
             "Timeline",
@@ -63,6 +65,18 @@ def application_page(data: PageData, app: str, source: str) -> list[Node]:
     ]
 
 
+def _addresses(status: Answer) -> Node:
+    def row(each: Answer) -> list[Node]:
+        holder = badge("failing" if each["problem"] else "healthy", each["node_name"] or "none")
+        return [each["address"], holder, ", ".join(each["services"]), port_list(each), each["claim"]]
+
+    rows, headings = (
+        [*map(row, rows_of(status, "addresses"))],
+        ("Address", "Holder", "Services", "Ports", "Claimed with"),
+    )
+    return section("Addresses", table("Addresses", headings, rows)) if rows else None
+
+
 def _services(app: str, status: Answer) -> Node:
     updates = {row["service"]: row for row in rows_of(status, "updates")}
 
@@ -74,6 +88,8 @@ def _services(app: str, status: Answer) -> Node:
         phase = update and tag("span", " ", badge(update["state"]), tag("small", reason_cell(update["reason"])))
         labels = lines(f"{key}={value}" for key, value in as_mapping(service.get("labels")).items())
         image = service["image"] or service["runtime"]
+        if service.get("is_claim"):
+            return [name, "claim command", None, image, labels]
         return [
             name,
             badge(state, "" if service.get("stopped") else healthy),
@@ -219,7 +235,7 @@ def _console(label: str, rows: Sequence[Node]) -> Node:
 
 
 def _commands(app: str, status: Answer, chosen: str) -> Node:
-    services = rows_of(status, "services")
+    services = [each for each in rows_of(status, "services") if not each.get("is_claim")]
     service = next((each for each in services if each["name"] == chosen), next(iter(services), {}))
     name, is_stopped = service.get("name", ""), any(each.get("stopped") for each in services)
     return section(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from gary.cli.output.cells import as_strings, cell, rows_of
@@ -32,14 +33,20 @@ def change_lines(answer: Answer) -> list[str]:
 
 
 def host_loss_lines(answer: Answer) -> list[str]:
-    """Return what happens to the stateful services if a host is lost, with one line for each outcome."""
+    """Return what happens to data and addresses if a host is lost, with one line for each outcome."""
     rows = rows_of(answer, "host_loss")
     lines = [
         "  " + text.format(", ".join(names))
         for outcome, text in _HOST_LOSS.items()
         if (names := [cell(row.get("service")) for row in rows if row.get("outcome") == outcome])
     ]
+    if services := list(as_strings(answer.get("address_changes"))):
+        lines.append(f"  {address_change(services)}")
     return ["if a host is lost:", *lines] if lines else []
+
+
+def address_change(services: Sequence[str]) -> str:
+    return f"{', '.join(services)}: clients must use another address; to keep one, add 'address: IP' to x-gary"
 
 
 def warning_lines(answer: Answer) -> list[str]:

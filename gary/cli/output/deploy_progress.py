@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING
 from rich.console import Group, RenderableType
 from rich.text import Text
 
-from gary.cli.output.cells import cell, rows_of
+from gary.cli.output.addresses import holder_lines
+from gary.cli.output.cells import as_strings, cell, rows_of
 from gary.cli.output.replica_table import ALIKE_SHOWN, displayed_slots, has_long_reason, problem_lines, slots_table
 from gary.cli.output.styles import indented, state_counts, styled_state
 from gary.core.commands.node_names import listed
@@ -37,6 +38,7 @@ def progress_page(answer: Answer, height: int) -> RenderableType:
     names = {cell(row.get("slot")) for row in needs_explanation}
     missing = [row for row in rows_of(answer, "missing") if cell(row.get("slot")) in names]
     lines = problem_lines({"slots": needs_explanation, "missing": missing, "unlisted": answer.get("unlisted")})
+    lines += holder_lines(answer)
     # Headings and margins take seven lines, and each problem may wrap to three.
     return Group(head, slots_table(answer, max(ALIKE_SHOWN, height - 7 - 3 * len(lines))), *map(indented, lines))
 
@@ -47,7 +49,7 @@ def service_summaries(answer: Answer) -> list[str]:
     old = Counter(cell(row.get("service")) for row in healthy if not row.get("current"))
     jobs = [slot for slot in displayed_slots(answer) if slot.get("job")]
     lines = []
-    for row in rows_of(answer, "services"):
+    for row in (row for row in rows_of(answer, "services") if not row.get("is_claim")):
         name = cell(row.get("name"))
         if states := [slot["state"] for slot in jobs if slot.get("service") == name]:
             lines.append(f"{name}: {state_counts(states).plain}")
@@ -60,21 +62,36 @@ def service_summaries(answer: Answer) -> list[str]:
 def address_lines(status: Answer, endpoints: Answer) -> list[str]:
     """Return lines with the hosts and ports at which an application's published ports can be reached.
 
-    ``endpoints`` is the agent's response to the ``endpoints`` operation.
+    ``endpoints`` is the agent's response to the ``endpoints`` operation. A port that has a floating address is shown
+    only at that address.
     """
+    addresses = rows_of(status, "addresses")
+    floating = {(cell(port.get("service")), _port(port)) for row in addresses for port in rows_of(row, "ports")}
     hosts = listed([cell(row.get("name")) for row in rows_of(status, "members") if row.get("status") == "alive"])
-    lines = [
+    lines = [line for row in addresses for line in _floating_lines(row)]
+    lines += [
         f"{cell(row.get('service'))} on {'its entry nodes' if row.get('entries') else hosts} at port {_port(row)}"
         for row in rows_of(status, "ingress")
+        if (cell(row.get("service")), _port(row)) not in floating
     ]
     lines += [
         f"{cell(row.get('slot'))} on {cell(row.get('node_name'))} at {cell(row.get('address'))}:{_port(row)}"
         for row in rows_of(endpoints, "endpoints")
+        if (cell(row.get("service")), _port(row)) not in floating
     ]
     if len(lines) <= _ADDRESSES_SHOWN:
         return lines
     more = f"and {len(lines) - _ADDRESSES_SHOWN} more: {shell_command('gary endpoints {}', status.get('name'))}"
     return [*lines[:_ADDRESSES_SHOWN], more]
+
+
+def _floating_lines(row: Answer) -> list[str]:
+    address, lines = cell(row.get("address")), []
+    host = f"[{address}]" if ":" in address else address
+    for service in as_strings(row.get("services")):
+        places = [f"{host}:{_port(port)}" for port in rows_of(row, "ports") if port.get("service") == service]
+        lines.append(f"{service} at {', '.join(places) or address}, held by {cell(row.get('node_name')) or 'no node'}")
+    return lines
 
 
 def _port(row: Answer) -> str:

@@ -1,4 +1,4 @@
-"""The tables of ``gary endpoints``: published ports and DNS names."""
+"""The tables of ``gary endpoints``: published ports, floating addresses and DNS names."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from rich.console import Group, RenderableType
 
+from gary.cli.output.addresses import address_parts
 from gary.cli.output.cells import as_strings, cell, in_slot_order, rows_of
 from gary.cli.output.tables import TextTable
 
@@ -25,7 +26,10 @@ def endpoints_table(answer: Answer) -> RenderableType:
             f"{cell(row.get('address'))}:{cell(row.get('port'))}",
             f"{cell(row.get('container_port'))}/{cell(row.get('protocol'))}",
         )
-    return Group(table, "", dns_table(answer)) if rows_of(answer, "names") else table
+    addresses = address_parts(answer)
+    # An application with only ingress ports has no endpoint of a replica.
+    parts = [table, *addresses] if rows_of(answer, "endpoints") or not addresses else addresses[1:]
+    return Group(*parts, *(["", dns_table(answer)] if rows_of(answer, "names") else []))
 
 
 def dns_table(answer: Answer) -> RenderableType:

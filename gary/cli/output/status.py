@@ -8,6 +8,7 @@ from rich.console import Group, RenderableType
 from rich.text import Text
 
 from gary.cli import failed_container_logs, rolling_update_status
+from gary.cli.output.addresses import address_parts
 from gary.cli.output.backups import status_lines
 from gary.cli.output.cells import as_mapping, as_strings, cell, healthy_ratio, ratio, rows_of, short_id
 from gary.cli.output.images import images_table, replication_line, under_replicated
@@ -40,7 +41,7 @@ def status_page(answer: Answer) -> RenderableType:
     table = slots_table(answer, _SLOTS_SHOWN if unlisted_counts(answer) else None)
     content = [network_containers_table(answer)] if answer.get("network") else [services_table(answer), "", table]
     parts: list[RenderableType] = [head, *map(indented, causes_with_fixes(answer))]
-    parts += ["", *content, "", _members_table(answer)]
+    parts += ["", *content, *address_parts(answer), "", _members_table(answer)]
     if rows_of(answer, "images"):
         parts += ["", images_table(answer)]
     if rows_of(answer, "networks"):
@@ -90,10 +91,13 @@ def _violations(answer: Answer) -> list[str]:
 def services_table(answer: Answer) -> RenderableType:
     table = TextTable("SERVICE", "HEALTHY", "UPDATED", "IMAGE", "RUNTIME", prose=("IMAGE",), spare=("RUNTIME",))
     for row in rows_of(answer, "services"):
+        healthy = healthy_ratio(row["healthy"] - row["exited"] if row.get("exited") else row.get("healthy"), row)
+        counts = (
+            ("claim command", "-") if row.get("is_claim") else (healthy, ratio(row.get("updated"), row.get("wanted")))
+        )
         table.add(
             cell(row.get("name")),
-            healthy_ratio(row["healthy"] - row["exited"] if row.get("exited") else row.get("healthy"), row),
-            ratio(row.get("updated"), row.get("wanted")),
+            *counts,
             cell(row.get("image")),
             cell(row.get("runtime")),
         )

@@ -10,7 +10,7 @@ from rich.text import Text
 
 from gary.cli.output.styles import BAD, DIM, GOOD, PENDING, indented
 from gary.cli.output.tables import TextTable
-from gary.cli.what_if import HEADINGS, detail
+from gary.cli.what_if import HEADINGS, address_line, address_risks, detail, loss_name
 from gary.core.commands.node_names import listed
 
 if TYPE_CHECKING:
@@ -24,13 +24,14 @@ def losses_table(losses: Sequence[Answer]) -> RenderableType:
     for loss in losses:
         counts = (Text(str(count), _STYLES[each]) if (count := loss["counts"][each]) else "-" for each in HEADINGS)
         writes = "-" if loss["lost_writes_s"] is None else f"{loss['lost_writes_s']} s"
-        table.add(f"zone {loss['name']}" if loss["kind"] == "zone" else loss["name"], *counts, writes)
-    return table
+        table.add(loss_name(loss), *counts, writes)
+    return Group(table, *_section("Addresses, if a host is lost:", address_risks(losses)))
 
 
 def loss_page(loss: Answer) -> RenderableType:
+    addresses = _section("Addresses:", [*map(address_line, loss["addresses"])])
     if not loss["replicas"]:
-        return Text(f"No replica depends on {listed(loss['nodes'])}.")
+        return Group(Text(f"No replica depends on {listed(loss['nodes'])}."), *addresses)
     table = TextTable("REPLICA", "OUTCOME", "DETAIL", prose=("DETAIL",))
     for row in loss["replicas"]:
         outcome = Text(HEADINGS[row["outcome"]], _STYLES[row["outcome"]])
@@ -38,4 +39,8 @@ def loss_page(loss: Answer) -> RenderableType:
     remedies = dict.fromkeys(
         f"'{each['command']}' {each['effect']}" for row in loss["replicas"] if (each := row["remedy"])
     )
-    return Group(table, *(("", "If the loss is permanent:", *map(indented, remedies)) if remedies else ()))
+    return Group(table, *addresses, *_section("If the loss is permanent:", [*remedies]))
+
+
+def _section(title: str, lines: Sequence[str]) -> list[RenderableType]:
+    return ["", title, *map(indented, lines)] if lines else []

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence, Set
 from dataclasses import replace
 
 from gary import spec as specs
+from gary.core.commands.address_json import could_use_address
 from gary.core.commands.node_names import listed
 from gary.core.deployments.placement import (
     CONTAINER_LIMIT,
@@ -99,14 +100,35 @@ def _limit(service: Service, room: AvailableResources) -> tuple[int, str]:
 
 def failover_warnings(spec: Spec, rooms: Sequence[AvailableResources], explained: Set[str] = frozenset()) -> list[str]:
     """Return a warning for each service that cannot fail over if its host goes down, except the ``explained``."""
+    bound = _bound_services(spec, rooms)
+    return [f"{name} will not move if its host fails: {why}" for name, why in bound.items() if name not in explained]
+
+
+def changing_addresses(spec: Spec, rooms: Sequence[AvailableResources], waiting: Set[str]) -> list[str]:
+    """Return the services that outlive a host, but not at the address that their clients use.
+
+    ``waiting``: further services that wait for their host.
+    """
+    bound = {*_bound_services(spec, rooms), *waiting}
+
+    def outlives_host(service: Service) -> bool:
+        if sum(is_suitable(service, room, is_running_there=False) for room in rooms) < 2:
+            return False
+        is_spread = service.mode is Mode.GLOBAL or (service.replicas > 1 and not service.share_data)
+        return is_spread or (service.replicas > 0 and service.name not in bound)
+
+    return [service.name for service in spec.services if could_use_address(service) and outlives_host(service)]
+
+
+def _bound_services(spec: Spec, rooms: Sequence[AvailableResources]) -> dict[str, str]:
+    """Return the services whose replicas cannot leave their hosts, each with the reason."""
     new = {directory.path for directory in spec.new_directories}
     bindings = {service.name: _why_bound_to_host(service, rooms, new) for service in _replicated(spec)}
-    sharing, found = specs.sharing(spec), []
+    sharing, found = specs.sharing(spec), {}
     for name, binding in bindings.items():
         partners = sorted(other for other in sharing.get(name, ()) if bindings.get(other))
-        if (binding or partners) and name not in explained:
-            why = binding or f"it must run on the same host as {listed(partners)}"
-            found.append(f"{name} will not move if its host fails: {why}")
+        if binding or partners:
+            found[name] = binding or f"it must run on the same host as {listed(partners)}"
     return found
 
 

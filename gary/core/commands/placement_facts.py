@@ -10,11 +10,13 @@ import sys
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
+from gary.core.commands.address_json import could_use_address
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.preconditions import check_is_application
 from gary.core.commands.replication.group_json import GroupJson
 from gary.core.commands.replication.survey import Survey, survey_for
+from gary.core.deployments.address_holders import holder_of
 from gary.core.deployments.assignment import assignment_of, current_assignments, live_members
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.data_mounts import data_left_behind
@@ -25,8 +27,9 @@ from gary.core.deployments.state import State
 from gary.core.deployments.volunteer_search import TOO_OLD
 from gary.core.failover.protocol import reaches_minimum
 from gary.core.replication.grades import Fitness
-from gary.identity import NodeId
+from gary.identity import NodeId, service_of
 from gary.spec import Mode, Partition, Service, has_home, needs_network, sources
+from gary.spec.floating_addresses import needs_local_replica
 
 
 def placement_facts(here: CommandedNode, command: Command, deployment: Deployment) -> None:
@@ -40,6 +43,11 @@ def placement_facts(here: CommandedNode, command: Command, deployment: Deploymen
                 "members": list(live_members(state, view)),
                 "services": [_service(here, view, service) for service in state.services.values()],
                 "slots": list(_slots(state, view)),
+                "addresses": [_address(state, view, address) for address in state.address_users],
+                "host_addresses": {
+                    service.name: _publishing_nodes(state, view, service)
+                    for service in filter(could_use_address, state.services.values())
+                },
                 "groups": [
                     _group(here, state, GroupJson(here, deployment), each) for each in surveys if each.is_active
                 ],
@@ -69,6 +77,36 @@ def _service(here: CommandedNode, view: ClusterView, service: Service) -> Json:
         "host_ports": [list(port) for port in needed.ports],
         "per_node_max": per_node_max(service),
         "spread": list(service.spread),
+        "unsuitable": unsuitable,
+    }
+
+
+def _publishing_nodes(state: State, view: ClusterView, service: Service) -> list[NodeId]:
+    """Return the nodes at whose own addresses clients reach ``service``."""
+    entries = view.entries.get(service.name, live_members(state, view)) if service.ingress else ()
+    holders = (
+        each.holder for slot, each in current_assignments(state, view).items() if service_of(slot) == service.name
+    )
+    return sorted({*entries, *(holder.node for holder in holders if holder and service.ports)})
+
+
+def _address(state: State, view: ClusterView, address: str) -> Json:
+    """Describe a floating address. ``local``: the services that its holder must run itself."""
+    users, holder = state.address_users[address], holder_of(state, view, address)
+
+    def objection(node: NodeId, service: Service) -> str:
+        is_entry = node in view.entries.get(service.name, [node])
+        return view.cannot_hold(node, service, address) if is_entry else "x-gary.entries does not select the node"
+
+    unsuitable: dict[str, list[NodeId]] = {}
+    for node in sorted(view.alive):
+        if reason := next(filter(None, (objection(node, service) for service in users)), ""):
+            unsuitable.setdefault(reason, []).append(node)
+    return {
+        "address": address,
+        "node": holder and holder.node,
+        "services": [service.name for service in users],
+        "local": [service.name for service in users if needs_local_replica(service)],
         "unsuitable": unsuitable,
     }
 

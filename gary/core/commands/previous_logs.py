@@ -34,7 +34,7 @@ _NOT_RESPONDING = "the node is not responding"
 
 
 def unresolved(here: CommandedNode, deployment: Deployment) -> list[Json]:
-    """Summarize the container failures on this node that explain why a replica is unhealthy or was rolled back."""
+    """Summarize the container failures on this node that explain an unhealthy replica, a rollback or a failed claim."""
     state = deployment.state
     found = [entry for entry in _saved_failures(here, deployment) if _is_unresolved(state, here.node, *entry)]
     return [_summary(state, *entry) for entry in found[:REPORTED_MAX]]
@@ -46,6 +46,9 @@ def _is_unresolved(state: State, node: NodeId, slot: Slot, failure: Failure) -> 
         return False
     rollback = state.rolled_back.get(service)
     if rollback is not None and failure.fingerprint == state.fingerprints.get((rollback.origin, service)):
+        return True
+    refused = (state.address_users.get(each.address, ()) for each in state.holds if each.node == node and each.problem)
+    if any(user.address_claim == service for users in refused for user in users):
         return True
     promise = state.promise(node, slot)
     if promise is None or promise.state is PromiseState.WITHDRAWN:

@@ -15,6 +15,7 @@ from typing import Any
 from gary import frozen_text
 from gary import spec as specs
 from gary.core.commands import jobs, updates
+from gary.core.commands.address_json import address_rows
 from gary.core.commands.command import Json
 from gary.core.commands.replica_addresses import REPLICA
 from gary.core.deployments.address_claims import is_internal
@@ -285,17 +286,24 @@ def secret(state: State, view: ClusterView) -> Json:
     return {"secret": {"name": state.name.removeprefix(PREFIX), "users": users(state, view)}}
 
 
+def _claim_commands(state: State) -> set[str]:
+    """Return the names of the services that have no replicas because they only claim an address."""
+    return {service.address_claim for service in state.services.values() if service.address_claim}
+
+
 def summary(state: State, view: ClusterView, deployment: str, names: Naming) -> Json:
     """Build one row of ``gary ps``. A completed job counts as ``healthy``, other completed services as ``exited``."""
     assert state.effective is not None
     healthy = healthy_slots(state, view)
     exited = jobs.exited(state, (keeping_of(state, view, slot) for slot in healthy))
+    claims = _claim_commands(state)
+    services = [service for service in state.services.values() if service.name not in claims]
     return {
         "name": state.name,
         "id": deployment,
         "generation": state.number(state.effective),
-        "services": len(state.services),
-        "stopped": sum(map(is_stopped, state.services.values())),
+        "services": len(services),
+        "stopped": sum(map(is_stopped, services)),
         "wanted": len(wanted_slots(state, view)),
         "healthy": len(healthy) - len(exited),
         "exited": len(exited),
@@ -336,7 +344,7 @@ def status(
         if assignment.holder is None or is_believed_healthy(assignment.holder, view)
     )
     exited = Counter(map(service_of, jobs.exited(state, counted)))
-    to_complete = jobs.names(state)
+    to_complete, claims = jobs.names(state), _claim_commands(state)
     containers = Counter(
         service_of(row.get("slot", "")) for own in reports.values() for row in own.get("containers", ())
     )
@@ -369,6 +377,7 @@ def status(
                 "runtime": service.runtime.value,
                 "labels": dict(as_started(service).service_labels),
                 "stopped": is_stopped(service),
+                "is_claim": service.name in claims,
                 "containers": containers[service.name],
             }
             for service in state.services.values()
@@ -390,6 +399,7 @@ def status(
             for service in state.services.values()
             for port in service.ingress
         ],
+        "addresses": address_rows(state, view, names),
         "members": [
             {
                 "name": names(node),
@@ -641,4 +651,4 @@ def endpoints(state: State, view: ClusterView, names: Naming, reports: Mapping[N
                     "protocol": port.get("protocol"),
                 }
             )
-    return {"endpoints": found}
+    return {"endpoints": found, "addresses": address_rows(state, view, names)}

@@ -229,7 +229,7 @@ def test_report_validation_ignores_unknown_keys_and_discards_invalid_reports() -
 def test_empty_reports_are_tolerated() -> None:
     doc_state = state(promise(A), promise(B, "web/2"), specs=TWO)
     nothing: dict[NodeId, status_json.Json] = {A: {}, B: {}}
-    assert status_json.endpoints(doc_state, view(), names, nothing) == {"endpoints": []}
+    assert status_json.endpoints(doc_state, view(), names, nothing) == {"endpoints": [], "addresses": []}
     assert len(status_json.status(doc_state, view(), "id1", names, nothing)["slots"]) == 2
 
 

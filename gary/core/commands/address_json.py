@@ -1,0 +1,48 @@
+"""The floating addresses of a deployment in ``gary status`` and ``gary endpoints``. No IO."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from gary.core.commands.command import Json
+from gary.core.deployments.address_holders import holder_of, valid_holds
+from gary.core.deployments.cluster_view import ClusterView
+from gary.core.deployments.state import State
+from gary.identity import NodeId
+from gary.spec import Port, Service
+
+
+def open_ports(service: Service) -> list[Port]:
+    """Return the fixed ports that are published on every address of a host, and so also on a floating one."""
+    on_all = (port for port in service.ports if port.host is not None and port.host_ip in ("", "0.0.0.0", "::"))
+    return [*on_all, *service.ingress]
+
+
+def could_use_address(service: Service) -> bool:
+    """Whether clients reach ``service`` at a host's own address, which ``x-gary.address`` would replace."""
+    return bool(open_ports(service)) and not (service.floating_addresses or service.is_job or service.schedule)
+
+
+def address_rows(state: State, view: ClusterView, names: Callable[[NodeId], str]) -> list[Json]:
+    """Return each address with its holder. Those of stopped services are left out, because no node holds them."""
+    rows = []
+    for address, users in state.address_users.items():
+        holder = holder_of(state, view, address)
+        failures = (
+            f"{names(each.node)}: {each.problem}"
+            for each in valid_holds(state, view, address)
+            if each.problem and each.node in view.alive
+        )
+        ports = dict.fromkeys((each.name, port.host, port.protocol) for each in users for port in open_ports(each))
+        rows.append(
+            {
+                "address": address,
+                "services": [service.name for service in users],
+                "ports": [{"service": name, "port": port, "protocol": protocol} for name, port, protocol in ports],
+                "node": holder and holder.node,
+                "node_name": holder and names(holder.node),
+                "claim": users[0].address_claim or None,
+                "problem": next(failures, None if holder else "no node holds it"),
+            }
+        )
+    return rows
