@@ -41,10 +41,10 @@ SCENARIOS = {
         faults = [{ kind = "update", at = "10s" }]
     """,
     "address-holder-lost": """
-        for = "30s"
+        for = "45s"
         hosts = [{ count = 3 }]
         deployments = [{ replicas = 1, address = "lan" }]
-        faults = [{ kind = "isolation", at = "10s", for = "15s", where = { running = "app" } }]
+        faults = [{ kind = "isolation", at = "10s", lasts = "15s", where = { running = "app" } }]
         expect = { whole-within = "30s" }
     """,
     "address-claimed-on-both-sides": """
@@ -52,8 +52,8 @@ SCENARIOS = {
         hosts = [{ count = 3 }]
         deployments = [{ replicas = 3, address = "claim" }]
         faults = [
-            { kind = "isolation", at = "10s", for = "14s", where = { hosts = ["n0"] } },
-            { kind = "isolation", at = "27s", for = "17s", where = { hosts = ["n0"] } },
+            { kind = "isolation", at = "10s", lasts = "14s", where = { hosts = ["n0"] } },
+            { kind = "isolation", at = "27s", lasts = "17s", where = { hosts = ["n0"] } },
         ]
         expect = { whole-within = "30s" }
     """,

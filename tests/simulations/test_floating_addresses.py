@@ -63,15 +63,20 @@ def test_a_sole_replica_is_served_within_2_s_of_being_healthy_again(seed: int) -
 @each_seed
 def test_the_last_surviving_host_takes_the_address_and_keeps_it_when_the_others_return(seed: int) -> None:
     site = Site(seed=seed)
-    last = site.others(site.deploy())[0]
+    last = site.others(site.deploy(service(replicas=3)))[0]
     for host in site.others(last):
         site.cluster.kill(host)
     assert site.until_served(30.0) is last
     site.cluster.run(15.0)
     for host in site.others(last):
         site.cluster.start(host)
-    site.cluster.run(30.0)
-    site.settle()
+    assert site.servers_during(30.0) == [last]
+    for host in site.others(last):
+        site.cluster.cut(host)
+        site.cluster.run(20.0)
+        site.cluster.heal()
+        site.cluster.run(20.0)
+        assert site.settle() is last
 
 
 @each_seed
@@ -86,7 +91,7 @@ def test_a_holder_that_was_cut_off_does_not_take_the_address_back(seed: int) -> 
     assert site.servers_during(20.0) == [second]
 
 
-@each_seed
+@pytest.mark.parametrize("seed", [1, 3, *map(soak, (2, 4, 5, 6))])
 @pytest.mark.parametrize("count", [3, soak(2)])
 def test_another_host_that_was_cut_off_does_not_take_the_address_when_it_returns(seed: int, count: int) -> None:
     site = Site(count, seed)

@@ -79,6 +79,8 @@ class Holder:
         self._request_at = -math.inf
         self._announced_at = self._announce_until = -math.inf
         self._wanted_since: float | None = None
+        self._doubt_until = -math.inf
+        """Until when it may turn out that the holder which this node replaced is up, and this node is cut off."""
         self._rival_since: float | None = None
         self._rivals: object = None
         """The live members and their entries when the address was last announced."""
@@ -190,6 +192,8 @@ class Holder:
     def _taken(self) -> None:
         if (deployment := self._node.deployments.get(self._id)) is not None:
             state, view = deployment.state, deployment.view()
+            if lost_holder(state, view, self._address):
+                self._doubt_until = self._node.clock.now + DOUBT_S * self._node.pace
             self._record(state=HoldState.HELD, turn=next_turn(state, view, self._address), problem="")
             self._rivals, self._wanted_since = self._rivals_in(state, view), None
             self._announce_until = self._node.clock.now + ANNOUNCING_S
@@ -203,6 +207,7 @@ class Holder:
         if self._is_replaced(state, view) or (is_contested and may_be_replaced):
             self._release()
             return
+        self._correct_turn(state, view)
         if (rivals := self._rivals_in(state, view)) != self._rivals:
             self._rivals = rivals
             self._announce_again()
@@ -216,6 +221,15 @@ class Holder:
         elif self._is_due(self._request_at):
             announces = now < self._announce_until or now >= self._announced_at + REFRESH_S
             self._request(HoldAddress(self._address, LIFETIME_S, True, True, announces))
+
+    def _correct_turn(self, state: State, view: ClusterView) -> None:
+        """Keep turn 0 only while in doubt. A node that is cut off sees the others go down one by one."""
+        holding = {each.node for each in state.holds if each.address == self._address and each.state is HoldState.HELD}
+        if majority_margin(state, view) < 0:
+            if self._node.clock.now < self._doubt_until:
+                self._record(turn=0)
+        elif not self._hold.turn and all(map(state.is_gone, holding - {view.node})):
+            self._record(turn=next_turn(state, view, self._address))
 
     def _rivals_in(self, state: State, view: ClusterView) -> object:
         """Return a value that changes whenever another member may have drawn the address's traffic to itself."""
