@@ -69,7 +69,17 @@ def changes(old: Spec | None, new: Spec) -> tuple[Change, ...]:
     after = {service.name: service for service in new.services}
     detail = _differences(_entries(old), _entries(new))[1] if old else ""
     application = (Change("", Action.UPDATE, detail),) if detail else ()
-    return (*application, *(_change(name, before.get(name), after.get(name)) for name in sorted(before | after)))
+    listed = (_change(name, before.get(name), after.get(name)) for name in sorted(before | after))
+    return (*application, *(_as_claim(each, after if each.action is Action.ADD else before) for each in listed))
+
+
+def _as_claim(change: Change, services: Mapping[str, Service]) -> Change:
+    """Describe an added or removed claim command by its addresses, and not by its 0 replicas."""
+    users = (service for service in services.values() if service.address_claim == change.service)
+    addresses = sorted({address for service in users for address in service.floating_addresses})
+    if not addresses or change.action not in (Action.ADD, Action.REMOVE):
+        return change
+    return replace(change, detail=f"{services[change.service].image}, runs only to claim {', '.join(addresses)}")
 
 
 def scaled(spec: Spec, replicas: Mapping[str, int]) -> Spec:

@@ -8,7 +8,7 @@ from functools import lru_cache
 from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
 from typing import Final
 
-from gary.spec.model import Fault, Mode, RuntimeName, Service, Spec
+from gary.spec.model import Fault, Mode, Port, RuntimeName, Service, Spec
 
 ADDRESSES_MAX: Final = 8
 """Per service."""
@@ -45,6 +45,12 @@ def is_in_subnets(address: str, subnets: tuple[str, ...]) -> bool:
 def needs_local_replica(service: Service) -> bool:
     """Whether only a host with a replica of ``service`` can serve its addresses. Ingress ports need none."""
     return bool(service.floating_addresses and (service.ports or not service.ingress))
+
+
+def open_ports(service: Service) -> list[Port]:
+    """Return the fixed ports that are published on every address of a host, and so also on a floating one."""
+    on_all = (port for port in service.ports if port.host is not None and port.host_ip in ("", "0.0.0.0", "::"))
+    return [*on_all, *service.ingress]
 
 
 def lan_addresses(service: Service) -> tuple[str, ...]:
@@ -100,10 +106,9 @@ def _service_faults(service: Service) -> Iterator[Fault]:
         hint = "Add x-gary.claim with the service that updates the DNS record, or use an IP address"
         yield Fault(_key(service), f"{address} is a DNS name, which needs a command that claims it", hint)
     uses_host = service.network_mode == "host" or service.runtime is not RuntimeName.DOCKER
-    is_open = any(port.host is not None and port.host_ip in ("", "0.0.0.0", "::") for port in service.ports)
     if service.is_job or service.schedule:
         yield Fault(_key(service), "a job cannot have an address, because it does not keep running", "Remove address")
-    elif not (uses_host or is_open or service.ingress):
+    elif not (uses_host or open_ports(service)):
         reason = "the service publishes no fixed port on all of its host's addresses"
         yield Fault(_key(service), reason, 'Publish a port without a host IP, such as "80:80"')
     for port in (

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from gary.errors import CommandError
-from gary.spec import RestartCondition, RestartPolicy, Retention, Service, to_json
+from gary.spec import Port, RestartCondition, RestartPolicy, Retention, Service, to_json
 from tests.simulations.support import first_of
 from tests.simulations.test_backups import DB, GIVEN, Site, on, shop
 
@@ -114,6 +114,23 @@ def test_the_loss_of_the_host_that_creates_a_repository_only_delays_the_others(s
     it.cluster.run(30.0)
     back_up_on_each_host(it)
     assert len(it.store.creators) == 2
+
+
+def test_a_restore_on_another_cluster_claims_no_address_until_the_next_deploy() -> None:
+    name = "shop.example.com"
+    web = Service("web", image="web", ports=(Port(80, host=80),), floating_addresses=(name,), address_claim="dns")
+    spec = shop(DB, Service("dns", image="job", replicas=0), web, schedule="")
+    old = Site(spec, hosts=1)
+    old.backup()
+    new = Site(None, hosts=1, seed=2, after=old)
+    new.restore(**GIVEN)
+    new.until(new.is_restored)
+    new.cluster.run(60.0)
+    assert "web/1" in new.cluster.running()
+    assert not new.cluster.provider.records
+
+    new.cluster.answer(new.member, "deploy", {"spec": to_json(spec)})
+    new.until(lambda: name in new.cluster.provider.records)
 
 
 def test_a_restore_on_another_cluster_runs_no_scheduled_job_until_the_next_deploy() -> None:

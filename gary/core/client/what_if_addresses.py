@@ -1,6 +1,6 @@
 """Predict what the loss of some nodes would do to the addresses that clients use. No IO.
 
-The inputs are those of ``what_if``, and its predictions for the replicas. Gary 0.15 sends no addresses.
+The inputs are those of ``what_if``, and its predictions for the replicas. Gary 0.14 sends no addresses.
 """
 
 from __future__ import annotations

@@ -9,13 +9,8 @@ from gary.core.deployments.address_holders import holder_of, valid_holds
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.state import State
 from gary.identity import NodeId
-from gary.spec import Port, Service
-
-
-def open_ports(service: Service) -> list[Port]:
-    """Return the fixed ports that are published on every address of a host, and so also on a floating one."""
-    on_all = (port for port in service.ports if port.host is not None and port.host_ip in ("", "0.0.0.0", "::"))
-    return [*on_all, *service.ingress]
+from gary.spec import Service
+from gary.spec.floating_addresses import open_ports
 
 
 def could_use_address(service: Service) -> bool:

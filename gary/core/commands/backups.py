@@ -264,8 +264,8 @@ class BackupCommands:
             settings = replace(settings, secret=replace(used.secret, name=settings.secret.name))
         is_own = chosen.name.deployment == self._lookup.id_of(chosen.name.application)
         is_usual = is_own and settings.repository == used.repository
-        has_schedule = bool(settings.schedule) or any(service.schedule for service in manifest.spec.services)
-        is_paused = settings.is_paused if is_usual else has_schedule
+        acts_outside = any(service.schedule or service.address_claim for service in manifest.spec.services)
+        is_paused = settings.is_paused if is_usual else bool(settings.schedule) or acts_outside
         return replace(
             manifest.spec,
             backup=replace(settings, repository=used.repository, is_paused=is_paused),

@@ -625,19 +625,9 @@ def _refusing_bad_specs(added: str = "the restart label") -> Iterator[None]:
         raise CommandError(ErrorCode.BAD_REQUEST, message, "nothing was changed") from error
 
 
-def _detail(change: specs.Change, old: Spec | None, new: Spec) -> str:
-    """Describe a service that claims addresses by those addresses, and not by its 0 replicas."""
-    spec = {specs.Action.ADD: new, specs.Action.REMOVE: old}.get(change.action)
-    users = [each for each in spec.services if each.address_claim == change.service] if spec else []
-    if spec and users and (service := spec.service(change.service)):
-        addresses = sorted({address for each in users for address in each.floating_addresses})
-        return f"{service.image}, runs only to claim {listed(addresses)}"
-    return change.detail
-
-
 def _planned(name: str, id: DeploymentId, old: Spec | None, new: Spec) -> Json:
     changes = [
-        {"service": change.service, "action": change.action.value, "detail": _detail(change, old, new)}
+        {"service": change.service, "action": change.action.value, "detail": change.detail}
         for change in specs.changes(old, new)
     ]
     return {

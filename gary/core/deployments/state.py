@@ -563,8 +563,12 @@ class State:
 
     @cached_property
     def address_users(self) -> Mapping[str, tuple[Service, ...]]:
-        """The services of each floating address, except the stopped ones."""
-        return users_by_address(self.services.values())
+        """The services of each floating address, except the stopped ones.
+
+        A trial restore runs no claim command, which would take the clients from the original.
+        """
+        is_paused = self.spec is not None and self.spec.backup is not None and self.spec.backup.is_paused
+        return users_by_address(each for each in self.services.values() if not (is_paused and each.address_claim))
 
     @cached_property
     def network_owners(self) -> frozenset[str]:
