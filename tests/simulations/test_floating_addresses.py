@@ -410,6 +410,15 @@ def test_stopping_or_removing_the_application_releases_the_address(operation: st
     site.settle()
 
 
+def test_an_address_that_is_no_longer_wanted_when_its_probe_ends_is_released() -> None:
+    site = Site(1)
+    site.deploy(service(replicas=1))
+    site.submit(service(replicas=1, floating_addresses=("192.168.1.51",)))
+    site.run("stop")
+    site.cluster.run(2.0)
+    assert (site.cluster.counters["addresses_added"], site.violations()) == (2, [])
+
+
 def test_a_changed_address_is_released_and_a_rollback_restores_it() -> None:
     site, other = Site(), "192.168.1.51"
     site.deploy()

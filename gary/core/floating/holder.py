@@ -166,7 +166,7 @@ class Holder:
         return any(each.state is HoldState.CLAIMING and each.node in nodes for each in holds)
 
     def _claim_service(self, state: State) -> str:
-        return state.address_users[self._address][0].address_claim
+        return next((user.address_claim for user in state.address_users.get(self._address, ())), "")
 
     # Taking
 
