@@ -8,7 +8,7 @@ from itertools import pairwise
 import pytest
 
 from gary.core.floating.claim_command import REPEAT_S, RETRY_S_MAX
-from gary.spec import Service
+from gary.spec import Origin, Service
 from simulations.content.images import make_image
 from tests.simulations.floating import ADDRESS, Site, service, shop
 from tests.simulations.support import SEEDS, growth, soak
@@ -172,3 +172,23 @@ def test_the_image_of_the_claim_outlives_the_host_that_it_was_deployed_from() ->
     for host in {local, site.settle()}:
         cluster.kill(host)
     site.until_served(30.0)
+
+
+def test_a_host_has_the_public_image_of_the_claim_before_it_needs_it() -> None:
+    site = cloud()
+    site.cluster.registry.push("claim", image := make_image("claim", Origin.PUBLIC))
+    for replicas in (1, 3):
+        deploy(site.cluster, site.cluster.hosts[0], shop(*claimed(replicas=replicas)))
+    assert len({claim.host for claim in site.cluster.provider.claims}) == 1
+    assert [image.variants[0].id in host.content_store.loaded for host in site.hosts_of()] == [True] * 3
+
+
+@each_seed
+def test_the_winner_claims_again_after_a_rival_has_given_up(seed: int) -> None:
+    """The provider may apply the rival's request late, although its command was stopped."""
+    site = cloud(seed)
+    site.cluster.provider.takes_s = 3.0
+    site.submit(*claimed(replicas=3))
+    site.cluster.run(20.0)
+    hosts, winner = [claim.host for claim in site.cluster.provider.claims], site.settle()
+    assert hosts.count(winner) == (2 if len(set(hosts)) > 1 else 1)

@@ -81,7 +81,7 @@ def restored_lines(plan: Answer) -> list[str]:
         lines = [f"{name}: the restore has begun; to follow it: {shell_command('gary status {} --watch', name)}"]
     lines += [f"  previous data on {row.get('node_name')}: {row.get('name')}" for row in rows_of(plan, "set_aside")]
     if plan.get("pauses_schedule"):
-        lines.append("Scheduled backups and jobs, and claim commands, are paused until your next deploy.")
+        lines.append("Scheduled backups and jobs, and floating addresses, are paused until your next deploy.")
     return lines
 
 

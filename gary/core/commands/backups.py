@@ -264,7 +264,7 @@ class BackupCommands:
             settings = replace(settings, secret=replace(used.secret, name=settings.secret.name))
         is_own = chosen.name.deployment == self._lookup.id_of(chosen.name.application)
         is_usual = is_own and settings.repository == used.repository
-        acts_outside = any(service.schedule or service.address_claim for service in manifest.spec.services)
+        acts_outside = any(service.schedule or service.floating_addresses for service in manifest.spec.services)
         is_paused = settings.is_paused if is_usual else bool(settings.schedule) or acts_outside
         return replace(
             manifest.spec,

@@ -94,13 +94,18 @@ def needed_to_run(service: Service, abilities: Capabilities) -> tuple[Content, .
 
 
 def services_to_run(state: State, node: NodeId) -> list[Service]:
-    """Return the services that ``node`` runs, except finished ones, and those that it is about to run."""
+    """Return the services that ``node`` runs, except finished ones, and those that it is about to run.
+
+    That includes the commands for the floating addresses that it may have to claim.
+    """
     found: list[Service | None] = []
     for promise in state.promises_of(node):
         if state.terminal_status_of(promise) is None:
             found.append(state.promised(promise))
         if not state.is_current(promise):
             found.append(state.service(promise.slot))
+    entered = (service for service in state.services.values() if service.ingress)
+    found += [state.services.get(each.address_claim) for each in (*found, *entered) if each and each.address_claim]
     coming = (*incoming_services(state, node), *held_services(state, node))
     return [service for service in (*found, *coming) if service is not None]
 

@@ -565,10 +565,10 @@ class State:
     def address_users(self) -> Mapping[str, tuple[Service, ...]]:
         """The services of each floating address, except the stopped ones.
 
-        A trial restore runs no claim command, which would take the clients from the original.
+        A trial restore has none, because it would take the clients from the original.
         """
         is_paused = self.spec is not None and self.spec.backup is not None and self.spec.backup.is_paused
-        return users_by_address(each for each in self.services.values() if not (is_paused and each.address_claim))
+        return {} if is_paused else users_by_address(self.services.values())
 
     @cached_property
     def network_owners(self) -> frozenset[str]:

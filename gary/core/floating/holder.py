@@ -187,6 +187,8 @@ class Holder:
         ):
             if self._hold.state is HoldState.RELEASED and not self._hold.problem:
                 self._record(state=HoldState.CLAIMING)
+            if not self._command.is_running:
+                self._rivals = self._rivals_in(state, view)
             self._run_claim(deployment, claim)
 
     def _taken(self) -> None:
@@ -195,7 +197,9 @@ class Holder:
             if lost_holder(state, view, self._address):
                 self._doubt_until = self._node.clock.now + DOUBT_S * self._node.pace
             self._record(state=HoldState.HELD, turn=next_turn(state, view, self._address), problem="")
-            self._rivals, self._wanted_since = self._rivals_in(state, view), None
+            self._wanted_since = None
+            if not self._claim_service(state):  # A rival's claim can take effect after one that began later.
+                self._rivals = self._rivals_in(state, view)
             self._announce_until = self._node.clock.now + ANNOUNCING_S
 
     # Holding
