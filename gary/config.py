@@ -289,18 +289,7 @@ def advertised_address(config: AgentConfig) -> str:
                 f"cannot determine this host's address: no default route ({error}); set it with --advertise HOST:PORT"
             )
             raise ConfigError([ConfigProblem("--advertise", reason)]) from error
-        host = probe.getsockname()[0]
-    if family == socket.AF_INET6 and _is_floating(host):
-        reason = f"cannot determine this host's address: it has only an application's floating address, {host}"
-        raise ConfigError([ConfigProblem("--advertise", reason)])
-    return join_address(host, port)
-
-
-def _is_floating(host: str) -> bool:
-    """The kernel never chooses a floating IPv4 address as a source, but an IPv6 one if the host has no other."""
-    from gary.network.host_addresses import host_addresses
-
-    return any(each.is_floating and str(each.ip) == host for each in host_addresses())
+        return join_address(probe.getsockname()[0], port)
 
 
 def content_ports(config: AgentConfig) -> tuple[int, ...]:

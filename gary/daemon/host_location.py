@@ -15,7 +15,8 @@ from typing import Final
 
 from gary.config import AgentConfig, advertised_address, split_address
 from gary.core.clones.location import Location, LocationRecord
-from gary.errors import ConfigError
+from gary.errors import ConfigError, ConfigProblem
+from gary.network.host_addresses import host_addresses
 from gary.network.kernel_events import IPV4_ADDRESSES_AND_ROUTES, IPV6_ADDRESSES_AND_ROUTES, KernelEvents, subscribe
 
 SETTLE_S: Final = 0.3
@@ -25,7 +26,13 @@ _GET_HARDWARE_ADDRESS: Final = 0x8927  # SIOCGIFHWADDR
 
 def locate(config: AgentConfig, boot_id: str) -> Location:
     """Return where the agent is now. Raises ``ConfigError`` if the host has no address to advertise."""
-    return Location(advertised_address(config), _local_address(config), _machine(), boot_id)
+    advertised = advertised_address(config)
+    host = split_address(advertised)[0]
+    # The kernel never chooses a floating IPv4 address as a source, but an IPv6 one if the host has no other.
+    if ":" in host and any(each.is_floating and str(each.ip) == host for each in host_addresses()):
+        reason = f"cannot determine this host's address: {host} is an application's floating address"
+        raise ConfigError([ConfigProblem("--advertise", reason)])
+    return Location(advertised, _local_address(config), _machine(), boot_id)
 
 
 def _local_address(config: AgentConfig) -> str:

@@ -120,6 +120,7 @@ class Member:
             mounts=lambda *_: None,
         )
         self.failures = SimpleNamespace(observe=lambda id, failed: None, being_read=lambda id: set())
+        self.addresses = SimpleNamespace(look_soon=lambda id: None, is_handing_over=lambda id: False)
         self.networks = _Networks(self)
         self.supply = _Supply(self.engines)
         self.secrets = SimpleNamespace(look_soon=lambda deployment: None)

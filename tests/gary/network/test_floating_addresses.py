@@ -13,9 +13,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.config import AgentConfig, advertised_address
+from gary.config import AgentConfig
 from gary.core.address_requests import CheckAddress, HoldAddress, HoldResult, ReleaseAddress
 from gary.daemon.floating_addresses import execute
+from gary.daemon.host_location import locate
 from gary.errors import ConfigError
 from gary.network.base import NetworkFailed
 from gary.network.host_addresses import lan_subnets
@@ -136,14 +137,14 @@ def test_the_address_never_becomes_the_source_or_the_advertised_address(lan: Lan
     lan.ip(1, default_route)
     assert lan.has(1)
     try:
-        assert lan.floating not in in_namespace(lan.machines[1].network, lambda: advertised_address(config))
+        assert lan.floating not in in_namespace(lan.machines[1].network, lambda: locate(config, "").advertised)
     except ConfigError:
         assert is_ipv6
     with pytest.raises(NetworkFailed, match="no address in its subnet"):
         lan.hold(1)
     lan.add_own_address(1)
     assert lan.send(1, f"{lan.prefix}2") == own
-    assert own in in_namespace(lan.machines[1].network, lambda: advertised_address(config))
+    assert own in in_namespace(lan.machines[1].network, lambda: locate(config, "").advertised)
 
 
 @pytest.mark.engine
