@@ -15,7 +15,7 @@ from simulations.cluster import Cluster
 from simulations.content.placeholders import with_files
 from simulations.releases.archive import releases
 from simulations.releases.release import format_of, release_of
-from tests.gary.spec.test_codec import EVERYTHING
+from tests.gary.spec.test_codec import EVERY_FIELD
 from tests.simulations.replicated import Replicated, database, live_data
 from tests.simulations.support import Safely, app, is_whole, runs, settled, soak
 from tests.simulations.test_content import ONE
@@ -131,5 +131,5 @@ def test_each_service_field_that_a_release_lacks_needs_a_newer_format_than_it_re
     release, plain = release_of(version), Service("db", image="db")
     known = {field.name for field in fields(release.own(Service))}
     for name in sorted({field.name for field in fields(Service)} - {"unread"}):
-        spec = Spec("shop", (replace(plain, **{name: getattr(EVERYTHING, name)}),))
+        spec = Spec("shop", (replace(plain, **{name: getattr(EVERY_FIELD, name)}),))
         assert name in known or needed_format(spec) > release.reads, name

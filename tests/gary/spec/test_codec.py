@@ -156,6 +156,8 @@ EVERYTHING = replace(
     edition="0123456789ab",
     files=(File(FileKind.SECRET, "key", "/key", 1, 2, 0o400, Payload.of(b"\0\xff"), version="a"),),
 )
+EVERY_FIELD = replace(EVERYTHING, floating_addresses=("192.168.1.50",), address_claim="dns")
+"""Also has the fields that a job cannot have, so it is not valid."""
 
 names = st.from_regex(r"[a-z0-9][a-z0-9_-]{0,20}", fullmatch=True).filter(lambda name: name != "witness")
 texts = st.text(st.characters(exclude_characters="\0", exclude_categories=["Cs"]), max_size=20)

@@ -26,7 +26,7 @@ from gary.spec import (
     needs,
     within,
 )
-from tests.gary.spec.test_codec import ALL_OF_0_1, EVERYTHING
+from tests.gary.spec.test_codec import ALL_OF_0_1, EVERY_FIELD
 
 PLAIN = Service("db", image="postgres:16")
 LATER: dict[type, dict[str, Any]] = {
@@ -54,8 +54,7 @@ def test_a_spec_that_0_1_0_can_read_needs_only_the_first_format() -> None:
 
 @pytest.mark.parametrize("field", sorted({field.name for field in fields(Service)} - {"unread"}))
 def test_each_field_that_0_1_0_cannot_read_needs_a_later_format(field: str) -> None:
-    everything = replace(EVERYTHING, floating_addresses=("192.168.1.50",), address_claim="dns")  # Invalid for a job.
-    spec = Spec("app", (replace(PLAIN, **{field: getattr(everything, field)}),))
+    spec = Spec("app", (replace(PLAIN, **{field: getattr(EVERY_FIELD, field)}),))
     is_later = field not in READ_BY_0_1[Service].split()
     assert (needed_format(spec) > FIRST, len(needs(spec))) == (is_later, is_later)
     assert needed_format(spec) <= READS
