@@ -99,7 +99,7 @@ class Scene:
         """
         keyboard, line = pty.openpty()
         script = 'trap : INT; "$@"; echo "exit code $?"; exec sleep 600'
-        prefix = ("setsid", "sh", "-c", f": <> {os.ttyname(line)}; {script}", "sh")
+        prefix = ("env", "--default-signal", "setsid", "sh", "-c", f": <> {os.ttyname(line)}; {script}", "sh")
         with subprocess.Popen(
             self.command(*words, prefix=prefix), stdin=subprocess.PIPE, stdout=line, stderr=line
         ) as process:
