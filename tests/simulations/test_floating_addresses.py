@@ -15,6 +15,7 @@ from gary.spec import Constraint, Healthcheck, Mode, Mount, MountType, Partition
 from simulations.faults.base import Fault
 from simulations.faults.disks import DiskErrors, DiskFull
 from simulations.faults.engines import EngineDown, EngineHang, RuncFails
+from simulations.faults.network import TunnelBlocked
 from simulations.faults.replication import OFTEN
 from simulations.host import Host
 from tests.simulations.floating import ADDRESS, Site, service, shop
@@ -178,6 +179,25 @@ def test_a_broken_host_gives_the_address_up(fault: Fault, replicas: int) -> None
     repair()
     assert site.servers_during(20.0) == [second]
     assert site.settle() is second
+
+
+@each_seed
+def test_a_host_whose_tunnel_is_blocked_loses_the_address_before_it_reports_the_fault(seed: int) -> None:
+    site = Site(seed=seed, has_private_networks=True)
+    first = site.deploy(INGRESS)
+    site.inject(TunnelBlocked(), first)
+    site.until_served(8.0, but=first)
+    assert not first.agent.here.conditions.faults
+
+
+@each_seed
+def test_tunnels_that_are_all_blocked_do_not_move_the_address(seed: int) -> None:
+    site = Site(seed=seed, has_private_networks=True)
+    first = site.deploy(replace(INGRESS, replicas=3))
+    repair = site.inject(TunnelBlocked(), *site.cluster.hosts)
+    assert site.servers_during(20.0) == [first]
+    repair()
+    assert site.servers_during(20.0) == [first]
 
 
 def test_an_unhealthy_replica_loses_the_address() -> None:

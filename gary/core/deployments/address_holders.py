@@ -7,6 +7,8 @@ address back. There is no quorum: each side of a partition has a holder, and the
 
 from __future__ import annotations
 
+from dataclasses import replace
+from itertools import combinations
 from typing import NamedTuple
 
 from gary.core.deployments.address_claims import forwarding_network
@@ -15,6 +17,7 @@ from gary.core.deployments.assignment import live_members, live_promises
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.state import Promise, State
 from gary.core.deployments.traffic_targets import may_run, reachable, serves
+from gary.host_faults import HostFault
 from gary.identity import NodeId, rendezvous, service_of
 from gary.spec import Service
 from gary.spec.floating_addresses import needs_local_replica
@@ -62,8 +65,19 @@ def grade(state: State, view: ClusterView, address: str, node: NodeId) -> Grade:
     if not served or any(view.cannot_hold(node, service, address) for service in users):
         return Grade(len(users))
     is_handing_over = any(needs_local_replica(each) and all(p.yielding for p in replicas) for each, replicas in served)
+    if _is_cut_off(view, node):
+        view = replace(view, faults={node: (*view.faults.get(node, ()), HostFault.TUNNEL_BLOCKED)})
     severity = max(view.severity(node, service) for service in users)
     return Grade(len(users) - len(served), severity, node in view.draining or is_handing_over)
+
+
+def _is_cut_off(view: ClusterView, node: NodeId) -> bool:
+    """Whether the container traffic of two peers reaches each other, but not ``node``.
+
+    The node reports its blocked tunnel only some seconds later, because that also moves data. Clients cannot wait.
+    """
+    peers = [peer for peer, missed in view.unreachable.items() if node in missed and peer in view.alive]
+    return any(b not in view.unreachable[a] and a not in view.unreachable[b] for a, b in combinations(peers, 2))
 
 
 def serving_replicas(state: State, view: ClusterView, service: Service) -> list[Promise]:
