@@ -43,10 +43,10 @@ def is_served(hosts: Cluster, client: Visitor) -> None:
 def lose_holder(hosts: Cluster, client: Visitor) -> tuple[Host, float, float]:
     """Cut the holder's power. Return it, the longest time between two responses, and the Unix time of its end."""
     is_served(hosts, client)
-    time.sleep(SETTLE_S)
+    time.sleep(SETTLE_S)  # let the announcements of the last move end
     holder = the_holder(hosts, hosts.hosts)
     with client.browsing(timeout_s=RETRY_S) as results:
-        time.sleep(0.5)
+        time.sleep(0.5)  # record some responses before the fault
         holder.power_off()
         off_at = time.monotonic()
         hosts.eventually(
@@ -121,7 +121,7 @@ def idle_cost(hosts: Cluster) -> None:
     """Print what the agent of the holder uses, beside another one that runs a replica."""
     (holder,) = holders(hosts.hosts)
     other = next(host for host in hosts.hosts if host is not holder and host.running())
-    time.sleep(SETTLE_S)
+    time.sleep(SETTLE_S)  # let the announcements of the last move end
     for name, host in (("holder", holder), ("other replica", other)):
         used = idle_usage([host], IDLE_S)
         print(f"idle agent, {name}: {used[AGENT, 'CPU', '%']:.2f} % of a core, {used[AGENT, 'RSS', 'MB']:.1f} MB")
