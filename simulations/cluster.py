@@ -19,7 +19,7 @@ from gary.core.agent_restart_grace import WAIT_S
 from gary.core.boot import CLUSTER_ID_SIZE_BYTES, SECRET_SIZE_BYTES, boot, refused
 from gary.core.certificate_requests import CaCreated
 from gary.core.client.operator import Operator
-from gary.core.deployments.document_compaction import CHANGES_PER_EPOCH
+from gary.core.deployments.documents.document_compaction import CHANGES_PER_EPOCH
 from gary.core.effects import Effect, Reply
 from gary.core.io_requests import IoFailure
 from gary.core.node_profile import decode_profile

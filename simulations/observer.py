@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
-from gary.core.deployments.state import PromiseState, State
+from gary.core.deployments.documents.state import PromiseState, State
 from gary.identity import DeploymentId, NodeId, Slot
 from gary.runtime.base import ContainerState
 from gary.storage.base import Table

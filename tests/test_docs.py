@@ -28,7 +28,7 @@ from gary.cli.demo.cluster import free_ports
 from gary.compose import load
 from gary.config import resolve
 from gary.core.backups.catalog import MANIFEST_FORMAT
-from gary.core.deployments.failover_delay import failover_delay_s
+from gary.core.deployments.scheduling.failover_delay import failover_delay_s
 from gary.core.node_profile import PROTOCOL
 from gary.core.trust import join_request
 from gary.runtime import process_records
@@ -104,7 +104,7 @@ def test_documented_format_versions_match_the_code() -> None:
     text = (REPOSITORY / "docs" / "internals" / "formats.md").read_text(encoding="utf-8")
     documented = dict(re.findall(r"^\| [^|]+ \| `([^`]+)`[^|]* \| (\d+) \|", text, re.MULTILINE))
     assert {module: int(version) for module, version in documented.items()} == {
-        "gary/core/deployments/document.py": formats.READS,
+        "gary/core/deployments/documents/document.py": formats.READS,
         "gary/spec/codec.py": formats.READS,
         "gary/storage/": formats.READS,
         "gary/runtime/process_records.py": process_records.FORMAT,

@@ -9,9 +9,9 @@ from ipaddress import IPv4Network
 from gary import formats
 from gary.core.capabilities import Capabilities, capabilities_of
 from gary.core.conditions import Conditions
-from gary.core.deployments.addresses import SPACE
-from gary.core.deployments.document_compaction import CHANGES_PER_EPOCH
-from gary.core.deployments.placement import AvailableResources, objection, requirement, supports
+from gary.core.deployments.documents.document_compaction import CHANGES_PER_EPOCH
+from gary.core.deployments.networks.addresses import SPACE
+from gary.core.deployments.scheduling.placement import AvailableResources, objection, requirement, supports
 from gary.core.effects import Alarm, SetAlarm
 from gary.core.engines import Engines
 from gary.core.host_policy import Policy

@@ -30,10 +30,10 @@ from gary.core.agent_restart_grace import WAIT_S
 from gary.core.boot import Boot
 from gary.core.clones.location import read_location
 from gary.core.clones.original_watch import OriginalWatch
-from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.pending_deploy import pending_deploy_in
-from gary.core.deployments.state import PromiseState, State
+from gary.core.deployments.documents.pending_deploy import pending_deploy_in
+from gary.core.deployments.documents.state import PromiseState, State
+from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.effects import Alarm, Effect, Event, Exit, Reply, SetAlarm
 from gary.core.engines import PendingOperation
 from gary.core.full_disk_start import FullDiskStart

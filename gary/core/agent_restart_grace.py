@@ -16,7 +16,7 @@ from functools import partial
 from gary.core.clock import Clock
 from gary.core.cluster import Cluster
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.state import PromiseState, State
+from gary.core.deployments.documents.state import PromiseState, State
 from gary.core.events import EventLog
 from gary.core.io_requests import Dial, IoRequests
 from gary.identity import DeploymentId, NodeId

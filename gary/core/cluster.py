@@ -9,9 +9,9 @@ from enum import Enum, auto
 from gary import formats
 from gary.core.advertising import Advertising
 from gary.core.conditions import Conditions
-from gary.core.deployments.cluster_view import ClusterView
-from gary.core.deployments.placement import AvailableResources, is_suitable, supports, unmet_constraint
-from gary.core.deployments.state import PromiseState, State
+from gary.core.deployments.documents.state import PromiseState, State
+from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.core.deployments.scheduling.placement import AvailableResources, is_suitable, supports, unmet_constraint
 from gary.core.engines import Engines
 from gary.core.host_policy import Access
 from gary.core.node_profile import Profile

@@ -12,10 +12,10 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from gary.core.clock import Clock
-from gary.core.deployments.address_keys import address_keys
-from gary.core.deployments.addresses import networks_of
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.state import State
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.networks.address_keys import address_keys
+from gary.core.deployments.networks.addresses import networks_of
 from gary.core.engines import Engines
 from gary.core.events import EventLog
 from gary.core.io_requests import IoFailure, IoRequests, ServeSockets
@@ -102,7 +102,7 @@ class ClusterSockets:
         self.consider()
 
     def _update_listing(self, socket: _Socket, service: Service, parts: Mapping[DeploymentId, NetworkPart]) -> None:
-        from gary.core.deployments.proxy_listing import ProxyNetwork, awaits_labels, listing_of
+        from gary.core.deployments.networks.proxy_listing import ProxyNetwork, awaits_labels, listing_of
 
         part, networks = parts[socket.deployment], []
         for key in networks_of(service):

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.handover import has_replacement
+from gary.core.deployments.scheduling.handover import has_replacement
 from gary.identity import NodeId, Slot, slot_order
 from gary.reasons import ReasonCode
 from gary.runtime.base import ContainerState

@@ -12,9 +12,9 @@ from collections.abc import Callable, Mapping
 
 from gary.core.clock import Clock
 from gary.core.cluster import Cluster
-from gary.core.deployments.addresses import SharedEndpoint
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.external_secret_values import Value
+from gary.core.deployments.generations.external_secret_values import Value
+from gary.core.deployments.networks.addresses import SharedEndpoint
 from gary.core.enrolment import Enrolment
 from gary.core.outbox import Outbox
 from gary.core.shared_networks import request_access

@@ -15,7 +15,7 @@ from typing import Any
 import msgpack
 
 from gary.core.capabilities import Capabilities
-from gary.core.deployments.placement import AvailableResources, Requirement
+from gary.core.deployments.scheduling.placement import AvailableResources, Requirement
 from gary.core.host_policy import Policy
 from gary.errors import GaryError
 from gary.identity import DeploymentId, NodeId, Slot, is_node_id

@@ -16,16 +16,16 @@ from gary.core.clock import Clock
 from gary.core.cluster import Cluster
 from gary.core.cluster_sockets import ClusterSockets
 from gary.core.conditions import Conditions
-from gary.core.deployments.address_allocation import is_occupied
-from gary.core.deployments.address_claims import ingress_network
-from gary.core.deployments.addresses import SharedEndpoint
-from gary.core.deployments.cluster_view import ClusterView
-from gary.core.deployments.connection_draining import Wait
+from gary.core.deployments.containers.connection_draining import Wait
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.host_networks import network_id
-from gary.core.deployments.network_shares import Shared
-from gary.core.deployments.range_set import RangeSet
-from gary.core.deployments.state import State
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.networks.address_allocation import is_occupied
+from gary.core.deployments.networks.address_claims import ingress_network
+from gary.core.deployments.networks.addresses import SharedEndpoint
+from gary.core.deployments.networks.host_networks import network_id
+from gary.core.deployments.networks.network_shares import Shared
+from gary.core.deployments.networks.range_set import RangeSet
+from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.engines import Engines
 from gary.core.events import EventLog
 from gary.core.io_requests import AnswerNames, ApplyNetwork, IoFailure, IoRequests, ListRoutes, TakenPorts

@@ -23,11 +23,11 @@ from gary.core.commands.dispatch import Commands
 from gary.core.conditions import Conditions
 from gary.core.content.manager import ContentManager
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.document import Document
-from gary.core.deployments.document_entries import MAPS
-from gary.core.deployments.document_write_rules import permit, permit_in
-from gary.core.deployments.membership_proofs import digest, proof_of_instance
-from gary.core.deployments.pending_deploy import PendingDeploy
+from gary.core.deployments.documents.document import Document
+from gary.core.deployments.documents.document_entries import MAPS
+from gary.core.deployments.documents.document_write_rules import permit, permit_in
+from gary.core.deployments.documents.membership_proofs import digest, proof_of_instance
+from gary.core.deployments.documents.pending_deploy import PendingDeploy
 from gary.core.effects import Effect, Exit, Expel, Observe
 from gary.core.engines import Engines
 from gary.core.enrolment import Enrolment

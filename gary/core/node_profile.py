@@ -13,7 +13,7 @@ from typing import Any
 import msgpack
 
 from gary import formats
-from gary.core.deployments.placement import AvailableResources
+from gary.core.deployments.scheduling.placement import AvailableResources
 from gary.core.messages import decode_resources, encode_resources
 from gary.core.path_reports import NO_REPORT, PathReport, decode_report, encode_report
 from gary.core.trust.keys import is_key

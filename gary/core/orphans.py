@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Sequence
 
 from gary.core.cluster import Cluster
-from gary.core.deployments.membership_proofs import digest, proof_of_instance
+from gary.core.deployments.documents.membership_proofs import digest, proof_of_instance
 from gary.core.effects import Alarm, SetAlarm
 from gary.core.engines import Engines
 from gary.core.events import EventLog

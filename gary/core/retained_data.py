@@ -13,11 +13,11 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Container, Iterable, Mapping
 from dataclasses import replace
 
-from gary.core.deployments.document import Draft
-from gary.core.deployments.home_nodes import GUESSED_TURN
-from gary.core.deployments.replicated_groups import replicated_slots
-from gary.core.deployments.state import Home, Move, State
-from gary.core.deployments.volume_locations import Location
+from gary.core.deployments.data.home_nodes import GUESSED_TURN
+from gary.core.deployments.data.replicated_groups import replicated_slots
+from gary.core.deployments.data.volume_locations import Location
+from gary.core.deployments.documents.document import Draft
+from gary.core.deployments.documents.state import Home, Move, State
 from gary.core.stored_records import drop_homes, put_homes, read_homes
 from gary.identity import DeploymentId, NodeId, index_of, service_of
 from gary.storage.base import Write

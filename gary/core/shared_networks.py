@@ -12,12 +12,12 @@ from dataclasses import replace
 
 from gary.core.clock import Clock
 from gary.core.cluster import Cluster
-from gary.core.deployments.addresses import SharedEndpoint, shared_slot
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.membership_proofs import proof_of_instance
-from gary.core.deployments.network_services import guests
-from gary.core.deployments.network_shares import Shared, SharedNetwork, split_key
-from gary.core.deployments.state import State
+from gary.core.deployments.documents.membership_proofs import proof_of_instance
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.networks.addresses import SharedEndpoint, shared_slot
+from gary.core.deployments.networks.network_services import guests
+from gary.core.deployments.networks.network_shares import Shared, SharedNetwork, split_key
 from gary.core.enrolment import Enrolment
 from gary.core.messages import OrphanQuery
 from gary.core.outbox import Outbox

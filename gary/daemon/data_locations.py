@@ -13,7 +13,7 @@ from pathlib import Path
 from posixpath import normpath
 
 from gary.core.data_requests import DataOwner
-from gary.core.deployments.missing_mount_directories import excluded_directories
+from gary.core.deployments.data.missing_mount_directories import excluded_directories
 from gary.core.host_policy import HostUse, Policy, host_paths
 from gary.daemon.host_access import check_links
 from gary.data import paths

@@ -19,7 +19,7 @@ from posixpath import normpath
 
 from gary.config import AgentConfig
 from gary.core.data_requests import DataOwner, PrepareCopy
-from gary.core.deployments.data_mounts import place_of
+from gary.core.deployments.data.data_mounts import place_of
 from gary.daemon.data_host import DataHost
 from gary.daemon.data_locations import DataLocator, slots_of
 from gary.daemon.data_staging import Staging, check_destination, new_stage

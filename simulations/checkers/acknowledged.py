@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from gary.core.deployments.state import State
+from gary.core.deployments.documents.state import State
 from simulations.checkers.base import Checker
 from simulations.checkers.convergence import states_by_deployment
 from simulations.checkers.durable_copies import DurableCopies, matches_command

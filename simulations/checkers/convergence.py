@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 
-from gary.core.deployments.state import Promise, PromiseState, Role, State
+from gary.core.deployments.documents.state import Promise, PromiseState, Role, State
 from gary.identity import DeploymentId, NodeId, Slot, service_of
 from gary.runtime.base import Container, ContainerState
 from gary.spec.external import PREFIX, external_files

@@ -4,9 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from gary.core.deployments.assignment import assignments, failover_order, live_members, wanted_slots, witnesses_needed
-from gary.core.deployments.cluster_view import ClusterView
-from gary.core.deployments.state import State
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.scheduling.assignment import (
+    assignments,
+    failover_order,
+    live_members,
+    wanted_slots,
+    witnesses_needed,
+)
+from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.identity import DeploymentId
 from simulations.checkers.base import Checker
 from simulations.cluster import Cluster

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from gary.core.deployments.state import Promise, PromiseState, Role, State
+from gary.core.deployments.documents.state import Promise, PromiseState, Role, State
 from gary.core.failover.records import GroupEntry
 from gary.identity import NodeId, Slot
 

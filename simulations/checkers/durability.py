@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from gary.core.deployments.state import PromiseState
+from gary.core.deployments.documents.state import PromiseState
 from gary.core.effects import CreateContainer, Effect, StartContainer
 from gary.core.messages import Invitation, LedgerStatements, Message, Snapshot, Sync
 from gary.identity import ONE_OFF_INDEX, DeploymentId, Slot

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from dataclasses import dataclass
 
-from gary.core.deployments.state import State
+from gary.core.deployments.documents.state import State
 from gary.core.trust.keys import KeyPair, node_id_of
 from gary.identity import DeploymentId, Generation, NodeId
 from gary.spec import FailureAction, Spec, from_json

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from gary.core.deployments.state import State
+from gary.core.deployments.documents.state import State
 from gary.core.effects import Effect, Exit
 from gary.core.failover.records import read_snapshot
 from gary.core.snapshot_requests import ExportData, ImportData, SnapshotRequest

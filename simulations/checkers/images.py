@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from gary.core.deployments.state import PromiseState, State
+from gary.core.deployments.documents.state import PromiseState, State
 from gary.identity import DeploymentId, Slot, service_of
 from gary.runtime.base import Container, ContainerState
 from gary.spec import Origin, Service, Spec

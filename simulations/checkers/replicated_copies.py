@@ -6,7 +6,7 @@ import math
 from collections.abc import Iterator, Sequence
 
 from gary.core.agent import Agent
-from gary.core.deployments.state import State
+from gary.core.deployments.documents.state import State
 from gary.core.replication.participant import Participant
 from gary.core.snapshot_requests import SnapshotRequest, StartFromSnapshot
 from gary.data.snapshots import Store

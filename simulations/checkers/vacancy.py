@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from gary.core.deployments.document import Document
-from gary.core.deployments.document_entries import PROMISES
-from gary.core.deployments.state import Promise, PromiseState
+from gary.core.deployments.documents.document import Document
+from gary.core.deployments.documents.document_entries import PROMISES
+from gary.core.deployments.documents.state import Promise, PromiseState
 from gary.core.effects import Effect, Persist
 from gary.identity import Claim, DeploymentId, NodeId, Slot
 from gary.reasons import ReasonCode

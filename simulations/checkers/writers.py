@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from crdt import Replica
-from gary.core.deployments.document_entries import BREAKS, CARRIED, MAPS, PROMISES
+from gary.core.deployments.documents.document_entries import BREAKS, CARRIED, MAPS, PROMISES
 from gary.storage.base import AppendChanges, PutSnapshot, Write
 from simulations.checkers.base import Checker
 from simulations.cluster import Cluster

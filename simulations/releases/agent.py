@@ -16,11 +16,11 @@ from crdt import Replica
 from gary import formats
 from gary.core.agent import Agent, Settings
 from gary.core.boot import boot, refused
-from gary.core.deployments.cluster_view import ClusterView
-from gary.core.deployments.document import Document
-from gary.core.deployments.document_entries import MAPS
-from gary.core.deployments.document_write_rules import permit
-from gary.core.deployments.state import State
+from gary.core.deployments.documents.document import Document
+from gary.core.deployments.documents.document_entries import MAPS
+from gary.core.deployments.documents.document_write_rules import permit
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.io_requests import DiskFacts, IoFailure
 from gary.core.node_profile import Profile, decode_profile
 from gary.core.trust import state as standing

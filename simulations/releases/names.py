@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from importlib.resources import files
+from pkgutil import iter_modules
 from typing import Final
 
 from simulations.releases.archive import releases
@@ -32,6 +34,16 @@ class Moves:
     def back(self, place: Place) -> Place:
         modules = {new: old for old, new in self.modules.items()}
         return _moved(place, modules, {new: old for old, new in self.classes.items()})
+
+
+def _grouped_by_subject() -> dict[str, str]:
+    """Map the modules that were directly in ``gary.core.deployments`` to the subpackages that have them now."""
+    package = "gary.core.deployments"
+    return {
+        f"{package}.{module.name}": f"{package}.{subject}.{module.name}"
+        for subject in ("containers", "data", "documents", "generations", "health", "jobs", "networks", "scheduling")
+        for module in iter_modules([str(files(package) / subject)])
+    }
 
 
 _MOVES_AFTER: Final = {
@@ -112,6 +124,7 @@ _MOVES_AFTER: Final = {
             ("gary.core.trust.standing", "Standing"): ("gary.core.trust.state", "TrustState"),
         },
     ),
+    "0.14.0": Moves(modules=_grouped_by_subject()),
 }
 
 

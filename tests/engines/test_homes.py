@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from gary.core.deployments.outages import ENGINE_FAILOVER_S
+from gary.core.deployments.containers.outages import ENGINE_FAILOVER_S
 from tests.engines.agents import GaryCommandError
 from tests.engines.applications import application
 from tests.engines.hosts import Cluster, Host

@@ -6,10 +6,10 @@ import itertools
 from collections.abc import Callable
 
 from crdt import Replica
-from gary.core.deployments.document import Document, Draft
-from gary.core.deployments.document_compaction import facts_to_copy
-from gary.core.deployments.document_entries import MAPS
-from gary.core.deployments.document_write_rules import permit_in
+from gary.core.deployments.documents.document import Document, Draft
+from gary.core.deployments.documents.document_compaction import facts_to_copy
+from gary.core.deployments.documents.document_entries import MAPS
+from gary.core.deployments.documents.document_write_rules import permit_in
 from gary.identity import NodeId
 from tests.gary.facts import Copy
 

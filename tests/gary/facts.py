@@ -7,12 +7,12 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from crdt import Replica
-from gary.core.deployments.cluster_view import ClusterView
-from gary.core.deployments.document import Document, Draft
-from gary.core.deployments.document_entries import MAPS
-from gary.core.deployments.document_write_rules import permit
-from gary.core.deployments.placement import AvailableResources
-from gary.core.deployments.state import DocumentMember, Promise, PromiseState, Role, State
+from gary.core.deployments.documents.document import Document, Draft
+from gary.core.deployments.documents.document_entries import MAPS
+from gary.core.deployments.documents.document_write_rules import permit
+from gary.core.deployments.documents.state import DocumentMember, Promise, PromiseState, Role, State
+from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.core.deployments.scheduling.placement import AvailableResources
 from gary.identity import Claim, Generation, NodeId, Slot
 from gary.spec import Service, Spec
 

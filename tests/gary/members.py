@@ -15,14 +15,14 @@ from gary import formats
 from gary.core.advertising import Settings
 from gary.core.clock import Clock
 from gary.core.conditions import Conditions
-from gary.core.deployments.addresses import SPACE
-from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.document import Document, Draft
-from gary.core.deployments.document_entries import MAPS
-from gary.core.deployments.document_write_rules import permit, permit_in
-from gary.core.deployments.placement import AvailableResources
-from gary.core.deployments.state import Promise, State
+from gary.core.deployments.documents.document import Document, Draft
+from gary.core.deployments.documents.document_entries import MAPS
+from gary.core.deployments.documents.document_write_rules import permit, permit_in
+from gary.core.deployments.documents.state import Promise, State
+from gary.core.deployments.networks.addresses import SPACE
+from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.core.deployments.scheduling.placement import AvailableResources
 from gary.core.effects import Effect, Event, Persist
 from gary.core.messages import (
     Acceptance,

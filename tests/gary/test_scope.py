@@ -14,9 +14,9 @@ from crdt import MessageLimits
 from crdt.messages import Heads, HeadsPurpose, Push, PushPurpose, decode_message
 from gary.core.cluster import NodeChange
 from gary.core.deployments.deployment import FORGET_AFTER_S
-from gary.core.deployments.document_sync import COMPARE_S, Replication
-from gary.core.deployments.membership_proofs import digest, proof_of_instance, proofs
-from gary.core.deployments.state import Role
+from gary.core.deployments.documents.document_sync import COMPARE_S, Replication
+from gary.core.deployments.documents.membership_proofs import digest, proof_of_instance, proofs
+from gary.core.deployments.documents.state import Role
 from gary.core.messages import (
     Acceptance,
     Acquaintance,

@@ -256,7 +256,7 @@ MUTATIONS = (
     Mutation(
         check="one writer",
         bug="compaction rewrites the promises of other nodes",
-        file="gary/core/deployments/document.py",
+        file="gary/core/deployments/documents/document.py",
         old="if owner != self._node or place in self._writes:",
         new="if place in self._writes:",
         scenario="frequent-compaction",
@@ -264,7 +264,7 @@ MUTATIONS = (
     Mutation(
         check="scope",
         bug="changes are sent to nodes that are not members",
-        file="gary/core/deployments/document_sync.py",
+        file="gary/core/deployments/documents/document_sync.py",
         old="{*state.holders, *filter(",
         new="{*alive, *filter(",
         scenario="no-faults",
@@ -272,7 +272,7 @@ MUTATIONS = (
     Mutation(
         check="durability",
         bug="a container starts before its promise is on disk",
-        file="gary/core/deployments/supervisor.py",
+        file="gary/core/deployments/containers/supervisor.py",
         old="promise.slot in durable_promises",
         new="True",
         scenario="slow-disks",
@@ -280,7 +280,7 @@ MUTATIONS = (
     Mutation(
         check="durability",
         bug="sync replies do not wait for pending writes",
-        file="gary/core/deployments/document_sync.py",
+        file="gary/core/deployments/documents/document_sync.py",
         old="if outgoing and self._outbox:",
         new="if False:",
         scenario="slow-disks",
@@ -288,7 +288,7 @@ MUTATIONS = (
     Mutation(
         check="absence",
         bug="a draining node stops its containers before another node takes over",
-        file="gary/core/deployments/supervisor.py",
+        file="gary/core/deployments/containers/supervisor.py",
         old="replace(stated, yielding=True)",
         new="replace(stated, state=PromiseState.WITHDRAWN)",
         scenario="drain",
@@ -296,7 +296,7 @@ MUTATIONS = (
     Mutation(
         check="absence",
         bug="a draining node stops containers that it still promises to run",
-        file="gary/core/deployments/supervisor.py",
+        file="gary/core/deployments/containers/supervisor.py",
         old="own.state is PromiseState.WITHDRAWN",
         new="own.state is PromiseState.WITHDRAWN or own.yielding",
         scenario="drain",
@@ -312,7 +312,7 @@ MUTATIONS = (
     Mutation(
         check="drain",
         bug="a drain moves a replica away from its anonymous volumes",
-        file="gary/core/deployments/home_nodes.py",
+        file="gary/core/deployments/data/home_nodes.py",
         old="state.has_data(each) or each in anonymous",
         new="state.has_data(each)",
         scenario="maintenance",
@@ -328,7 +328,7 @@ MUTATIONS = (
     Mutation(
         check="decisions",
         bug="each member computes a different failover order",
-        file="gary/core/deployments/assignment.py",
+        file="gary/core/deployments/scheduling/assignment.py",
         old="missing or str(state.effective)",
         new="missing or view.node",
         scenario="no-faults",
@@ -344,7 +344,7 @@ MUTATIONS = (
     Mutation(
         check="vacancy",
         bug="a healthy replica counts as replaceable",
-        file="gary/core/deployments/assignment.py",
+        file="gary/core/deployments/scheduling/assignment.py",
         old="not working and not is_bound",
         new="not is_bound",
         scenario="no-faults",
@@ -352,7 +352,7 @@ MUTATIONS = (
     Mutation(
         check="bounds",
         bug="messages queue up behind a full disk",
-        file="gary/core/deployments/document_sync.py",
+        file="gary/core/deployments/documents/document_sync.py",
         old="if self.failure:",
         new="if False:",
         scenario="disk-full-for-long",
@@ -368,7 +368,7 @@ MUTATIONS = (
     Mutation(
         check="histories",
         bug="a slot is not recognised as having data",
-        file="gary/core/deployments/state.py",
+        file="gary/core/deployments/documents/state.py",
         old="service_of(slot) in self._with_data",
         new="slot in self._with_data",
         scenario="volume-and-drain",
@@ -424,7 +424,7 @@ MUTATIONS = (
     Mutation(
         check="wholeness",
         bug="the last replica is never started",
-        file="gary/core/deployments/state.py",
+        file="gary/core/deployments/documents/state.py",
         old="self._counts.items() for index in range(1, count + 1)",
         new="self._counts.items() for index in range(1, count)",
         scenario="no-faults",
@@ -440,7 +440,7 @@ MUTATIONS = (
     Mutation(
         check="members",
         bug="one idle member too many stays",
-        file="gary/core/deployments/assignment.py",
+        file="gary/core/deployments/scheduling/assignment.py",
         old="[witnesses:]",
         new="[witnesses + 1 :]",
         scenario="scale-down",
@@ -464,7 +464,7 @@ MUTATIONS = (
     Mutation(
         check="uptake",
         bug="the new value of an external secret counts as outdated",
-        file="gary/core/deployments/external_secret_values.py",
+        file="gary/core/deployments/generations/external_secret_values.py",
         old="<= origin.order",
         new=">= origin.order",
         scenario="files-updated",
@@ -472,7 +472,7 @@ MUTATIONS = (
     Mutation(
         check="acknowledged",
         bug="the oldest generation stays in effect",
-        file="gary/core/deployments/state.py",
+        file="gary/core/deployments/documents/state.py",
         old="max(living,",
         new="min(living,",
         scenario="scale-down",
@@ -488,7 +488,7 @@ MUTATIONS = (
     Mutation(
         check="acknowledged",
         bug="a deploy is acknowledged before it is on disk",
-        file="gary/core/deployments/document_sync.py",
+        file="gary/core/deployments/documents/document_sync.py",
         old="not self._waits or self._outbox",
         new="not self._waits",
         scenario="one-host-with-a-slow-disk",
@@ -504,7 +504,7 @@ MUTATIONS = (
     Mutation(
         check="connections",
         bug="the DNS name of a replica is misspelled",
-        file="gary/core/deployments/dns_records.py",
+        file="gary/core/deployments/networks/dns_records.py",
         old="{service}.{index_of(slot)}",
         new="{service}-{index_of(slot)}",
         scenario="private-networks",
@@ -584,7 +584,7 @@ MUTATIONS = (
     Mutation(
         check="steadiness",
         bug="a delay is used as a deadline, so documents are compared without a pause",
-        file="gary/core/deployments/document_sync.py",
+        file="gary/core/deployments/documents/document_sync.py",
         old="now + pause_s",
         new="pause_s",
         scenario="no-faults",
@@ -600,7 +600,7 @@ MUTATIONS = (
     Mutation(
         check="requests",
         bug="a replica on a faulty host gets traffic",
-        file="gary/core/deployments/traffic_targets.py",
+        file="gary/core/deployments/networks/traffic_targets.py",
         old="int(node in view.faults)",
         new="0",
         scenario="no-node-is-free",
@@ -616,7 +616,7 @@ MUTATIONS = (
     Mutation(
         check="requests",
         bug="a faulty host keeps its replicas",
-        file="gary/core/deployments/faulty_hosts.py",
+        file="gary/core/deployments/scheduling/faulty_hosts.py",
         old="return severity > 0 and any(",
         new="return False and any(",
         scenario="engines-hang",
@@ -672,7 +672,7 @@ MUTATIONS = (
     Mutation(
         check="answering",
         bug="the agent crashes on an empty list",
-        file="gary/core/deployments/volunteer_search.py",
+        file="gary/core/deployments/scheduling/volunteer_search.py",
         old='absent, key=self._node.cluster.missing_since, default=""',
         new="absent, key=self._node.cluster.missing_since",
         scenario="no-faults",

@@ -12,7 +12,7 @@ from gary import formats
 from gary.core.backups.history import OVERDUE_S
 from gary.core.backups.planning import coordinator
 from gary.core.backups.slot_backup import ABANDONED_S
-from gary.core.deployments.state import PromiseState, State
+from gary.core.deployments.documents.state import PromiseState, State
 from gary.errors import CommandError, ErrorCode
 from gary.runtime.base import StartRequest
 from gary.spec import (

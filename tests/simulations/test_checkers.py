@@ -6,10 +6,10 @@ from typing import Any
 import pytest
 
 from crdt import Replica
-from gary.core.deployments import assignment
-from gary.core.deployments.document import Document
-from gary.core.deployments.document_entries import MAPS
-from gary.core.deployments.state import Move, PromiseState
+from gary.core.deployments.documents.document import Document
+from gary.core.deployments.documents.document_entries import MAPS
+from gary.core.deployments.documents.state import Move, PromiseState
+from gary.core.deployments.scheduling import assignment
 from gary.core.effects import Effect, Event, Notify, Reply, StartContainer, StopContainer
 from gary.core.messages import Snapshot, encode
 from gary.core.trust.state import TrustState

@@ -9,7 +9,7 @@ from typing import get_args
 import pytest
 
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.document_sync import COMPARE_S
+from gary.core.deployments.documents.document_sync import COMPARE_S
 from gary.core.effects import Effect, Observe, SetAlarm
 from gossip import CancelTimer, Lane, Send, SetTimer
 from simulations.host import Host

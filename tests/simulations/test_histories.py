@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from gary.core.deployments.state import State
+from gary.core.deployments.documents.state import State
 from gary.core.effects import StartContainer
 from gary.identity import Slot
 from gary.runtime.base import Labels, StartRequest
@@ -63,8 +63,10 @@ def test_a_database_started_without_its_data_is_detected(monkeypatch: pytest.Mon
     (home,) = cluster.running()["web/1"]
     # From here on, no agent knows that the slot has data or must wait for a node that is down.
     monkeypatch.setattr(State, "has_data", lambda state, slot: False)
-    monkeypatch.setattr("gary.core.deployments.volume_locations.VolumeLocations.needed_by", lambda self, slot: ())
-    monkeypatch.setattr("gary.core.deployments.assignment.reserved_for", lambda state, view, slot: frozenset())
+    monkeypatch.setattr("gary.core.deployments.data.volume_locations.VolumeLocations.needed_by", lambda self, slot: ())
+    monkeypatch.setattr(
+        "gary.core.deployments.scheduling.assignment.reserved_for", lambda state, view, slot: frozenset()
+    )
     others = [host for host in cluster.hosts if host.name != home]
     cluster.kill(next(host for host in cluster.hosts if host.name == home))
     assert cluster.run_until(lambda: runs(cluster, 1, others), 60.0)

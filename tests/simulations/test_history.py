@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from gary.core.content.artifacts import retained
-from gary.core.deployments.document import Document
-from gary.core.deployments.document_compaction import facts_to_copy
-from gary.core.deployments.history import HISTORY_MAX, PLACEHOLDERS_KEPT
+from gary.core.deployments.documents.document import Document
+from gary.core.deployments.documents.document_compaction import facts_to_copy
+from gary.core.deployments.generations.history import HISTORY_MAX, PLACEHOLDERS_KEPT
 from gary.spec import File, Mode, Partition, Payload
 from gary.spec.files import FileKind
 from gary.spec.pins import Origin, Pin, Variant

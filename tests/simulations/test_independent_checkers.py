@@ -12,8 +12,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import simulations
-from gary.core.deployments.home_nodes import slots_on_same_host
-from gary.core.deployments.state import State
+from gary.core.deployments.data.home_nodes import slots_on_same_host
+from gary.core.deployments.documents.state import State
 from gary.identity import Generation
 from gary.spec import Constraint, Mode, Mount, MountType, Partition, Service, Spec
 from simulations.checkers.expected import colocated_slots, expected_slots, replica_slots
@@ -26,7 +26,7 @@ SOURCES = [*sorted((SIMULATIONS / "checkers").glob("*.py")), SIMULATIONS / "obse
 COMPARES_DECISIONS = "decisions.py"
 """This checker runs the product's decisions for two members and only expects equal results."""
 
-DATA_MODULES = {f"gary.core.deployments.{name}" for name in ("document", "document_entries", "state")}
+DATA_MODULES = {f"gary.core.deployments.documents.{name}" for name in ("document", "document_entries", "state")}
 DECODERS = {
     *("author_of", "open_change", "decode", "decode_message", "encode", "from_json", "external_files"),
     *("service_of", "node_id_of", "volume_name", "default_host_name", "read_snapshot"),
@@ -69,9 +69,9 @@ def test_a_checker_uses_no_decision_code_of_the_product(file):
 @pytest.mark.parametrize(
     "source",
     [
-        "from gary.core.deployments.assignment import wanted_slots",
-        "from gary.core.deployments import assignment",
-        "import gary.core.deployments.assignment",
+        "from gary.core.deployments.scheduling.assignment import wanted_slots",
+        "from gary.core.deployments.scheduling import assignment",
+        "import gary.core.deployments.scheduling.assignment",
         "from gary.spec import has_home",
         "deployment.state.replicas",
         "deployment.situation()",

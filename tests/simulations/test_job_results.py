@@ -9,7 +9,7 @@ import pytest
 
 from gary.cli.deploy_wait import DeployWatch, Progress
 from gary.cli.output.replica_table import problem_lines
-from gary.core.deployments.scheduled_runs import current_record
+from gary.core.deployments.jobs.scheduled_runs import current_record
 from gary.runtime.memory import Behaviour
 from gary.spec import Condition, Dependency, Partition, RestartCondition, RestartPolicy, Service
 from tests.simulations.replicated import database, live_data, snapshots

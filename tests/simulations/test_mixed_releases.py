@@ -7,7 +7,7 @@ from dataclasses import fields, replace
 import pytest
 
 from gary import formats
-from gary.core.deployments.pending_deploy import PendingDeploy, pending_deploy_in
+from gary.core.deployments.documents.pending_deploy import PendingDeploy, pending_deploy_in
 from gary.identity import Generation
 from gary.spec import Mount, MountType, NewDirectory, Partition, Service, Spec, needed_format, to_json
 from gary.storage.base import PutRecord

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from gary.core.deployments.data_moves import PEER_DOWN_S_MAX
+from gary.core.deployments.data.data_moves import PEER_DOWN_S_MAX
 from gary.errors import CommandError, ErrorCode
 from gary.runtime.memory import Behaviour
 from gary.spec import Constraint, Mount, MountType, Partition, RestartCondition, RestartPolicy, Service, Spec, to_json

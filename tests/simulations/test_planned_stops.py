@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from gary.core.deployments.connection_draining import DRAIN_S, HEARING_S_MAX
-from gary.core.deployments.state import Promise, State
+from gary.core.deployments.containers.connection_draining import DRAIN_S, HEARING_S_MAX
+from gary.core.deployments.documents.state import Promise, State
 from gary.core.deployments.updates import slot_updater
 from gary.spec import DEFAULT_NETWORK, EndpointMode, Order, Service, Spec, Update
 from tests.simulations.support import Safely, is_whole

@@ -8,7 +8,7 @@ from ipaddress import IPv4Network
 import pytest
 
 from gary.core.agent import Agent
-from gary.core.deployments.addresses import RangeClaim
+from gary.core.deployments.networks.addresses import RangeClaim
 from gary.spec import DEFAULT_NETWORK, Constraint, Network, Port, Service, Spec
 from simulations.checkers.connections import Connections
 from simulations.cluster import Cluster

@@ -12,8 +12,8 @@ import msgpack
 import pytest
 
 from crdt import Replica
-from gary.core.deployments import document, document_entries
-from gary.core.deployments.state import PromiseState
+from gary.core.deployments.documents import document, document_entries
+from gary.core.deployments.documents.state import PromiseState
 from simulations.checkers import liveness
 from simulations.cluster import Cluster
 from simulations.releases.archive import make, read, releases, unpack

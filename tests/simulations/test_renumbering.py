@@ -8,7 +8,7 @@ from ipaddress import IPv4Network
 
 import pytest
 
-from gary.core.deployments.addresses import RANGE_PREFIX, SPACE
+from gary.core.deployments.networks.addresses import RANGE_PREFIX, SPACE
 from gary.spec import DEFAULT_NETWORK, Constraint, Network, Service, Spec
 from simulations.checkers.connections import Connections
 from simulations.cluster import Cluster

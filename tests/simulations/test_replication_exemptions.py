@@ -8,7 +8,7 @@ import pytest
 
 from gary.core.agent import Agent
 from gary.core.cluster import Cluster as ClusterState
-from gary.core.deployments.state import PromiseState
+from gary.core.deployments.documents.state import PromiseState
 from gary.core.effects import Effect
 from gary.core.snapshot_requests import DeleteSnapshots, ExportData, SnapshotRequest
 from gary.core.stored_records import put_waiting

@@ -2,7 +2,7 @@
 
 import pytest
 
-from gary.core.deployments.membership_proofs import digest
+from gary.core.deployments.documents.membership_proofs import digest
 from gary.core.messages import Gone, OrphanQuery
 from gary.storage.base import Table
 from gary.storage.memory import MemoryStorage

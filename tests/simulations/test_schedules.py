@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from gary.core.agent import Agent
-from gary.core.deployments.run_records import RUNS_KEPT
+from gary.core.deployments.jobs.run_records import RUNS_KEPT
 from gary.core.effects import Effect
 from gary.runtime.base import ContainerState, StartRequest
 from gary.runtime.memory import Behaviour

@@ -17,8 +17,8 @@ import pytest
 
 from gary.core.client.operator import AskAgent, Operator
 from gary.core.commands.signed_commands import SignedCommands
-from gary.core.deployments.document import Document
-from gary.core.deployments.placement import AvailableResources, Requirement
+from gary.core.deployments.documents.document import Document
+from gary.core.deployments.scheduling.placement import AvailableResources, Requirement
 from gary.core.effects import Effect
 from gary.core.messages import (
     Acceptance,

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from gary.core.deployments.removal import SLACK_S
+from gary.core.deployments.containers.removal import SLACK_S
 from gary.spec import DEFAULT_NETWORK, Constraint, Dependency, Network, Order, Service, Spec, Update
 from simulations.releases.archive import releases
 from tests.simulations.support import replace_with_release

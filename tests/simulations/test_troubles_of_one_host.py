@@ -2,9 +2,9 @@
 
 import pytest
 
-from gary.core.deployments.outages import ENGINE_FAILOVER_S
-from gary.core.deployments.state import PromiseState
-from gary.core.deployments.volunteer_search import FAILED_S
+from gary.core.deployments.containers.outages import ENGINE_FAILOVER_S
+from gary.core.deployments.documents.state import PromiseState
+from gary.core.deployments.scheduling.volunteer_search import FAILED_S
 from gary.runtime import docker
 from gary.runtime.base import ContainerState, Health
 from gary.runtime.memory import Behaviour

@@ -2,8 +2,8 @@
 
 import pytest
 
-from gary.core.deployments import assignment
-from gary.core.deployments.handover import Handover
+from gary.core.deployments.scheduling import assignment
+from gary.core.deployments.scheduling.handover import Handover
 from gary.host_faults import HostFault
 from gary.spec import Mount, MountType, Partition, Spec
 from simulations.checkers.vacancy import UNWRITABLE_S, Takeovers

@@ -29,7 +29,7 @@ from gary.core.backups.slot_backup import SAVE_SLOTS
 from gary.core.content.artifacts import artifacts_of, contents_in, key_of
 from gary.core.content.io_requests import Fetch
 from gary.core.content.peer_requests import PeerRequests
-from gary.core.deployments.backup_records import REASON_LENGTH_MAX, BackupRecord, RepositoryCheck
+from gary.core.deployments.data.backup_records import REASON_LENGTH_MAX, BackupRecord, RepositoryCheck
 from gary.core.deployments.deployment import Deployment
 from gary.identity import NodeId, Slot
 from gary.spec import Backup, BackupPart, Origin, Spec, SpecError

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from gary.core.deployments.data_mounts import data_mounts, omitted_mounts
-from gary.core.deployments.state import State
+from gary.core.deployments.data.data_mounts import data_mounts, omitted_mounts
+from gary.core.deployments.documents.state import State
 from gary.identity import service_of
 from gary.spec import BackupMethod, Mode, RuntimeName, sources
 

@@ -6,8 +6,8 @@ import hashlib
 import math
 from dataclasses import replace
 
-from gary.core.deployments.backup_records import BackupRecord
-from gary.core.deployments.state import State
+from gary.core.deployments.data.backup_records import BackupRecord
+from gary.core.deployments.documents.state import State
 from gary.spec import Backup
 from gary.spec.schedules import CATCH_UP_S, due_time_s, next_time_s
 

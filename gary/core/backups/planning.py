@@ -7,12 +7,12 @@ from dataclasses import dataclass
 
 from gary.core.backup_requests import Reading
 from gary.core.backups.job import JobFailed
-from gary.core.deployments.assignment import assignment_of, live_members
-from gary.core.deployments.cluster_view import ClusterView
-from gary.core.deployments.data_mounts import data_mounts, uses_mount
-from gary.core.deployments.home_nodes import home_of
-from gary.core.deployments.restores import unfinished
-from gary.core.deployments.state import State
+from gary.core.deployments.data.data_mounts import data_mounts, uses_mount
+from gary.core.deployments.data.home_nodes import home_of
+from gary.core.deployments.data.restores import unfinished
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.scheduling.assignment import assignment_of, live_members
+from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.data.base import DataKind, DataMount, FoundData
 from gary.data.snapshots import HeldSnapshot
 from gary.identity import NodeId, Slot, rendezvous, service_of

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 from gary.core.backups.job import Job, JobFailed, Steps
 from gary.core.backups.node_interface import STOP_POLL_S, BackupNode
 from gary.core.data_requests import DataOwner
+from gary.core.deployments.data.replicated_groups import is_replicating
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.replicated_groups import is_replicating
 from gary.core.failover.records import Stage, name_of
 from gary.core.replication.operations import SnapshotHold
 from gary.data.base import DataMount

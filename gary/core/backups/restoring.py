@@ -1,4 +1,4 @@
-"""Restore the data of this node's slots. ``gary.core.deployments.restores`` decides what is missing."""
+"""Restore the data of this node's slots. ``gary.core.deployments.data.restores`` decides what is missing."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from gary.core.backups.node_interface import STOP_POLL_S, BackupNode
 from gary.core.backups.planning import data_of, method_of, replaceable_data
 from gary.core.backups.replicated_data import are_settled, groups_with, import_restored
 from gary.core.data_requests import PrepareCopy, SwitchToCopy
-from gary.core.deployments import restores
-from gary.core.deployments.backup_records import REASON_LENGTH_MAX, RestoreRecord
+from gary.core.deployments.containers.reconciler import promised_container
+from gary.core.deployments.data import restores
+from gary.core.deployments.data.backup_records import REASON_LENGTH_MAX, RestoreRecord
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.reconciler import promised_container
-from gary.core.deployments.state import PromiseState
+from gary.core.deployments.documents.state import PromiseState
 from gary.core.moves.node_interface import owner_of
 from gary.core.write_queue import After
 from gary.identity import Slot

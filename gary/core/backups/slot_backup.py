@@ -19,9 +19,9 @@ from gary.core.backups.node_interface import STOP_POLL_S, BackupNode, Json
 from gary.core.backups.planning import PlannedPart, method_of, obstacle, plan_parts
 from gary.core.backups.replicated_data import groups_with, hold_snapshot
 from gary.core.data_requests import DataOwner, FindData
-from gary.core.deployments.data_mounts import data_mounts
+from gary.core.deployments.data.data_mounts import data_mounts
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.state import PromiseState
+from gary.core.deployments.documents.state import PromiseState
 from gary.core.moves.node_interface import owner_of
 from gary.core.replication.operations import SnapshotHold
 from gary.data.snapshots import HeldSnapshot

@@ -12,9 +12,9 @@ from gary.core.backups.node_interface import EXITING, BackupNode, Json
 from gary.core.backups.planning import coordinator, obstacle
 from gary.core.backups.restoring import Restorer
 from gary.core.backups.slot_backup import SlotBackup
-from gary.core.deployments.assignment import current_assignments, is_believed_healthy
+from gary.core.deployments.data.restores import restore_of
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.restores import restore_of
+from gary.core.deployments.scheduling.assignment import current_assignments, is_believed_healthy
 from gary.errors import CommandError, ErrorCode
 from gary.spec import Backup
 from gary.spec.limits import BACKUP_ID

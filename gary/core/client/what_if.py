@@ -11,7 +11,15 @@ from enum import StrEnum
 from typing import Any
 
 from gary.core.capabilities import Capabilities
-from gary.core.deployments.placement import ZONE, AvailableResources, NodeSize, Vacancy, after, distribute, requirement
+from gary.core.deployments.scheduling.placement import (
+    ZONE,
+    AvailableResources,
+    NodeSize,
+    Vacancy,
+    after,
+    distribute,
+    requirement,
+)
 from gary.core.replication.grades import Fitness, Grade
 from gary.identity import NodeId, Slot, service_of, slot_order
 from gary.spec import Partition, Port, Resources, RuntimeName, Service

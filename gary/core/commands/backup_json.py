@@ -9,8 +9,8 @@ from gary.core.backups.coverage import left_out, stopping_services
 from gary.core.backups.history import age_s, backup_of, check_age_s, due_at_s, is_overdue, last_record
 from gary.core.commands.command import Json
 from gary.core.commands.node_names import listed
-from gary.core.deployments import restores
-from gary.core.deployments.state import State
+from gary.core.deployments.data import restores
+from gary.core.deployments.documents.state import State
 from gary.identity import Generation, NodeId
 from gary.spec import BackupMethod, Spec
 from gary.spec.repositories import Backend, backend_of

@@ -17,7 +17,7 @@ from gary.core.commands.slot_names import find_slot
 from gary.core.content.io_requests import OfferContainer
 from gary.core.content.tickets import TicketOwner
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.state import Promise, PromiseState
+from gary.core.deployments.documents.state import Promise, PromiseState
 from gary.core.host_policy import Access
 from gary.errors import CommandError, ErrorCode
 from gary.identity import Slot, service_of, slot_order

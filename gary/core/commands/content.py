@@ -13,10 +13,10 @@ from gary.core.content.deployment_content import DeploymentContent
 from gary.core.content.io_requests import IssueTicket
 from gary.core.content.peer_requests import Holding
 from gary.core.content.tickets import TicketOwner
-from gary.core.deployments.assignment import resilience
-from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.state import State
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.scheduling.assignment import resilience
+from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
 from gary.spec.pins import Origin

@@ -14,7 +14,7 @@ from gary.core.address_requests import CheckAddress
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.scatter_gather import gather
-from gary.core.deployments.state import State
+from gary.core.deployments.documents.state import State
 from gary.errors import CommandError, ErrorCode
 from gary.formats import FLOATING_ADDRESSES
 from gary.identity import DeploymentId, NodeId

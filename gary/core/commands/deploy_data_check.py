@@ -8,10 +8,10 @@ from gary import formats
 from gary.core.commands.command import Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
-from gary.core.deployments.data_check import described
-from gary.core.deployments.data_mounts import data_without_writer
-from gary.core.deployments.replicated_groups import can_continue, replicated_groups
-from gary.core.deployments.state import State
+from gary.core.deployments.data.data_check import described
+from gary.core.deployments.data.data_mounts import data_without_writer
+from gary.core.deployments.data.replicated_groups import can_continue, replicated_groups
+from gary.core.deployments.documents.state import State
 from gary.errors import CommandError, ErrorCode
 from gary.identity import Generation, Slot, index_of, service_of
 from gary.shell_commands import shell_command

@@ -12,11 +12,11 @@ from gary.core.commands.deploy_replication import newly_replicated
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.data_requests import DataOwner, FindData
-from gary.core.deployments.data_mounts import data_mounts
-from gary.core.deployments.data_moves import services_of
+from gary.core.deployments.data.data_mounts import data_mounts
+from gary.core.deployments.data.data_moves import services_of
+from gary.core.deployments.data.home_nodes import home_of
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.home_nodes import home_of
-from gary.core.deployments.state import State
+from gary.core.deployments.documents.state import State
 from gary.data.base import FoundData
 from gary.data.snapshots import FULL_AFTER_GROWTH, HEADROOM_BYTES, LIVE_HEADROOM_BYTES
 from gary.errors import CommandError, ErrorCode

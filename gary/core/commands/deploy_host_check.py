@@ -12,7 +12,7 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.commands.scatter_gather import gather
 from gary.core.data_requests import CheckReplicationHost
-from gary.core.deployments.placement import is_suitable
+from gary.core.deployments.scheduling.placement import is_suitable
 from gary.core.replication.node_interface import CHECK_REPLICATION
 from gary.errors import CommandError
 from gary.identity import DeploymentId, NodeId

@@ -9,12 +9,12 @@ from typing import Final
 from gary import formats
 from gary.core.commands.command import Json
 from gary.core.commands.node_names import listed
-from gary.core.deployments.data_affinity import declares_data
-from gary.core.deployments.data_mounts import OmittedMount, data_mounts, omitted_mounts, place_of, uncopied_data
-from gary.core.deployments.home_nodes import slots_on_same_host
-from gary.core.deployments.placement import AvailableResources, is_suitable
-from gary.core.deployments.replicated_groups import replica_with_same_paths, replicated_slots
-from gary.core.deployments.state import State
+from gary.core.deployments.data.data_mounts import OmittedMount, data_mounts, omitted_mounts, place_of, uncopied_data
+from gary.core.deployments.data.home_nodes import slots_on_same_host
+from gary.core.deployments.data.replicated_groups import replica_with_same_paths, replicated_slots
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.scheduling.data_affinity import declares_data
+from gary.core.deployments.scheduling.placement import AvailableResources, is_suitable
 from gary.core.node_profile import Profile
 from gary.core.replication.choices import OTHER_VOTERS
 from gary.data.base import DataKind, DataMount

@@ -8,7 +8,7 @@ from dataclasses import replace
 from gary import spec as specs
 from gary.core.commands.address_json import could_use_address
 from gary.core.commands.node_names import listed
-from gary.core.deployments.placement import (
+from gary.core.deployments.scheduling.placement import (
     CONTAINER_LIMIT,
     NO_CPU,
     NO_MEMORY,

@@ -6,8 +6,8 @@ from collections.abc import Iterable
 
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
+from gary.core.deployments.containers.removal import Removal
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.removal import Removal
 from gary.errors import CommandError, ErrorCode
 from gary.identity import PSEUDONYM_MARK, DeploymentId, NodeId, service_of
 

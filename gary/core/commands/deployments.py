@@ -31,15 +31,15 @@ from gary.core.commands.node_names import listed
 from gary.core.commands.operators import parse_credential
 from gary.core.commands.preconditions import check_not_expelled, not_held
 from gary.core.commands.release_data import unshared_data_notes
-from gary.core.deployments.assignment import resilience
+from gary.core.deployments.data.home_nodes import GUESSED_TURN, HOMES_SINCE
+from gary.core.deployments.data.missing_mount_directories import without_used_directories
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.document import Document, Draft
-from gary.core.deployments.history import add_generation
-from gary.core.deployments.history_records import Cause
-from gary.core.deployments.home_nodes import GUESSED_TURN, HOMES_SINCE
-from gary.core.deployments.missing_mount_directories import without_used_directories
-from gary.core.deployments.pending_deploy import PendingDeploy
-from gary.core.deployments.state import Move, Promise, State
+from gary.core.deployments.documents.document import Document, Draft
+from gary.core.deployments.documents.pending_deploy import PendingDeploy
+from gary.core.deployments.documents.state import Move, Promise, State
+from gary.core.deployments.generations.history import add_generation
+from gary.core.deployments.generations.history_records import Cause
+from gary.core.deployments.scheduling.assignment import resilience
 from gary.core.trust.credentials import Credential
 from gary.errors import CommandError, ErrorCode
 from gary.identity import DeploymentId, Generation, NodeId, next_clock, service_of

@@ -21,7 +21,7 @@ from gary.core.commands.replication.node_removal import groups_without
 from gary.core.commands.status_json import validate_report
 from gary.core.commands.stuck_handovers import explain_stuck
 from gary.core.commands.trust import require_ca_key
-from gary.core.deployments.connection_draining import HEARING_S_MAX, Wait
+from gary.core.deployments.containers.connection_draining import HEARING_S_MAX, Wait
 from gary.core.deployments.deployment import Deployment
 from gary.core.drain_progress import LocalSlot, needs_another_node, staying_slots, unfinished_slots
 from gary.core.stored_records import put_drained

@@ -7,9 +7,9 @@ from gary.core.commands.command import Command, Json
 from gary.core.commands.deployments import DeploymentCommands
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.preconditions import check_is_application
-from gary.core.deployments import history
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.state import State
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.generations import history
 from gary.core.deployments.updates.manual_rollback import default_target, old_secrets, rolled_back
 from gary.errors import CommandError, ErrorCode
 from gary.identity import Generation

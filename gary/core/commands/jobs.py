@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from gary.core.commands.command import Json
-from gary.core.deployments.assignment import SlotAssignment
-from gary.core.deployments.scheduled_runs import is_scheduled, open_run
-from gary.core.deployments.state import Promise, PromiseState, State
+from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.jobs.scheduled_runs import is_scheduled, open_run
+from gary.core.deployments.scheduling.assignment import SlotAssignment
 from gary.core.deployments.updates.choose_settings import is_job
 from gary.identity import Slot, service_of
 from gary.reasons import ReasonCode, exit_code_of

@@ -12,7 +12,7 @@ from gary.core.commands.release_data import check_no_data_left_behind, release, 
 from gary.core.commands.replication.node_removal import check_may_leave, groups_without
 from gary.core.commands.stuck_handovers import explain_stuck
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.state import Promise
+from gary.core.deployments.documents.state import Promise
 from gary.core.failover.records import Stage
 from gary.core.replication.grades import Grade
 from gary.core.replication.operations import Handover

@@ -18,7 +18,7 @@ from gary.core.commands.log_selection import (
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.streams import AnswerStream, Streams
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.state import Role, State
+from gary.core.deployments.documents.state import Role, State
 from gary.core.effects import ReadLogs, StopLogs
 from gary.core.rpc import RemoteResponder, Responder
 from gary.core.stream_batches import BATCHES, Packer

@@ -6,10 +6,10 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from gary.core.commands.command import Json
-from gary.core.deployments.cluster_view import ClusterView
-from gary.core.deployments.data_mounts import omitted_mounts
-from gary.core.deployments.move_records import DataMove, MoveResult, MoveStage
-from gary.core.deployments.state import PromiseState, State
+from gary.core.deployments.data.data_mounts import omitted_mounts
+from gary.core.deployments.data.move_records import DataMove, MoveResult, MoveStage
+from gary.core.deployments.documents.state import PromiseState, State
+from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.data.base import DataMount
 from gary.identity import NodeId
 

@@ -18,12 +18,12 @@ from gary.core.commands.replication.survey import Survey, survey
 from gary.core.commands.scatter_gather import gather
 from gary.core.content.tickets import TicketOwner
 from gary.core.data_requests import CheckDataHost, CountCopied
-from gary.core.deployments.assignment import assignment_of
+from gary.core.deployments.data.home_nodes import home_of
+from gary.core.deployments.data.move_records import DataMove
+from gary.core.deployments.data.replicated_groups import replicated_slots
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.home_nodes import home_of
-from gary.core.deployments.move_records import DataMove
-from gary.core.deployments.replicated_groups import replicated_slots
-from gary.core.deployments.state import State
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.scheduling.assignment import assignment_of
 from gary.core.moves.planning import Outcome, reason_not_to_begin
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, Slot, service_of

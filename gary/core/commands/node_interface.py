@@ -14,7 +14,7 @@ from gary.core.cluster import Cluster
 from gary.core.conditions import Conditions
 from gary.core.content.manager import ContentManager
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.document import Document
+from gary.core.deployments.documents.document import Document
 from gary.core.effects import Effect
 from gary.core.engines import Engines
 from gary.core.enrolment import Enrolment

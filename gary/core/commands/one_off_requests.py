@@ -12,10 +12,10 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.commands.preconditions import check_is_application, check_not_expelled
 from gary.core.commands.slot_names import find_slot
-from gary.core.deployments.assignment import live_members
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.one_off_plans import NoPlace, Place, place_of
-from gary.core.deployments.placement import is_suitable, supports
+from gary.core.deployments.jobs.one_off_plans import NoPlace, Place, place_of
+from gary.core.deployments.scheduling.assignment import live_members
+from gary.core.deployments.scheduling.placement import is_suitable, supports
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, rendezvous
 from gary.spec import Network, RuntimeName, Service, SpecError

@@ -21,10 +21,10 @@ from gary.core.commands.one_off_requests import OneOffRequest, read_request, wit
 from gary.core.commands.preconditions import is_peer
 from gary.core.commands.secrets import SecretCommands
 from gary.core.content.io_requests import OfferContainer
+from gary.core.deployments.data.restores import unfinished
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.one_off_plans import as_one_off
-from gary.core.deployments.one_offs import OneOff, OneOffPlan, OneOffStage
-from gary.core.deployments.restores import unfinished
+from gary.core.deployments.jobs.one_off_plans import as_one_off
+from gary.core.deployments.jobs.one_offs import OneOff, OneOffPlan, OneOffStage
 from gary.core.rpc import Responder
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId

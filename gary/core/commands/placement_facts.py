@@ -16,15 +16,15 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.preconditions import check_is_application
 from gary.core.commands.replication.group_json import GroupJson
 from gary.core.commands.replication.survey import Survey, survey_for
-from gary.core.deployments.address_holders import holder_of
-from gary.core.deployments.assignment import assignment_of, current_assignments, live_members
-from gary.core.deployments.cluster_view import ClusterView
-from gary.core.deployments.data_mounts import data_left_behind
+from gary.core.deployments.data.data_mounts import data_left_behind
+from gary.core.deployments.data.home_nodes import group_of, network_owner
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.home_nodes import group_of, network_owner
-from gary.core.deployments.placement import NO_NETWORKS, per_node_max, refusal, requirement
-from gary.core.deployments.state import State
-from gary.core.deployments.volunteer_search import TOO_OLD
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.networks.address_holders import holder_of
+from gary.core.deployments.scheduling.assignment import assignment_of, current_assignments, live_members
+from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.core.deployments.scheduling.placement import NO_NETWORKS, per_node_max, refusal, requirement
+from gary.core.deployments.scheduling.volunteer_search import TOO_OLD
 from gary.core.failover.protocol import reaches_minimum
 from gary.core.replication.grades import Fitness
 from gary.identity import NodeId, service_of

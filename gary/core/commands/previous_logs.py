@@ -17,7 +17,7 @@ from gary.core.commands.log_selection import (
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.streams import AnswerStream, Streams
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.state import PromiseState, Role, State
+from gary.core.deployments.documents.state import PromiseState, Role, State
 from gary.core.failure_logs import LINES_MAX, Failure
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, Slot, service_of, slot_order

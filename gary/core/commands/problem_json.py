@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 from gary.core.commands.command import Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.problems import Problem, host_problems, of_home, problems
-from gary.core.deployments.state import State
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.health.problems import Problem, host_problems, of_home, problems
 from gary.identity import NodeId
 from gossip import Status
 

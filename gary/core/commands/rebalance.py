@@ -15,11 +15,11 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.preconditions import check_not_expelled
 from gary.core.commands.stuck_handovers import explain_declined
 from gary.core.commands.updates import services_being_updated
-from gary.core.deployments.assignment import is_believed_healthy, live_promises
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.handover import has_replacement
-from gary.core.deployments.rebalancing import Relocation, Rooms, relocations, violations
-from gary.core.deployments.state import PromiseState
+from gary.core.deployments.documents.state import PromiseState
+from gary.core.deployments.scheduling.assignment import is_believed_healthy, live_promises
+from gary.core.deployments.scheduling.handover import has_replacement
+from gary.core.deployments.scheduling.rebalancing import Relocation, Rooms, relocations, violations
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, Slot, service_of
 from gary.shell_commands import shell_command

@@ -12,14 +12,14 @@ from gary.core.commands.node_names import find_node, listed
 from gary.core.commands.preconditions import check_not_expelled
 from gary.core.commands.replication.survey import Survey, survey_for
 from gary.core.commands.slot_names import find_slot
-from gary.core.deployments.assignment import SlotAssignment, is_believed_healthy
-from gary.core.deployments.data_mounts import data_without_writer
+from gary.core.deployments.data.data_mounts import data_without_writer
+from gary.core.deployments.data.home_nodes import HOMES_SINCE, home_of
+from gary.core.deployments.data.home_records import relocate
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.document import Draft
-from gary.core.deployments.home_nodes import HOMES_SINCE, home_of
-from gary.core.deployments.home_records import relocate
-from gary.core.deployments.placement import refusal, requirement
-from gary.core.deployments.state import Move, PromiseState, State
+from gary.core.deployments.documents.document import Draft
+from gary.core.deployments.documents.state import Move, PromiseState, State
+from gary.core.deployments.scheduling.assignment import SlotAssignment, is_believed_healthy
+from gary.core.deployments.scheduling.placement import refusal, requirement
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, Slot
 from gary.shell_commands import shell_command

@@ -7,11 +7,11 @@ from dataclasses import asdict
 
 from gary.core.commands.command import Json
 from gary.core.commands.node_interface import CommandedNode
-from gary.core.deployments.addresses import networks_of
+from gary.core.deployments.containers.reconciler import promised_container
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.host_networks import addresses_of
-from gary.core.deployments.reconciler import promised_container
-from gary.core.deployments.routing import routing_of
+from gary.core.deployments.networks.addresses import networks_of
+from gary.core.deployments.networks.host_networks import addresses_of
+from gary.core.deployments.networks.routing import routing_of
 from gary.identity import NodeId, service_of, slot_order
 from gary.runtime.base import ContainerState
 from gary.spec import RuntimeName

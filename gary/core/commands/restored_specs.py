@@ -6,11 +6,11 @@ from dataclasses import replace
 
 from gary.core.commands.command import Command
 from gary.core.commands.release_data import release
-from gary.core.deployments.assignment import assignment_of
-from gary.core.deployments.cluster_view import ClusterView
-from gary.core.deployments.document import Draft
-from gary.core.deployments.restores import restore_of, unfinished
-from gary.core.deployments.state import State
+from gary.core.deployments.data.restores import restore_of, unfinished
+from gary.core.deployments.documents.document import Draft
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.scheduling.assignment import assignment_of
+from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, Slot
 from gary.spec import Spec, has_home

@@ -6,12 +6,12 @@ import math
 
 from gary.core.commands.command import Json
 from gary.core.commands.status_json import Naming
-from gary.core.deployments.assignment import current_slots
-from gary.core.deployments.cluster_view import ClusterView
-from gary.core.deployments.dependencies import awaited
-from gary.core.deployments.run_records import Run, RunResult
-from gary.core.deployments.scheduled_runs import current_record, due_at_s, is_paused, recent_runs, result_of
-from gary.core.deployments.state import State
+from gary.core.deployments.containers.dependencies import awaited
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.jobs.run_records import Run, RunResult
+from gary.core.deployments.jobs.scheduled_runs import current_record, due_at_s, is_paused, recent_runs, result_of
+from gary.core.deployments.scheduling.assignment import current_slots
+from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.identity import Slot, service_of
 from gary.reasons import exit_code_of
 from gary.spec import Service

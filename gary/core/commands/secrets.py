@@ -18,7 +18,7 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.commands.preconditions import not_held
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.external_secret_values import origin_of, origins, with_secret_values
+from gary.core.deployments.generations.external_secret_values import origin_of, origins, with_secret_values
 from gary.errors import CommandError, ErrorCode
 from gary.spec import Spec, SpecError
 from gary.spec.external import PREFIX, external_files

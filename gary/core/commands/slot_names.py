@@ -6,9 +6,9 @@ from collections.abc import Iterable
 
 from gary.core.commands.node_names import ID_LENGTH_MIN, listed
 from gary.core.commands.status_json import Naming, with_last_known_names
-from gary.core.deployments.assignment import is_wanted, wanted_slots
-from gary.core.deployments.cluster_view import ClusterView
-from gary.core.deployments.state import State
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.scheduling.assignment import is_wanted, wanted_slots
+from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.errors import CommandError, ErrorCode
 from gary.identity import Slot, index_of, is_node_id, normalized_name, service_of, slot_order
 from gary.shell_commands import shell_command

@@ -20,8 +20,8 @@ from gary.core.commands.replication.survey import Survey, survey, survey_all, su
 from gary.core.commands.scatter_gather import OnAnswers, gather
 from gary.core.commands.schedule_json import schedules
 from gary.core.commands.volume_names import sizes_of
-from gary.core.deployments.assignment import current_assignments, live_members
 from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.scheduling.assignment import current_assignments, live_members
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, is_one_off, service_of
 

@@ -18,9 +18,18 @@ from gary.core.commands import jobs, updates
 from gary.core.commands.address_json import address_rows
 from gary.core.commands.command import Json
 from gary.core.commands.replica_addresses import REPLICA
-from gary.core.deployments.address_claims import is_internal
-from gary.core.deployments.addresses import SharedEndpoint
-from gary.core.deployments.assignment import (
+from gary.core.deployments.containers.restart_backoff import RestartState
+from gary.core.deployments.data.data_mounts import uncopied_data
+from gary.core.deployments.data.home_nodes import home_of, slots_on_same_host
+from gary.core.deployments.data.replicated_groups import replicated_slots
+from gary.core.deployments.documents.state import Promise, PromiseState, Role, State
+from gary.core.deployments.health.problems import is_left_over
+from gary.core.deployments.jobs.scheduled_runs import is_update_after_run
+from gary.core.deployments.networks.address_claims import is_internal
+from gary.core.deployments.networks.addresses import SharedEndpoint
+from gary.core.deployments.networks.network_services import attached_applications
+from gary.core.deployments.networks.traffic_targets import host_rank, reachable
+from gary.core.deployments.scheduling.assignment import (
     SlotAssignment,
     assignments,
     current_assignments,
@@ -31,17 +40,8 @@ from gary.core.deployments.assignment import (
     resilience,
     wanted_slots,
 )
-from gary.core.deployments.assignment import assignment_of as keeping_of
-from gary.core.deployments.cluster_view import ClusterView
-from gary.core.deployments.data_mounts import uncopied_data
-from gary.core.deployments.home_nodes import home_of, slots_on_same_host
-from gary.core.deployments.network_services import attached_applications
-from gary.core.deployments.problems import is_left_over
-from gary.core.deployments.replicated_groups import replicated_slots
-from gary.core.deployments.restart_backoff import RestartState
-from gary.core.deployments.scheduled_runs import is_update_after_run
-from gary.core.deployments.state import Promise, PromiseState, Role, State
-from gary.core.deployments.traffic_targets import host_rank, reachable
+from gary.core.deployments.scheduling.assignment import assignment_of as keeping_of
+from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.identity import Generation, NodeId, Slot, service_of
 from gary.reasons import ReasonCode, code_of, exit_code_of
 from gary.runtime.base import Container, ContainerState

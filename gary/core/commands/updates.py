@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from gary.core.commands.command import Json
-from gary.core.deployments.cluster_view import ClusterView
-from gary.core.deployments.state import PromiseState, Stage, State
+from gary.core.deployments.documents.state import PromiseState, Stage, State
+from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.updates.choose_settings import plan, reason_to_stop_first
 from gary.core.deployments.updates.rollbacks import due_rollback
 from gary.core.deployments.updates.slot_status import failed_updates, is_halted

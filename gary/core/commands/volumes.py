@@ -8,8 +8,8 @@ from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.replication.stores import is_store_name, list_stores, remove_store
 from gary.core.commands.volume_names import names_of
-from gary.core.deployments.home_nodes import home_of
-from gary.core.deployments.state import State
+from gary.core.deployments.data.home_nodes import home_of
+from gary.core.deployments.documents.state import State
 from gary.core.io_requests import VolumesSeen
 from gary.errors import CommandError, ErrorCode
 from gary.identity import DeploymentId, NodeId, Slot

@@ -17,9 +17,9 @@ from gary.core.content.blobs import blobs_of
 from gary.core.content.node_interface import ContentNode
 from gary.core.content.pull_and_fetch_retries import Download, Want
 from gary.core.content.replication import Copies
+from gary.core.deployments.data.initial_contents import enclosing_mounts, seedable, with_versions
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.initial_contents import enclosing_mounts, seedable, with_versions
-from gary.core.deployments.state import State
+from gary.core.deployments.documents.state import State
 from gary.identity import NodeId, Slot, service_of
 from gary.spec import Mount, PullPolicy, RuntimeName, Service
 from gary.spec.pins import Origin

@@ -7,9 +7,9 @@ from dataclasses import replace
 
 from gary.core.content.io_requests import CountUnpacked, GuardFiles, KeepFiles, PrepareMounts
 from gary.core.content.node_interface import ContentNode
-from gary.core.deployments.initial_contents import enclosing_mounts, seedable, with_versions
-from gary.core.deployments.missing_mount_directories import creatable, excluded_directories
-from gary.core.deployments.state import State
+from gary.core.deployments.data.initial_contents import enclosing_mounts, seedable, with_versions
+from gary.core.deployments.data.missing_mount_directories import creatable, excluded_directories
+from gary.core.deployments.documents.state import State
 from gary.data.base import DataKind
 from gary.identity import DeploymentId, Slot, service_of
 from gary.runtime.base import StartRequest

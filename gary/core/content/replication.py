@@ -16,8 +16,8 @@ from gary.core.content.artifacts import Artifact, artifacts_of, copy_candidates
 from gary.core.content.node_interface import ContentNode
 from gary.core.content.peer_requests import Holding, Holdings, PeerRequests
 from gary.core.content.pull_and_fetch_retries import PAUSE_S_MAX, PAUSE_S_MIN
-from gary.core.deployments.assignment import resilience
 from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.scheduling.assignment import resilience
 from gary.identity import NodeId
 
 LEAVING_PAUSE_S_MAX = 2.0

@@ -19,8 +19,30 @@ from functools import partial
 from gary import spec as specs
 from gary.core import stored_records
 from gary.core.cluster import NodeChange
-from gary.core.deployments.address_claims import NETWORKS_SINCE
-from gary.core.deployments.assignment import (
+from gary.core.deployments.containers.connection_draining import Drains, Wait
+from gary.core.deployments.containers.reconciler import Containers
+from gary.core.deployments.containers.removal import LOOK_AGAIN_S, Removal
+from gary.core.deployments.containers.stopping import NetworkState
+from gary.core.deployments.containers.supervisor import SlotSupervisor
+from gary.core.deployments.data.data_check import unheard_owners
+from gary.core.deployments.data.home_nodes import GUESSED_TURN, HOMES_SINCE, slots_with_leftover_data, uses_data
+from gary.core.deployments.data.home_records import inherit_homes
+from gary.core.deployments.documents.document import Document, Draft
+from gary.core.deployments.documents.document_sync import Replication
+from gary.core.deployments.documents.membership_proofs import digest, is_proven, proof_of_instance, proofs
+from gary.core.deployments.documents.pending_deploy import PendingDeploy
+from gary.core.deployments.documents.state import Move, Role, State
+from gary.core.deployments.generations.deploy_notices import DeployNotices
+from gary.core.deployments.generations.history import add_generation
+from gary.core.deployments.generations.history_records import Cause
+from gary.core.deployments.generations.secret_propagation import SecretPropagation
+from gary.core.deployments.health.member_losses import MemberLosses
+from gary.core.deployments.health.problem_log import ProblemLog
+from gary.core.deployments.networks.address_claims import NETWORKS_SINCE
+from gary.core.deployments.networks.renumbering import Renumbering
+from gary.core.deployments.next_evaluation import WakeUp
+from gary.core.deployments.node_interface import MemberNode
+from gary.core.deployments.scheduling.assignment import (
     SlotAssignment,
     current_assignments,
     depends_on_all_nodes,
@@ -28,33 +50,11 @@ from gary.core.deployments.assignment import (
     live_members,
     live_promises,
 )
-from gary.core.deployments.cluster_view import ClusterView
-from gary.core.deployments.connection_draining import Drains, Wait
-from gary.core.deployments.data_check import unheard_owners
-from gary.core.deployments.departure import Departure
-from gary.core.deployments.deploy_notices import DeployNotices
-from gary.core.deployments.document import Document, Draft
-from gary.core.deployments.document_sync import Replication
-from gary.core.deployments.history import add_generation
-from gary.core.deployments.history_records import Cause
-from gary.core.deployments.home_nodes import GUESSED_TURN, HOMES_SINCE, slots_with_leftover_data, uses_data
-from gary.core.deployments.home_records import inherit_homes
-from gary.core.deployments.member_losses import MemberLosses
-from gary.core.deployments.membership_proofs import digest, is_proven, proof_of_instance, proofs
-from gary.core.deployments.next_evaluation import WakeUp
-from gary.core.deployments.node_interface import MemberNode
-from gary.core.deployments.pending_deploy import PendingDeploy
-from gary.core.deployments.placement import Requirement, requirement
-from gary.core.deployments.problem_log import ProblemLog
-from gary.core.deployments.reconciler import Containers
-from gary.core.deployments.removal import LOOK_AGAIN_S, Removal
-from gary.core.deployments.renumbering import Renumbering
-from gary.core.deployments.secret_propagation import SecretPropagation
-from gary.core.deployments.state import Move, Role, State
-from gary.core.deployments.stopping import NetworkState
-from gary.core.deployments.supervisor import SlotSupervisor
+from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.core.deployments.scheduling.departure import Departure
+from gary.core.deployments.scheduling.placement import Requirement, requirement
+from gary.core.deployments.scheduling.volunteer_search import Placement, Recruitment
 from gary.core.deployments.updates.rollbacks import rollback_plan
-from gary.core.deployments.volunteer_search import Placement, Recruitment
 from gary.core.effects import Alarm, SetAlarm
 from gary.core.messages import Acceptance, Dismissed, Gone, Invitation, OrphanQuery, Released, Snapshot, Sync, Without
 from gary.core.retained_data import report_retained

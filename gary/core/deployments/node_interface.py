@@ -13,11 +13,11 @@ from gary.core.advertising import Advertising, Settings
 from gary.core.clock import Clock
 from gary.core.cluster import Cluster
 from gary.core.conditions import Conditions
-from gary.core.deployments.addresses import SharedEndpoint
-from gary.core.deployments.document import Document
-from gary.core.deployments.external_secret_values import Value
-from gary.core.deployments.network_shares import Shared
-from gary.core.deployments.state import State
+from gary.core.deployments.documents.document import Document
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.generations.external_secret_values import Value
+from gary.core.deployments.networks.addresses import SharedEndpoint
+from gary.core.deployments.networks.network_shares import Shared
 from gary.core.effects import Effect
 from gary.core.engines import Engines
 from gary.core.enrolment import Enrolment

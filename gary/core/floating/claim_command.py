@@ -8,8 +8,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.one_off_plans import as_one_off
-from gary.core.deployments.one_offs import OneOff, OneOffPlan, OneOffStage
+from gary.core.deployments.jobs.one_off_plans import as_one_off
+from gary.core.deployments.jobs.one_offs import OneOff, OneOffPlan, OneOffStage
 from gary.core.moves.node_interface import MovingNode
 from gary.spec import Service
 

@@ -14,7 +14,9 @@ from functools import partial
 from itertools import takewhile
 
 from gary.core.address_requests import HoldAddress, HoldResult, ReleaseAddress
-from gary.core.deployments.address_holders import (
+from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.networks.address_holders import (
     live_holder,
     lost_holder,
     majority_margin,
@@ -22,11 +24,9 @@ from gary.core.deployments.address_holders import (
     successors,
     valid_holds,
 )
-from gary.core.deployments.address_holds import PROBLEM_LENGTH_MAX, AddressHold, HoldState
-from gary.core.deployments.assignment import live_members
-from gary.core.deployments.cluster_view import ClusterView
-from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.state import State
+from gary.core.deployments.networks.address_holds import PROBLEM_LENGTH_MAX, AddressHold, HoldState
+from gary.core.deployments.scheduling.assignment import live_members
+from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.floating.claim_command import ClaimCommand
 from gary.core.moves.node_interface import MovingNode
 from gary.identity import DeploymentId, NodeId, service_of

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from gary.core.data_requests import ALL_SLOTS, KeepCopies
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.scheduled_runs import is_scheduled
+from gary.core.deployments.jobs.scheduled_runs import is_scheduled
 from gary.core.moves.node_interface import MovingNode
 from gary.identity import DeploymentId, Slot
 from gary.runtime.base import ContainerState

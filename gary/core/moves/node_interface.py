@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from typing import Protocol
 
 from gary.core.data_requests import DataOwner
-from gary.core.deployments.data_moves import services_of
+from gary.core.deployments.data.data_moves import services_of
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.io_requests import IoRequests

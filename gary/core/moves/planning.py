@@ -9,14 +9,14 @@ from typing import Any
 
 from gary import formats
 from gary.core.data_requests import FindData
-from gary.core.deployments.data_affinity import are_counterparts
-from gary.core.deployments.data_mounts import data_group, data_mounts, data_without_writer, omitted_mounts
-from gary.core.deployments.data_moves import digest_of, obstacle, refusal_to_receive, services_of
+from gary.core.deployments.data.data_mounts import data_group, data_mounts, data_without_writer, omitted_mounts
+from gary.core.deployments.data.data_moves import digest_of, obstacle, refusal_to_receive, services_of
+from gary.core.deployments.data.home_nodes import HOMES_SINCE
+from gary.core.deployments.data.move_records import DataMove
+from gary.core.deployments.data.replicated_groups import group_with, replicated_slots
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.home_nodes import HOMES_SINCE
-from gary.core.deployments.move_records import DataMove
-from gary.core.deployments.replicated_groups import group_with, replicated_slots
-from gary.core.deployments.state import State
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.scheduling.data_affinity import are_counterparts
 from gary.core.moves.node_interface import REQUEST_TIMEOUT_S, MovingNode, owner_of
 from gary.data.base import DataKind, FoundData
 from gary.errors import CommandError, ErrorCode

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from gary.core.data_requests import OfferData
-from gary.core.deployments.data_moves import (
+from gary.core.deployments.data.data_moves import (
     PEER_DOWN_S_MAX,
     STOPPED_FOR_MOVE,
     as_paused,
@@ -14,9 +14,9 @@ from gary.core.deployments.data_moves import (
     moved_sources,
     next_stage,
 )
+from gary.core.deployments.data.home_records import take_home
+from gary.core.deployments.data.move_records import ID_SIZE_BYTES, DataMove, MoveResult, MoveStage
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.home_records import take_home
-from gary.core.deployments.move_records import ID_SIZE_BYTES, DataMove, MoveResult, MoveStage
 from gary.core.moves.node_interface import MovingNode, owner_of
 from gary.core.write_queue import After
 from gary.runtime.base import ContainerState

@@ -9,8 +9,9 @@ from typing import Any
 
 from gary.core.content.peer_requests import source_in
 from gary.core.data_requests import CopyData, PrepareCopy, SwitchToCopy
-from gary.core.deployments.attachments import reason_to_decline
-from gary.core.deployments.data_moves import (
+from gary.core.deployments.containers.final_exits import inherit_completion
+from gary.core.deployments.containers.outages import ENGINE_FAILOVER_S
+from gary.core.deployments.data.data_moves import (
     PEER_DOWN_S_MAX,
     former_data,
     has_expected_data,
@@ -20,13 +21,12 @@ from gary.core.deployments.data_moves import (
     refusal_to_receive,
     services_of,
 )
+from gary.core.deployments.data.home_records import take_home
+from gary.core.deployments.data.move_records import DataMove, MoveReply, MoveResult, MoveStage
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.document import Draft
-from gary.core.deployments.final_exits import inherit_completion
-from gary.core.deployments.home_records import take_home
-from gary.core.deployments.move_records import DataMove, MoveReply, MoveResult, MoveStage
-from gary.core.deployments.outages import ENGINE_FAILOVER_S
-from gary.core.deployments.state import PromiseState
+from gary.core.deployments.documents.document import Draft
+from gary.core.deployments.documents.state import PromiseState
+from gary.core.deployments.networks.attachments import reason_to_decline
 from gary.core.moves.node_interface import REQUEST_TIMEOUT_S, MovingNode, owner_of
 from gary.spec import Service
 

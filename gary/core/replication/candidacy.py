@@ -6,11 +6,17 @@ import math
 from dataclasses import replace
 
 from gary.core.content.artifacts import services_to_run
-from gary.core.deployments.data_check import misplaced_data
-from gary.core.deployments.data_moves import services_of
-from gary.core.deployments.home_nodes import home_of
-from gary.core.deployments.replicated_groups import GroupSpec, is_former_released, is_released, is_replicating, mode_of
-from gary.core.deployments.restores import unfinished
+from gary.core.deployments.data.data_check import misplaced_data
+from gary.core.deployments.data.data_moves import services_of
+from gary.core.deployments.data.home_nodes import home_of
+from gary.core.deployments.data.replicated_groups import (
+    GroupSpec,
+    is_former_released,
+    is_released,
+    is_replicating,
+    mode_of,
+)
+from gary.core.deployments.data.restores import unfinished
 from gary.core.failover.protocol import (
     RENEW_S,
     WAIT_S,

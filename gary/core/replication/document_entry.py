@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from gary.core.deployments.data_moves import services_of
-from gary.core.deployments.document import Draft
-from gary.core.deployments.final_exits import inherit_completion
-from gary.core.deployments.home_records import take_home
-from gary.core.deployments.replicated_groups import GroupSpec, can_continue, is_released, stored_sources, turn_of
+from gary.core.deployments.containers.final_exits import inherit_completion
+from gary.core.deployments.data.data_moves import services_of
+from gary.core.deployments.data.home_records import take_home
+from gary.core.deployments.data.replicated_groups import GroupSpec, can_continue, is_released, stored_sources, turn_of
+from gary.core.deployments.documents.document import Draft
 from gary.core.failover.records import GroupEntry
 from gary.core.replication.participant import Participant
 from gary.identity import NodeId, index_of

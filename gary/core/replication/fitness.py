@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
-from gary.core.deployments.addresses import networks_of
-from gary.core.deployments.data_moves import refusal_to_receive, services_of
-from gary.core.deployments.placement import NO_NETWORKS, objection, requirement, supports
-from gary.core.deployments.state import State
+from gary.core.deployments.data.data_moves import refusal_to_receive, services_of
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.networks.addresses import networks_of
+from gary.core.deployments.scheduling.placement import NO_NETWORKS, objection, requirement, supports
 from gary.core.replication.grades import Fitness, Grade
 from gary.host_faults import Condition, HostFault
 from gary.identity import NodeId, Slot

@@ -11,11 +11,11 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 
 from gary.core.data_requests import DataOwner
+from gary.core.deployments.data.home_nodes import home_of
+from gary.core.deployments.data.replicated_groups import belongs_elsewhere, is_replicating
+from gary.core.deployments.data.restores import unfinished
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.home_nodes import home_of
 from gary.core.deployments.node_interface import MissingContent
-from gary.core.deployments.replicated_groups import belongs_elsewhere, is_replicating
-from gary.core.deployments.restores import unfinished
 from gary.core.failover.protocol import (
     LEASE_S,
     RENEW_S,

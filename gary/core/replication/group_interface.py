@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Protocol
 
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.state import State
+from gary.core.deployments.documents.state import State
 from gary.core.failover.protocol import Record, Voter
 from gary.core.failover.records import SavedGroup
 from gary.core.replication.local_store import LocalStore

@@ -6,10 +6,10 @@ import math
 from collections import deque
 from dataclasses import replace
 
-from gary.core.deployments.data_check import unheard_owners
-from gary.core.deployments.data_moves import STOPPED_FOR_MOVE, services_of
-from gary.core.deployments.outages import ENGINE_NOTICE_S
-from gary.core.deployments.replicated_groups import is_replicating, replica_with_same_paths
+from gary.core.deployments.containers.outages import ENGINE_NOTICE_S
+from gary.core.deployments.data.data_check import unheard_owners
+from gary.core.deployments.data.data_moves import STOPPED_FOR_MOVE, services_of
+from gary.core.deployments.data.replicated_groups import is_replicating, replica_with_same_paths
 from gary.core.failover.protocol import RENEW_S, Position, Record, hand_over, reaches_minimum, revise, step_down
 from gary.core.failover.records import Kind, Stage, name_of
 from gary.core.replication.document_entry import publish

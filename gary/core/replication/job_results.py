@@ -10,10 +10,10 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass, replace
 
+from gary.core.deployments.containers.restart_backoff import run_id
+from gary.core.deployments.data.replicated_groups import is_replicating
+from gary.core.deployments.documents.state import PromiseState
 from gary.core.deployments.node_interface import UncopiedResult
-from gary.core.deployments.replicated_groups import is_replicating
-from gary.core.deployments.restart_backoff import run_id
-from gary.core.deployments.state import PromiseState
 from gary.core.failover.protocol import Term
 from gary.core.failover.records import FLUSHES_SINCE, Kind, Report
 from gary.core.replication.flushes import Flush

@@ -6,7 +6,7 @@ import math
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 
-from gary.core.deployments.host_networks import attachments
+from gary.core.deployments.networks.host_networks import attachments
 from gary.core.failover.protocol import LEASE_S, RENEW_S, Record, grant, holds_lease, upholds_minimum
 from gary.core.failover.records import Kind, Report
 from gary.core.fence_requests import ActivateLease, CloseFence, FenceRequest, PrepareLease, RemoveFence

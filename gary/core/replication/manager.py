@@ -9,10 +9,10 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from gary.core import stored_records
+from gary.core.deployments.data.replicated_groups import group_with, is_replicating, replicated_groups
 from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.node_interface import MissingContent, UncopiedResult
-from gary.core.deployments.replicated_groups import group_with, is_replicating, replicated_groups
-from gary.core.deployments.state import State
 from gary.core.failover.protocol import Voter, step_down
 from gary.core.failover.records import SavedGroup, Stage, decode_report, decode_saved, encode_saved
 from gary.core.fence_requests import RemoveFence

@@ -8,11 +8,11 @@ from dataclasses import replace
 
 from gary.core import stored_records
 from gary.core.data_requests import DataOwner
-from gary.core.deployments.data_mounts import data_left_behind, data_mounts
-from gary.core.deployments.data_moves import services_of
+from gary.core.deployments.data.data_mounts import data_left_behind, data_mounts
+from gary.core.deployments.data.data_moves import services_of
+from gary.core.deployments.data.replicated_groups import GroupSpec, is_replicating, replicated_groups
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.replicated_groups import GroupSpec, is_replicating, replicated_groups
-from gary.core.deployments.state import State
+from gary.core.deployments.documents.state import State
 from gary.core.failover.protocol import (
     BOOT_WAIT_S,
     NO_TERM,

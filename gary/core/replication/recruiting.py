@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from gary.core.deployments.assignment import live_members
-from gary.core.deployments.data_moves import services_of
-from gary.core.deployments.placement import is_suitable
+from gary.core.deployments.data.data_moves import services_of
+from gary.core.deployments.scheduling.assignment import live_members
+from gary.core.deployments.scheduling.placement import is_suitable
 from gary.core.failover.protocol import Record, change_voters, revise
 from gary.core.replication.choices import OTHER_VOTERS, choose_holders, choose_voters
 from gary.core.replication.declined_nodes import DeclinedNodes

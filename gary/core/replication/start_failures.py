@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import math
 
-from gary.core.deployments.dependencies import awaited_before_start
-from gary.core.deployments.restart_backoff import RestartState
-from gary.core.deployments.state import Promise, PromiseState, State
+from gary.core.deployments.containers.dependencies import awaited_before_start
+from gary.core.deployments.containers.restart_backoff import RestartState
+from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.replication.group_interface import CheckedGroup
 from gary.identity import NodeId, Slot, service_of
 from gary.reasons import ReasonCode, code_of, describe

@@ -21,7 +21,7 @@ from gary.cluster_socket.base import ListedContainer, ListedNetwork, ListedServi
 from gary.cluster_socket.docker_api import DockerApi, Refusal, parse_filters
 from gary.cluster_socket.http_server import CONNECTIONS_MAX
 from gary.cluster_socket.supervisor import SocketSupervisor
-from gary.core.deployments.routing import Routing, decode_routing, encode_routing
+from gary.core.deployments.networks.routing import Routing, decode_routing, encode_routing
 
 OWN = "ab" * 32
 NETWORKS = (ListedNetwork("proxy", "proxy", "10.130.0.0/20"), ListedNetwork("edge_back", "back", "10.131.0.0/20"))

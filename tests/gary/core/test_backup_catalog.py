@@ -15,7 +15,7 @@ from gary.core.backup_requests import Snapshot
 from gary.core.backups import catalog
 from gary.core.backups.catalog import BackupName, Manifest, Role
 from gary.core.backups.history import due_at_s
-from gary.core.deployments.backup_records import (
+from gary.core.deployments.data.backup_records import (
     BackupRecord,
     RepositoryCheck,
     decode_backup,

@@ -13,8 +13,8 @@ from gary import formats
 from gary.core.commands.mounts.coverage import Coverage, paths_to_judge, plan_coverage
 from gary.core.commands.mounts.path_owners import PathOwners
 from gary.core.commands.mounts.path_search import PathSearchResult
-from gary.core.deployments.data_mounts import is_replicated_path
-from gary.core.deployments.state import State
+from gary.core.deployments.data.data_mounts import is_replicated_path
+from gary.core.deployments.documents.state import State
 from gary.core.host_policy import Policy
 from gary.core.path_search import PROJECT, HashedPath, SearchShared, trail
 from gary.errors import CommandError

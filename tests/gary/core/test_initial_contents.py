@@ -10,9 +10,9 @@ from gary.core.commands.deploy_warnings import failover_warnings
 from gary.core.commands.mounts.carry_over import former_sources, with_host_paths
 from gary.core.commands.mounts.initial_contents import Hosts, plan_initial_contents
 from gary.core.commands.mounts.path_search import PathSearchResult
-from gary.core.deployments.initial_contents import with_versions
-from gary.core.deployments.placement import AvailableResources
-from gary.core.deployments.state import Home, Promise, PromiseState, State
+from gary.core.deployments.data.initial_contents import with_versions
+from gary.core.deployments.documents.state import Home, Promise, PromiseState, State
+from gary.core.deployments.scheduling.placement import AvailableResources
 from gary.errors import CommandError
 from gary.identity import Claim, Generation
 from gary.spec import Mount, MountType, Partition, Payload, Service, Spec

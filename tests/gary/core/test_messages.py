@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.deployments.placement import AvailableResources, Requirement
+from gary.core.deployments.scheduling.placement import AvailableResources, Requirement
 from gary.core.messages import (
     Acceptance,
     Acquaintance,

@@ -10,8 +10,8 @@ import pytest
 from crdt import CorruptReplica
 from gary.core.advertising import Settings
 from gary.core.boot import EPOCH_MAX, Boot
-from gary.core.deployments.document import Document
-from gary.core.deployments.document_compaction import facts_to_copy
+from gary.core.deployments.documents.document import Document
+from gary.core.deployments.documents.document_compaction import facts_to_copy
 from gary.core.messages import Request, Response, decode, encode
 from gary.core.node import Node
 from gary.core.rpc import RequestServer

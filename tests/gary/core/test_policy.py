@@ -12,7 +12,14 @@ from hypothesis import strategies as st
 
 from gary import config
 from gary.core.capabilities import Capabilities
-from gary.core.deployments.placement import AvailableResources, Vacancy, distribute, is_suitable, refusal, requirement
+from gary.core.deployments.scheduling.placement import (
+    AvailableResources,
+    Vacancy,
+    distribute,
+    is_suitable,
+    refusal,
+    requirement,
+)
 from gary.core.host_policy import Access, HostUse, Policy, declined_kinds, host_use
 from gary.core.messages import Offer, decode, encode
 from gary.daemon.host_access import check_links, policy_of

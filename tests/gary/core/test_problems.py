@@ -10,8 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary.core.commands import status_json
-from gary.core.deployments.problems import problems
-from gary.core.deployments.state import State
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.health.problems import problems
 from gary.host_faults import HostFault
 from gary.spec import Port
 from tests.gary.core.test_views import TWO, report

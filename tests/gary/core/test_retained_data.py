@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from gary.core.deployments.state import Home
+from gary.core.deployments.documents.state import Home
 from gary.core.retained_data import RetainedData
 from gary.storage.base import Table
 from gary.storage.memory import MemoryStorage

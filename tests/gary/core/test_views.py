@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from gary.core.commands import status_json
-from gary.core.deployments.restart_backoff import RestartState
-from gary.core.deployments.state import DocumentMember, Home, PromiseState, Role
+from gary.core.deployments.containers.restart_backoff import RestartState
+from gary.core.deployments.documents.state import DocumentMember, Home, PromiseState, Role
 from gary.identity import NodeId
 from gary.runtime.base import Container, ContainerState, Labels, PublishedPort
 from gary.spec import Mount, MountType, Partition, RuntimeName

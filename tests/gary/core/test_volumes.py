@@ -11,7 +11,7 @@ from gary.core.clock import DEADLINE, Clock
 from gary.core.commands.command import Command
 from gary.core.commands.volumes import VolumeCommands, slots_needing
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.state import Home, Move
+from gary.core.deployments.documents.state import Home, Move
 from gary.core.effects import RequestIo, SetAlarm
 from gary.core.io_requests import IoRequests, ListVolumes, RemoveVolume, VolumesSeen
 from gary.core.volumes import COUNT_AGAIN_S, SIZES_TIMEOUT_S, Volumes

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 from gary.core.agent import Agent, Settings
 from gary.core.boot import boot
-from gary.core.deployments.state import State
+from gary.core.deployments.documents.state import State
 from gary.core.effects import Reply
 from gary.core.enrolment import Enrolment
 from gary.core.tombstones import Tombstones

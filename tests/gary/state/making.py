@@ -81,7 +81,7 @@ def unpack(commit: str, directory: Path) -> None:
     """Extract the source of ``commit`` into ``directory``, and lower its threshold for document compaction."""
     archive = subprocess.run(["git", "archive", commit], cwd=REPOSITORY, capture_output=True, check=True)
     subprocess.run(["tar", "--extract"], cwd=directory, input=archive.stdout, check=True)
-    module, setting = directory / "gary/core/deployments/document_compaction.py", "CHANGES_PER_EPOCH = "
+    (module,), setting = directory.glob("gary/core/deployments/**/document_compaction.py"), "CHANGES_PER_EPOCH = "
     lowered, count = re.subn(rf"(?m)^{setting}\d+$", f"{setting}{CHANGES_PER_EPOCH}", module.read_text())
     assert count == 1, f"{module} does not set the threshold"
     module.write_text(lowered)

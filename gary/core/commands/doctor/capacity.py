@@ -13,7 +13,7 @@ from enum import StrEnum
 from gary.core.commands.doctor.facts import CapacityFacts, HostFacts
 from gary.core.commands.doctor.findings import Finding, Severity, format_bytes
 from gary.core.commands.node_names import listed
-from gary.core.deployments.placement import DEFAULT_MEMORY_BYTES
+from gary.core.deployments.scheduling.placement import DEFAULT_MEMORY_BYTES
 from gary.core.node_profile import CPU_DIGITS, Amounts
 from gary.shell_commands import shell_command
 

@@ -39,7 +39,7 @@ from gary.core.commands.replication.survey import Survey, survey_all
 from gary.core.commands.status_json import with_last_known_names
 from gary.core.commands.upgrade import formats_by_node
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.problems import of_fault
+from gary.core.deployments.health.problems import of_fault
 from gary.core.io_requests import DiskFacts, InspectDisk, ListRoutes, MeasureLogs, ProbePort, ProbeTunnel
 from gary.core.node_profile import PROTOCOL
 from gary.identity import NodeId, service_of

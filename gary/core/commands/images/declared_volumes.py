@@ -8,7 +8,7 @@ from typing import Final
 from gary.core.commands.images.lookup import LookupContext
 from gary.core.commands.images.member_engines import Answer, ImageIoRequest
 from gary.core.content.io_requests import InspectImage, Pull
-from gary.core.deployments.state import State
+from gary.core.deployments.documents.state import State
 from gary.errors import CommandError
 from gary.identity import NodeId, service_of
 from gary.spec import Pin, Service

@@ -31,7 +31,7 @@ from gary.core.content.artifacts import variant_for
 from gary.core.content.io_requests import Find, IssueTicket, Presence
 from gary.core.content.tickets import TicketOwner
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.state import State
+from gary.core.deployments.documents.state import State
 from gary.errors import CommandError, ErrorCode
 from gary.formats import PINS
 from gary.identity import service_of

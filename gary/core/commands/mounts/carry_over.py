@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 
 from gary import spec as specs
-from gary.core.deployments.state import PromiseState, State
+from gary.core.deployments.documents.state import PromiseState, State
 from gary.identity import service_of
 from gary.spec import Mount, MountType, Service, Spec
 from gary.spec.host_data import FILE, has_initial_contents, is_within, relative_path_suffix

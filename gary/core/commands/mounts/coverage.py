@@ -15,8 +15,8 @@ from itertools import permutations
 
 from gary.core.commands.mounts.path_owners import PathOwners, is_drop_folder, is_known_data, may_hold_data
 from gary.core.commands.node_names import listed
-from gary.core.deployments.data_mounts import is_replicated_path, uncopied_data
-from gary.core.deployments.state import State
+from gary.core.deployments.data.data_mounts import is_replicated_path, uncopied_data
+from gary.core.deployments.documents.state import State
 from gary.errors import CommandError, ErrorCode
 from gary.identity import service_of
 from gary.spec import Mode, Mount, MountType, Partition, Replicate, RuntimeName, Service, Spec, sharing, sources

@@ -11,10 +11,10 @@ from dataclasses import replace
 
 from gary.core.commands.mounts.initial_contents import Hosts, MountPlan
 from gary.core.commands.mounts.path_search import PathSearchResult
-from gary.core.deployments.home_nodes import home_of
-from gary.core.deployments.placement import is_suitable
-from gary.core.deployments.replicated_groups import GroupSpec, replicated_groups
-from gary.core.deployments.state import State
+from gary.core.deployments.data.home_nodes import home_of
+from gary.core.deployments.data.replicated_groups import GroupSpec, replicated_groups
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.scheduling.placement import is_suitable
 from gary.errors import CommandError, ErrorCode
 from gary.identity import Generation, NodeId, index_of, service_of
 from gary.spec import Mount, MountType, Spec, sources

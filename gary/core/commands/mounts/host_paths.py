@@ -8,10 +8,14 @@ from dataclasses import dataclass, replace
 from gary.core.commands.mounts.initial_contents import Hosts, MountPlan
 from gary.core.commands.mounts.path_search import PathSearchResult
 from gary.core.commands.node_names import listed
-from gary.core.deployments.data_mounts import is_replicated_path
-from gary.core.deployments.missing_mount_directories import excluded_directories, known_paths, without_used_directories
-from gary.core.deployments.placement import is_suitable
-from gary.core.deployments.state import State
+from gary.core.deployments.data.data_mounts import is_replicated_path
+from gary.core.deployments.data.missing_mount_directories import (
+    excluded_directories,
+    known_paths,
+    without_used_directories,
+)
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.scheduling.placement import is_suitable
 from gary.identity import Generation, NodeId, service_of
 from gary.spec import Mode, Mount, MountType, NewDirectory, Service, Spec
 from gary.spec.host_data import belongs_to_system, host_sources, is_within

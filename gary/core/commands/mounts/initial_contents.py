@@ -15,10 +15,10 @@ from gary.core.commands.mounts.carry_over import (
 )
 from gary.core.commands.mounts.path_search import PathSearchResult
 from gary.core.commands.node_names import listed
-from gary.core.deployments.data_mounts import is_replicated_path
-from gary.core.deployments.home_nodes import group_of, home_of, slots_on_same_host
-from gary.core.deployments.placement import AvailableResources, after, is_suitable, refusal, requirement
-from gary.core.deployments.state import State
+from gary.core.deployments.data.data_mounts import is_replicated_path
+from gary.core.deployments.data.home_nodes import group_of, home_of, slots_on_same_host
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.scheduling.placement import AvailableResources, after, is_suitable, refusal, requirement
 from gary.errors import CommandError, ErrorCode
 from gary.frozen_text import IN_PLACE, ORIGINAL_AT
 from gary.identity import Generation, NodeId, Slot, service_of

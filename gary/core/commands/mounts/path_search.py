@@ -11,7 +11,7 @@ from typing import Any
 from gary.core.commands.command import Command, Json
 from gary.core.commands.images.member_engines import rejecting_invalid_arguments
 from gary.core.commands.node_interface import CommandedNode
-from gary.core.deployments.state import Home
+from gary.core.deployments.documents.state import Home
 from gary.core.host_policy import normalised
 from gary.core.path_search import HIDDEN, HashedPath, Search, SearchShared, salted_hash, trail
 from gary.errors import CommandError, ErrorCode

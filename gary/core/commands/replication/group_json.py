@@ -11,9 +11,9 @@ from gary.core.commands.replication.member_reports import MOVE, ListedSnapshot, 
 from gary.core.commands.replication.survey import Survey
 from gary.core.commands.status_json import with_last_known_names
 from gary.core.commands.volume_names import store_name
-from gary.core.deployments.data_mounts import data_left_behind
+from gary.core.deployments.data.data_mounts import data_left_behind
+from gary.core.deployments.data.home_nodes import home_of
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.home_nodes import home_of
 from gary.core.failover.protocol import reaches_minimum
 from gary.core.replication.fitness import SelfReport, fitness_of, is_worth_moving
 from gary.core.replication.grades import Grade

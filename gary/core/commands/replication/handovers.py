@@ -10,11 +10,11 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.replication.group_json import GroupJson
 from gary.core.commands.replication.member_reports import MOVE, operation_id
 from gary.core.commands.replication.survey import STATUS_HINT, Survey
-from gary.core.deployments.data_mounts import data_left_behind
-from gary.core.deployments.data_moves import refusal_to_receive
+from gary.core.deployments.data.data_mounts import data_left_behind
+from gary.core.deployments.data.data_moves import refusal_to_receive
+from gary.core.deployments.data.replicated_groups import group_with
+from gary.core.deployments.data.restores import unfinished
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.replicated_groups import group_with
-from gary.core.deployments.restores import unfinished
 from gary.core.moves.planning import REASONS_SHOWN_MAX, ranked_targets
 from gary.core.replication.fitness import SelfReport, fitness_of
 from gary.core.replication.grades import Grade

@@ -21,10 +21,10 @@ from gary.core.commands.replication.survey import (
     local_group,
     survey_for,
 )
-from gary.core.deployments.data_mounts import data_left_behind
-from gary.core.deployments.data_moves import services_of
+from gary.core.deployments.data.data_mounts import data_left_behind
+from gary.core.deployments.data.data_moves import services_of
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.placement import refusal, requirement
+from gary.core.deployments.scheduling.placement import refusal, requirement
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
 from gary.shell_commands import shell_command

@@ -19,8 +19,8 @@ from gary.core.commands.replication.survey import (
     survey_for,
     surveys_named,
 )
+from gary.core.deployments.data.restores import unfinished
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.restores import unfinished
 from gary.core.failover.protocol import Position, descends
 from gary.core.failover.records import Snapshot, decode_position
 from gary.core.replication.history import is_in_lineage, kept_snapshots

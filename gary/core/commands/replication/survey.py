@@ -11,16 +11,16 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.commands.replication.member_reports import ListedSnapshot, MemberReport, decode, encode, own_report
 from gary.core.commands.scatter_gather import gather
-from gary.core.deployments.assignment import live_members
-from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.replicated_groups import (
+from gary.core.deployments.data.replicated_groups import (
     GroupSpec,
     is_replicating,
     replicated_groups,
     stored_sources,
     would_split,
 )
-from gary.core.deployments.state import State
+from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.scheduling.assignment import live_members
 from gary.core.failover.protocol import Record
 from gary.core.replication.fitness import SelfReport, fitness_of
 from gary.core.replication.grades import Fitness

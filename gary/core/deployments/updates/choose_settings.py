@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from gary import spec as specs
-from gary.core.deployments.state import Promise, State
+from gary.core.deployments.documents.state import Promise, State
 from gary.spec import Condition, FailureAction, MountType, Order, RestartPolicy, RuntimeName, Service, Spec, Update
 
 

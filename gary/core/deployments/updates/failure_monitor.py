@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
-from gary.core.deployments.assignment import is_wanted
-from gary.core.deployments.cluster_view import ClusterView
-from gary.core.deployments.document import Draft
+from gary.core.deployments.containers.restart_backoff import RestartState
+from gary.core.deployments.documents.document import Draft
+from gary.core.deployments.documents.state import Promise, PromiseState, Stage, State, UpdateStatus
 from gary.core.deployments.next_evaluation import WakeUp
-from gary.core.deployments.restart_backoff import RestartState
-from gary.core.deployments.state import Promise, PromiseState, Stage, State, UpdateStatus
+from gary.core.deployments.scheduling.assignment import is_wanted
+from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.updates.choose_settings import plan
 from gary.core.deployments.updates.replica_order import delay_s
 from gary.core.deployments.updates.slot_status import is_monitored, update_status_for

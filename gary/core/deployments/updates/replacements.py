@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from gary.core.deployments.attachments import reason_to_decline
-from gary.core.deployments.document import REASON_LENGTH_MAX
+from gary.core.deployments.containers.reconciler import FAILURES_TO_FAIL, Containers
+from gary.core.deployments.containers.restart_backoff import RestartState, failed
+from gary.core.deployments.documents.document import REASON_LENGTH_MAX
+from gary.core.deployments.documents.state import Promise, State
+from gary.core.deployments.networks.attachments import reason_to_decline
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode, MissingContent
-from gary.core.deployments.reconciler import FAILURES_TO_FAIL, Containers
-from gary.core.deployments.restart_backoff import RestartState, failed
-from gary.core.deployments.state import Promise, State
 from gary.core.deployments.updates.failure_monitor import UpdateMonitor
 from gary.core.deployments.updates.replica_order import obstacle
 from gary.identity import DeploymentId, Slot, service_of

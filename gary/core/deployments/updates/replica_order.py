@@ -13,14 +13,14 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 
-from gary.core.deployments.assignment import current_slots, live_promises
-from gary.core.deployments.cluster_view import ClusterView
-from gary.core.deployments.faulty_hosts import cannot_update
-from gary.core.deployments.placement import AvailableResources, refusal, requirement
-from gary.core.deployments.state import Promise, PromiseState, State
+from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.scheduling.assignment import current_slots, live_promises
+from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.core.deployments.scheduling.faulty_hosts import cannot_update
+from gary.core.deployments.scheduling.placement import AvailableResources, refusal, requirement
+from gary.core.deployments.scheduling.view_cache import cached_per_view
 from gary.core.deployments.updates.choose_settings import parallelism, plan
 from gary.core.deployments.updates.slot_status import failed_updates, is_halted
-from gary.core.deployments.view_cache import cached_per_view
 from gary.identity import Slot, service_of
 from gary.spec import Service
 

@@ -11,9 +11,9 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
 from gary import spec as specs
-from gary.core.deployments.cluster_view import ClusterView
-from gary.core.deployments.external_secret_values import rolled_back_files
-from gary.core.deployments.state import Rollback, State
+from gary.core.deployments.documents.state import Rollback, State
+from gary.core.deployments.generations.external_secret_values import rolled_back_files
+from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.updates.choose_settings import is_job, plan
 from gary.core.deployments.updates.slot_status import failed_updates, is_halted
 from gary.identity import Generation

@@ -10,9 +10,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from gary.core.deployments.assignment import is_wanted
-from gary.core.deployments.cluster_view import ClusterView
-from gary.core.deployments.state import Promise, Stage, State, UpdateStatus
+from gary.core.deployments.documents.state import Promise, Stage, State, UpdateStatus
+from gary.core.deployments.scheduling.assignment import is_wanted
+from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.updates.choose_settings import plan
 from gary.identity import Generation, Slot, service_of, slot_order
 from gary.spec import FailureAction, Mode, Service, Update

@@ -10,23 +10,30 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 
-from gary.core.deployments.assignment import (
-    reason_not_to_start,
-)
-from gary.core.deployments.cluster_view import ClusterView
-from gary.core.deployments.container_operations import ContainerOperations, stop_grace_period_s
-from gary.core.deployments.data_check import misplaced_data, missing_data
-from gary.core.deployments.dependencies import awaited
-from gary.core.deployments.document import Draft
-from gary.core.deployments.next_evaluation import WakeUp
-from gary.core.deployments.node_interface import MemberNode
-from gary.core.deployments.outages import (
+from gary.core.deployments.containers.container_operations import ContainerOperations, stop_grace_period_s
+from gary.core.deployments.containers.dependencies import awaited
+from gary.core.deployments.containers.outages import (
     ENGINE_FAILOVER_S,
     engine_down_since,
 )
-from gary.core.deployments.reconciler import FAILURES_TO_FAIL, Containers, Start, Stop, outcome, promised_container
-from gary.core.deployments.restart_backoff import RestartState, reset
-from gary.core.deployments.state import Promise, PromiseState, State
+from gary.core.deployments.containers.reconciler import (
+    FAILURES_TO_FAIL,
+    Containers,
+    Start,
+    Stop,
+    outcome,
+    promised_container,
+)
+from gary.core.deployments.containers.restart_backoff import RestartState, reset
+from gary.core.deployments.data.data_check import misplaced_data, missing_data
+from gary.core.deployments.documents.document import Draft
+from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.next_evaluation import WakeUp
+from gary.core.deployments.node_interface import MemberNode
+from gary.core.deployments.scheduling.assignment import (
+    reason_not_to_start,
+)
+from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.updates.choose_settings import starts_first
 from gary.core.deployments.updates.failure_monitor import UpdateMonitor
 from gary.core.deployments.updates.replacements import (

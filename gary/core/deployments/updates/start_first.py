@@ -10,10 +10,10 @@ import math
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from gary.core.deployments.containers.reconciler import Operation, Wanted, operations
+from gary.core.deployments.containers.restart_backoff import RestartState, failed, observe, reset, settles_at_s
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.next_evaluation import WakeUp
-from gary.core.deployments.reconciler import Operation, Wanted, operations
-from gary.core.deployments.restart_backoff import RestartState, failed, observe, reset, settles_at_s
-from gary.core.deployments.state import State
 from gary.identity import Generation, NodeId, Slot, service_of
 from gary.runtime.base import Container, ContainerState
 

@@ -7,15 +7,15 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from ipaddress import IPv4Address, IPv4Network
 
-from gary.core.deployments.address_claims import (
+from gary.core.deployments.documents.state import PromiseState, State
+from gary.core.deployments.networks.address_claims import (
     NETWORKS_SINCE,
     Claims,
     claims,
     record_claims,
 )
-from gary.core.deployments.addresses import networks_of
-from gary.core.deployments.host_networks import clients, network_id, private_networks
-from gary.core.deployments.state import PromiseState, State
+from gary.core.deployments.networks.addresses import networks_of
+from gary.core.deployments.networks.host_networks import clients, network_id, private_networks
 from gary.identity import Generation, NodeId, Slot
 from gary.network.base import PrivateNetwork
 from gary.spec import DEFAULT_NETWORK, Network, Service

@@ -9,7 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.deployments.address_holders import (
+from gary.core.deployments.documents.state import PromiseState, State
+from gary.core.deployments.networks.address_holders import (
     grade,
     holder_of,
     live_holder,
@@ -19,9 +20,14 @@ from gary.core.deployments.address_holders import (
     successors,
     valid_holds,
 )
-from gary.core.deployments.address_holds import PROBLEM_LENGTH_MAX, AddressHold, HoldState, decode_hold, encode_hold
-from gary.core.deployments.cluster_view import ClusterView
-from gary.core.deployments.state import PromiseState, State
+from gary.core.deployments.networks.address_holds import (
+    PROBLEM_LENGTH_MAX,
+    AddressHold,
+    HoldState,
+    decode_hold,
+    encode_hold,
+)
+from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.host_faults import HostFault
 from gary.identity import NodeId
 from gary.spec import Port

@@ -10,7 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.deployments.assignment import (
+from gary.core.deployments.documents.state import UNASSIGNED_MAX, DocumentMember, Promise, PromiseState, Role
+from gary.core.deployments.scheduling.assignment import (
     Withdrawal,
     assignment_of,
     assignments,
@@ -26,9 +27,8 @@ from gary.core.deployments.assignment import (
     wanted_slots,
     witnesses_needed,
 )
-from gary.core.deployments.cluster_view import ClusterView
-from gary.core.deployments.failover_delay import failover_delay_s
-from gary.core.deployments.state import UNASSIGNED_MAX, DocumentMember, Promise, PromiseState, Role
+from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.core.deployments.scheduling.failover_delay import failover_delay_s
 from gary.identity import Claim, Generation, NodeId, Slot
 from gary.spec import Mode, Mount, MountType, Partition, Spec
 from tests.gary.facts import G1, G2, NODES, A, B, C, Copy, D, E, members, merge_all, promise, service, spec, state, view

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from ipaddress import IPv4Address, IPv4Network
 
-from gary.core.deployments.host_networks import attachments
-from gary.core.deployments.state import Home, PromiseState
+from gary.core.deployments.documents.state import Home, PromiseState
+from gary.core.deployments.networks.host_networks import attachments
 from gary.network.base import Ingress, VirtualAddress
 from gary.spec import Mount, MountType, Partition
 from gary.spec.model import Alias, EndpointMode, Network, Port

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from gary.core.deployments.placement import AvailableResources, Vacancy, distribute
+from gary.core.deployments.scheduling.placement import AvailableResources, Vacancy, distribute
 from gary.identity import NodeId
 from gary.spec import Constraint, Mount, MountType, Partition, Service
 

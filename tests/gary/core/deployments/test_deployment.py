@@ -8,13 +8,13 @@ from dataclasses import replace
 import pytest
 
 from gary.core.cluster import NodeChange
+from gary.core.deployments.containers.outages import ENGINE_FAILOVER_S, ENGINE_NOT_RESPONDING
+from gary.core.deployments.data.home_nodes import HOMES_SINCE
 from gary.core.deployments.deployment import NEWS_TIMEOUT_S, RESEND_INTERVAL_S, Deployment
-from gary.core.deployments.document_sync import AWAITED_COMPARE_S, COMPARE_S
-from gary.core.deployments.failover_delay import Timeouts
-from gary.core.deployments.home_nodes import HOMES_SINCE
-from gary.core.deployments.membership_proofs import digest, proofs
-from gary.core.deployments.outages import ENGINE_FAILOVER_S, ENGINE_NOT_RESPONDING
-from gary.core.deployments.state import Home, PromiseState
+from gary.core.deployments.documents.document_sync import AWAITED_COMPARE_S, COMPARE_S
+from gary.core.deployments.documents.membership_proofs import digest, proofs
+from gary.core.deployments.documents.state import Home, PromiseState
+from gary.core.deployments.scheduling.failover_delay import Timeouts
 from gary.core.messages import CallForVolunteers, Gone, Invitation, Offer, OrphanQuery, Released, Snapshot, Without
 from gary.identity import Generation, NodeId, Slot
 from gary.runtime.base import Container, ContainerState, Labels, StartRequest

@@ -11,11 +11,19 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.deployments.document import Draft
-from gary.core.deployments.document_entries import MAPS, Fact, decode_number, encode_carried
-from gary.core.deployments.document_write_rules import author_of, permit
-from gary.core.deployments.membership_proofs import proofs_of_instances
-from gary.core.deployments.state import DocumentMember, Grant, Promise, PromiseState, Role, State, TerminalStatus
+from gary.core.deployments.documents.document import Draft
+from gary.core.deployments.documents.document_entries import MAPS, Fact, decode_number, encode_carried
+from gary.core.deployments.documents.document_write_rules import author_of, permit
+from gary.core.deployments.documents.membership_proofs import proofs_of_instances
+from gary.core.deployments.documents.state import (
+    DocumentMember,
+    Grant,
+    Promise,
+    PromiseState,
+    Role,
+    State,
+    TerminalStatus,
+)
 from gary.identity import Claim, Generation
 from gary.spec import Mount, MountType, Partition, encode, fingerprint
 from tests.gary.facts import G1, G2, G3, INSTANCE, A, B, C, Copy, merge_all, promise, service, spec, state

@@ -10,9 +10,9 @@ from dataclasses import replace
 import pytest
 
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.document_compaction import EPOCHS_AHEAD_MAX, facts_to_copy
-from gary.core.deployments.document_sync import ASK_AGAIN_S
-from gary.core.deployments.state import PromiseState, Role
+from gary.core.deployments.documents.document_compaction import EPOCHS_AHEAD_MAX, facts_to_copy
+from gary.core.deployments.documents.document_sync import ASK_AGAIN_S
+from gary.core.deployments.documents.state import PromiseState, Role
 from gary.core.messages import Acquaintance, Behind, Invitation, Message, Snapshot, Sync
 from gary.identity import NodeId
 from gary.storage.base import AppendChanges, PutSnapshot

@@ -11,9 +11,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.deployments.assignment import assignments
-from gary.core.deployments.document import Draft
-from gary.core.deployments.document_compaction import (
+from gary.core.deployments.documents.document import Draft
+from gary.core.deployments.documents.document_compaction import (
     EPOCHS_AHEAD_MAX,
     GONE_MAX,
     SIZE_BYTES_PER_EPOCH,
@@ -23,9 +22,10 @@ from gary.core.deployments.document_compaction import (
     has_too_much_obsolete_data,
     is_reachable,
 )
-from gary.core.deployments.document_entries import MAPS, Fact, encode_carried
-from gary.core.deployments.document_write_rules import permit_in
-from gary.core.deployments.state import Promise, PromiseState, Role, TerminalStatus
+from gary.core.deployments.documents.document_entries import MAPS, Fact, encode_carried
+from gary.core.deployments.documents.document_write_rules import permit_in
+from gary.core.deployments.documents.state import Promise, PromiseState, Role, TerminalStatus
+from gary.core.deployments.scheduling.assignment import assignments
 from gary.identity import Generation, NodeId, rendezvous
 from gary.spec import Partition, fingerprint
 from tests.gary.epochs import begin, follow, hear, meet, write

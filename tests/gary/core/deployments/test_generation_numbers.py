@@ -6,9 +6,9 @@ from contextlib import suppress
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.deployments.generation_numbers import decode_numbering, encode_numbering
-from gary.core.deployments.history import PLACEHOLDERS_KEPT, add_generation
-from gary.core.deployments.history_records import Cause
+from gary.core.deployments.generations.generation_numbers import decode_numbering, encode_numbering
+from gary.core.deployments.generations.history import PLACEHOLDERS_KEPT, add_generation
+from gary.core.deployments.generations.history_records import Cause
 from gary.formats import READS
 from gary.identity import Generation
 from tests.gary.epochs import begin, meet, write

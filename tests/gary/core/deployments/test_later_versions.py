@@ -12,12 +12,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from crdt import Replica
-from gary.core.deployments.assignment import assignments, reason_to_withdraw
-from gary.core.deployments.document import Document
-from gary.core.deployments.document_compaction import facts_to_copy
-from gary.core.deployments.document_entries import MAPS, Place, register
-from gary.core.deployments.document_write_rules import permit, permit_in
-from gary.core.deployments.state import PromiseState, Role
+from gary.core.deployments.documents.document import Document
+from gary.core.deployments.documents.document_compaction import facts_to_copy
+from gary.core.deployments.documents.document_entries import MAPS, Place, register
+from gary.core.deployments.documents.document_write_rules import permit, permit_in
+from gary.core.deployments.documents.state import PromiseState, Role
+from gary.core.deployments.scheduling.assignment import assignments, reason_to_withdraw
 from gary.core.messages import Acceptance, Behind, CallForVolunteers, Invitation, Snapshot, Sync, TooOld
 from gary.identity import NodeId
 from gary.runtime.base import Container, ContainerState, Labels

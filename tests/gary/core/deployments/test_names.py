@@ -10,11 +10,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.deployments.addresses import SharedEndpoint
-from gary.core.deployments.container_names import container_name
-from gary.core.deployments.document_entries import GUESTS
-from gary.core.deployments.per_client_dns import OWN_NAME_ADDRESSES_MAX
-from gary.core.deployments.state import PromiseState, TerminalStatus
+from gary.core.deployments.containers.container_names import container_name
+from gary.core.deployments.documents.document_entries import GUESTS
+from gary.core.deployments.documents.state import PromiseState, TerminalStatus
+from gary.core.deployments.networks.addresses import SharedEndpoint
+from gary.core.deployments.networks.per_client_dns import OWN_NAME_ADDRESSES_MAX
 from gary.frozen_text import COMPLETED, PAUSED, STARTED, UNHEALTHY
 from gary.network.base import LABEL_LENGTH_MAX, default_host_name
 from gary.spec import Service, fingerprint

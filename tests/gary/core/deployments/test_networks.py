@@ -11,8 +11,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.deployments.address_allocation import is_occupied
-from gary.core.deployments.address_claims import (
+from gary.core.deployments.documents.state import PromiseState, Role, State
+from gary.core.deployments.networks.address_allocation import is_occupied
+from gary.core.deployments.networks.address_claims import (
     ATTEMPTS_MAX,
     NETWORKS_SINCE,
     Claims,
@@ -20,9 +21,15 @@ from gary.core.deployments.address_claims import (
     claims,
     next_range,
 )
-from gary.core.deployments.addresses import MEMBER_SUBNETS, SPACE, Layout, RangeClaim, SubnetClaim, VirtualClaim
-from gary.core.deployments.host_networks import private_networks
-from gary.core.deployments.state import PromiseState, Role, State
+from gary.core.deployments.networks.addresses import (
+    MEMBER_SUBNETS,
+    SPACE,
+    Layout,
+    RangeClaim,
+    SubnetClaim,
+    VirtualClaim,
+)
+from gary.core.deployments.networks.host_networks import private_networks
 from gary.core.messages import Acceptance, Invitation
 from gary.identity import Generation, NodeId
 from gary.spec import RuntimeName

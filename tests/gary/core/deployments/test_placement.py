@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.deployments.placement import (
+from gary.core.deployments.scheduling.placement import (
     DEFAULT_MEMORY_BYTES,
     AvailableResources,
     Call,

@@ -5,8 +5,8 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.deployments.membership_proofs import digest, is_proven, proof_of_instance, proofs
-from gary.core.deployments.state import Grant, State
+from gary.core.deployments.documents.membership_proofs import digest, is_proven, proof_of_instance, proofs
+from gary.core.deployments.documents.state import Grant, State
 from gary.identity import Generation
 from tests.gary.facts import G1, INSTANCE, A, B, C, spec, state
 

@@ -7,7 +7,7 @@ from ipaddress import IPv4Network
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.deployments.range_set import RangeSet
+from gary.core.deployments.networks.range_set import RangeSet
 
 RANGES = st.builds(
     lambda third, prefix: IPv4Network((f"10.0.{third}.0", prefix), strict=False),

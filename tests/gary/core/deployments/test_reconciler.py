@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.deployments.reconciler import Operation, Start, Stop, Wanted, by_slot, operations, outcome
-from gary.core.deployments.restart_backoff import (
+from gary.core.deployments.containers.reconciler import Operation, Start, Stop, Wanted, by_slot, operations, outcome
+from gary.core.deployments.containers.restart_backoff import (
     BACKOFF_S_MAX,
     SETTLE_S,
     STEADY_S,
@@ -20,7 +20,7 @@ from gary.core.deployments.restart_backoff import (
     observe,
     settles_at_s,
 )
-from gary.core.deployments.state import Promise, PromiseState
+from gary.core.deployments.documents.state import Promise, PromiseState
 from gary.frozen_text import UNHEALTHY
 from gary.runtime.base import Container, ContainerState, Health, Labels
 from gary.spec import Healthcheck, RestartCondition, RestartPolicy, Service

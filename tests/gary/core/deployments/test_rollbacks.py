@@ -10,9 +10,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary.core.commands.updates import updates, warnings
-from gary.core.deployments.document_compaction import facts_to_copy
-from gary.core.deployments.history import ROLLBACKS_KEPT
-from gary.core.deployments.state import Stage, State, UpdateStatus
+from gary.core.deployments.documents.document_compaction import facts_to_copy
+from gary.core.deployments.documents.state import Stage, State, UpdateStatus
+from gary.core.deployments.generations.history import ROLLBACKS_KEPT
 from gary.core.deployments.updates.rollbacks import rollback_plan
 from gary.identity import Generation, NodeId, next_clock
 from gary.spec import FailureAction, Mount, MountType, Order, Port, Update

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.deployments.state import Promise, PromiseState, State
+from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.updates.replica_order import is_done, obstacle, waits_for
 from gary.identity import NodeId, Slot
 from gary.spec import Constraint, Port, Resources, RuntimeName, Service

@@ -9,10 +9,16 @@ import msgpack
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.deployments.cluster_view import ClusterView
-from gary.core.deployments.run_records import RUNS_KEPT, Run, RunRecord, RunResult, decode_runs, encode_runs
-from gary.core.deployments.scheduled_runs import current_record, due_at_s, lasting_records, recent_runs, record_with
-from gary.core.deployments.state import State
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.jobs.run_records import RUNS_KEPT, Run, RunRecord, RunResult, decode_runs, encode_runs
+from gary.core.deployments.jobs.scheduled_runs import (
+    current_record,
+    due_at_s,
+    lasting_records,
+    recent_runs,
+    record_with,
+)
+from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.identity import Generation
 from gary.spec import Service, Spec
 from gary.spec.schedules import CATCH_UP_S

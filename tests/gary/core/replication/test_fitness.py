@@ -11,8 +11,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.deployments.placement import AvailableResources
-from gary.core.deployments.state import State
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.scheduling.placement import AvailableResources
 from gary.core.replication.fitness import AssessingNode, Fitness, Grade, SelfReport, fitness_of, is_worth_moving
 from gary.host_faults import Condition, HostFault
 from gary.identity import Generation

@@ -1,0 +1,1 @@
+"""Run this node's slots: start and stop their containers, and keep its promises true."""

@@ -1,0 +1,117 @@
+"""Connection draining: take a container out of service before a planned stop.
+
+The container's promise has moved on or was withdrawn, so DNS names, service addresses and ingress ports no longer lead
+to it. Hosts need time to apply that. The stop signal is delayed until all live members have received the change, this
+host has updated its firewall rules and handed over its floating addresses, and then a little longer. There is no delay
+if no other replica is serving, because that would only lengthen the outage.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
+
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.networks.address_keys import may_overlap
+from gary.core.deployments.networks.traffic_targets import reachable, serves
+from gary.core.deployments.next_evaluation import WakeUp
+from gary.core.deployments.scheduling.assignment import current_slots
+from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.identity import Slot, service_of
+from gary.runtime.base import Container, ContainerState, Health
+
+DRAIN_S = 2.0
+"""How long a container keeps running once all members know of its stop, so load balancers and DNS caches drop it."""
+OVERLAP_DRAIN_S = 5.0
+"""The drain time if the replacement already serves. No replica is missing, so requests get longer to finish."""
+PROXY_DRAIN_S = 5.0
+"""The drain time if a proxy may send traffic to the container's own address. Traefik delays changes by up to 2 s."""
+HEARING_S_MAX = 10.0
+"""How long to wait for live members to acknowledge that a container was taken out of service."""
+ADDRESS_S_MAX = 30.0
+"""That wait if another node must first take a floating address, which may need a request to a provider."""
+LOOK_AGAIN_S = 0.25
+
+Wait = Callable[[], bool]
+"""A function that returns whether an awaited event has happened."""
+
+
+@dataclass(slots=True)
+class _Drain:
+    """The progress of draining one container.
+
+    ``waits``: the pending acknowledgements, which time out at ``until_s``. Once all have arrived, ``waits`` is empty
+    and ``until_s`` is the end of the drain time, ``duration_s``.
+    """
+
+    waits: Sequence[Wait]
+    until_s: float
+    duration_s: float
+
+    def next_check_s(self, now: float) -> float | None:
+        """Return when to check this drain again, or None if the container may be stopped now."""
+        if self.waits and now >= self.until_s:
+            return None
+        if self.waits and all(is_over() for is_over in self.waits):
+            self.waits, self.until_s = (), now + self.duration_s
+        if self.waits:
+            return now + LOOK_AGAIN_S
+        return self.until_s if now < self.until_s else None
+
+
+class Drains:
+    """Delays the stops of one deployment's containers until their traffic has drained. An agent restart resets this.
+
+    ``announce(until_s)`` returns functions that report whether all hosts have this node's latest changes. They are
+    polled until ``until_s``. ``has_proxy`` tells whether a cluster socket may list the deployment's containers.
+    """
+
+    def __init__(self, announce: Callable[[float], Sequence[Wait]], has_proxy: Callable[[], bool]) -> None:
+        self._announce = announce
+        self._has_proxy = has_proxy
+        self._drains: dict[str, _Drain] = {}
+
+    def draining(
+        self, state: State, view: ClusterView, surplus: Iterable[Container], now: float, wake_up: WakeUp
+    ) -> list[Container]:
+        """Return those of the ``surplus`` containers that are still draining and must not be stopped yet."""
+        former, self._drains = self._drains, {}
+        found = []
+        for container in filter(_may_have_traffic, surplus):
+            drain = former.get(container.id)
+            duration_s = _duration_s(state, view, container)
+            if drain is None and duration_s:
+                duration_s = max(duration_s, PROXY_DRAIN_S) if self._has_proxy() else duration_s
+                until_s = now + (ADDRESS_S_MAX if state.address_users else HEARING_S_MAX)
+                drain = _Drain(self._announce(until_s), until_s, duration_s)
+            if drain is None:
+                continue
+            self._drains[container.id] = drain
+            if duration_s and (check_s := drain.next_check_s(now)) is not None:
+                wake_up.by(check_s)
+                found.append(container)
+        return found
+
+
+def _may_have_traffic(container: Container) -> bool:
+    is_well = container.health in (Health.NONE, Health.HEALTHY) and not container.is_paused
+    return container.state is ContainerState.RUNNING and is_well
+
+
+def _duration_s(state: State, view: ClusterView, container: Container) -> float:
+    """Return how long ``container`` must drain before it is stopped; 0 if it needs no draining."""
+    slot = container.labels.slot
+    own = state.promise(view.node, slot)
+    if own is not None and serves(own):
+        service = state.promised(own)
+        return OVERLAP_DRAIN_S if service is not None and may_overlap(service) else 0.0
+    service = state.service(slot)
+    if not container.labels.wiring and not (service and service.floating_addresses):
+        return 0.0  # Gary sends it no traffic.
+    replicas = (other for other in current_slots(state, view) if service_of(other) == service_of(slot))
+    return DRAIN_S if any(_is_served(state, view, other) for other in replicas) else 0.0
+
+
+def _is_served(state: State, view: ClusterView, slot: Slot) -> bool:
+    promise = reachable(state, view, slot)
+    return promise is not None and serves(promise)

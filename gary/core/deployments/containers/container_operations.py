@@ -1,0 +1,117 @@
+"""Create, start and stop the containers of one deployment, and track the operations in progress."""
+
+from __future__ import annotations
+
+from gary import spec as specs
+from gary.core.deployments.containers.container_names import container_name
+from gary.core.deployments.containers.reconciler import (
+    Start,
+    Stop,
+)
+from gary.core.deployments.data.data_check import missing_data
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.networks.attachments import NetworkAttachments, network_attachments
+from gary.core.deployments.node_interface import MemberNode
+from gary.identity import DeploymentId, Generation, Slot, index_of, service_of
+from gary.runtime.base import Container, Labels, StartRequest
+from gary.spec import Service
+
+DEFAULT_GRACE_S = 10.0
+
+
+class ContainerOperations:
+    """Sends container operations to this node's engines, and remembers which slots have one in progress."""
+
+    def __init__(self, id: DeploymentId, here: MemberNode) -> None:
+        self._id = id
+        self._node = here
+        self.busy: set[Slot] = set()
+        """Slots with an operation in progress."""
+        self.without_data: set[Slot] = set()
+        """Stateful slots whose first container was created on this node, but has not been started yet."""
+        self._preparing: dict[Slot, bool] = {}
+        """The slots whose container is being created, and whether it is the first one of a stateful slot."""
+        self._stopped: dict[Slot, tuple[str, float]] = {}
+        """The id and start time of the container that this node, or a shutdown, last stopped on each slot.
+
+        Its logs must not overwrite the saved logs of a real failure.
+        """
+
+    def perform(self, state: State, operation: Start | Stop) -> None:
+        """Ask the engine to start or stop a container, and mark its slot as busy."""
+        match operation:
+            case Start(slot, service):
+                promise = state.promise(self._node.node, slot)
+                runtime = self._node.engines.runtime_for(service)
+                if promise is None or runtime is None or missing_data(self._node, self._id, state, slot, service):
+                    return
+                self.busy.add(slot)
+                self.without_data.discard(slot)
+                self._node.supply.launch(runtime, self.request(state, slot, service, promise.generation))
+            case Stop(container):
+                self.busy.add(container.labels.slot)
+                self.mark_stopped(container)
+                grace_s = stop_grace_period_s(state, container)
+                self._node.engines.stop_container(self._id, container.labels.slot, container, grace_s)
+
+    def create(self, state: State, start: Start, *, is_first: bool) -> None:
+        """Create a slot's container without starting it. ``is_first``: its home node must be recorded before that."""
+        promise, runtime = state.promise(self._node.node, start.slot), self._node.engines.runtime_for(start.service)
+        if promise is not None and runtime is not None:
+            self.busy.add(start.slot)
+            self._preparing[start.slot] = is_first
+            request = self.request(state, start.slot, start.service, promise.generation)
+            self._node.supply.launch(runtime, request, only_creates=True)
+
+    def created(self, slot: Slot, error: str) -> bool:
+        """Record that a container creation has finished. Return whether ``create`` had requested it."""
+        if slot not in self._preparing:
+            return False
+        if self._preparing.pop(slot) and not error:
+            self.without_data.add(slot)
+        return True
+
+    def mark_stopped(self, container: Container) -> None:
+        """Remember that ``container`` was stopped on purpose, so that its exit does not count as a failure."""
+        self._stopped[container.labels.slot] = container.id, container.started_at_s
+
+    def was_stopped(self, container: Container) -> bool:
+        """Whether this node or a shutdown stopped ``container``, and the container has not been started since."""
+        return (container.id, container.started_at_s) == self._stopped.get(container.labels.slot)
+
+    def retain(self, slots: set[Slot]) -> None:
+        """Forget the finished operations of all slots except ``slots``."""
+        self.without_data &= slots
+        self._stopped = {slot: run for slot, run in self._stopped.items() if slot in slots}
+
+    def may_start(self, service: Service, attached: NetworkAttachments) -> bool:
+        """Whether this host has the container's image and files, and its network and DNS are ready."""
+        return self._node.supply.check(self._id, service) and self._node.networks.check(self._id, attached.attachments)
+
+    def attachments(self, state: State, slot: Slot, service: Service) -> NetworkAttachments:
+        """Return how the container of ``slot`` must be connected to networks on this host."""
+        return network_attachments(self._id, self._node, state, slot, service)
+
+    def request(self, state: State, slot: Slot, service: Service, generation: Generation) -> StartRequest:
+        """Build the engine's start request for ``slot``, with the container's name, labels and networks."""
+        request = self.unattached_request(state, slot, service, generation)
+        return self.attachments(state, slot, service).applied_to(request)
+
+    def unattached_request(self, state: State, slot: Slot, service: Service, generation: Generation) -> StartRequest:
+        fingerprint = specs.fingerprint(service)
+        labels = Labels(self._id, slot, str(generation), fingerprint, self._node.node)
+        name = container_name(state.name, slot, self._node.node, fingerprint)
+        host = self._node.cluster.display_name(self._node.node)
+        named = specs.on_host(service, state.name, index_of(slot), self._node.node, host)
+        replicated = self._node.replicator.mounts(self._id, state, slot)
+        return StartRequest(name, state.name, labels, named, index_of(slot), replicated=replicated)
+
+
+def stop_grace_period_s(state: State, container: Container) -> float:
+    """Return the ``stop_grace_period`` that the container was started with, or Compose's default if that is unknown."""
+    for generation, spec in state.specs.items():
+        if str(generation) == container.labels.generation:
+            service = spec.service(service_of(container.labels.slot))
+            if service is not None:
+                return service.stop_grace_period_s
+    return DEFAULT_GRACE_S

@@ -1,0 +1,58 @@
+"""Record in the deployment's document that a slot's container has exited and will not be restarted.
+
+With this record a finished job does not run again after an agent restart, or on another node.
+"""
+
+from __future__ import annotations
+
+from gary.core.deployments.containers.restart_backoff import RestartState
+from gary.core.deployments.documents.document import Draft
+from gary.core.deployments.documents.state import Promise, PromiseState, State, TerminalStatus
+from gary.core.deployments.updates.replacements import wanted_fingerprint
+from gary.identity import NodeId, Slot, service_of
+
+ENDINGS_SINCE = 2
+"""The first document format that can record that a container has exited permanently."""
+
+
+def record_terminal_status(
+    state: State, promise: Promise, stated: Promise, restart_state: RestartState, draft: Draft
+) -> None:
+    """Record that the slot's container has exited permanently, or clear that record if it no longer applies.
+
+    This node needs the record after a restart, and other nodes need it when this node is down. The record is cleared
+    when the slot gets another container or is removed.
+    """
+    slot, recorded, last = (
+        promise.slot,
+        state.terminal_status_of(promise),
+        state.last_terminal_statuses.get(promise.slot),
+    )
+    if stated.state is PromiseState.WITHDRAWN or stated.generation != promise.generation:
+        if last is not None and last.fingerprint:
+            _write(state, promise.node, slot, "", "", draft)
+        return
+    fingerprint = state.fingerprints.get((promise.generation, service_of(slot)))
+    if restart_state.completed and recorded is None and fingerprint is not None:
+        _write(state, promise.node, slot, fingerprint, restart_state.reason, draft)
+    elif recorded is not None and not restart_state.completed:
+        _write(state, promise.node, slot, "", "", draft)  # The container was started again.
+
+
+def reset_terminal_status(state: State, node: NodeId, slot: Slot, draft: Draft) -> None:
+    """Record for a slot that ``node`` takes over whether its job is already done, if the slot has a terminal status."""
+    if slot in state.last_terminal_statuses:
+        is_done = state.has_completed(slot, node)
+        _write(state, node, slot, wanted_fingerprint(state, slot) if is_done else "", "", draft)
+
+
+def inherit_completion(state: State, source: NodeId, target: NodeId, slot: Slot, draft: Draft) -> None:
+    """Record that a job which completed on ``source`` need not run on ``target``, which has received its data."""
+    if state.has_completed(slot, source):
+        _write(state, target, slot, wanted_fingerprint(state, slot), "", draft)
+
+
+def _write(state: State, node: NodeId, slot: Slot, fingerprint: str, reason: str, draft: Draft) -> None:
+    if state.format >= ENDINGS_SINCE:
+        last = state.last_terminal_statuses.get(slot)
+        draft.end(TerminalStatus(node, slot, 0 if last is None else last.turn + 1, fingerprint, reason))

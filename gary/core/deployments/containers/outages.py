@@ -1,0 +1,145 @@
+"""Decide what a node reports for its slots while its container engine is down, and after an agent or host restart.
+
+In both cases the node could not watch its containers for a while. They may still run, or a shutdown may have stopped
+them, and another node may have taken over the slot.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+
+from gary.core.deployments.containers.restart_backoff import RestartState, engine_lost, interrupted
+from gary.core.deployments.data.home_nodes import home_of
+from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.next_evaluation import WakeUp
+from gary.core.deployments.node_interface import MemberNode
+from gary.core.deployments.scheduling.assignment import (
+    is_believed_healthy,
+    live_promises,
+)
+from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.core.deployments.updates.choose_settings import is_job
+from gary.identity import Slot, service_of
+from gary.reasons import ReasonCode
+from gary.runtime.base import Container, ContainerState
+from gary.spec import RestartCondition, RestartPolicy
+
+ENGINE_NOTICE_S = 3.0
+"""After the container engine has been down this long, the node reports the slots that it cannot see as failing."""
+ENGINE_FAILOVER_S = 30.0
+"""After the container engine has been down this long, other nodes may take over the slots not seen running."""
+ENGINE_NOT_RESPONDING = "the container engine is not responding"
+
+
+class Outages:
+    """Handles the first check of each container after the agent or the container engine was down.
+
+    ``is_synced_with_all()``: whether all other members have sent their changes since the agent started, or timed out.
+    """
+
+    def __init__(self, here: MemberNode, is_synced_with_all: Callable[[], bool]) -> None:
+        self._node = here
+        self._is_synced_with_all = is_synced_with_all
+        self._unwatched: set[Slot] = set()
+        """Slots whose container engine was down at the last check."""
+
+    def observe_engines(self, state: State) -> None:
+        """Remember which of this node's slots use a container engine that is down now."""
+        own = state.promises_of(self._node.node)
+        self._unwatched = {p.slot for p in own if engine_down_since(self._node, state, p) is not None}
+
+    def restart_state_after_shutdown(
+        self,
+        state: State,
+        promise: Promise,
+        restart_state: RestartState,
+        container: Container | None,
+        policy: RestartPolicy,
+    ) -> RestartState:
+        """Change ``restart_state`` so that a server restarts if a host or engine shutdown may have stopped it."""
+        if policy.condition is not RestartCondition.ON_FAILURE or _is_job(state, promise):
+            return restart_state
+        if (away_since := engine_down_since(self._node, state, promise)) is not None:
+            return engine_lost(restart_state, away_since)
+        # A format 1 document has no terminal statuses, so only the reason shows that the container had completed.
+        return (
+            interrupted(restart_state, container)
+            if self.was_unwatched(promise) and promise.reason_code is not ReasonCode.COMPLETED
+            else restart_state
+        )
+
+    def was_unwatched(self, promise: Promise) -> bool:
+        """Whether this is the first check of the slot's container since the agent or the container engine was down."""
+        return promise.boot_epoch != self._node.boot_epoch or promise.slot in self._unwatched
+
+    def promise_after_restart(
+        self,
+        state: State,
+        view: ClusterView,
+        promise: Promise,
+        container: Container | None,
+        restart_state: RestartState,
+    ) -> Promise:
+        """Return the new version of a promise that this node made before the agent restarted.
+
+        A container that still runs is kept. Otherwise the promise is withdrawn if the slot is healthy on another node
+        and this node is not its home node. In all other cases the container is started again, unless it has finished.
+        The promise stays unchanged until the engine responds and the other members have synced.
+        """
+        boot_epoch = self._node.boot_epoch
+        if container is not None and container.state is ContainerState.RUNNING:
+            if promise.boot_epoch < view.host_epoch(promise.node):  # The host rebooted: its old health is void.
+                return replace(promise, boot_epoch=boot_epoch, state=PromiseState.STARTING, reason="")
+            return replace(promise, boot_epoch=boot_epoch)
+        if engine_down_since(self._node, state, promise) is not None or not self._is_synced_with_all():
+            return promise
+        is_home = home_of(state, promise.slot) == self._node.node
+        for rival in live_promises(state, view, promise.slot):
+            if rival.node != promise.node and is_believed_healthy(rival, view) and not is_home:
+                name = self._node.cluster.display_name(rival.node)
+                return replace(
+                    promise,
+                    state=PromiseState.WITHDRAWN,
+                    reason=f"{name} took over the replica while this node was down",
+                )
+        if restart_state.completed:
+            return replace(promise, boot_epoch=boot_epoch)
+        return replace(promise, boot_epoch=boot_epoch, state=PromiseState.STARTING, reason="")
+
+
+def engine_down_since(here: MemberNode, state: State, promise: Promise) -> float | None:
+    """Return when the container engine that runs the promised container stopped responding; None if it responds."""
+    service = state.promised(promise)
+    return here.engines.away_since(None if service is None else here.engines.runtime_for(service))
+
+
+def wake_up_at_engine_timeouts(away_since: float, now: float, wake_up: WakeUp) -> None:
+    """Schedule an evaluation for each timeout that is still ahead for a container engine that is down."""
+    for limit_s in (ENGINE_NOTICE_S, ENGINE_FAILOVER_S):
+        if now - away_since < limit_s:
+            wake_up.by(away_since + limit_s)
+
+
+def promise_without_engine(promise: Promise, away_s: float) -> Promise:
+    """Return ``promise`` for a slot whose container engine is down and whose container cannot be seen.
+
+    The promise is unchanged at first. After ``ENGINE_NOTICE_S`` it is failing, and after ``ENGINE_FAILOVER_S`` another
+    node may take over.
+    """
+    if away_s < ENGINE_NOTICE_S:
+        return promise
+    yielding = promise.yielding or away_s >= ENGINE_FAILOVER_S
+    return replace(promise, state=PromiseState.FAILING, yielding=yielding, reason=ENGINE_NOT_RESPONDING)
+
+
+def promise_with_living_process(promise: Promise) -> Promise:
+    """Return ``promise`` for a slot whose container engine is down while the container's process still runs."""
+    yielding = promise.yielding and promise.state is not PromiseState.HEALTHY
+    return replace(promise, yielding=yielding, reason=f"{ENGINE_NOT_RESPONDING}, but the container is still running")
+
+
+def _is_job(state: State, promise: Promise) -> bool:
+    spec = state.spec if state.is_current(promise) else state.specs.get(promise.generation)
+    service = None if spec is None else spec.service(service_of(promise.slot))
+    return spec is not None and service is not None and is_job(spec, service)

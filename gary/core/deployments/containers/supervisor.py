@@ -1,0 +1,771 @@
+"""Supervise the slots that this node runs for one deployment: keep its promises true and its containers running.
+
+``SlotSupervisor`` collects the inputs for the decision functions in ``assignment`` and ``reconciler``, and acts on
+their results. ``container_operations`` calls the engines, ``updates.slot_updater`` performs rolling updates, and
+``outages`` handles agent restarts and engine downtime. ``scheduled_slots`` runs the jobs that have a schedule.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+
+from gary import frozen_text
+from gary import spec as specs
+from gary.core.deployments.containers.connection_draining import Drains
+from gary.core.deployments.containers.container_operations import ContainerOperations
+from gary.core.deployments.containers.dependencies import awaited_before_start, is_start_awaited
+from gary.core.deployments.containers.final_exits import record_terminal_status, reset_terminal_status
+from gary.core.deployments.containers.outages import (
+    ENGINE_NOTICE_S,
+    Outages,
+    engine_down_since,
+    promise_with_living_process,
+    promise_without_engine,
+    wake_up_at_engine_timeouts,
+)
+from gary.core.deployments.containers.reconciler import (
+    Containers,
+    Start,
+    Stop,
+    Wanted,
+    by_slot,
+    failure_of,
+    may_have_been_shut_down,
+    operations,
+    outcome,
+    promised_container,
+)
+from gary.core.deployments.containers.restart_backoff import RestartState, failed, observe, reset, settles_at_s
+from gary.core.deployments.data.data_check import missing_data
+from gary.core.deployments.data.data_moves import as_paused, awaits_switch, paused_slots
+from gary.core.deployments.data.home_nodes import HOMES_SINCE, demoted_home, home_of, recorded_home_nodes, uses_data
+from gary.core.deployments.data.home_records import record_home
+from gary.core.deployments.data.replicated_groups import group_with
+from gary.core.deployments.data.restores import waiting_slots, while_restoring
+from gary.core.deployments.data.stopped_slots import clear_old_marks, mark_if_stopped
+from gary.core.deployments.documents.document import REASON_LENGTH_MAX, Draft
+from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.jobs.job_timeouts import timeout_of, with_timeout
+from gary.core.deployments.jobs.one_offs import OneOffs
+from gary.core.deployments.jobs.scheduled_runs import is_scheduled
+from gary.core.deployments.jobs.scheduled_slots import ScheduledSlots
+from gary.core.deployments.networks.attachments import reason_to_decline
+from gary.core.deployments.networks.renumbering import Renumbering
+from gary.core.deployments.networks.routing import valid_ports
+from gary.core.deployments.networks.traffic_targets import serves
+from gary.core.deployments.next_evaluation import WakeUp
+from gary.core.deployments.node_interface import MemberNode
+from gary.core.deployments.scheduling.assignment import (
+    Withdrawal,
+    assignment_of,
+    is_apart_from_its_address,
+    is_believed_healthy,
+    is_separated_from_its_data,
+    is_wanted,
+    live_promises,
+    reason_not_to_start,
+    reason_to_withdraw,
+    replaced_nodes,
+)
+from gary.core.deployments.scheduling.cluster_view import UNUSABLE, ClusterView
+from gary.core.deployments.scheduling.faulty_hosts import cannot_update
+from gary.core.deployments.scheduling.handover import Handover
+from gary.core.deployments.scheduling.placement import (
+    DATA_ELSEWHERE,
+    AvailableResources,
+    after,
+    per_node_max,
+    refusal,
+    requirement,
+)
+from gary.core.deployments.updates.choose_settings import is_job, restart_policy
+from gary.core.deployments.updates.replacements import wanted_fingerprint
+from gary.core.deployments.updates.slot_updater import SlotUpdater, is_replacement, with_update_delay
+from gary.host_faults import HostFault
+from gary.identity import Claim, DeploymentId, Generation, NodeId, Slot, is_one_off, service_of
+from gary.runtime.base import Container, ContainerState, Health
+from gary.spec import RestartCondition, Service
+
+
+class SlotSupervisor:
+    """Runs this node's replicas of one deployment, and reports their state in the deployment's document.
+
+    ``restart_states``: the restart counters of each slot on this node, kept in memory only. ``is_synced_with_all()``:
+    whether all other members have sent their changes since the agent started, or have timed out.
+    """
+
+    def __init__(
+        self,
+        id: DeploymentId,
+        here: MemberNode,
+        is_synced_with_all: Callable[[], bool],
+        drains: Drains,
+        renumbering: Renumbering,
+    ) -> None:
+        self.restart_states: dict[Slot, RestartState] = {}
+        self.stopped_for_now: Mapping[Slot, str] = {}
+        """The slots that a backup or restore keeps stopped, with the reasons. A restart of the agent ends that."""
+        self._id = id
+        self._node = here
+        self._is_synced_with_all = is_synced_with_all
+        self._drains = drains
+        self._renumbering = renumbering
+        self._operations = ContainerOperations(id, here)
+        self._schedules = ScheduledSlots(id, here, self._operations, self.restart_states)
+        self._updater = SlotUpdater(id, here, self._operations, self.restart_states, self._schedules.is_running)
+        self._outages = Outages(here, is_synced_with_all)
+        self._last_errors: dict[Slot, str] = {}
+        """The error of the last operation on each slot that has a container, so that a retry logs no new event."""
+        self._uncopied: dict[Slot, str] = {}
+        """The jobs that have succeeded and do not count as completed yet, with the reasons."""
+        self.handover = Handover(here)
+        self.one_offs = OneOffs(id, here)
+
+    def containers(self) -> Containers:
+        """Return this deployment's containers on this node, by slot. One-off containers are left out."""
+        listed = self._node.engines.containers(self._id)
+        return by_slot(c for c in listed if not is_one_off(c.labels.slot) and not self._schedules.is_removed(c))
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether a container is being created, started or stopped."""
+        return bool(self._operations.busy) or self._updater.is_busy or self.one_offs.is_busy
+
+    def is_operating(self, slots: Collection[Slot]) -> bool:
+        """Whether a container of one of ``slots`` is being started or stopped, or a one-off container uses its data."""
+        return not self._operations.busy.isdisjoint(slots) or bool(self.one_offs.user_of(slots))
+
+    def slots_here(self, state: State) -> set[Slot]:
+        """Return the slots that have a container on this node, or may have one because their engine is down."""
+        own = [promise for promise in state.promises if promise.node == self._node.node]
+        unseen = (p.slot for p in own if engine_down_since(self._node, state, p) is not None)
+        return {*self.containers(), *self._operations.busy, *unseen, *self.one_offs.runs}
+
+    def have_stopped(self, slots: Sequence[Slot]) -> bool:
+        """Whether no container of ``slots`` runs, or is being started or stopped."""
+        containers = self.containers()
+        present = (container for slot in slots for container in containers.get(slot, ()))
+        return not self.is_operating(slots) and all(c.state is not ContainerState.RUNNING for c in present)
+
+    def _reasons_to_pause(self, state: State) -> dict[Slot, str]:
+        node, stopped = self._node.node, self._node.replicator.reasons_to_stop(self._id)
+        replicated = {slot: reason[:REASON_LENGTH_MAX] for slot, reason in stopped.items()}
+        return {**self.stopped_for_now, **replicated, **waiting_slots(state, node), **paused_slots(state, node)}
+
+    def paused(self, state: State) -> dict[Slot, str]:
+        """Return this node's slots whose containers must be stopped for now, each with the reason.
+
+        A container that has exited permanently is left alone, so that a finished job stays finished. A backup also
+        leaves the container of a scheduled job between runs, because it has the last run's output.
+        """
+        reasons = self._reasons_to_pause(state)
+        own = state.promises_of(self._node.node) if reasons else ()
+        return {
+            p.slot: reasons[p.slot]
+            for p in own
+            if p.slot in reasons and state.terminal_status_of(p) is None
+            if not (reasons[p.slot] == self.stopped_for_now.get(p.slot) and self._schedules.is_ready(state, p))
+        }
+
+    # Accepting slots
+
+    def consider(
+        self,
+        sender: NodeId,
+        state: State,
+        view: ClusterView,
+        slot: Slot,
+        room: AvailableResources,
+        taken: int,
+        now: float,
+    ) -> tuple[str | None, AvailableResources]:
+        """Decide whether this node accepts the invitation of ``sender`` to run ``slot``.
+
+        Return the reason to decline (None to accept) and the remaining free capacity. ``taken``: how many slots of the
+        same invitation were already accepted.
+        """
+        service = state.service(slot)
+        if service is None or not state.wants(slot):
+            return "the slot is no longer part of the deployment", room
+        if not state.is_understood(slot):
+            return "the node's Gary version does not support this service", room
+        own = state.promise(self._node.node, slot)
+        if own is not None and own.state is not PromiseState.WITHDRAWN:
+            return None, room
+        assignment = assignment_of(state, view, slot)
+        if assignment.holder is not None and not assignment.replaceable:
+            return f"the replica already runs on {self._node.cluster.display_name(assignment.holder.node)}", room
+        if assignment.places and self._node.node not in assignment.places:
+            return DATA_ELSEWHERE, room
+        if objection := self._renumbering.answer(sender, state, view, assignment, service, now):
+            return objection, room
+        limit = per_node_max(service)
+        local_replicas = [p for p in state.promises_of(self._node.node) if state.service(p.slot) is service]
+        if limit and len(local_replicas) + taken >= limit:
+            return f"the limit of replicas per node ({limit}) is reached", room
+        needed = requirement(service)
+        reason = refusal(needed, room)
+        return (reason, room) if reason else (None, after(room, needed))
+
+    def claim(self, draft: Draft, state: State, view: ClusterView, slot: Slot, *, once_healthy: bool = False) -> None:
+        """Add this node's promise to run ``slot`` to ``draft``, unless the node already runs the slot.
+
+        ``once_healthy``: the slot has been healthy with the data that it finds here.
+        """
+        assert state.effective is not None
+        own = state.promise(self._node.node, slot)
+        if own is not None and own.state is not PromiseState.WITHDRAWN:
+            return
+        promise = Promise(
+            node=self._node.node,
+            slot=slot,
+            claim=Claim(state.lamport + 1, self._node.node),
+            generation=state.effective,
+            boot_epoch=self._node.boot_epoch,
+            state=PromiseState.STARTING,
+            once_healthy=once_healthy,
+            has_anonymous_data=own is not None and own.is_stopped and own.has_anonymous_data,
+            instead_of=tuple(p.node for p in live_promises(state, view, slot) if p.yielding),
+        )
+        if own is None and (generation := self._healthy_old_generation(state, slot)) is not None:
+            promise = replace(promise, generation=generation, state=PromiseState.HEALTHY, once_healthy=True)
+        draft.promise(promise)
+        self.restart_states.pop(slot, None)
+        reset_terminal_status(state, self._node.node, slot, draft)
+
+    def _healthy_old_generation(self, state: State, slot: Slot) -> Generation | None:
+        """Return the generation of a healthy container of an earlier version that still runs on ``slot``, if any.
+
+        A node loses its promises when it leaves the deployment after a long outage. If it promised the latest
+        generation on its return, it would replace that container out of turn, even while the update fails elsewhere.
+        """
+        if slot in self._operations.busy or state.effective is None:
+            return None
+        fingerprints = {
+            container.labels.fingerprint
+            for container in self.containers().get(slot, ())
+            if container.state is ContainerState.RUNNING
+            and container.health in (Health.NONE, Health.HEALTHY)
+            and not container.is_paused
+        }
+        generation = state.generation_of(slot, fingerprints)
+        if generation is None or generation.instance != state.effective.instance:
+            return None
+        return None if generation == state.effective else generation
+
+    def adoptable(self, state: State, view: ClusterView, containers: Containers) -> list[Slot]:
+        """Return the unassigned slots whose container already runs on this node, so the node can claim them at once.
+
+        This happens when the node has withdrawn its promise and the slot becomes unassigned again before the container
+        is stopped. A drained node claims such a slot too, and then hands it over without downtime.
+        """
+        found: list[Slot] = []
+        for slot, present in containers.items():
+            service = state.service(slot)
+            own = state.promise(self._node.node, slot)
+            is_barred = own is not None and (
+                self._node.advertising.is_leaving or self._node.node in state.failed_at(slot)
+            )
+            is_open = is_wanted(state, view, slot) and slot not in self._operations.busy and not is_barred
+            if service is None or not is_open or not state.is_understood(slot):
+                continue
+            if state.is_replicated_from_elsewhere(self._node.node, slot):
+                continue
+            fits = any(
+                c.state is ContainerState.RUNNING and c.labels.fingerprint == specs.fingerprint(service)
+                for c in present
+            )
+            if fits and assignment_of(state, view, slot).holder is None:
+                again = own and replace(own, state=PromiseState.STARTING, once_healthy=False, yielding=False)
+                if not (again and reason_to_withdraw(state, view, again)):  # It would claim and withdraw without end.
+                    found.append(slot)
+        return found
+
+    # Promises
+
+    def observe_containers(self, state: State, containers: Containers, now: float, wake_up: WakeUp) -> None:
+        """Update the restart counters of this node's slots from their containers, and report failed containers."""
+        own_slots, paused = set(), self.paused(state)
+        self._uncopied = {}
+        for promise in state.promises_of(self._node.node):
+            own_slots.add(promise.slot)
+            policy = restart_policy(state, promise)
+            if promise.slot in paused:
+                self.restart_states.pop(promise.slot, None)  # The exit is neither a failure nor a completion.
+                continue
+            if policy is None or promise.slot in self._operations.busy:
+                continue
+            if self._schedules.is_idle(state, promise) and promised_container(state, containers, promise):
+                self.restart_states.pop(promise.slot, None)  # The container is not due to run.
+                continue
+            restart_state = self.restart_states.get(promise.slot, RestartState())
+            terminal_status = state.terminal_status_of(promise) if restart_state == RestartState() else None
+            known = (
+                restart_state
+                if terminal_status is None
+                else RestartState(completed=True, reason=terminal_status.reason)
+            )
+            container = promised_container(state, containers, promise)
+            if container is not None and self._outages.was_unwatched(promise) and may_have_been_shut_down(container):
+                self._operations.mark_stopped(container)
+            known = self._outages.restart_state_after_shutdown(state, promise, known, container, policy)
+            seen = observe(known, container, policy, now)
+            if container is not None:
+                limit_s, unwatched = timeout_of(state, promise), self._outages.was_unwatched(promise)
+                seen = with_timeout(known, seen, container, limit_s, self._node.clock, wake_up, was_unwatched=unwatched)
+            if state.groups and _is_unfinished_job(state, promise):
+                seen = self._follow_job(promise.slot, container, seen)
+            if seen != restart_state:
+                self.restart_states[promise.slot] = seen
+            if seen.running and settles_at_s(seen) > now:
+                wake_up.by(settles_at_s(seen))
+            if seen.retry_at_s > now:
+                wake_up.by(seen.retry_at_s)
+        for slot in [slot for slot in self.restart_states if slot not in own_slots]:
+            del self.restart_states[slot]
+        self.handover.observe(state, containers, self._uncopied, now, wake_up)
+        self._last_errors = {slot: error for slot, error in self._last_errors.items() if slot in containers}
+        self._operations.retain(own_slots)
+        self._schedules.retain(own_slots)
+        self._updater.retain(state, own_slots)
+        self._outages.observe_engines(state)
+        own = state.promises_of(self._node.node)
+        self._node.failures.observe(
+            self._id, [failure for p in own for failure in self._failed_containers(state, p, containers)]
+        )
+
+    def _follow_job(self, slot: Slot, container: Container | None, seen: RestartState) -> RestartState:
+        """Hold back a job's completion until its result is copied. Return a state that repeats it if that is lost."""
+        has_succeeded = seen.completed and not seen.reason
+        if container is None or container.state is ContainerState.CREATED:
+            return RestartState() if has_succeeded else seen  # It is judged again if the engine still has it.
+        uncopied = self._node.replicator.follow_job(container)
+        if uncopied is None or not has_succeeded:
+            return seen
+        if uncopied.may_repeat:
+            return reset(container)
+        self._uncopied[slot] = uncopied.reason[:REASON_LENGTH_MAX]
+        return seen
+
+    def _failed_containers(
+        self, state: State, promise: Promise, containers: Containers
+    ) -> Iterator[tuple[Container, str]]:
+        """Yield the slot's current container and its replacement if they have failed, each with the cause."""
+        slot, wanted = promise.slot, state.service(promise.slot)
+        policies = {
+            wanted_fingerprint(state, slot): None if wanted is None else wanted.restart,
+            state.fingerprints.get((promise.generation, service_of(slot))): restart_policy(state, promise),
+        }
+        for container in containers.get(slot, ()):
+            policy = policies.get(container.labels.fingerprint)
+            is_stopped = self._operations.was_stopped(container)
+            if policy is not None and not is_stopped and (reason := failure_of(container, policy)):
+                yield container, reason
+            elif not is_stopped and (tried := self.restart_states.get(slot)) and tried.is_timed_out:
+                yield container, tried.reason
+
+    def update_promises(
+        self, state: State, view: ClusterView, containers: Containers, draft: Draft, now: float, wake_up: WakeUp
+    ) -> None:
+        """Bring this node's promises up to date with its containers, and add the changes to ``draft``.
+
+        This also records home nodes, permanent failures, finished jobs, scheduled runs and the progress of updates.
+        """
+        self.handover.observe_faults(state, view, now, wake_up)
+        clear_old_marks(state, self._node.node, draft)
+        if state.runs:
+            self._schedules.end_runs(state, containers, self.paused(state), draft)
+        for promise in state.promises_of(self._node.node):
+            stated = while_restoring(state, self._current_promise(state, view, promise, containers, now, wake_up))
+            home = (
+                demoted_home(state, promise.node, promise.slot)
+                if promise.slot in self._operations.without_data
+                else None
+            )
+            if home is not None:
+                draft.settle(home)
+                stated = self._withdrawn(promise, Withdrawal(DATA_ELSEWHERE))
+            stated = _with_exposed_ports(state, containers, self.handover.completed(state, view, stated))
+            stated = mark_if_stopped(state, stated, self.handover.anonymous, draft)
+            if containers.get(promise.slot) and not stated.yielding and stated.state is not PromiseState.WITHDRAWN:
+                record_home(
+                    self._node,
+                    self._id,
+                    state,
+                    promise,
+                    containers,
+                    draft,
+                    is_synced_with_all=self._is_synced_with_all(),
+                )
+            if stated != promise:
+                draft.promise(stated)
+                self._log_state_change(state, promise, stated)
+                if stated.once_healthy and not promise.once_healthy:
+                    self._log_volumes_left_behind(state, containers, stated)
+                if self._has_failed_permanently(state, view, promise, stated):
+                    draft.record_failure(stated.generation, stated.slot)
+            if is_scheduled(state, promise):
+                may_start = partial(self._may_begin_run, state, view, promise, stated)
+                present = containers.get(promise.slot, ())
+                self._schedules.follow_schedule(state, view, promise, present, may_start, draft, wake_up)
+            elif stated.state is not PromiseState.WITHDRAWN or self._is_removed(state, view, promise.slot):
+                restart_state = self.restart_states.get(promise.slot, RestartState())
+                if promise.slot not in self._uncopied:
+                    record_terminal_status(state, promise, stated, restart_state, draft)
+            self._updater.record_status(state, view, promise, stated, containers, draft, now, wake_up)
+
+    def _may_begin_run(self, state: State, view: ClusterView, promise: Promise, stated: Promise) -> bool:
+        """Whether the container of a scheduled job could start now. ``stated`` is the new version of ``promise``."""
+        service = state.promised(promise)
+        if service is None or stated != promise or not self._schedules.is_ready(state, promise):
+            return False
+        if promise.boot_epoch != self._node.boot_epoch or not self._is_synced_with_all() or self._node.is_expelled:
+            return False
+        is_engine_up = engine_down_since(self._node, state, promise) is None
+        return is_engine_up and not self._is_start_blocked(state, view, promise.slot, service)
+
+    def _is_removed(self, state: State, view: ClusterView, slot: Slot) -> bool:
+        """Whether ``slot`` is no longer wanted. A drain only suspends a global slot, so its job does not run again."""
+        return not is_wanted(state, view, slot) and not (self._node.advertising.is_draining and state.wants(slot))
+
+    def _current_promise(
+        self, state: State, view: ClusterView, promise: Promise, containers: Containers, now: float, wake_up: WakeUp
+    ) -> Promise:
+        """Return ``promise`` with the state, reason and generation that this node must report for the slot now."""
+        down_since = engine_down_since(self._node, state, promise)
+        if down_since is not None:
+            # The engine is down, so use the containers whose processes are still visible on the host.
+            containers = by_slot(self._node.engines.living(self._id))
+        container = promised_container(state, containers, promise)
+        withdrawal = reason_to_withdraw(state, view, promise)
+        if withdrawal is not None and self._node.replicator.is_reclaiming(self._id, promise.slot):
+            return promise
+        if withdrawal is not None and down_since is None and self._finishes_run(state, promise, container, withdrawal):
+            withdrawal = None
+        if withdrawal is None and down_since is None and self._needs_start(state, promise, container):
+            withdrawal = reason_not_to_start(state, view, promise)
+        if withdrawal is not None:
+            return self._withdrawn(promise, withdrawal)
+        if reason := self.paused(state).get(promise.slot):
+            paused = as_paused(promise, self._node.boot_epoch, reason)
+            is_abandoned = self._node.advertising.is_leaving and not recorded_home_nodes(state, promise.slot)
+            return replace(paused, yielding=True) if is_abandoned and uses_data(state, promise.slot) else paused
+        if promise.boot_epoch != self._node.boot_epoch:
+            restart_state = self.restart_states.get(promise.slot, RestartState())
+            restated = self._outages.promise_after_restart(state, view, promise, container, restart_state)
+            is_restarted = restated.state is PromiseState.STARTING and restated.boot_epoch != promise.boot_epoch
+            if is_restarted and promise.state is not PromiseState.FAILING:
+                # A handover that the host's shutdown interrupted is not continued.
+                return replace(restated, yielding=self.handover.must_yield(state, promise.slot))
+            return restated
+        is_held = cannot_update(state, view, promise)
+        update = None if is_held else self._updater.advance(state, view, promise, containers, now, wake_up)
+        if isinstance(update, Promise):
+            return replace(update, yielding=self.handover.must_yield(state, promise.slot))
+        if down_since is None:
+            stated = self._observed(state, view, promise, container, now)
+            if slow_stop := self._updater.slow_stop_reason(state, stated, containers, now, wake_up):
+                stated = replace(stated, reason=slow_stop)
+        else:
+            wake_up_at_engine_timeouts(down_since, now, wake_up)
+            if container is None or now - down_since < ENGINE_NOTICE_S:
+                return promise_without_engine(promise, now - down_since)
+            stated = promise_with_living_process(promise)
+        if update is not None and stated.state is PromiseState.HEALTHY:
+            stated = with_update_delay(promise, stated, update)
+        is_apart = is_separated_from_its_data(state, view, promise) or (
+            bool(state.address_users) and is_apart_from_its_address(state, view, promise)
+        )
+        if is_apart or self.handover.must_yield(state, promise.slot):
+            return replace(stated, yielding=True)
+        return replace(stated, instead_of=replaced_nodes(state, view, stated))
+
+    def _finishes_run(
+        self, state: State, promise: Promise, container: Container | None, withdrawal: Withdrawal
+    ) -> bool:
+        """Whether a scheduled job keeps running although another node has taken over its slot. That node waits."""
+        if promise.slot in self.handover.evacuated and self._needs_start(state, promise, container):
+            return False
+        may_wait = withdrawal.other_node != "" and not self._node.advertising.is_leaving
+        return may_wait and self._schedules.is_running(state, promise.slot) and not uses_data(state, promise.slot)
+
+    def _needs_start(self, state: State, promise: Promise, container: Container | None) -> bool:
+        """Whether the slot needs a container start: nothing runs, no job has finished, no operation is pending."""
+        if container is not None and self._schedules.is_idle(state, promise):
+            return False
+        is_running = container is not None and container.state is ContainerState.RUNNING
+        is_completed = self.restart_states.get(promise.slot, RestartState()).completed
+        return not is_running and not is_completed and promise.slot not in self._operations.busy
+
+    def _withdrawn(self, promise: Promise, withdrawal: Withdrawal) -> Promise:
+        suffix = f" ({self._node.cluster.display_name(withdrawal.other_node)})" if withdrawal.other_node else ""
+        return replace(promise, state=PromiseState.WITHDRAWN, reason=withdrawal.reason + suffix)
+
+    def _observed(
+        self, state: State, view: ClusterView, promise: Promise, container: Container | None, now: float
+    ) -> Promise:
+        """Return ``promise`` updated from its container's state, or unchanged while an operation is in progress."""
+        if promise.slot in self._operations.busy:
+            return promise
+        if reason := self._uncopied.get(promise.slot):
+            return replace(promise, state=PromiseState.STARTING, yielding=False, reason=reason)
+        if is_scheduled(state, promise):
+            stated = self._schedules.outcome(state, promise, container, now)
+        else:
+            stated = outcome(promise, container, self.restart_states.get(promise.slot, RestartState()), now)
+        service = state.promised(promise)
+        if stated.state is PromiseState.FAILING and self._may_begin_again(state, view, promise, container):
+            stated = replace(stated, state=PromiseState.STARTING, yielding=False)
+        if service is None or stated.state is PromiseState.FAILING:
+            return stated
+        needs_start = self._needs_start(state, promise, container)
+        if objection := reason_to_decline(self._id, self._node, state, service, is_bound=True):
+            promise_state = PromiseState.STARTING if needs_start else stated.state
+            return replace(stated, state=promise_state, yielding=True, reason=objection)
+        if needs_start and (obstacle := self._renumbering.obstacle(state, service)):
+            if obstacle != promise.reason:
+                self._node.events.tell("network", obstacle, deployment=state.name, slot=promise.slot)
+            return replace(stated, state=PromiseState.STARTING, yielding=True, reason=obstacle)
+        missing_content = self._node.supply.lack(self._id, service) if needs_start else None
+        if needs_start and missing_content is None:
+            missing_content = missing_data(self._node, self._id, state, promise.slot, service)
+        if missing_content is not None and missing_content.is_failing:
+            return replace(
+                stated, state=PromiseState.FAILING, yielding=True, reason=missing_content.reason[:REASON_LENGTH_MAX]
+            )
+        if needs_start and (missing := self._missing(state, view, promise, service)):
+            return replace(stated, state=PromiseState.STARTING, reason=missing)
+        if missing_content is not None:
+            return replace(stated, state=PromiseState.STARTING, reason=missing_content.reason[:REASON_LENGTH_MAX])
+        if stated.state is not PromiseState.STARTING:
+            return stated
+        has_started = container is not None and container.state is not ContainerState.CREATED
+        return replace(
+            stated, reason=frozen_text.STARTED if has_started and is_start_awaited(state, promise.slot) else ""
+        )
+
+    def _may_begin_again(self, state: State, view: ClusterView, promise: Promise, container: Container | None) -> bool:
+        """Whether a failing replicated slot has got what its host lacked, and no other node has taken it.
+
+        Other slots recover by starting. This one needs a home first, and a promise that yields gets none.
+        """
+        is_created = container is not None and container.state is ContainerState.CREATED
+        has_failed = self.restart_states.get(promise.slot, RestartState()).failures > 0
+        if not is_created or has_failed or group_with(state, promise.slot) is None or home_of(state, promise.slot):
+            return False
+        return all(each.yielding for each in live_promises(state, view, promise.slot))
+
+    def _missing(self, state: State, view: ClusterView, promise: Promise, service: Service) -> str:
+        """Return the dependency or network that the container waits for before it can start; empty if there is none."""
+        return (
+            awaited_before_start(state, view, promise)
+            or self._operations.attachments(state, promise.slot, service).missing
+        )
+
+    def _log_state_change(self, state: State, before: Promise, stated: Promise) -> None:
+        if stated.state is not before.state:
+            message = f"{stated.state}" + (f": {stated.reason}" if stated.reason else "")
+            self._node.events.tell(
+                "promise", message, deployment=state.name, slot=stated.slot, state=stated.state.value
+            )
+
+    def _log_volumes_left_behind(self, state: State, containers: Containers, promise: Promise) -> None:
+        """Log an event if the slot moved to this node and its anonymous volumes stayed on the previous host."""
+        before = [p for p in state.by_slot[promise.slot] if p.node != promise.node and p.once_healthy]
+        if before and any(c.anonymous_volumes for c in containers.get(promise.slot, ())):
+            names = " and ".join(sorted(self._node.cluster.display_name(p.node) for p in before))
+            message = f"the anonymous volumes on {names} were not moved to the replica's new host"
+            self._node.events.tell("volumes", message, deployment=state.name, slot=promise.slot)
+
+    def _has_failed_permanently(self, state: State, view: ClusterView, before: Promise, stated: Promise) -> bool:
+        """Whether this node has just given up the slot because its container keeps failing.
+
+        A node also offers a slot to others during a handover, or while its host cannot run it. That does not count as
+        a failure.
+        """
+        if stated.state is not PromiseState.FAILING or not stated.yielding or before.yielding:
+            return False
+        if view.severity(stated.node, state.promised(stated)) == UNUSABLE:
+            return False
+        return not self.handover.must_yield(state, stated.slot) and engine_down_since(self._node, state, stated) is None
+
+    # Containers
+
+    def operate(
+        self,
+        state: State,
+        view: ClusterView,
+        containers: Containers,
+        durable_promises: frozenset[Slot],
+        durable_homes: frozenset[Slot],
+        unwanted: frozenset[Slot],
+        now: float,
+        wake_up: WakeUp,
+        *,
+        is_on_disk: bool,
+    ) -> None:
+        """Start and stop containers so that they match this node's promises.
+
+        Only slots in ``durable_promises`` are started, because a promise that is not on disk yet could be lost in a
+        crash. A stateful slot must also be in ``durable_homes``: the record that its data is on this node must be on
+        disk. The containers of ``unwanted`` slots are stopped. A scheduled run starts only if the whole document
+        ``is_on_disk``, or a crash could repeat it.
+        """
+        wanted: dict[Slot, Wanted] = {}
+        seen, paused = dict(containers), self.paused(state)
+        for promise in state.promises_of(self._node.node):
+            service = state.promised(promise)
+            is_durable = promise.slot in durable_promises
+            ready = is_durable and promise.boot_epoch == self._node.boot_epoch and not self._node.is_expelled
+            ready = ready and promise.slot not in paused
+            if service is None or not state.is_understood(promise.slot, promise.generation):
+                continue  # Leave a service alone if this version of Gary cannot read its spec.
+            if ready and self._node.engines.away_since(self._node.engines.runtime_for(service)) is None:
+                wanted[promise.slot] = Wanted(promise.slot, service, specs.fingerprint(service))
+                seen[promise.slot] = [
+                    c for c in containers.get(promise.slot, ()) if not is_replacement(state, promise, c)
+                ]
+        draining = self._draining(state, view, wanted, unwanted, seen, now, wake_up)
+        seen = {slot: [c for c in present if c not in draining] for slot, present in seen.items()}
+        # A new container that is not running yet needs the address and the ports of the draining one, so it waits.
+        serving = {promise.slot for promise in state.promises_of(self._node.node) if serves(promise)}
+        held = {container.labels.slot for container in draining} - serving
+        self._stop_outdated_attachments(state, wanted, containers)
+        being_read = self._node.failures.being_read(self._id)
+        for operation in operations(
+            wanted, unwanted, seen, self.restart_states, frozenset(self._operations.busy | being_read | held), now
+        ):
+            if isinstance(operation, Start) and self._is_start_blocked(state, view, operation.slot, operation.service):
+                continue
+            if isinstance(operation, Start) and self._must_record_home(state, operation, durable_homes):
+                if not containers.get(operation.slot):
+                    self._operations.create(state, operation, is_first=operation.slot not in durable_homes)
+            elif isinstance(operation, Start) and operation.service.schedule:
+                # After a disk failure, this node must first learn whether another one has done the run.
+                may_run = is_on_disk and not self._node.conditions.is_failing(HostFault.STATE_UNWRITABLE)
+                self._schedules.operate(state, operation, seen[operation.slot], is_on_disk=may_run)
+            else:
+                self._operations.perform(state, operation)
+        self._updater.operate(state, wanted, containers, being_read, now)
+
+    def _draining(
+        self,
+        state: State,
+        view: ClusterView,
+        wanted: Mapping[Slot, Wanted],
+        unwanted: frozenset[Slot],
+        containers: Containers,
+        now: float,
+        wake_up: WakeUp,
+    ) -> list[Container]:
+        """Return the containers that are due to stop, but must keep running because they may still get traffic."""
+        surplus = [
+            container
+            for slot, present in containers.items()
+            for container in present
+            if slot in unwanted or (slot in wanted and container.labels.fingerprint != wanted[slot].fingerprint)
+        ]
+        unsignalled = {container.labels.slot for container in surplus} - self._operations.busy
+        self._updater.postpone_slow_stops(unsignalled, now, wake_up)
+        return self._drains.draining(state, view, surplus, now, wake_up)
+
+    def _stop_outdated_attachments(self, state: State, wanted: Mapping[Slot, Wanted], containers: Containers) -> None:
+        """Stop containers that have lost their IP address, or use the network of a container that has restarted."""
+        for slot, want in wanted.items():
+            attached = [
+                c for c in containers.get(slot, ()) if c.labels.wiring and c.labels.fingerprint == want.fingerprint
+            ]
+            if (
+                attached
+                and slot not in self._operations.busy
+                and not self.restart_states.get(slot, RestartState()).completed
+            ):
+                for container in filter(self._operations.attachments(state, slot, want.service).outdates, attached):
+                    self._operations.perform(state, Stop(container, "its network has changed"))
+
+    def is_elsewhere(self, state: State, view: ClusterView, slot: Slot) -> bool:
+        """Whether ``slot`` is known to be withdrawn from this node, removed from the spec or healthy elsewhere."""
+        own = state.promise(self._node.node, slot)
+        if own is not None:
+            return own.state is PromiseState.WITHDRAWN
+        if state.is_understood(slot) and not is_wanted(state, view, slot):
+            return True
+        return any(is_believed_healthy(promise, view) for promise in live_promises(state, view, slot))
+
+    def stop_all(self, state: State, has_to_wait: Callable[[Slot], bool]) -> bool:
+        """Stop the containers of a removed deployment, except those that have to wait. Return whether none is left."""
+        containers: Sequence[Container] = self._node.engines.containers(self._id)
+        for container in containers:
+            slot = container.labels.slot
+            is_skipped = slot in self._operations.busy or is_one_off(slot)
+            if not is_skipped and not (container.state is ContainerState.RUNNING and has_to_wait(slot)):
+                self._operations.perform(state, Stop(container, "the deployment was removed"))
+        return not containers and not self.is_busy
+
+    def operated(self, state: State, slot: Slot, error: str, now: float) -> None:
+        """Record the result of starting or stopping the container of ``slot``. ``error`` is empty on success."""
+        if is_one_off(slot):
+            self.one_offs.operated(slot, error, now)
+            return
+        self._operations.busy.discard(slot)
+        last_error, self._last_errors[slot] = self._last_errors.get(slot), error
+        if self._updater.operated(slot, error, now) or not error:
+            return
+        self._schedules.operation_failed(slot)
+        promise = state.promise(self._node.node, slot)
+        policy = None if promise is None else restart_policy(state, promise)
+        restart_state = self.restart_states.get(slot, RestartState())
+        if policy is not None:
+            self.restart_states[slot] = failed(restart_state, policy, error, now)
+        if error not in (restart_state.reason, last_error):
+            self._node.events.tell("container", error, deployment=state.name, slot=slot)
+
+    def created(self, state: State, slot: Slot, error: str, now: float) -> None:
+        """Record the result of creating a container for ``slot`` without starting it. ``error`` is empty on success."""
+        if is_one_off(slot) or self._operations.created(slot, error):
+            self.operated(state, slot, error, now)
+        else:
+            self._updater.created(state, slot, error, now)
+
+    def _must_record_home(self, state: State, start: Start, durable_homes: frozenset[Slot]) -> bool:
+        """Whether this node must record on disk that it has the slot's data before it may start the container."""
+        if state.format < HOMES_SINCE or not state.has_data(start.slot):
+            return False
+        home = state.data_at(self._node.node).get(start.slot)
+        return (
+            start.slot not in durable_homes
+            or home is None
+            or not set(specs.sources(start.service)) <= set(home.sources)
+        )
+
+    def _may_belong_elsewhere(self, state: State, slot: Slot) -> bool:
+        """Whether the slot uses another service's data, and a member that has not synced yet may know its location."""
+        return not state.has_data(slot) and uses_data(state, slot) and not self._is_synced_with_all()
+
+    def _is_start_blocked(self, state: State, view: ClusterView, slot: Slot, service: Service) -> bool:
+        """Whether the container must wait for a dependency, its image, its files or its network before it starts."""
+        promise = state.promise(self._node.node, slot)
+        assert promise is not None
+        if slot in self._reasons_to_pause(state) or awaits_switch(state, promise.node, slot):
+            return True
+        if missing_data(self._node, self._id, state, slot, service) is not None:
+            return True
+        if self._may_belong_elsewhere(state, slot) or self._missing(state, view, promise, service):
+            return True
+        return not self._operations.may_start(service, self._operations.attachments(state, slot, service))
+
+
+def _is_unfinished_job(state: State, promise: Promise) -> bool:
+    """Whether the promised container is meant to run once, and its end is not recorded yet."""
+    service = state.promised(promise)
+    if service is None or state.spec is None or service.schedule or state.terminal_status_of(promise) is not None:
+        return False
+    return is_job(state.spec, service) or service.restart.condition is RestartCondition.NONE
+
+
+def _with_exposed_ports(state: State, containers: Containers, promise: Promise) -> Promise:
+    """Add the ports of the promise's healthy container, if a proxy may see it. Only its host knows the image's."""
+    container = promised_container(state, containers, promise) if state.shared or state.has_proxy else None
+    return replace(promise, exposed=valid_ports(container.exposed)) if container and serves(promise) else promise

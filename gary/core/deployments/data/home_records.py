@@ -1,0 +1,114 @@
+"""Record in the deployment's document that this node has a slot's data, which makes it the slot's home node."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import replace
+
+from gary import spec as specs
+from gary.core.deployments.containers.reconciler import (
+    Containers,
+    promised_container,
+)
+from gary.core.deployments.data.data_check import missing_data
+from gary.core.deployments.data.home_nodes import HOMES_SINCE
+from gary.core.deployments.data.missing_mount_directories import mounts_new_directory
+from gary.core.deployments.data.replicated_groups import replicated_slots
+from gary.core.deployments.data.volume_locations import Location, since_after
+from gary.core.deployments.documents.document import Draft
+from gary.core.deployments.documents.state import Home, Move, Promise, State
+from gary.core.deployments.node_interface import MemberNode
+from gary.identity import DeploymentId, NodeId, Slot, index_of
+from gary.spec.host_data import has_initial_contents
+
+
+def record_home(
+    here: MemberNode,
+    id: DeploymentId,
+    state: State,
+    promise: Promise,
+    containers: Containers,
+    draft: Draft,
+    *,
+    is_synced_with_all: bool,
+) -> None:
+    """Record that a stateful slot's data is on this node. Call this once the slot's container exists."""
+    node, slot, service = here.node, promise.slot, state.promised(promise)
+    if state.format < HOMES_SINCE or service is None:
+        return
+    if not state.has_data(slot):
+        _follow_former_group(state, promise, draft)
+        return
+    may_make_paths = any(has_initial_contents(service, mount) for mount in service.mounts) or mounts_new_directory(
+        state, service
+    )
+    if may_make_paths and promised_container(state, containers, promise) is None:
+        return  # Wait for the container: once the home is recorded, missing mount paths are no longer created.
+    home, moved = state.home_by_slot.get(slot), state.latest_moves.get(slot)
+    written, locations = specs.sources(service), state.locations
+    released = (claim.name for claim in locations.used_by(slot, service) if not claim.node)
+    is_released = not set(locations.names(written)).isdisjoint(released)
+    if home is not None and (home.node != node or (set(written) <= set(home.sources) and not is_released)):
+        return
+    if not is_synced_with_all or missing_data(here, id, state, slot, service) or locations.nodes_of(slot) - {node}:
+        return
+    if home is None and slot not in state.recorded_homes and (moved is None or moved.to in ("", node)):
+        turn = 0 if moved is None else moved.turn
+        if turn or is_released:
+            take_home(here, state, draft, slot, written, turn)
+        else:
+            draft.settle(Home(node, slot, turn, promise.generation.clock, written, here.cluster.display_name(node)))
+    elif slot in replicated_slots(state):
+        return  # Its group's home keeps the record.
+    elif home is not None and not is_released:
+        draft.settle(replace(home, sources=tuple(sorted({*written, *home.sources}))))
+    elif home is not None or locations.nodes_of(slot):
+        take_home(here, state, draft, slot, written, state.next_turn(slot))
+
+
+def take_home(here: MemberNode, state: State, draft: Draft, slot: Slot, sources: tuple[str, ...], turn: int) -> None:
+    """Make this node the slot's home node, and the one with the newest data of ``sources``."""
+    assert state.effective is not None
+    index = index_of(slot)
+    # The new record replaces this node's earlier one, which may be the only claim to other volumes.
+    earlier = {source for home in state.homes if (home.slot, home.node) == (slot, here.node) for source in home.sources}
+    for source in sorted(earlier.difference(sources)):
+        if (claim := state.locations.find(source, index)) is not None:
+            draft.locate(claim)
+    since = since_after(state.locations.claims_to(sources, index), state.effective.clock, turn)
+    if turn >= state.next_turn(slot):
+        draft.move(Move(slot, turn, here.node))
+    draft.settle(Home(here.node, slot, turn, since, sources, here.cluster.display_name(here.node)))
+
+
+def relocate(state: State, draft: Draft, sources: Iterable[str], index: str, node: NodeId) -> None:
+    """Record that the newest data of ``sources`` is on ``node``. An empty ``node`` releases it."""
+    assert state.effective is not None
+    for name in state.locations.names(sources):
+        since = since_after(state.locations.claims_to((name,), index), state.effective.clock, 1)
+        draft.locate(Location(name, index, node, since, 1))
+
+
+def _follow_former_group(state: State, promise: Promise, draft: Draft) -> None:
+    """Move the home of a slot that replication once bound to another node. It counts again if that is turned on."""
+    slot, entries = promise.slot, [entry for entry in state.group_entries.values() if promise.slot in entry.slots]
+    if not entries or not all(entry.record.is_ended for entry in entries) or not promise.once_healthy:
+        return
+    home, moved = state.home_by_slot.get(slot), state.latest_moves.get(slot)
+    service = state.service(slot)
+    if home is not None and service is not None and not set(home.sources) <= set(specs.sources(service)):
+        return  # The volumes that it no longer mounts have stayed behind.
+    bound_to = home.node if home is not None else "" if moved is None else moved.to
+    if bound_to not in ("", promise.node) and state.active_promises[slot][0].node == promise.node:
+        draft.move(Move(slot, state.next_turn(slot), promise.node))
+
+
+def inherit_homes(here: MemberNode, state: State, containers: Containers, draft: Draft) -> None:
+    """Take over the slots' data records from this host's previous node id, after the agent's disk was lost."""
+    replicated = {slot for entry in state.group_entries.values() if entry.nodes for slot in entry.slots}
+    for slot, home in state.home_by_slot.items():
+        # Replicated data may have been lost with the disk, so it returns through a failover or a promotion.
+        if home.node in here.enrolment.former and containers.get(slot) and slot not in replicated:
+            claims = {source: state.locations.find(source, index_of(slot)) for source in home.sources}
+            kept = tuple(source for source, claim in claims.items() if claim and claim.node in (home.node, here.node))
+            take_home(here, state, draft, slot, kept, home.turn + 1)

@@ -1,0 +1,34 @@
+"""Record where a stopped or scaled-down slot has its anonymous volumes, so that it starts there again. No IO.
+
+Such a slot has no home record, because it fails over while it runs. Instead, its node marks the promise as stopped when
+it withdraws it, and stays a member. The node's next promise for the slot replaces the mark. See ``State.stopped_on``.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container
+from dataclasses import replace
+
+from gary.core.deployments.data.home_nodes import HOMES_SINCE
+from gary.core.deployments.documents.document import Draft
+from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.identity import NodeId, Slot
+
+
+def mark_if_stopped(state: State, stated: Promise, anonymous: Container[Slot], draft: Draft) -> Promise:
+    """Return the promise to write in place of ``stated``. ``anonymous``: the slots with anonymous volumes here."""
+    slot = stated.slot
+    if stated.state is not PromiseState.WITHDRAWN or slot not in anonymous or state.format < HOMES_SINCE:
+        return stated
+    if state.wants(slot) or state.service(slot) is None or state.has_data(slot):
+        return stated
+    if (stated.node, slot) in state.releases:
+        draft.cancel_release(slot)  # It was meant for older data.
+    return replace(stated, is_stopped=True)
+
+
+def clear_old_marks(state: State, node: NodeId, draft: Draft) -> None:
+    """Remove the marks of ``node`` that no longer count, so that they cannot count again later."""
+    for promise in state.promises:
+        if promise.is_stopped and promise.node == node and state.stopped_on.get(promise.slot) != node:
+            draft.promise(replace(promise, is_stopped=False))

@@ -1,0 +1,1 @@
+"""The deployment's replicated document: its contents, and how it is validated, stored, replicated and compacted."""

@@ -1,0 +1,1 @@
+"""List what keeps a deployment from being ``whole``, and log changes."""

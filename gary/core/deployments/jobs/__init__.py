@@ -1,0 +1,1 @@
+"""Containers that run to completion: scheduled jobs, and the one-off containers of ``gary run``."""

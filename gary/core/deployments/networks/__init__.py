@@ -1,0 +1,1 @@
+"""IP addresses, network attachments, DNS names and floating addresses of a deployment."""

@@ -1,0 +1,149 @@
+"""Decide how a container on this node is connected: to private networks, or to another container's network.
+
+The engine fixes this when it creates the container. So the container gets a label with a hash of its attachments, and
+is replaced when the label no longer matches.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from dataclasses import dataclass, replace
+
+from gary.core.deployments.data.home_nodes import network_owner
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.networks.address_allocation import is_occupied
+from gary.core.deployments.networks.address_claims import NETWORKS_SINCE
+from gary.core.deployments.networks.addresses import Layout, networks_of
+from gary.core.deployments.networks.dns_records import short_names
+from gary.core.deployments.networks.host_networks import attachments, network_id
+from gary.core.deployments.node_interface import MemberNode
+from gary.core.deployments.scheduling.placement import NO_NETWORKS, is_suitable
+from gary.core.io_requests import IoFailure
+from gary.identity import DeploymentId, Slot
+from gary.reasons import waiting_for
+from gary.runtime.base import NO_FILES, Attachment, Container, ContainerState, StartRequest
+from gary.spec import DEFAULT_NETWORK, Mode, RuntimeName, Service, needs_network
+
+
+@dataclass(frozen=True, slots=True)
+class NetworkAttachments:
+    """The networks that a container must be attached to.
+
+    ``owner``: the container whose network namespace it joins, if any. ``missing``: why it cannot be connected yet;
+    empty if it can. ``socket``: the identity of the cluster socket that it mounts, if any.
+    """
+
+    attachments: tuple[Attachment, ...] = ()
+    owner: Container | None = None
+    missing: str = ""
+    socket: str = ""
+
+    @property
+    def label(self) -> str:
+        """A hash of the attachments, stored as a container label. Empty if Gary attaches the container to nothing."""
+        parts = sorted(
+            f"{attachment.network} {attachment.addresses} {attachment.address} {attachment.is_internal}"
+            for attachment in self.attachments
+        )
+        if self.owner is not None:  # Each run of a container has a new network namespace.
+            parts.append(f"{self.owner.id} {self.owner.started_at_s}")
+        if self.socket:  # A container cannot reach a socket that was created after its start.
+            parts.append(self.socket)
+        return hashlib.blake2b(",".join(parts).encode(), digest_size=8).hexdigest() if parts else ""
+
+    def outdates(self, container: Container) -> bool:
+        """Whether ``container`` was created with different network attachments, so that it must be replaced."""
+        return container.labels.wiring != "" and self.label not in ("", container.labels.wiring)
+
+    def applied_to(self, request: StartRequest) -> StartRequest:
+        service, labels = request.service, replace(request.labels, wiring=self.label)
+        if self.owner is not None:
+            service = replace(service, network_mode=f"container:{self.owner.id}")
+        return replace(request, labels=labels, service=service, attachments=self.attachments)
+
+
+def network_attachments(
+    id: DeploymentId, here: MemberNode, state: State, slot: Slot, service: Service
+) -> NetworkAttachments:
+    """Return the network attachments for this node's container on ``slot``, or the reason why they are not ready."""
+    if objection := _objection(here, service):
+        return NetworkAttachments(missing=objection)
+    if owner := network_owner(state, slot, service):
+        found = [c for c in here.engines.containers(id) if c.labels.slot == owner and c.state is ContainerState.RUNNING]
+        return (
+            NetworkAttachments(owner=found[0])
+            if found
+            else NetworkAttachments(missing=waiting_for(f"{owner} to run on this host"))
+        )
+    networks = here.networks
+    if not networks.are_on or state.format < NETWORKS_SINCE:
+        return NetworkAttachments(missing=NO_NETWORKS if needs_network(service) else "")
+    if reason := _range_conflict(id, here, state, service, may_move=True):
+        return NetworkAttachments(missing=reason)
+    shared = networks.shared(state)
+    places = attachments(id, state, here.node, slot, service, networks.mtu, shared)
+    if len(places) < len(networks_of(service)):
+        return NetworkAttachments(missing=waiting_for("an IP address in each of its networks"))
+    socket = networks.socket_identity(id, service) if service.docker_socket else ""
+    if isinstance(socket, IoFailure):
+        return NetworkAttachments(missing=socket.reason)
+    if not shared:
+        return NetworkAttachments(places, socket=socket)
+    ids, own = {network_id(item.id, DEFAULT_NETWORK) for item in shared.values()}, tuple(sorted(short_names(state)))
+    return NetworkAttachments(
+        tuple(replace(item, reserved_names=own) if item.network in ids else item for item in places), socket=socket
+    )
+
+
+def reason_to_decline(id: DeploymentId, here: MemberNode, state: State, service: Service, *, is_bound: bool) -> str:
+    """Return why this host cannot run or connect a container of ``service``; empty if it can.
+
+    ``is_bound``: the slot must run on this host. A network whose range conflicts with this host is then no obstacle,
+    because it gets a new range (see ``renumbering``). The same applies if no other node suits the service.
+    """
+    if objection := _objection(here, service):
+        return objection
+    if not here.networks.are_on:
+        return NO_NETWORKS if needs_network(service) else ""
+    for network in networks_of(service):
+        if network in state.networks and state.allocation.is_full_for(here.node, network):
+            return f"the address range of network {network} is too small for another host"
+    reason = _range_conflict(id, here, state, service, may_move=is_bound)
+    return (
+        _range_conflict(id, here, state, service, may_move=True)
+        if reason and _fits_here_alone(here, service)
+        else reason
+    )
+
+
+def _objection(here: MemberNode, service: Service) -> str:
+    if (service.files or service.docker_socket) and here.engines.runtime_for(service) == RuntimeName.DOCKER:
+        engine = here.engines.main_engine()
+        if engine is not None and engine.is_remote:
+            return NO_FILES
+    return here.advertising.objection(service)
+
+
+def _fits_here_alone(here: MemberNode, service: Service) -> bool:
+    rooms = (here.cluster.advertised(node) for node in here.cluster.alive if node != here.node)
+    return service.mode is Mode.GLOBAL or all(
+        room and not is_suitable(service, room, is_running_there=False) for room in rooms
+    )
+
+
+def _range_conflict(id: DeploymentId, here: MemberNode, state: State, service: Service, *, may_move: bool) -> str:
+    """Return a message if the IP range of one of the service's networks conflicts with this host; otherwise "".
+
+    With ``may_move``, only ranges that cannot be replaced count: those set in the spec, and those of shared networks.
+    """
+    shared = here.networks.shared(state)
+    for network in networks_of(service):
+        if network in shared:
+            document, range = shared[network].id, shared[network].state.allocation.ranges.get(DEFAULT_NETWORK)
+        elif may_move:
+            document, range = id, state.allocation.layouts.get(network, Layout()).chosen
+        else:
+            document, range = id, state.allocation.ranges.get(network)
+        if range is not None and is_occupied(range, here.networks.occupied(document)):
+            return f"the network's address range {range} is already in use on this host"
+    return ""

@@ -1,0 +1,146 @@
+"""Compute the desired configuration of a deployment's private networks on one host: attachments, DNS and ingress.
+
+It is derived from the addresses in the document (see ``address_claims``) and from which node runs which slot.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.networks.address_claims import (
+    ingress_network,
+    is_internal,
+    networks_in_order,
+)
+from gary.core.deployments.networks.address_keys import address_key, address_keys
+from gary.core.deployments.networks.dns_records import zone
+from gary.core.deployments.networks.network_services import NetworkService, services_in
+from gary.core.deployments.networks.network_shares import Shared, Shares, shares_of
+from gary.core.deployments.networks.per_client_dns import ClientNames
+from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.identity import DeploymentId, NodeId, Slot
+from gary.network.base import SEARCH_DOMAIN, Client, Ingress, PrivateNetwork, VirtualAddress
+from gary.runtime.base import Attachment
+from gary.spec import DEFAULT_NETWORK, Service
+
+
+def network_id(id: DeploymentId, network: str) -> str:
+    """Return the short id that identifies a deployment's network on its hosts."""
+    return hashlib.blake2b(f"{id}/{network}".encode(), digest_size=4).hexdigest()
+
+
+# Containers
+
+
+@dataclass(frozen=True, slots=True)
+class _Endpoint:
+    """A container's ``address`` in the network with the id ``network``, which its application calls ``name``."""
+
+    name: str
+    network: str
+    address: str
+    is_internal: bool
+
+
+def _endpoints(
+    id: DeploymentId, state: State, node: NodeId, slot: Slot, service: Service, shares: Shares
+) -> list[_Endpoint]:
+    """Return the container's entries in the networks in which it has an IP address, non-internal networks first."""
+    found, place = [], (node, address_key(slot, service))
+    for name in networks_in_order(state, service):
+        if (share := shares.get(name)) is not None:
+            if address := share.addresses.get(place):
+                found.append(_Endpoint(name, network_id(share.network, DEFAULT_NETWORK), address, share.is_internal))
+        elif name in state.networks and (address := state.allocation.addresses(name).get(place)):
+            found.append(_Endpoint(name, network_id(id, name), address, is_internal(state, name)))
+    return sorted(found, key=lambda endpoint: endpoint.is_internal)
+
+
+def addresses_of(
+    id: DeploymentId, state: State, node: NodeId, slot: Slot, service: Service, shared: Shared
+) -> dict[str, str]:
+    """Return the container's IP addresses, by the application's names for its networks."""
+    return {
+        each.name: each.address for each in _endpoints(id, state, node, slot, service, shares_of(id, state, shared))
+    }
+
+
+def attachments(
+    id: DeploymentId, state: State, node: NodeId, slot: Slot, service: Service, mtu: int, shared: Shared
+) -> tuple[Attachment, ...]:
+    """Return the network attachments of the container that ``node`` runs on ``slot``, one for each network.
+
+    Networks in which the container has no IP address yet are omitted.
+    """
+    found = []
+    for endpoint in _endpoints(id, state, node, slot, service, shares_of(id, state, shared)):
+        document, name = (
+            (shared[endpoint.name].state, DEFAULT_NETWORK) if endpoint.name in shared else (state, endpoint.name)
+        )
+        if subnets := document.allocation.subnets(name).get(node):
+            range, address, internal = str(document.allocation.ranges[name]), endpoint.address, endpoint.is_internal
+            found.append(Attachment(endpoint.network, range, subnets[0], address, SEARCH_DOMAIN, mtu, internal))
+    return tuple(found)
+
+
+# The host's configuration
+
+
+def private_networks(
+    state: State, view: ClusterView, id: DeploymentId, clients: Sequence[tuple[str, Client]]
+) -> tuple[PrivateNetwork, ...]:
+    """Return the desired configuration of the deployment's networks on this host.
+
+    ``clients``: this host's containers from all deployments, each with the id of its network.
+    """
+    here = [network for network in state.networks if view.node in state.allocation.subnets(network)]
+    services = {network: services_in(state, view, network) for network in here}
+    zones = {network: zone(state, view, network, services[network]) for network in here}
+    ids = {network: network_id(id, network) for network in here}
+    return tuple(
+        PrivateNetwork(
+            id=ids[network],
+            addresses=str(state.allocation.ranges[network]),
+            subnets=state.allocation.subnets(network)[view.node],
+            names=zones[network].names,
+            virtual=tuple(
+                VirtualAddress(connected.virtual, connected.available)
+                for connected in services[network].values()
+                if connected.virtual
+            ),
+            is_internal=is_internal(state, network),
+            clients=tuple(client for client_network, client in clients if client_network == ids[network]),
+            ingress=tuple(_ingress(state, view, network, services[network])),
+            hosts=zones[network].hosts,
+        )
+        for network in here
+    )
+
+
+def clients(id: DeploymentId, state: State, view: ClusterView, shares: Shares) -> Iterator[tuple[str, Client]]:
+    """Yield a (network id, DNS client) pair for each network of each of the deployment's containers on this node."""
+    names = ClientNames(state, view, shares)
+    own_slots = (promise.slot for promise in state.promises_of(view.node))
+    versions = [(slot, service) for slot in own_slots for service in address_keys(state, view.node, slot).values()]
+    for slot, service in versions:
+        if service is None:
+            continue
+        endpoints = _endpoints(id, state, view.node, slot, service, shares)
+        own = names.of(slot, service)
+        for endpoint in endpoints:
+            others = tuple(other.network for other in endpoints if other is not endpoint)
+            yield endpoint.network, Client(endpoint.address, own, others, service.dns)
+
+
+def _ingress(
+    state: State, view: ClusterView, network: str, services: Mapping[str, NetworkService]
+) -> Iterator[Ingress]:
+    """Yield the ingress ports that this host forwards to services through ``network``."""
+    for connected in services.values():
+        if ingress_network(state, view, connected.service) == network:
+            for port in connected.service.ingress:
+                if port.host is not None:
+                    yield Ingress(port.host, port.protocol, port.container, connected.healthy)

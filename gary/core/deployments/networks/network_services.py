@@ -1,0 +1,242 @@
+"""List the services in one network, with their replicas and IP addresses, for DNS and load balancing.
+
+An application knows its own services from its promises, in shared networks too. It knows the services of other
+applications only from the endpoints in the shared network's document.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import cached_property
+
+from gary.core.deployments.containers.container_names import host_name
+from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.networks.address_keys import address_key, address_keys, slot_at, version
+from gary.core.deployments.networks.addresses import SharedEndpoint, address_at, networks_of, shared_slot
+from gary.core.deployments.networks.routing import routing_of
+from gary.core.deployments.networks.traffic_targets import host_rank, may_run, reachable, serves
+from gary.core.deployments.scheduling.assignment import current_slots
+from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.core.deployments.scheduling.view_cache import cached_per_view
+from gary.identity import DeploymentId, NodeId, Slot, service_of, slot_order
+from gary.reasons import ReasonCode
+from gary.spec import DEFAULT_NETWORK, Alias, EndpointMode, Network, Service
+
+Addresses = Mapping[tuple[NodeId, Slot], str]
+"""The IP address of each container in one network, by node and address key (see ``address_keys``)."""
+
+
+@dataclass(frozen=True, slots=True)
+class Replica:
+    """The container that receives a slot's traffic. ``address`` is empty if there is none.
+
+    ``is_starting``: the container is not healthy, but is running or being started. ``rank``: see ``host_rank``.
+    """
+
+    slot: Slot
+    address: str
+    is_healthy: bool
+    is_starting: bool = False
+    rank: int = 0
+
+
+def best_addresses(replicas: Sequence[Replica]) -> tuple[str, ...]:
+    """Return the addresses of the replicas on the best hosts. If all hosts are equally bad, that is all of them."""
+    best = min((replica.rank for replica in replicas if replica.address), default=0)
+    return tuple(replica.address for replica in replicas if replica.address and replica.rank == best)
+
+
+@dataclass(frozen=True)
+class NetworkService:
+    """A service that is attached to one network, with its replicas. ``virtual``: its virtual IP address, if any.
+
+    ``application`` is empty for a service in a shared network that runs only on nodes with Gary 0.2.
+    """
+
+    application: str
+    service: Service
+    replicas: tuple[Replica, ...]
+    virtual: str
+
+    @cached_property
+    def healthy(self) -> tuple[str, ...]:
+        return best_addresses([replica for replica in self.replicas if replica.is_healthy])
+
+    @cached_property
+    def starting(self) -> tuple[str, ...]:
+        return best_addresses([replica for replica in self.replicas if replica.is_starting])
+
+    @property
+    def available(self) -> tuple[str, ...]:
+        """The addresses of the healthy replicas, or else the starting ones, which may need each other to become
+        healthy.
+        """
+        return self.healthy or self.starting
+
+    @property
+    def named(self) -> tuple[str, ...]:
+        """The addresses that the service's DNS name resolves to: its virtual IP, or else its available replicas."""
+        return (self.virtual,) if self.virtual else self.available
+
+
+@cached_per_view
+def services_in(state: State, view: ClusterView, network: str) -> Mapping[str, NetworkService]:
+    """Return the services in ``network`` by name. In a shared network the key also includes the application id."""
+    virtual = virtual_addresses(state, network)
+    if state.is_network:
+        return _shared_services(state, view, virtual)
+    return _promised_services(state, view, network, state.allocation.addresses(network), virtual)
+
+
+def own_services_in(
+    state: State, view: ClusterView, network: str, addresses: Addresses, virtual: Mapping[str, str]
+) -> Mapping[str, NetworkService]:
+    """Return an application's own services in a shared network, by name, given its addresses there.
+
+    Other applications use the same virtual addresses, so those lead to healthy replicas only. A service that has only
+    starting replicas is therefore listed without its virtual address.
+    """
+    found = _promised_services(state, view, network, addresses, virtual)
+    return {
+        name: replace(connected, virtual="") if connected.starting and not connected.healthy else connected
+        for name, connected in found.items()
+    }
+
+
+def virtual_addresses(state: State, network: str) -> Mapping[str, str]:
+    """Return each service's virtual IP address in ``network``, which must have a range."""
+    range, offsets = state.allocation.ranges[network], state.allocation.virtual_offsets(network)
+    return {service: address_at(range, offset) for service, offset in offsets.items()}
+
+
+def _promised_services(
+    state: State, view: ClusterView, network: str, addresses: Addresses, virtual: Mapping[str, str]
+) -> Mapping[str, NetworkService]:
+    replicas = _replicas(state, view, network, addresses)
+    found = {}
+    for name, service in state.services.items():
+        # A replica of an older spec keeps serving in its old networks until it is updated.
+        if network in networks_of(service) or any(replica.is_healthy for replica in replicas.get(name, ())):
+            address = virtual.get(name, "") if service.endpoint_mode is EndpointMode.VIP else ""
+            found[name] = NetworkService(state.name, service, tuple(replicas.get(name, ())), address)
+    return found
+
+
+def _replicas(state: State, view: ClusterView, network: str, addresses: Addresses) -> Mapping[str, list[Replica]]:
+    """Return each service's replicas in ``network``, in slot order."""
+    found: dict[str, list[Replica]] = {}
+    for slot in current_slots(state, view):
+        promise = reachable(state, view, slot)
+        # A container of an older spec may be in different networks than its replacement.
+        service = None if promise is None else state.promised(promise)
+        if promise is None or network not in networks_of(service):
+            replica = Replica(slot, "", is_healthy=False)
+        else:
+            address, is_healthy = addresses.get((promise.node, address_key(slot, service)), ""), serves(promise)
+            is_starting = not is_healthy and _is_starting(state, promise)
+            replica = Replica(slot, address, is_healthy, is_starting, host_rank(view, promise.node))
+        found.setdefault(service_of(slot), []).append(replica)
+    return found
+
+
+def _is_starting(state: State, promise: Promise) -> bool:
+    """Whether a container that is not healthy is running, or will be in a moment.
+
+    A failing container counts too, because members of a quorum fail their health checks until they reach each other
+    again. A starting slot with any other reason is waiting for something. Then it is better to refuse a connection than
+    to let it time out.
+    """
+    if promise.state is PromiseState.FAILING:
+        return promise.reason_code is not ReasonCode.PAUSED and state.terminal_status_of(promise) is None
+    return promise.state is PromiseState.STARTING and promise.reason_code in (ReasonCode.NONE, ReasonCode.STARTED)
+
+
+# Endpoints in shared networks
+
+
+def _shared_services(state: State, view: ClusterView, virtual: Mapping[str, str]) -> Mapping[str, NetworkService]:
+    """Return the services in a shared network. Each takes its aliases and endpoint mode from its last container."""
+    replicas, applications = _shared_replicas(state, view), attached_applications(state)
+    found = {}
+    for key, endpoint in {service_of(endpoint.slot): endpoint for endpoint in state.guests}.items():
+        mode = EndpointMode.VIP if endpoint.has_virtual else EndpointMode.DNSRR
+        service = Service(endpoint.service, aliases=tuple(map(Alias, endpoint.aliases)), endpoint_mode=mode)
+        address = virtual.get(key, "") if endpoint.has_virtual else ""
+        found[key] = NetworkService(
+            applications.get(endpoint.application_id, ""), service, tuple(replicas.get(key, ())), address
+        )
+    return found
+
+
+def attached_applications(state: State) -> Mapping[str, str]:
+    """The names of the applications in a shared network, by ``SharedEndpoint.application_id``."""
+    return {endpoint.application_id: endpoint.application for endpoint in state.guests if endpoint.application}
+
+
+def _shared_replicas(state: State, view: ClusterView) -> Mapping[str, list[Replica]]:
+    addresses = state.allocation.addresses(DEFAULT_NETWORK)
+    present = [endpoint for endpoint in state.guests if may_run(state, view, endpoint)]
+    # If a slot has healthy containers, ignore its other ones.
+    served = {slot_at(endpoint.slot) for endpoint in present if endpoint.is_healthy}
+    by_slot_and_node = {
+        (slot_at(endpoint.slot), endpoint.node): endpoint
+        for endpoint in present
+        if endpoint.is_healthy or slot_at(endpoint.slot) not in served
+    }
+    found: dict[str, list[Replica]] = {}
+    for endpoint in sorted(
+        by_slot_and_node.values(), key=lambda endpoint: (slot_order(slot_at(endpoint.slot)), endpoint.node)
+    ):
+        address = addresses.get((endpoint.node, endpoint.slot), "")
+        replica = Replica(slot_at(endpoint.slot), address, endpoint.is_healthy, rank=host_rank(view, endpoint.node))
+        found.setdefault(service_of(endpoint.slot), []).append(replica)
+    return found
+
+
+def guests(
+    id: DeploymentId, state: State, view: ClusterView, slots: Collection[Slot]
+) -> Iterator[tuple[Network, SharedEndpoint]]:
+    """Yield the endpoints that this node must record in shared networks for the application's containers.
+
+    ``slots``: the slots that have, or may have, a container on this node.
+    """
+    node = view.node
+    for slot in sorted({*slots, *(promise.slot for promise in state.promises_of(node))}, key=slot_order):
+        promise, wanted = state.promise(node, slot), state.service(slot)
+        present = None if promise is None else state.promised(promise)
+        keys, boot_epoch = address_keys(state, node, slot), 0 if promise is None else promise.boot_epoch
+        for network in state.shared:
+            versions = (wanted, present, *keys.values())
+            service = next((candidate for candidate in versions if network.name in networks_of(candidate)), None)
+            if service is None:
+                continue
+            # A container of an older spec may not be in this network.
+            is_serving = promise is not None and network.name in networks_of(present) and serves(promise)
+            is_second = state.has_data(slot) and reachable(state, view, slot) is not promise
+            aliases = tuple(alias.name for alias in service.aliases if alias.network in ("", network.name))
+            has_virtual = service.endpoint_mode is EndpointMode.VIP
+            for candidate, keyed_service in keys.items():
+                is_healthy = is_serving and not is_second and candidate == address_key(slot, present)
+                running = keyed_service or service
+                host = (
+                    ""
+                    if keyed_service is None
+                    else host_name(state.name, slot, node, keyed_service, version(keyed_service), view)
+                )
+                yield (
+                    network,
+                    SharedEndpoint(
+                        node,
+                        shared_slot(id, candidate),
+                        service.name,
+                        aliases,
+                        is_healthy,
+                        has_virtual,
+                        state.name,
+                        host,
+                        boot_epoch,
+                        bool(service.docker_socket),
+                        routing_of(running, wanted, () if promise is None else promise.exposed),
+                    ),
+                )

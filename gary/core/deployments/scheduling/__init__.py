@@ -1,0 +1,1 @@
+"""Decide which node runs each slot, find volunteers, and hand slots over."""

@@ -1,0 +1,363 @@
+"""Decide which node runs which slot, from the deployment's document and this node's view of the cluster. No IO.
+
+There is no central scheduler. Every member evaluates these functions on its own information. Two rules make that safe:
+
+*Precedence* orders competing promises on one slot: first the node that has the slot's data (see ``home_nodes``), then
+the higher generation, then the lower claim. Only an operator command can move a promise down in that order, because its
+claim is immutable and its generation only rises. So two nodes with stale information can both believe that they win,
+but never both that they lose, and the last node that runs a slot does not withdraw.
+
+*Positive knowledge*: only a live node's promise, or the spec itself, takes a slot away from a node (rule 5). An
+unreachable node keeps its slots. The nodes that cannot reach it merely stop counting its promises.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+
+from gary.core.deployments.data.home_nodes import (
+    follows_owner,
+    home_of,
+    is_stateful,
+    network_owner,
+    places,
+    recorded_home_nodes,
+    reserved_for,
+    slots_on_same_host,
+)
+from gary.core.deployments.documents.state import Promise, PromiseState, Role, State
+from gary.core.deployments.scheduling.cluster_view import BootEpochs, ClusterView
+from gary.core.deployments.scheduling.faulty_hosts import is_movable, writes_data
+from gary.core.deployments.scheduling.placement import DATA_ELSEWHERE
+from gary.identity import WITNESS, NodeId, Slot, index_of, rendezvous, service_of, slot_order
+from gary.reasons import ReasonCode
+from gary.spec import Mode, is_choosy
+
+FAILED_NODES_MAX = 2
+"""A slot that has failed permanently on this many nodes is not moved again, so a bad image is not tried everywhere."""
+
+
+@dataclass(frozen=True, slots=True)
+class SlotAssignment:
+    """A slot that the spec requires, and the node that runs it.
+
+    ``holder``: the winning promise among those of live nodes. ``lost``: nodes that promised the slot and are down.
+    ``places``: the only nodes that may run it, up or down, because its data is there; empty means any node. ``held``:
+    the slot waits for the nodes in ``places``. ``replaceable``: the holder has offered the slot to others, and another
+    node should try it. ``awaited``: the slot was healthy on a lost node where only the agent is down, so its container
+    still runs.
+    """
+
+    slot: Slot
+    holder: Promise | None
+    lost: tuple[NodeId, ...] = ()
+    places: frozenset[NodeId] = frozenset()
+    held: bool = False
+    replaceable: bool = False
+    awaited: bool = False
+
+    @property
+    def is_needed(self) -> bool:
+        """Whether a node must be found to run this slot."""
+        return self.replaceable or (self.holder is None and not self.held and not self.awaited)
+
+
+def wanted_slots(state: State, view: ClusterView) -> tuple[Slot, ...]:
+    """Return the slots that the current spec requires, in the fixed order in which rolling updates visit them."""
+    return _with_global_slots(state.replicas, state, view)
+
+
+def current_slots(state: State, view: ClusterView) -> tuple[Slot, ...]:
+    """Return the required slots, with a limit on the unassigned ones per service (see ``State.current_replicas``)."""
+    return _with_global_slots(state.current_replicas, state, view)
+
+
+def is_wanted(state: State, view: ClusterView, slot: Slot) -> bool:
+    """Whether the current spec requires ``slot``. For a global service, the slot's node must be eligible."""
+    service = state.service(slot)
+    if service is not None and service.mode is Mode.GLOBAL:
+        return index_of(slot) in view.eligible.get(service.name, ())
+    return state.wants(slot)
+
+
+def _with_global_slots(replicas: tuple[Slot, ...], state: State, view: ClusterView) -> tuple[Slot, ...]:
+    everywhere = [service.name for service in state.services.values() if service.mode is Mode.GLOBAL]
+    if not everywhere:
+        return replicas
+    slots = (f"{service}/{node}" for service in everywhere for node in view.eligible.get(service, ()))
+    return tuple(sorted((*replicas, *slots), key=slot_order))
+
+
+def live_promises(state: State, view: ClusterView, slot: Slot) -> list[Promise]:
+    """Return the active promises of live nodes to run ``slot``, the winner first.
+
+    A live node that was removed from the members is ignored, because it may have lost the document and with it the
+    record of its promises. It counts again once it makes a new promise. The source of a finished move is ignored too.
+
+    A node that cannot write to its disk cannot offer its slots, so its movable ones are returned as ``yielding``.
+    """
+    moved_away = state.data_moves.moved_away
+    live = [
+        promise
+        for promise in state.active_promises.get(slot, ())
+        if promise.node in view.alive and not state.is_gone(promise.node) and (promise.node, slot) not in moved_away
+        if not state.is_superseded(promise)
+    ]
+    if view.faults and (unwritable := view.unwritable):
+        return [replace(p, yielding=True) if p.node in unwritable and is_movable(state, p) else p for p in live]
+    return live
+
+
+def is_believed_healthy(promise: Promise, view: ClusterView) -> bool:
+    """Whether a live node has reported the slot healthy since its agent last started. Older reports do not count."""
+    return promise.state is PromiseState.HEALTHY and view.alive.get(promise.node) == promise.boot_epoch
+
+
+def assignment_of(state: State, view: ClusterView, slot: Slot) -> SlotAssignment:
+    """Return which node runs ``slot``, or what the slot waits for if no live node runs it."""
+    live, where = live_promises(state, view, slot), places(state, view, slot)
+    if live:
+        working = [promise for promise in live if not promise.yielding]
+        is_bound = any(promise.node in where for promise in live)
+        replaceable = not working and not is_bound and _may_try_another_node(state, slot)
+        return SlotAssignment(slot, (working or live)[0], places=where, replaceable=replaceable)
+    lost = [promise for promise in state.active_promises.get(slot, ()) if promise.node not in view.alive]
+    where = where or reserved_for(state, view, slot)
+    # A node with data from an earlier deploy must first report which slots the data belongs to.
+    held = bool(where) and (where == view.owners or not any(node in view.alive for node in where))
+    awaited = any(promise.node in view.awaited and _is_still_running(state, promise) for promise in lost)
+    return SlotAssignment(slot, None, tuple(promise.node for promise in lost), where, held, awaited=awaited)
+
+
+def _may_try_another_node(state: State, slot: Slot) -> bool:
+    """Whether a failing slot should be tried on another node. A service with host-specific needs may try all nodes."""
+    service = state.service(slot)
+    has_needs = service is not None and (is_choosy(service) or service.replicate is not None)
+    return len(state.failed_at(slot)) < FAILED_NODES_MAX or has_needs
+
+
+def _is_still_running(state: State, promise: Promise) -> bool:
+    """Whether the last report of a node whose agent is down shows a healthy container that should stay there."""
+    moved = state.latest_moves.get(promise.slot)
+    has_moved = moved is not None and moved.to != promise.node and promise.slot not in state.home_by_slot
+    is_released = has_moved or (promise.node, promise.slot) in state.releases
+    is_replaced = is_released or state.is_superseded(promise)
+    return promise.state is PromiseState.HEALTHY and not promise.yielding and not is_replaced
+
+
+def assignments(state: State, view: ClusterView) -> dict[Slot, SlotAssignment]:
+    """Return the assignment of every slot that the spec requires, in order."""
+    return {slot: assignment_of(state, view, slot) for slot in wanted_slots(state, view)}
+
+
+def current_assignments(state: State, view: ClusterView) -> dict[Slot, SlotAssignment]:
+    return {slot: assignment_of(state, view, slot) for slot in current_slots(state, view)}
+
+
+@dataclass(frozen=True, slots=True)
+class Withdrawal:
+    """The reason why a node stops running a slot. ``other_node`` is the node that runs it instead, if there is one."""
+
+    reason: str
+    other_node: NodeId = ""
+
+
+def reason_to_withdraw(state: State, view: ClusterView, own: Promise) -> Withdrawal | None:
+    """Return why this node should stop running the slot of its promise, or None if it should continue.
+
+    A node withdraws only on positive knowledge: the current spec no longer has the slot, or another live node is known
+    to run it. The slots of a service that only a newer Gary understands are unknown, so they never count as removed.
+    """
+    if state.is_understood(own.slot) and not is_wanted(state, view, own.slot):
+        return Withdrawal("no longer part of the deployment")
+    if (own.node, own.slot) in state.data_moves.moved_away:
+        return Withdrawal("the replica was moved to another node with its data")
+    if state.is_superseded(own):
+        return Withdrawal("another node has taken over the replica's data")
+    if (partner := _partner_elsewhere(state, view, own)) is not None:
+        return partner
+    for rival in live_promises(state, view, own.slot):
+        if rival.node == own.node:
+            continue
+        replaced = own.yielding and own.node in rival.instead_of and not rival.yielding
+        if replaced and (own.state is not PromiseState.HEALTHY or is_believed_healthy(rival, view)):
+            return Withdrawal("handed over to another node", rival.node)
+        is_first = _takes_precedence(state, rival, own)
+        has_run = is_believed_healthy(rival, view) or rival.reason_code is ReasonCode.NOT_COPIED
+        if is_first and not rival.yielding and has_run:
+            return Withdrawal("the replica runs on another node", rival.node)
+    if (state.homes or state.located) and (located := _volumes_elsewhere(state, view, own)):
+        return located
+    if state.has_data(own.slot):
+        return _data_elsewhere(state, view, own)
+    if service_of(own.slot) not in state.sharing or own.once_healthy or own.state is PromiseState.HEALTHY:
+        return None
+    if follows_owner(state, own.slot):
+        return None
+    # The data that the slot reads is written on another node, so the slot must not start here.
+    writers = [node for node in sorted(places(state, view, own.slot)) if node in view.alive]
+    return Withdrawal(DATA_ELSEWHERE, writers[0]) if writers and own.node not in writers else None
+
+
+def _takes_precedence(state: State, rival: Promise, own: Promise) -> bool:
+    """Whether ``rival`` wins the slot. A replica that uses another one's network or data wins next to that one."""
+    if follows_owner(state, own.slot):
+        return False
+    homes = recorded_home_nodes(state, own.slot)
+    if (rival.node in homes) != (own.node in homes):
+        return rival.node in homes
+    return state.precedence(rival) < state.precedence(own)
+
+
+def _partner_elsewhere(state: State, view: ClusterView, own: Promise) -> Withdrawal | None:
+    """Return a withdrawal if the slot shares a network namespace with a container on another node.
+
+    A sidecar moves to the container whose network it uses. If only the sidecar has data, that container moves instead.
+    """
+    if follows_owner(state, own.slot):
+        owner = network_owner(state, own.slot, state.service(own.slot))
+        nodes = [promise.node for promise in live_promises(state, view, owner)]
+        return (
+            Withdrawal(f"the replica uses the network of {owner}, which runs on another node", nodes[0])
+            if nodes and own.node not in nodes
+            else None
+        )
+    if service_of(own.slot) not in state.network_owners or home_of(state, own.slot):
+        return None
+    homes = sorted(node for node in recorded_home_nodes(state, own.slot) if node in view.alive)
+    return (
+        Withdrawal("a container that uses this replica's network has its data on another node", homes[0])
+        if homes and own.node not in homes
+        else None
+    )
+
+
+def _volumes_elsewhere(state: State, view: ClusterView, own: Promise) -> Withdrawal | None:
+    """Return a withdrawal if the slot now mounts data of another node. An old version runs while that node is down."""
+    nodes = state.locations.nodes_of(own.slot)
+    if len(nodes) != 1 or own.node in nodes or (state.has_data(own.slot) and own.slot in state.home_by_slot):
+        return None
+    is_serving = own.state is PromiseState.HEALTHY and (state.is_current(own) or min(nodes) not in view.alive)
+    return None if is_serving else Withdrawal(DATA_ELSEWHERE, min(nodes))
+
+
+def _data_elsewhere(state: State, view: ClusterView, own: Promise) -> Withdrawal | None:
+    """Return a withdrawal if a stateful slot's data is on another node.
+
+    A slot that has already run on this node has data here too, so it keeps running. It is withdrawn only when an
+    operator has moved it and the target node is up.
+    """
+    home, moved = state.home_by_slot.get(own.slot), state.latest_moves.get(own.slot)
+    is_homeless = home is None and home_of(state, own.slot) != own.node
+    if is_homeless and moved is not None and moved.to != own.node and moved.to in view.alive:
+        return Withdrawal("an operator moved the replica to another node", moved.to)
+    has_run = own.once_healthy or own.state is PromiseState.HEALTHY or own.slot in state.data_at(own.node)
+    if home is not None and home.node != own.node and not has_run:
+        return Withdrawal(DATA_ELSEWHERE, home.node)
+    return None
+
+
+def reason_not_to_start(state: State, view: ClusterView, own: Promise) -> Withdrawal | None:
+    """Return a withdrawal if this node must not start the slot's container because the data is on another node.
+
+    A container that already runs on a second copy of the data may continue, but new starts happen on the home node.
+    """
+    homes = recorded_home_nodes(state, own.slot)
+    if not homes or own.node in homes | places(state, view, own.slot):
+        return None
+    return Withdrawal(DATA_ELSEWHERE, min(homes))
+
+
+def is_separated_from_its_data(state: State, view: ClusterView, own: Promise) -> bool:
+    """Whether the slot only reads other services' data, and those services have all moved to other live nodes."""
+    elsewhere = None if state.has_data(own.slot) else reason_not_to_start(state, view, own)
+    if elsewhere is None or elsewhere.other_node not in view.alive:
+        return False
+    writers = {slot for slot in slots_on_same_host(state, own.slot) if state.has_data(slot)}
+    return not any(promise.slot in writers for promise in state.promises_of(own.node))
+
+
+def is_apart_from_its_address(state: State, view: ClusterView, own: Promise) -> bool:
+    """Whether a slot without data must move to the slots with which it shares a floating address.
+
+    They run apart if they began to share it later, or if each side of a partition has won one of them. The first one
+    that writes data stays where it is, or else the first one.
+    """
+    service = state.service(own.slot)
+    if service is None or not service.floating_addresses or is_stateful(state, own.slot, ()) or writes_data(state, own):
+        return False
+    together = sorted((own.slot, *slots_on_same_host(state, own.slot)))
+    staying = (promise for slot in together for promise in live_promises(state, view, slot) if not promise.yielding)
+    first = min(staying, key=lambda promise: not writes_data(state, promise), default=own)
+    beside = (promise.slot for promise in state.promises_of(first.node) if promise.slot != own.slot)
+    return first.slot != own.slot and first.node != own.node and service.name not in map(service_of, beside)
+
+
+def replaced_nodes(state: State, view: ClusterView, own: Promise) -> tuple[NodeId, ...]:
+    """Return the nodes from which this node takes over the slot, including those that offered it after the claim.
+
+    A node that has offered the slot but has precedence withdraws only once it is listed here. It then knows that the
+    other node will not withdraw as well, so one of the two keeps running the slot.
+    """
+    if own.yielding:
+        return own.instead_of
+    yielding = (p.node for p in live_promises(state, view, own.slot) if p.yielding and p.node != own.node)
+    return tuple(dict.fromkeys((*own.instead_of, *yielding)))
+
+
+def live_members(state: State, view: ClusterView) -> tuple[NodeId, ...]:
+    """Return the live nodes that have confirmed that they store the deployment's document, sorted."""
+    return tuple(node for node in state.holders if node in view.alive and state.members[node].role is Role.MEMBER)
+
+
+def staying_members(state: State, view: ClusterView) -> tuple[NodeId, ...]:
+    """Return the deployment's live members that are not draining, and can store changes."""
+    excluded = view.draining | view.unwritable
+    return tuple(node for node in live_members(state, view) if node not in excluded)
+
+
+def resilience(state: State, view: ClusterView) -> int:
+    """Return how many nodes should store the deployment's document: the spec's number, limited to the usable nodes."""
+    staying = len(view.alive) - sum(node in view.alive for node in view.draining | view.behind | view.unwritable)
+    return 0 if state.spec is None else min(state.spec.resilience, staying)
+
+
+def depends_on_all_nodes(state: State, alive: BootEpochs) -> bool:
+    """Whether the deployment must be evaluated when any node joins or leaves the cluster, even a non-member.
+
+    This is the case if a service is global or selects the nodes that publish its ports, or if the cluster is so small
+    that its size limits the number of members.
+    """
+    few = state.spec is not None and len(alive) <= 2 * state.spec.resilience
+    return few or any(service.mode is Mode.GLOBAL or service.entries for service in state.services.values())
+
+
+def witnesses_needed(state: State, view: ClusterView) -> tuple[Slot, ...]:
+    """Return a ``witness/i`` slot for each missing member. A witness stores the document but runs no container."""
+    missing = resilience(state, view) - len(staying_members(state, view))
+    return tuple(f"{WITNESS}/{index}" for index in range(1, missing + 1))
+
+
+def is_dispensable(state: State, view: ClusterView) -> bool:
+    """Whether this node may leave the deployment: it runs no slot, has no other task, and enough members remain."""
+    entries = view.entry_nodes | state.data_moves.nodes | state.group_nodes | {*state.stopped_on.values()}
+    if state.runs_on(view.node) or view.node in entries:
+        return False
+    members = staying_members(state, view)
+    runners = [node for node in members if state.runs_on(node) or node in entries]
+    idle = [node for node in members if node not in runners]
+    witnesses = max(0, resilience(state, view) - len(runners))
+    return view.node in rendezvous(WITNESS, idle)[witnesses:]
+
+
+def failover_order(state: State, view: ClusterView, missing: NodeId) -> list[NodeId]:
+    """Return the live members in the order in which they look for replacements for the slots of node ``missing``.
+
+    An empty ``missing`` stands for new slots. Then the node that received the deploy comes first, because it is the
+    first to know about them. Nodes that cannot write to their disks come last.
+    """
+    members = live_members(state, view)
+    order = rendezvous(missing or str(state.effective), members)
+    if not missing and state.effective is not None and state.effective.author in members:
+        order.sort(key=lambda node: state.effective is None or node != state.effective.author)
+    return sorted(order, key=view.unwritable.__contains__)

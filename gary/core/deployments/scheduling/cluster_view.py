@@ -1,0 +1,96 @@
+"""One node's view of the cluster, limited to what decisions about a deployment need."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Protocol
+
+from gary.core.deployments.networks.addresses import networks_of
+from gary.host_faults import Condition, HostFault
+from gary.identity import NodeId
+from gary.spec import RuntimeName, Service
+
+DEGRADED, UNUSABLE = 1, 2
+"""The severities of faults. A degraded host can still start a replica, and an unusable one cannot."""
+_DEGRADING = (HostFault.DATA_UNWRITABLE, HostFault.TUNNEL_BLOCKED, HostFault.FORWARDING_BLOCKED, HostFault.ADDRESS_GONE)
+
+
+class BootEpochs(Protocol):
+    """A read-only, unordered mapping from node id to boot epoch: a dict or a ``gossip.Layered``."""
+
+    def __len__(self) -> int: ...
+
+    def __contains__(self, node: NodeId, /) -> bool: ...
+
+    def __iter__(self) -> Iterator[NodeId]: ...
+
+    def __getitem__(self, node: NodeId, /) -> int: ...
+
+    def get(self, node: NodeId, /) -> int | None: ...
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterView:
+    """One node's view of which nodes are up, and of their roles for one deployment.
+
+    - ``alive``: the boot epoch of each node that is considered up, including this one.
+    - ``left``: nodes that announced that they left the cluster.
+    - ``eligible``: for each global service, the sorted live nodes that satisfy its constraints.
+    - ``draining``: nodes that take no new work, because they are drained, are shutting down or are leaving.
+    - ``drained``: those of them that an operator has drained. They stay in the cluster.
+    - ``behind``: live nodes whose Gary version cannot read the document.
+    - ``owners``: nodes, up or down, that have data from an earlier deploy and have not recorded for which slots.
+    - ``awaited``: nodes whose agent is down while the host is up. Their containers still run.
+    - ``entries``: for each service that selects the nodes that publish its ports, the sorted live ones.
+    - ``node_names``: the names of the nodes that run slots, if a hostname in the deployment uses a template.
+    - ``host_epoch(node)``: the node's first boot epoch since its host booted, or 0 if no reboot is known.
+    - ``faults``: what each node, up or down, last reported to be wrong with its host. Only nodes with a fault appear.
+    - ``unreachable``: likewise, the peers that each node's container traffic does not reach.
+    - ``cannot_hold(node, service, address)``: why the node's host cannot serve a floating address; empty if it can.
+    """
+
+    node: NodeId
+    alive: BootEpochs
+    left: frozenset[NodeId] = frozenset()
+    eligible: Mapping[str, tuple[NodeId, ...]] = field(default_factory=dict)
+    draining: frozenset[NodeId] = frozenset()
+    behind: frozenset[NodeId] = frozenset()
+    owners: frozenset[NodeId] = frozenset()
+    awaited: frozenset[NodeId] = frozenset()
+    entries: Mapping[str, tuple[NodeId, ...]] = field(default_factory=dict)
+    node_names: Mapping[NodeId, str] = field(default_factory=dict)
+    host_epoch: Callable[[NodeId], int] = field(default=lambda node: 0, compare=False, repr=False)
+    drained: frozenset[NodeId] = frozenset()
+    faults: Mapping[NodeId, tuple[HostFault, ...]] = field(default_factory=dict)
+    unreachable: Mapping[NodeId, tuple[NodeId, ...]] = field(default_factory=dict)
+    cannot_hold: Callable[[NodeId, Service, str], str] = field(default=lambda *_: "", compare=False, repr=False)
+
+    def faults_for(self, node: NodeId, service: Service | None) -> tuple[HostFault, ...]:
+        """Return the faults of ``node`` in the parts of its host that ``service`` uses."""
+        faults = self.faults.get(node, ())
+        if not faults or service is None:
+            return faults
+        if service.runtime is RuntimeName.PROCESS or not service.image:
+            return tuple(fault for fault in faults if fault is HostFault.STATE_UNWRITABLE)
+        return tuple(fault for fault in faults if fault.condition is not Condition.NETWORK or networks_of(service))
+
+    def severity(self, node: NodeId, service: Service | None) -> int:
+        """Return how bad ``node`` is for ``service``: 0, ``DEGRADED`` or ``UNUSABLE``."""
+        if node not in self.faults:
+            return 0
+        return max((DEGRADED if each in _DEGRADING else UNUSABLE for each in self.faults_for(node, service)), default=0)
+
+    @property
+    def unwritable(self) -> frozenset[NodeId]:
+        """The nodes that cannot write to their disks. They cannot change their promises or confirm any change."""
+        return frozenset(node for node, faults in self.faults.items() if HostFault.STATE_UNWRITABLE in faults)
+
+    @property
+    def departing(self) -> frozenset[NodeId]:
+        """The nodes that are about to leave the cluster or to shut down."""
+        return self.draining - self.drained
+
+    @property
+    def entry_nodes(self) -> frozenset[NodeId]:
+        return frozenset(node for nodes in self.entries.values() for node in nodes)

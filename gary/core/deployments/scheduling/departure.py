@@ -1,0 +1,124 @@
+"""Decide when this node stops being a member of a deployment, and when it may delete the document."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from gary.core.deployments.containers.reconciler import Containers
+from gary.core.deployments.containers.supervisor import SlotSupervisor
+from gary.core.deployments.documents.document_sync import Replication
+from gary.core.deployments.documents.state import GONE, State
+from gary.core.deployments.next_evaluation import WakeUp
+from gary.core.deployments.node_interface import MemberNode
+from gary.core.deployments.scheduling.assignment import is_dispensable, resilience, staying_members
+from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.core.failover.records import LEAVING_SINCE
+from gary.identity import DeploymentId, NodeId
+
+IDLE_MEMBER_S = 30.0
+"""How long a node that is no longer needed stays a member of a deployment, in case it is needed again."""
+
+
+class Departure:
+    """This node's departure from one deployment.
+
+    ``without_document``: listed members that no longer have the document. This node does not wait for them.
+    """
+
+    def __init__(
+        self,
+        id: DeploymentId,
+        here: MemberNode,
+        replication: Replication,
+        supervisor: SlotSupervisor,
+        view: Callable[[], ClusterView],
+    ) -> None:
+        self.without_document: set[NodeId] = set()
+        self._id = id
+        self._node = here
+        self._replication = replication
+        self._supervisor = supervisor
+        self._view = view
+        self._idle_since: float | None = None
+
+    @property
+    def _state(self) -> State:
+        return self._replication.document.state
+
+    def cancel(self) -> None:
+        """Stop leaving, because this node is needed again."""
+        self._idle_since = None
+        self._replication.cancel_leaving()
+
+    def consider(
+        self, view: ClusterView, containers: Containers, now: float, wake_up: WakeUp, *, has_pending_deploy: bool
+    ) -> None:
+        """Leave the deployment after this node has run none of its containers for a while, if enough members remain.
+
+        A node that leaves the cluster does so as soon as it has handed everything over. Any other draining node stays a
+        member, and keeps publishing the deployment's ports.
+        """
+        is_leaving = self._node.advertising.is_leaving
+        is_in_use = bool(containers) or self._supervisor.is_busy or self._replication.is_awaited or has_pending_deploy
+        is_idle = not is_in_use and not self._supervisor.handover.is_rebalancing and is_dispensable(self._state, view)
+        if not is_idle and not (is_leaving and self._is_handed_over(view)):
+            self._node.supply.stay(self._id)
+            self._idle_since = None
+            return
+        if self._idle_since is None:
+            self._idle_since = now
+        if not is_leaving and now - self._idle_since < IDLE_MEMBER_S:
+            wake_up.by(self._idle_since + IDLE_MEMBER_S)
+        elif self._node.supply.hand_over(self._id):
+            self.leave(now)
+
+    def _is_handed_over(self, view: ClusterView) -> bool:
+        """Whether this node runs nothing of the deployment any more, and enough other members store its document."""
+        state = self._state
+        others = [node for node in staying_members(state, view) if node != self._node.node]
+        is_in_use = state.runs_on(self._node.node) or bool(self._supervisor.containers()) or self._supervisor.is_busy
+        is_in_use = is_in_use or self._node.node in state.data_moves.nodes or self._is_needed_as_voter(view)
+        is_in_use = is_in_use or self._node.addresses.is_handing_over(self._id)
+        return not is_in_use and len(others) >= max(1, resilience(state, view))
+
+    def _is_needed_as_voter(self, view: ClusterView) -> bool:
+        """Whether a home has yet to replace this node as a voter. Two that left together would take its majority."""
+        here, records = self._node, (entry.record for entry in self._state.group_entries.values())
+        homes = {record.home for record in records if here.node in record.all_voters and not record.is_ended}
+        return any(home in view.alive and here.cluster.reads(home) >= LEAVING_SINCE for home in homes - {here.node})
+
+    def leave(self, now: float) -> None:
+        """Record that this node leaves the deployment. The document is deleted once the other members know."""
+        if not self._replication.is_leaving:
+            draft = self._replication.document.draft()
+            draft.leave()
+            self._replication.write(draft, now)
+            self._replication.begin_leaving(now)
+
+    def is_gone(self, state: State) -> bool:
+        """Whether the document shows that this node has left the deployment or was removed from its members.
+
+        The node may still have the document. It may have been down when it was removed. Or it deployed the same name
+        again where the old document was unknown, and the two documents have since merged. The other members now have
+        all its information, so it leaves. An expelled node stays, because no member would confirm its departure.
+        """
+        membership = state.members.get(self._node.node)
+        return membership is not None and membership.role in GONE and not self._node.is_expelled
+
+    def finish(self, now: float) -> bool:
+        """Return whether enough members know that this node leaves, so that it can delete the document.
+
+        The node stays if no other member is left.
+        """
+        state, view = self._state, self._view()
+        staying = (node for node in staying_members(state, view) if node != self._node.node)
+        others = [node for node in staying if node not in self.without_document]
+        if not others and not self._node.advertising.is_leaving:
+            draft = self._replication.document.draft()
+            draft.stay(self._node.node)
+            self.cancel()
+            self._replication.write(draft, now)
+            return False
+        knowing = self._replication.members_aware_of_leaving().intersection(others)
+        needed = min(len(others), max(1, resilience(state, view)))
+        return not self._replication.unwritten and bool(others) and len(knowing) >= needed

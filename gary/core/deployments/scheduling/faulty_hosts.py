@@ -1,0 +1,70 @@
+"""Decide which slots leave a host that has a fault, and which hosts may take them. No IO.
+
+A fault is a preference. A slot leaves only for a node with a lower ``ClusterView.severity``, and a node with a fault
+takes new work only if no other can. So a fault on all hosts moves nothing and blocks nothing.
+"""
+
+from __future__ import annotations
+
+from gary.core.deployments.data.home_nodes import HOMES_SINCE, is_stateful, slots_on_same_host
+from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.scheduling.cluster_view import UNUSABLE, ClusterView
+from gary.core.deployments.updates.choose_settings import is_job
+from gary.host_faults import HostFault
+from gary.identity import NodeId
+from gary.reasons import ReasonCode
+from gary.spec import Mode, RestartCondition, Service, sources
+
+FAULTS_SINCE = 7
+"""Nodes that read this format know of faults."""
+_BLOCKING_UPDATES = (HostFault.ENGINE_NOT_RESPONDING, HostFault.CANNOT_START_CONTAINERS, HostFault.STATE_UNWRITABLE)
+
+
+def is_movable(state: State, promise: Promise) -> bool:
+    """Whether the document shows that another node could start the slot without losing data or repeating a job.
+
+    A scheduled job can move, because its new node waits for the end of a run. The volumes of a ``partition: heal``
+    service count as data. Such a slot moves only as any failing one does, once its container has stopped.
+    """
+    service = state.promised(promise)
+    if service is None or state.spec is None or service.mode is Mode.GLOBAL or state.format < HOMES_SINCE:
+        return False
+    runs_once = is_job(state.spec, service) or service.restart.condition is RestartCondition.NONE
+    if (runs_once and not service.schedule) or promise.reason_code is ReasonCode.COMPLETED:
+        return False
+    together = (state.promise(promise.node, slot) for slot in (promise.slot, *slots_on_same_host(state, promise.slot)))
+    return not is_stateful(state, promise.slot, ()) and not any(each and writes_data(state, each) for each in together)
+
+
+def writes_data(state: State, promise: Promise) -> bool:
+    service = state.promised(promise)
+    return promise.has_anonymous_data or (service is not None and bool(sources(service)))
+
+
+def has_better_node(view: ClusterView, node: NodeId, service: Service | None) -> bool:
+    severity = view.severity(node, service)
+    return severity > 0 and any(
+        view.severity(each, service) < severity for each in view.alive if each not in view.draining
+    )
+
+
+def fault_objection(
+    view: ClusterView, node: NodeId, service: Service, holder: Promise | None, *, is_last_resort: bool
+) -> str:
+    """Return the fault because of which ``node`` should not take a slot from ``holder``; empty if there is none."""
+    faults = view.faults_for(node, service)
+    if not faults or service.mode is Mode.GLOBAL:
+        return ""
+    if holder is not None and holder.node not in view.draining:
+        theirs = view.severity(holder.node, service)
+        has_failed_by_itself = holder.state is PromiseState.FAILING and theirs < UNUSABLE
+        if view.severity(node, service) >= (UNUSABLE if has_failed_by_itself else theirs):
+            return faults[0].cause
+    return faults[0].cause if not is_last_resort and has_better_node(view, node, service) else ""
+
+
+def cannot_update(state: State, view: ClusterView, promise: Promise) -> bool:
+    """Whether the slot keeps its old container, because its host could not start or announce a new one."""
+    if promise.node not in view.faults or state.is_current(promise):
+        return False
+    return any(fault in _BLOCKING_UPDATES for fault in view.faults_for(promise.node, state.promised(promise)))

@@ -1,0 +1,192 @@
+"""Decide which of this node's healthy slots it offers to other nodes, and which stay because of their data.
+
+A *handover* moves a slot without downtime. The node marks its promise as ``yielding`` and keeps the container running.
+Another node promises the slot, and the first node withdraws once the replacement is healthy (see ``assignment``).
+
+A node hands over its stateless slots while it is draining or its host has a fault (see ``faulty_hosts``), and single
+slots when ``gary rebalance`` asks it to.
+
+A slot is *stateful* if it, or a slot that must run beside it, writes to a volume or a directory. That includes
+anonymous volumes, which only the engine knows. The node records them in its promise, so that this survives a restart.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import replace
+
+from gary.core.deployments.containers.outages import engine_down_since
+from gary.core.deployments.containers.reconciler import Containers
+from gary.core.deployments.data.home_nodes import HOMES_SINCE, group_of, home_of, is_stateful, places
+from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.jobs.scheduled_runs import open_run
+from gary.core.deployments.networks.traffic_targets import serves
+from gary.core.deployments.next_evaluation import WakeUp
+from gary.core.deployments.node_interface import MemberNode
+from gary.core.deployments.scheduling.assignment import current_slots, live_promises
+from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.core.deployments.scheduling.data_affinity import may_have_anonymous_data
+from gary.core.deployments.scheduling.faulty_hosts import has_better_node, is_movable
+from gary.core.deployments.updates.choose_settings import is_job
+from gary.identity import Slot, service_of, slot_order
+from gary.runtime.base import ContainerState
+
+SHUTTING_DOWN = "the host is shutting down"
+
+
+def recorded_anonymous(state: State) -> set[Slot]:
+    """Return the slots whose nodes have recorded that they have data in anonymous volumes."""
+    return {slot for slot, promises in state.active_promises.items() if any(p.has_anonymous_data for p in promises)}
+
+
+def has_replacement(state: State, view: ClusterView, slot: Slot) -> bool:
+    """Whether a node is starting or running ``slot`` in place of one that has offered it."""
+    return any(
+        promise.instead_of and not promise.yielding and promise.state is not PromiseState.FAILING
+        for promise in live_promises(state, view, slot)
+    )
+
+
+class Handover:
+    """The handovers of one deployment's slots from this node.
+
+    ``anonymous``: the slots whose anonymous volumes on this host may hold data. ``is_rebalancing``: this node runs
+    ``gary rebalance`` for the deployment, and must stay a member until that ends. ``evacuated``: the slots that are
+    offered because of a fault.
+    """
+
+    def __init__(self, here: MemberNode) -> None:
+        self.anonymous: set[Slot] = set()
+        self.is_rebalancing = False
+        self.evacuated: set[Slot] = set()
+        self._evacuate_at: dict[Slot, float] = {}
+        self._node = here
+        self._written: set[Slot] = set()
+        """Slots that have been healthy on this node with anonymous volumes. It is kept while the engine is down."""
+        self._running_jobs: set[Slot] = set()
+        self._requested_until: dict[Slot, float] = {}
+        self._out_of_service: set[Slot] = set()
+
+    def observe(
+        self, state: State, containers: Containers, uncopied: Collection[Slot], now: float, wake_up: WakeUp
+    ) -> None:
+        """Update what is known about this node's slots from their containers, and end the requests that expired.
+
+        ``uncopied``: the jobs that count as running until their results are copied.
+        """
+        written, self.anonymous, self._running_jobs = set[Slot](), set(), set(uncopied)
+        for promise in state.promises_of(self._node.node):
+            slot, present, service = promise.slot, containers.get(promise.slot, ()), state.promised(promise)
+            is_mounted = any(container.anonymous_volumes for container in present)
+            is_given_up = bool(present) and not is_mounted and promise.state is PromiseState.HEALTHY
+            was_written = slot in self._written or promise.has_anonymous_data
+            if (was_written and not is_given_up) or (is_mounted and promise.once_healthy):
+                written.add(slot)
+            if service is None or state.spec is None:
+                continue
+            if (is_mounted or slot in written) and may_have_anonymous_data(service):
+                self.anonymous.add(slot)
+            if any(container.state is ContainerState.RUNNING for container in present) and is_job(state.spec, service):
+                self._running_jobs.add(slot)
+        self._written = written
+        self._requested_until = {slot: until for slot, until in self._requested_until.items() if until > now}
+        for until in self._requested_until.values():
+            wake_up.by(until)
+
+    def observe_faults(self, state: State, view: ClusterView, now: float, wake_up: WakeUp) -> None:
+        """Update ``evacuated``. Slots that run together are offered at the same time."""
+        before, self._evacuate_at, self.evacuated = self._evacuate_at, {}, set()
+        for promise in state.promises_of(view.node) if view.node in view.faults else ():
+            if self._should_evacuate(state, view, promise):
+                group = group_of(state, promise.slot)
+                at = self._evacuate_at[group] = before[group] = before.get(
+                    group
+                ) or self._node.conditions.move_pacer.reserve(now)
+                if at <= now:
+                    self.evacuated.add(promise.slot)
+                else:
+                    wake_up.by(at)
+
+    def _should_evacuate(self, state: State, view: ClusterView, promise: Promise) -> bool:
+        if not is_movable(state, promise) or self.is_stateful(state, promise.slot):
+            return False
+        if open_run(state, promise.node, promise.slot) and engine_down_since(self._node, state, promise) is not None:
+            return False  # Only the engine can tell how the run ends.
+        return has_better_node(view, promise.node, state.promised(promise))
+
+    # Requests
+
+    def request(self, slot: Slot, until_s: float) -> None:
+        """Offer ``slot`` to other nodes until ``until_s``, unless it is stateful."""
+        self._requested_until[slot] = until_s
+
+    def take_out_of_service(self, state: State, view: ClusterView) -> bool:
+        """Stop the traffic to this node's replicas of services that other nodes also serve. Return whether it has any.
+
+        This cannot be undone, and is the last step before the host shuts down.
+        """
+        others = (p for slot in current_slots(state, view) for p in live_promises(state, view, slot))
+        served = {service_of(promise.slot) for promise in others if promise.node != view.node and serves(promise)}
+        own = (promise for promise in state.promises_of(view.node) if serves(promise) and state.is_current(promise))
+        self._out_of_service = {p.slot for p in own if service_of(p.slot) in served} - self._running_jobs
+        return bool(self._out_of_service)
+
+    # Decisions
+
+    def is_stateful(self, state: State, slot: Slot) -> bool:
+        return is_stateful(state, slot, self.anonymous)
+
+    def is_running_job(self, slot: Slot) -> bool:
+        return slot in self._running_jobs
+
+    def must_yield(self, state: State, slot: Slot) -> bool:
+        """Whether this node offers ``slot`` to other nodes, even if the slot is healthy here.
+
+        A running job finishes first, because it must not run twice at once. A node that leaves the cluster does not
+        wait for that. It also offers stateful slots, which other nodes take only once an operator has released them.
+        """
+        advertising = self._node.advertising
+        if advertising.is_leaving:
+            return slot not in self.anonymous or (self._node.node, slot) in state.releases
+        if not advertising.is_draining and slot not in self._requested_until:
+            return False
+        return slot not in self._running_jobs and not self.is_stateful(state, slot)
+
+    def staying_slots(self, state: State) -> list[Slot]:
+        """Return the slots that stay on this node while it is drained, including those that only have data here."""
+        node = self._node.node
+        running = (promise.slot for promise in state.promises_of(node) if self.is_stateful(state, promise.slot))
+        stored = (slot for slot in state.home_by_slot if home_of(state, slot) == node)
+        return sorted({*running, *stored}, key=slot_order)
+
+    def completed(self, state: State, view: ClusterView, stated: Promise) -> Promise:
+        """Return the promise ``stated`` with what it must say about the slot's data and about a shutdown."""
+        if stated.state is PromiseState.WITHDRAWN:
+            return stated
+        slot = stated.slot
+        if slot in self.evacuated:
+            stated = replace(stated, yielding=True)
+        elif stated.yielding and not self.must_yield(state, slot) and self._has_to_stay(state, view, slot):
+            stated = replace(stated, yielding=False)  # No other node could take over the slot.
+        if slot in self._out_of_service and serves(stated):
+            stated = replace(stated, state=PromiseState.STARTING, reason=SHUTTING_DOWN)
+        has_data = slot in self.anonymous and (slot in self._written or stated.once_healthy)
+        marks = has_data and state.format >= HOMES_SINCE, self.must_reserve(state, slot)
+        if marks == (stated.has_anonymous_data, stated.is_reserved):
+            return stated
+        return replace(stated, has_anonymous_data=marks[0], is_reserved=marks[1])
+
+    def must_reserve(self, state: State, slot: Slot) -> bool:
+        """Whether ``slot`` must wait for this node while it is down, although no record makes this its home node.
+
+        Anonymous volumes do not prevent a failover when a host dies. But a draining host is expected to come back.
+        """
+        advertising = self._node.advertising
+        if not advertising.is_draining or advertising.is_leaving or state.format < HOMES_SINCE:
+            return False
+        return self.is_stateful(state, slot) and not is_stateful(state, slot, ())
+
+    def _has_to_stay(self, state: State, view: ClusterView, slot: Slot) -> bool:
+        """Whether the slot cannot move because its own or a co-located service's data is on this node."""
+        node = self._node.node
+        return places(state, view, slot) == {node} or (slot in self._written and (node, slot) not in state.releases)

@@ -1,0 +1,576 @@
+"""Find nodes for a deployment's unassigned slots: ask for volunteers, collect offers and send invitations.
+
+Every member sees the same unassigned slots, and no leader is elected. A rendezvous hash ranks the members. The first
+one asks for volunteers. Each of the others waits according to its rank, and acts only if slots are still unassigned.
+The slots of an unreachable node first wait for the failover delay (see ``failover_delay``).
+
+If no node can take a slot, those that declined it are asked once more, as a last resort (see ``renumbering``). So are
+the nodes that have a fault (see ``faulty_hosts``).
+"""
+
+from __future__ import annotations
+
+import random
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+
+from gary import formats
+from gary.core.deployments.data.home_nodes import group_of, home_of, places
+from gary.core.deployments.documents.document import Draft
+from gary.core.deployments.documents.state import PromiseState, State
+from gary.core.deployments.networks.renumbering import Renumbering
+from gary.core.deployments.next_evaluation import WakeUp
+from gary.core.deployments.node_interface import MemberNode
+from gary.core.deployments.scheduling.assignment import (
+    SlotAssignment,
+    live_members,
+    live_promises,
+    resilience,
+    staying_members,
+    witnesses_needed,
+)
+from gary.core.deployments.scheduling.cluster_view import UNUSABLE, ClusterView
+from gary.core.deployments.scheduling.data_affinity import declares_data, prefers_home
+from gary.core.deployments.scheduling.failover_delay import FailoverDelay, Timeouts
+from gary.core.deployments.scheduling.faulty_hosts import fault_objection
+from gary.core.deployments.scheduling.handover import recorded_anonymous
+from gary.core.deployments.scheduling.placement import (
+    NO_NETWORKS,
+    AvailableResources,
+    Call,
+    NodeSize,
+    Requirement,
+    Vacancy,
+    choose_witnesses,
+    distribute,
+    refusal,
+    requirement,
+    sample,
+    unsuitable,
+)
+from gary.core.messages import Acceptance, CallForVolunteers, ContactAnswer, Invitation, Offer
+from gary.core.node_profile import MEMORY_STEP_BYTES
+from gary.identity import WITNESS, DeploymentId, Generation, NodeId, Slot, rendezvous, service_of
+from gary.spec import Service, needs_network
+
+NOTHING_DUE_S = 3600.0
+"""The wake-up interval when nothing is pending. The deployment is evaluated more often than this anyway."""
+BACKOFF_S_MIN = 0.5
+BACKOFF_S_MAX = 300.0
+FAILED_S = 300.0
+"""For this long after a service has failed permanently on a node, that node is the last choice for its replicas."""
+SILENT_SEARCHES_MAX = 3
+"""How many searches wait for a node that does not reply, before those that declined a slot are asked again."""
+WITNESS_DELAY_S = (5.0, 20.0)
+"""The bounds of the extra wait before a lost witness is replaced, so that lost containers are replaced first."""
+WITNESS_DELAY_FACTOR_MAX = 4.0
+"""That wait grows with the node's ``burst_factor``, up to this factor."""
+WITNESSES = "witness"
+TOO_OLD = "the node's Gary version is too old to read the deployment"
+
+
+@dataclass(frozen=True, slots=True)
+class Placement:
+    """The result of a placement round: the slots that this node takes itself, and the slots offered to other nodes.
+
+    A node that is invited with no slots only stores a copy of the deployment's document.
+    """
+
+    own: tuple[Slot, ...] = ()
+    invited: Mapping[NodeId, tuple[Slot, ...]] = field(default_factory=dict)
+
+
+class Recruitment:
+    """Finds nodes for the unassigned slots of one deployment, and tracks the pending offers and invitations.
+
+    ``is_awaited()``: whether a command waits for other members to store a change.
+    """
+
+    def __init__(
+        self, deployment: DeploymentId, here: MemberNode, renumbering: Renumbering, is_awaited: Callable[[], bool]
+    ) -> None:
+        self._renumbering = renumbering
+        self._is_awaited = is_awaited
+        self._deployment = deployment
+        self._node = here
+        self._waits = Timeouts().at(here.pace)
+        self._failover = FailoverDelay(here, self._waits)
+        self._vacant_since: dict[Slot, float] = {}
+        self._take_over_at: dict[Slot, float] = {}
+        """When to replace each slot of a node that cannot write to its disk, and so cannot pace its own handovers."""
+
+        self._call: Call | None = None
+        self._call_until = 0.0
+        self._invited_before: dict[NodeId, int] = {}
+        """The ``invited_slots`` of each node in the current request for volunteers, when it was sent."""
+        self._asked: set[NodeId] = set()
+        """Nodes to skip in the next request for volunteers: they were already asked, or are known to be unsuitable."""
+        self._rounds = 0
+        """How many requests for volunteers were sent since the set of asked nodes was last cleared."""
+        self._attempts = 0
+        """How many times in a row all nodes were asked and a slot stayed unassigned. This sets the retry backoff."""
+        self._not_before = 0.0
+        self._is_answered = True
+        """Whether all nodes in ``_asked`` that got a request have replied."""
+        self._last_resort: set[Slot] = set()
+        """The slots that no node could take in the previous search, and that are now offered a second time."""
+
+        self._invited_until: dict[NodeId, float] = {}
+        """The deadline for each invited node's reply."""
+        self._slots_invited: dict[Slot, tuple[NodeId, float]] = {}
+        """The node that is invited to run each slot, and the deadline for its reply."""
+        self._declined_offers: dict[Slot, dict[NodeId, str]] = {}
+        """For each slot, the latest reason why each node was not chosen to run it, or has declined it."""
+        self._declined_invitations: dict[Slot, dict[NodeId, str]] = {}
+        """For each slot, the reason that each invited node gave for declining it. The node is not invited again yet."""
+        self._failed_at_s: dict[tuple[Generation, NodeId, Slot], float] = {}
+
+    # Incoming messages
+
+    def received_offer(self, sender: NodeId, offer: Offer) -> bool:
+        """Record a node's offer. Return whether all nodes that were asked have now replied."""
+        if self._call is None or self._call.id != offer.id or offer.room.node != sender:
+            return False
+        self._call.offer(offer.room)
+        return self._call.is_answered
+
+    def received_acceptance(self, sender: NodeId, answer: Acceptance) -> None:
+        """Handle a node's reply to an invitation. The slots that it declined become unassigned again.
+
+        A node that declines to be a witness still counts as invited for a while, so it is not asked again at once.
+        """
+        if not any(service_of(slot) == WITNESS for slot, _ in answer.declined):
+            self._invited_until.pop(sender, None)
+        for slot, reason in answer.declined:
+            if self._slots_invited.get(slot, ("", 0.0))[0] == sender:
+                del self._slots_invited[slot]
+            self._declined_invitations.setdefault(slot, {})[sender] = reason
+            self._declined_offers.setdefault(slot, {})[sender] = reason
+
+    def received_contact_answer(self, sender: NodeId, answer: ContactAnswer, now: float) -> None:
+        self._failover.received_contact_answer(sender, answer, now)
+
+    @property
+    def is_looking(self) -> bool:
+        """Whether this member is looking for nodes to run unassigned slots, or is waiting to do so."""
+        return self._call is not None or bool(self._vacant_since)
+
+    def end_backoff(self) -> bool:
+        """End the placement backoff, because a node may now accept an unassigned slot. Return whether there was one."""
+        if self._call is not None or not self._vacant_since or not (self._attempts or self._not_before):
+            return False
+        if self._attempts:
+            # All members are backing off and learn of the node at once. Restart their rank delays to stagger them.
+            self._vacant_since.clear()
+        self._not_before = 0.0
+        self._attempts = 0
+        return True
+
+    # Placement
+
+    def step(
+        self, state: State, view: ClusterView, assignments: Mapping[Slot, SlotAssignment], draft: Draft, now: float
+    ) -> tuple[Placement, float]:
+        """Begin or finish a placement round if one is due. Return the nodes to invite, and when to call this again."""
+        wake_up = WakeUp(now + NOTHING_DUE_S)
+        self._failed_at_s = {verdict: self._failed_at_s.get(verdict, now) for verdict in state.verdicts}
+        self._forget_expired(view, assignments, now)
+        if self._call is not None:
+            is_waiting = any(node in view.alive and node not in self._call.offers for node in self._call.asked)
+            if is_waiting and now < self._call_until:
+                return Placement(), self._call_until
+            return self._close_call(state, view, assignments, draft, now), now
+        due = self._due(state, view, assignments, now, wake_up)
+        short = self._witnesses_due(state, view, now, wake_up)
+        # Witnesses wait for slots that are not due yet. A new witness could rank first, and place the slots again.
+        if not due and (not short or self._vacant_since.keys() - {WITNESSES}):
+            return Placement(), wake_up.at
+        if now < self._not_before:
+            wake_up.by(self._not_before)
+            return Placement(), wake_up.at
+        for missing in dict.fromkeys(missing for _, missing in due if missing):
+            self._failover.record_call(missing)
+            draft.call(missing)
+        vacancies = tuple(self._vacancy(state, view, assignments[slot]) for slot, _ in due)
+        call = self._open_call(state, view, vacancies, short, now)
+        if call.is_answered:
+            return self._close_call(state, view, assignments, draft, now), now
+        return Placement(), self._call_until
+
+    def invite_owners(
+        self, state: State, view: ClusterView, draft: Draft, now: float
+    ) -> tuple[Mapping[NodeId, tuple[Slot, ...]], float]:
+        """Return the nodes to invite because they have data from an earlier deploy, and when to call this again.
+
+        An invited node records which slots the data belongs to. These nodes are added to the document even if they are
+        down, so that the slots still wait for them after gossip has forgotten them.
+        """
+        members = live_members(state, view)
+        own_share = [node for node in sorted(view.owners) if rendezvous(node, members)[:1] == [view.node]]
+        due = [
+            node
+            for node in own_share
+            if node in view.alive
+            and node not in view.departing | view.behind
+            and self._node.cluster.reads(node) >= state.format
+        ]
+        invited = [node for node in due if node not in self._invited_until]
+        for node in own_share:
+            is_named = node in state.unheard or node in self._node.cluster.expelled
+            if not is_named or (node in invited and node not in state.holders):
+                draft.invite_owner(node)
+        return self._await_answers(invited, due, now)
+
+    def invite_entries(
+        self, state: State, view: ClusterView, draft: Draft, now: float
+    ) -> tuple[Mapping[NodeId, tuple[Slot, ...]], float]:
+        """Return the nodes to invite because they publish ports, receive data or vote, and when to call this again."""
+        members = live_members(state, view)
+        own_share = {node for node in view.entry_nodes if rendezvous(node, members)[:1] == [view.node]}
+        own_share.update(
+            m.target for m in state.data_moves.unanswered if m.source == view.node and m.target in view.alive
+        )
+        for entry in state.group_entries.values():
+            own_share.update(node for node in entry.nodes if entry.record.home == view.node and node in view.alive)
+        due = sorted(own_share - view.departing - view.behind - set(members))
+        invited = [node for node in due if node not in self._invited_until]
+        for node in invited:
+            if node not in state.holders:
+                draft.invite(node)
+        return self._await_answers(invited, due, now)
+
+    def _await_answers(
+        self, invited: Sequence[NodeId], due: Sequence[NodeId], now: float
+    ) -> tuple[Mapping[NodeId, tuple[Slot, ...]], float]:
+        for node in invited:
+            self._invited_until[node] = self._deadline(self._waits.invitation_wait_s, now)
+        return dict.fromkeys(invited, ()), min((self._invited_until[node] for node in due), default=now + NOTHING_DUE_S)
+
+    def _deadline(self, wait_s: float, now: float) -> float:
+        return now + wait_s * self._node.burst_factor
+
+    def _forget_expired(self, view: ClusterView, assignments: Mapping[Slot, SlotAssignment], now: float) -> None:
+        self._failover.forget_returned(view)
+        self._slots_invited = {
+            slot: (node, until)
+            for slot, (node, until) in self._slots_invited.items()
+            if until > now and node in view.alive and slot in assignments and assignments[slot].is_needed
+        }
+        self._invited_until = {
+            node: until for node, until in self._invited_until.items() if until > now and node in view.alive
+        }
+        needed = {slot for slot, assignment in assignments.items() if assignment.is_needed}
+        for slot in [slot for slot in self._vacant_since if slot not in needed and slot != WITNESSES]:
+            del self._vacant_since[slot]
+        for memory in (self._declined_offers, self._declined_invitations):
+            for slot in [slot for slot in memory if slot not in needed]:
+                del memory[slot]
+        self._last_resort &= needed
+        self._take_over_at = {slot: at for slot, at in self._take_over_at.items() if slot in needed}
+        if not needed and self._call is None:
+            self._attempts = 0
+
+    def _due(
+        self, state: State, view: ClusterView, assignments: Mapping[Slot, SlotAssignment], now: float, wake_up: WakeUp
+    ) -> list[tuple[Slot, NodeId]]:
+        """Return the unassigned slots that this member must place now, each with the lost node that ran it, if any."""
+        due: list[tuple[Slot, NodeId]] = []
+        due_at: dict[NodeId, float] = {}
+        rank_delay_s = self._failover.rank_delay_s(state, view, "")
+        for slot, assignment in assignments.items():
+            if not state.is_understood(slot):
+                continue  # Members with a newer Gary that understands the service will place it.
+            if slot in self._slots_invited:
+                wake_up.by(self._slots_invited[slot][1])
+                continue
+            if not assignment.is_needed:
+                continue
+            # If several nodes were lost, use the most recent loss: the delays for the others expired long ago.
+            missing = max(assignment.lost, key=self._node.cluster.missing_since, default="")
+            vacant_since = self._vacant_since.setdefault(slot, now)
+            if missing and missing not in due_at:
+                due_at[missing] = self._failover.due_at(state, view, missing, now, wake_up)
+            if assignment.holder is not None and assignment.holder.node in view.unwritable:
+                if slot not in self._take_over_at:
+                    # A node with a second fault has usually waited already, and then failed to record its offer.
+                    has_lasted = len(view.faults[assignment.holder.node]) > 1
+                    self._take_over_at[slot] = self._node.conditions.move_pacer.reserve(now, has_lasted=has_lasted)
+                at = max(vacant_since, self._take_over_at[slot]) + rank_delay_s
+            elif not missing:
+                at = vacant_since + rank_delay_s
+            elif missing in view.left:
+                at = due_at[missing]
+            else:
+                # The replacement node may have withdrawn because the lost node is back. Wait for that news to arrive.
+                at = max(due_at[missing], vacant_since + self._waits.return_news_s)
+            if at <= now:
+                due.append((slot, missing))
+            else:
+                wake_up.by(at)
+        return due
+
+    def _witnesses_due(self, state: State, view: ClusterView, now: float, wake_up: WakeUp) -> int:
+        """Return how many more nodes this member must now find to store a copy of the deployment's document."""
+        needed = len(witnesses_needed(state, view))
+        if not needed:
+            self._vacant_since.pop(WITNESSES, None)
+        short = needed - len(self._invited_until)
+        if short <= 0:
+            for until in self._invited_until.values():
+                wake_up.by(until)
+            return 0
+        absent = [node for node in state.holders if node not in view.alive]
+        latest = max(absent, key=self._node.cluster.missing_since, default="")
+        rank_delay_s = self._failover.rank_delay_s(state, view, latest)
+        at = self._vacant_since.setdefault(WITNESSES, now) + rank_delay_s
+        if latest and self._can_wait_for_witness(state, view, latest):
+            # All members draw the same delay, so they still act in the order of their ranks.
+            factor = self._node.pace * min(self._node.burst_factor, WITNESS_DELAY_FACTOR_MAX)
+            delay_s = factor * random.Random(self._deployment).uniform(*WITNESS_DELAY_S)
+            not_before = self._node.cluster.missing_since(latest) + delay_s + rank_delay_s
+            if now < not_before:
+                wake_up.by(not_before)
+                return 0
+        if latest:
+            at = max(at, self._failover.due_at(state, view, latest, now, wake_up))
+        if at > now:
+            wake_up.by(at)
+            return 0
+        return short
+
+    def _can_wait_for_witness(self, state: State, view: ClusterView, lost: NodeId) -> bool:
+        """Whether ``lost`` was only a witness, the document survives another loss, and no command waits for a copy."""
+        return not state.runs_on(lost) and len(staying_members(state, view)) > 1 and not self._is_awaited()
+
+    def _vacancy(self, state: State, view: ClusterView, assignment: SlotAssignment) -> Vacancy:
+        slot = assignment.slot
+        service = state.service(slot)
+        assert service is not None
+        yielding = [p.node for p in live_promises(state, view, slot)]
+        barred = frozenset(yielding) | state.failed_at(slot)
+        where = places(state, view, slot)
+        lacking = self._node.networks.lacking(view.alive) if needs_network(service) else ()
+        objections = dict.fromkeys(lacking, NO_NETWORKS) | self._declined_invitations.get(slot, {})
+        is_last_resort = slot in self._last_resort
+        for node in () if where else view.faults:
+            if fault := fault_objection(view, node, service, assignment.holder, is_last_resort=is_last_resort):
+                objections[node] = fault
+        if own := self._renumbering.reason_to_decline(state, view, assignment, service, is_last_resort=is_last_resort):
+            objections[view.node] = own
+        return Vacancy(slot, service, barred - where, where, group_of(state, slot), objections)
+
+    def _open_call(
+        self, state: State, view: ClusterView, vacancies: tuple[Vacancy, ...], witnesses: int, now: float
+    ) -> Call:
+        """Ask a random sample of nodes to volunteer for the slots. The sample doubles with each round."""
+        requirements = tuple(dict.fromkeys(requirement(vacancy.service).shown() for vacancy in vacancies))
+        weights = self._candidates(state, view, vacancies, witnesses)
+        only = frozenset[NodeId]().union(*(vacancy.only() for vacancy in vacancies))
+        may_be_any = witnesses or not all(vacancy.only() for vacancy in vacancies)
+        count = (2 * (len(vacancies) + witnesses) + 3) * 2**self._rounds
+        asked = sample(weights, count, self._node.rng) if may_be_any else []
+        wanted = only | self._preferred(state, view, vacancies, weights)
+        asked += [node for node in weights if node in wanted and node not in asked]
+        self._rounds += 1
+        self._asked.update(asked)
+        self._invited_before = {node: self._node.invited_slots[node] for node in asked}
+        call = self._call = Call(self._node.next_number(), vacancies, witnesses, tuple(asked))
+        self._call_until = self._deadline(self._waits.answers_wait_s, now)
+        for node in asked:
+            self._node.outbox.send(node, CallForVolunteers(call.id, self._deployment, requirements))
+        return call
+
+    def _preferred(
+        self, state: State, view: ClusterView, vacancies: Sequence[Vacancy], candidates: Iterable[NodeId]
+    ) -> set[NodeId]:
+        """Return the best nodes for the slots for which a random sample is not good enough.
+
+        These are the slots with ``spread`` preferences, those that move from a live node, and those that belong with
+        the application's other data.
+        """
+        choosy = [each for each in vacancies if each.service.spread or each.barred or prefers_home(each.service)]
+        if not choosy:
+            return set()
+        kept = self._slots_by_node(state, view)
+        homes, rooms = _homes(state, kept), self._resources(candidates)
+        best = distribute(choosy, rooms, kept, self._zones(kept), occupied_nodes=self._resources(kept), homes=homes)
+        return {*best.invited, *(node for node, _ in homes if any(prefers_home(each.service) for each in choosy))}
+
+    def _candidates(
+        self, state: State, view: ClusterView, vacancies: tuple[Vacancy, ...], witnesses: int
+    ) -> dict[NodeId, float]:
+        """Return the suitable nodes that have not been asked yet, weighted by their free container capacity."""
+        weights: dict[NodeId, float] = {}
+        needs = [(vacancy, requirement(vacancy.service)) for vacancy in vacancies]
+        for node in sorted(view.alive):
+            if node == view.node or node in self._asked:
+                continue
+            room = self._node.cluster.advertised(node)
+            can_read = state.format == formats.FIRST or self._node.cluster.reads(node) >= state.format
+            reasons = {
+                vacancy.slot: _unfit(vacancy, needed, node, room) if can_read else TOO_OLD for vacancy, needed in needs
+            }
+            if all(reasons.values()) and not (witnesses and can_read and (room is None or room.accepting)):
+                self._asked.add(node)
+                for slot, reason in reasons.items():
+                    self._declined_offers.setdefault(slot, {})[node] = str(reason)
+                continue
+            weights[node] = 1.0 if room is None else 1.0 + max(0, room.free_containers)
+        return weights
+
+    def _close_call(
+        self, state: State, view: ClusterView, assignments: Mapping[Slot, SlotAssignment], draft: Draft, now: float
+    ) -> Placement:
+        """Finish a placement round: assign the slots to nodes that made offers, and schedule a retry for the rest."""
+        call = self._call
+        assert call is not None
+        self._call = None
+        self._is_answered &= call.is_answered
+        vacancies = [
+            self._vacancy(state, view, assignments[vacancy.slot])
+            for vacancy in call.vacancies
+            if vacancy.slot in assignments and assignments[vacancy.slot].is_needed
+        ]
+        offers = (room for node, room in sorted(call.offers.items()) if node in view.alive)
+        rooms = [self._node.advertising.room(), *offers]
+        kept = self._slots_by_node(state, view)
+        zones = self._zones({*live_members(state, view), *kept})
+        sizes = self._sizes((room.node for room in rooms), len(live_members(state, view)))
+        failing = self._failing(state, now)
+        for node in view.faults:
+            failing.update((node, v.service.name) for v in vacancies if view.severity(node, v.service) == UNUSABLE)
+        homes = _homes(state, kept)
+        distribution = distribute(vacancies, rooms, kept, zones, failing, self._resources(kept), sizes, homes)
+        invited = dict(distribution.invited)
+        own = invited.pop(view.node, ())
+        coming = {*staying_members(state, view), *invited, *self._invited_until}
+        short = resilience(state, view) - len(coming)
+        spare = [room for room in rooms if room.node not in coming | view.unwritable and room.accepting]
+        invited |= dict.fromkeys(choose_witnesses(spare, short, self._zones(coming).values(), self._deployment), ())
+        for slot, reasons in distribution.declined.items():
+            self._declined_offers.setdefault(slot, {}).update(reasons)
+        for node, slots in invited.items():
+            if node not in state.holders:
+                draft.invite(node)
+            self._invited_until[node] = self._deadline(self._waits.invitation_wait_s, now)
+            self._node.invited_slots[node] += len(slots)
+            self._slots_invited.update(dict.fromkeys(slots, (node, self._deadline(self._waits.invitation_wait_s, now))))
+        unplaced = [vacancy for vacancy in vacancies if vacancy.slot in distribution.declined]
+        self._schedule_next_round(view, unplaced, len(spare) < short, now)
+        return Placement(tuple(own), invited)
+
+    def _sizes(self, nodes: Iterable[NodeId], members: int) -> dict[NodeId, NodeSize]:
+        """Return the size of each node, with the containers that it has probably been given since its offer.
+
+        After a host's loss, many deployments get the same offers at once, and would all choose the same node. Each of
+        the ``members`` is assumed to have chosen like this node.
+        """
+        sizes = {}
+        for node in nodes:
+            invited = self._node.invited_slots[node]
+            arriving = members * max(0, invited - self._invited_before.get(node, invited))
+            if (profile := self._node.cluster.profile(node)) is not None:
+                sizes[node] = NodeSize(profile.cpus, profile.containers_max, arriving)
+        return sizes
+
+    def _slots_by_node(self, state: State, view: ClusterView) -> dict[NodeId, list[Slot]]:
+        """Return the slots that each live node runs or is invited to run, except healthy ones that it hands over."""
+        kept: dict[NodeId, list[Slot]] = {}
+        for promise in state.promises:
+            is_handed_over = promise.yielding and promise.state is PromiseState.HEALTHY
+            if not is_handed_over and promise in live_promises(state, view, promise.slot):
+                kept.setdefault(promise.node, []).append(promise.slot)
+        for slot, (node, _) in self._slots_invited.items():
+            kept.setdefault(node, []).append(slot)
+        return kept
+
+    def _resources(self, nodes: Iterable[NodeId]) -> list[AvailableResources]:
+        """Return the advertised resources of ``nodes``, skipping nodes that have not advertised any yet."""
+        return [room for node in sorted(nodes) if (room := self._node.cluster.room(node)) is not None]
+
+    def _zones(self, nodes: Collection[NodeId]) -> dict[NodeId, str]:
+        return dict.fromkeys(sorted(nodes), "") | {room.node: room.zone for room in self._resources(nodes)}
+
+    def _failing(self, state: State, now: float) -> set[tuple[NodeId, str]]:
+        """Return the (node, service) pairs whose containers are failing, or have recently failed permanently."""
+        failed = [(node, slot) for (_, node, slot), at in self._failed_at_s.items() if now < at + FAILED_S]
+        failing = [(promise.node, promise.slot) for promise in state.promises if promise.state is PromiseState.FAILING]
+        return {(node, service_of(slot)) for node, slot in (*failed, *failing)}
+
+    def _schedule_next_round(
+        self, view: ClusterView, unplaced: Sequence[Vacancy], lacks_witnesses: bool, now: float
+    ) -> None:
+        """Schedule the next placement round: at once if some nodes are still to be asked, otherwise after a backoff."""
+        is_unsatisfied = bool(unplaced) or lacks_witnesses
+        has_more = any(node != view.node and node not in self._asked for node in view.alive)
+        if is_unsatisfied and has_more:
+            return
+        is_complete = self._is_answered or self._attempts >= SILENT_SEARCHES_MAX
+        self._asked.clear()
+        self._rounds, self._is_answered = 0, True
+        if is_complete and self._begin_last_resort(view, unplaced):
+            return
+        if is_unsatisfied:
+            backoff = min(BACKOFF_S_MAX, BACKOFF_S_MIN * 2**self._attempts)
+            self._attempts = min(self._attempts + 1, 20)
+            self._not_before = now + backoff * self._node.rng.uniform(0.75, 1.25)
+
+    def _begin_last_resort(self, view: ClusterView, unplaced: Sequence[Vacancy]) -> bool:
+        """Let the nodes that declined ``unplaced`` be invited again. Return whether a second search is due now."""
+        is_due = False
+        for vacancy in unplaced:
+            has_declined = bool(self._declined_invitations.pop(vacancy.slot, None)) or view.node in vacancy.unconnected
+            if vacancy.slot in self._last_resort:
+                self._last_resort.remove(vacancy.slot)
+            elif has_declined or not view.faults.keys().isdisjoint(vacancy.unconnected):
+                self._last_resort.add(vacancy.slot)
+                is_due = True
+        return is_due
+
+    def invitations(
+        self,
+        placement: Placement,
+        assignments: Mapping[Slot, SlotAssignment],
+        state: State,
+        view: ClusterView,
+        snapshot: bytes,
+    ) -> list[tuple[NodeId, Invitation]]:
+        """Build the invitations for a placement. Nodes that do not have the deployment's document get a snapshot of it.
+
+        Writing the placement to disk takes a while, so slots that were assigned or removed meanwhile are left out.
+        """
+        holding = frozenset(live_members(state, view))
+        messages: list[tuple[NodeId, Invitation]] = []
+        for node, placed in sorted(placement.invited.items()):
+            slots = tuple(slot for slot in placed if slot in assignments and assignments[slot].is_needed)
+            if slots or not placed:
+                given = b"" if node in holding else snapshot
+                messages.append((node, Invitation(self._node.next_number(), self._deployment, slots, given)))
+        return messages
+
+    def missing_report(self, slots: Iterable[Slot]) -> dict[Slot, dict[str, int]]:
+        """Return, for each slot that could not be placed, how many live nodes declined it for each reason."""
+        report: dict[Slot, dict[str, int]] = {}
+        for slot in slots:
+            reasons = self._declined_offers.get(slot, {})
+            if counts := Counter(reason for node, reason in reasons.items() if node in self._node.cluster.alive):
+                report[slot] = dict(counts)
+        return report
+
+
+def _homes(state: State, kept: Mapping[NodeId, Sequence[Slot]]) -> list[tuple[NodeId, Service]]:
+    """Return the node and the service of each replica that has data, or will have it once it starts there."""
+    anonymous = recorded_anonymous(state)
+    nodes = {slot: node for node, slots in kept.items() for slot in slots}
+    nodes |= {slot: home for slot in state.home_by_slot if (home := home_of(state, slot))}
+    services = ((slot, node, state.service(slot)) for slot, node in nodes.items())
+    return [(node, each) for slot, node, each in services if each and (slot in anonymous or declares_data(each))]
+
+
+def _unfit(vacancy: Vacancy, needed: Requirement, node: NodeId, room: AvailableResources | None) -> str | None:
+    reason = unsuitable(vacancy, node, is_accepting=room is None or room.accepting)
+    if reason or room is None:
+        return reason
+    # Advertised free memory is rounded down, so only the node's offer can tell whether a close case fits.
+    return refusal(needed, replace(room, free_memory_bytes=room.free_memory_bytes + MEMORY_STEP_BYTES))
