@@ -9,13 +9,74 @@ from typing import Any
 import typer
 from typer.main import get_group
 
-_NAMES = (
-    *("agent", "nodes", "join", "drain", "undrain", "leave", "volumes", "version", "invite", "expel", "rotate"),
-    *("upgrade", "deploy", "ps", "status", "promises", "endpoints", "scale", "restart", "stop", "start", "history"),
-    *("rollback", "rebalance", "move", "promote", "snapshots", "backup", "backups", "restore", "release", "remove"),
-    *("logs", "stats", "exec", "run", "cp", "port-forward", "key", "grant", "events", "doctor", "dashboard"),
-    *("what-if", "completion", "complete", "demo", "simulate", "network", "secret"),
-)
+GROUPS = {
+    "Everyday commands": {
+        "deploy": "Deploy or update an application from a Compose file.",
+        "ps": "List the deployed applications.",
+        "status": "Show an application's replicas and their problems.",
+        "logs": "Show the logs of containers on all nodes.",
+        "exec": "Run a command in a running container.",
+        "restart": "Recreate containers, one replica at a time.",
+        "scale": "Set the number of replicas of services.",
+        "stop": "Stop services, and keep their volumes and replica counts.",
+        "start": "Start stopped services.",
+        "rollback": "Deploy an earlier generation again.",
+        "remove": "Stop and remove an application on all nodes.",
+    },
+    "Work with applications": {
+        "run": "Run a command once in a new container of a service.",
+        "cp": "Copy files to or from a running container.",
+        "port-forward": "Forward local ports to a running container.",
+        "endpoints": "List published ports, floating addresses and DNS names.",
+        "history": "List the generations of an application.",
+        "network": "Manage networks that applications share.",
+        "secret": "Manage secrets and configs that applications share.",
+    },
+    "Monitor and troubleshoot": {
+        "stats": "Show the CPU and memory usage of replicas and hosts.",
+        "events": "Show cluster and application events.",
+        "dashboard": "Show the cluster in a browser.",
+        "doctor": "Check this host for problems and suggest fixes.",
+        "what-if": "Predict what happens if a host dies now.",
+        "promises": "Show which node runs each replica, as each node sees it.",
+    },
+    "Back up and move data": {
+        "backup": "Back up an application now.",
+        "backups": "List the backups of an application.",
+        "restore": "Bring an application back from a backup.",
+        "volumes": "List or remove the volumes on this host.",
+        "snapshots": "List or remove the snapshots of a replicated service.",
+        "move": "Move a service to another host, with its data.",
+        "promote": "Start a replicated service from its newest copy.",
+        "release": "Start a replica on another host, WITHOUT its data.",
+    },
+    "Manage nodes": {
+        "nodes": "List the nodes of the cluster.",
+        "agent": "Run this host's agent in the foreground.",
+        "invite": "Create a token that lets other nodes join.",
+        "join": "Join this node to a cluster, with a token.",
+        "drain": "Move a node's replicas away, and give it no new ones.",
+        "undrain": "Let a drained node take replicas again.",
+        "rebalance": "Spread stateless replicas over the nodes again.",
+        "leave": "Move this node's containers away, then leave the cluster.",
+        "upgrade": "Show or finish the cluster's upgrade to a new Gary version.",
+    },
+    "Control access": {
+        "key": "Print your public operator key.",
+        "grant": "Give another user access to an application or the cluster.",
+        "expel": "Remove a node from the cluster permanently.",
+        "rotate": "Replace the root key of the cluster's certificate authority.",
+    },
+    "Other commands": {
+        "demo": "Run a five-node cluster on this machine and show a failover.",
+        "simulate": "Simulate a cluster and its failures in virtual time.",
+        "completion": "Print the tab completion script for a shell.",
+        "version": "Show the versions of the CLI and of the agent.",
+    },
+}
+"""The sections of ``gary --help``, with a sentence about each command that fits a terminal of 80 columns."""
+LISTED = [name for group in GROUPS.values() for name in group]
+_NAMES = (*LISTED, "complete")
 _SHARED = {"undrain": "drain", "start": "stop", "backups": "backup", "restore": "backup", "complete": "completion"}
 
 MODULES = {name: f"gary.cli.commands.{_SHARED.get(name, name).replace('-', '_')}" for name in _NAMES} | {

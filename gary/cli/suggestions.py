@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import contextlib
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from difflib import get_close_matches
 from typing import Any, cast
 
 from typer import BadParameter
 from typer.core import TyperGroup
 
-from gary.cli.command_table import CommandTable
+from gary.cli.command_table import GROUPS, LISTED, CommandTable
 from gary.cli.exit_codes import BAD_INPUT, fail
 from gary.printable import printable
 from gary.shell_commands import shell_command
@@ -22,7 +22,7 @@ _TOKEN = re.compile(r"gary1\.[\w-]{64}")
 """Matches a join token. A host name cannot match, because its labels have at most 63 characters."""
 _IRREVERSIBLE = frozenset({"expel", "rotate", "remove", "release", "restore", "leave"})
 """Commands that cannot be undone, and are therefore never suggested for a typo."""
-_GROUPS = frozenset({"compose", "stack", "service", "swarm", "node", "volume"})
+_DOCKER_NOUNS = frozenset({"compose", "stack", "service", "swarm", "node", "volume"})
 
 _ALIASES = {
     **dict.fromkeys(("ls", "list", "compose ls", "compose ps", "stack ls", "service ls"), "ps"),
@@ -78,7 +78,7 @@ _HINTS = {command: hint for commands, hint in _HINT_GROUPS.items() for command i
 
 
 class Commands(TyperGroup):
-    """The root command group, which adds Docker aliases and hints for unknown commands.
+    """The root command group, which groups the help by task, and adds Docker aliases and hints for unknown commands.
 
     Contexts and commands are typed ``Any``, because Typer does not export their types.
     """
@@ -86,6 +86,12 @@ class Commands(TyperGroup):
     def __init__(self, **settings: Any) -> None:
         super().__init__(**settings)
         self.commands = cast(Any, CommandTable())  # Typer only reads it.
+
+    def format_commands(self, ctx: Any, formatter: Any) -> None:
+        width = max(map(len, LISTED))
+        for title, group in GROUPS.items():
+            with formatter.section(title):
+                formatter.write_dl([(name.ljust(width), summary) for name, summary in group.items()])
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         # Check this first: a usage error would echo the argument, and a token is a secret.
@@ -105,11 +111,10 @@ class Commands(TyperGroup):
     def resolve_command(self, ctx: Any, args: list[str]) -> tuple[str | None, Any, list[str]]:
         if args[0] in self.commands:
             return super().resolve_command(ctx, args)
-        typed = args[:2] if args[0] in _GROUPS else args[:1]
+        typed = args[:2] if args[0] in _DOCKER_NOUNS else args[:1]
         typed_command = " ".join(typed)
         if typed_command not in _ALIASES:
-            known = (name for name, command in self.commands.items() if not command.hidden)
-            fail(BAD_INPUT, [f"unknown command {typed_command!r}"], _hint(typed, known))
+            fail(BAD_INPUT, [f"unknown command {typed_command!r}"], _hint(typed))
         return super().resolve_command(ctx, [_ALIASES[typed_command], *args[len(typed) :]])
 
 
@@ -132,11 +137,11 @@ def _has_stray_token(words: Sequence[str]) -> bool:
     return False
 
 
-def _hint(typed: Sequence[str], commands: Iterable[str]) -> str:
+def _hint(typed: Sequence[str]) -> str:
     for candidate in (" ".join(typed), typed[-1], typed[0]):
         if candidate in _HINTS:
             return _HINTS[candidate]
-    close = get_close_matches(typed[0].lower(), [name for name in commands if name not in _IRREVERSIBLE], 1, 0.7)
+    close = get_close_matches(typed[0].lower(), [name for name in LISTED if name not in _IRREVERSIBLE], 1, 0.7)
     return (
         f"did you mean '{shell_command('gary {}', close[0])}'?" if close else "run 'gary --help' to list the commands"
     )

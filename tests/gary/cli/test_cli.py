@@ -887,6 +887,24 @@ def test_the_table_has_every_command_that_a_module_registers() -> None:
     assert {*typer.main.get_group(registered).commands, "demo"} == MODULES.keys()
 
 
+@pytest.mark.parametrize("group", ["", "network", "secret"])
+def test_the_help_lists_each_command_once_with_a_whole_sentence_on_one_line_of_80_columns(group: str) -> None:
+    root = typer.main.get_group(app)
+    commands = (root.commands[group] if group else root).commands  # type: ignore[attr-defined]
+    command = [sys.executable, "-m", "gary", *group.split(), "--help"]
+    shown = subprocess.run(command, capture_output=True, text=True, env={**os.environ, "COLUMNS": "80"}, check=True)
+    sections = [section.splitlines() for section in shown.stdout.split("\n\n")]
+    rows = [row for title, *rows in sections if re.fullmatch(r"(?!Options)\w.*:", title) for row in rows]
+    assert [row for row in rows if len(row) > 80 or not re.fullmatch(r"  [a-z-]+ +[A-Z].*[^.]\.", row)] == []
+    assert sorted(row.split()[0] for row in rows) == sorted(name for name in commands if not commands[name].hidden)
+
+
+def test_the_help_imports_no_command() -> None:
+    loaded = loaded_by("from gary.cli.app import app; app(['--help'], standalone_mode=False)")
+    assert "Everyday" in loaded
+    assert not {name for name in loaded if name.startswith("gary.cli.commands.")}
+
+
 def test_every_command_has_help_with_an_example_and_supports_json() -> None:
     _, *sections = reference().split("\n## `gary ")
     assert len(sections) == 55
