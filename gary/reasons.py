@@ -17,6 +17,8 @@ SCHEDULED: Final = "scheduled"
 """The stored reason of a scheduled job's promise. Agents compare it, so it must never change."""
 NOT_COPIED: Final = "finished, but not copied: "
 """The start of the stored reason of a job whose result is only on the home. It must never change either."""
+STOPPED: Final = "the service was stopped"
+"""The stored reason of a withdrawn promise whose container is gone after ``gary stop``. It must never change either."""
 
 
 class ReasonCode(StrEnum):
@@ -33,6 +35,8 @@ class ReasonCode(StrEnum):
     """A job exited with 0, and no holder can copy its result. Its dependents start, and a failover repeats it."""
     SCHEDULED = "scheduled"
     """The node is ready to run the job on its schedule, or is running it."""
+    STOPPED = "stopped"
+    """The service was stopped, and the container is gone."""
     EXITED = "exited"
     """The container exited, and that counts as a failure."""
     NOT_UPDATED = "not_updated"
@@ -51,6 +55,7 @@ _EXACT: Final = {
     frozen_text.PAUSED: ReasonCode.PAUSED,
     frozen_text.COMPLETED: ReasonCode.COMPLETED,
     SCHEDULED: ReasonCode.SCHEDULED,
+    STOPPED: ReasonCode.STOPPED,
 }
 _DISPLAYED: Final = {
     frozen_text.STARTED: "running, not healthy yet",

@@ -33,3 +33,17 @@ def test_a_migration_waits_for_its_database_and_finishes_before_the_application_
     began = [datetime.fromisoformat(state["StartedAt"]) for state in (state_at(first), migration)]
     assert began[1] - began[0] > timedelta(seconds=1.5)
     assert migration["FinishedAt"] < web["StartedAt"]
+
+
+def test_a_worker_s_last_write_reaches_its_database_when_the_application_is_stopped(hosts: Cluster) -> None:
+    first, second = hosts.start_agents(2)
+    last_write = f"sleep 2; echo saved | nc -w 2 db {PORT}; exit"
+    worker = service(second, "sh", "-c", f"trap '{last_write}' TERM; sleep 1000 & wait")
+    services = {
+        "db": service(first, *answering("head -n 1 >> /data/rows")) | {"volumes": ["data:/data"]},
+        "worker": worker | {"stop_signal": "SIGTERM", "depends_on": ["db"]},
+    }
+    hosts.deploy(first, {"name": "shop", "services": services, "volumes": {"data": {}}})
+    first.agent.gary("stop", "shop")
+    assert hosts.count([first, second]) == 0
+    assert first.agent.run("run", "shop/db", "cat", "/data/rows").output.split() == ["saved"]

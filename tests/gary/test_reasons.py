@@ -59,6 +59,7 @@ def test_release_0_2_and_this_version_read_each_other_s_reasons():
     ("reason", "code", "displayed"),
     [
         ("", ReasonCode.NONE, ""),
+        ("the service was stopped", ReasonCode.STOPPED, "the service was stopped"),
         (frozen_text.STARTED, ReasonCode.STARTED, "running, not healthy yet"),
         (reasons.exited(3, "out of memory"), ReasonCode.EXITED, "the container exited with code 3: out of memory"),
         (reasons.waiting_for("db/1 to start"), ReasonCode.WAITING_FOR_SLOT, "waiting for db/1 to start"),

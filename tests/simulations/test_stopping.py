@@ -1,4 +1,4 @@
-"""A container keeps its networks until it exits, and a removal stops services in the reverse order of their start."""
+"""A container keeps its networks until it exits, and services stop in the reverse order of their start."""
 
 from __future__ import annotations
 
@@ -9,9 +9,10 @@ from typing import Any
 import pytest
 
 from gary.core.deployments.containers.removal import SLACK_S
-from gary.spec import DEFAULT_NETWORK, Constraint, Dependency, Network, Order, Service, Spec, Update
+from gary.spec import DEFAULT_NETWORK, Constraint, Dependency, Mode, Network, Order, Partition, Service, Spec, Update
 from simulations.releases.archive import releases
-from tests.simulations.support import replace_with_release
+from tests.simulations.replicated import database
+from tests.simulations.support import Safely, replace_with_release, settled
 from tests.simulations.traffic import EDGE, Traffic, traffic_of
 
 STOP_S = 5.0
@@ -39,6 +40,10 @@ def remove(traffic: Traffic) -> None:
     traffic.cluster.answer(traffic.one("db/1").host, "remove", {"app": "shop"})
 
 
+def stop(traffic: Traffic, *services: str) -> None:
+    traffic.cluster.answer(traffic.cluster.hosts[0], "stop", {"app": "shop", "services": list(services)})
+
+
 STOPS: dict[str, Callable[[Traffic], object]] = {
     "scale down": lambda traffic: traffic.deploy(shop(DB, replace(WORKER, replicas=0))),
     "dropped": lambda traffic: traffic.deploy(shop(DB)),
@@ -46,6 +51,7 @@ STOPS: dict[str, Callable[[Traffic], object]] = {
     "start-first": lambda traffic: traffic.deploy(shop(DB, replace(ELSEWHERE, update=Update(order=Order.START_FIRST)))),
     "leave": lambda traffic: traffic.cluster.post(traffic.one("worker/1").host, "leave", {}),
     "remove": remove,
+    "stop": stop,
 }
 
 
@@ -53,14 +59,14 @@ def on(host: int, service: Service) -> Service:
     return replace(service, constraints=(Constraint("node.hostname", True, f"n{host}"),))
 
 
-@pytest.mark.parametrize("stop", STOPS)
-def test_a_stopping_container_keeps_its_connectivity_until_it_exits(stop: str) -> None:
+@pytest.mark.parametrize("cause", STOPS)
+def test_a_stopping_container_keeps_its_connectivity_until_it_exits(cause: str) -> None:
     traffic = traffic_of(QUEUE, shop(DB, WORKER), hosts=4, stop_s=STOP_S)
     worker, db, broker = (traffic.one(slot) for slot in ("worker/1", "db/1", "broker/1"))
     assert worker.host not in (db.host, broker.host)
     network, began_s = worker.host.private_network, traffic.cluster.clock.now
     assert network is not None
-    STOPS[stop](traffic)
+    STOPS[cause](traffic)
     while traffic.runs(worker):
         assert worker.reaches("db") == worker.reaches("database") == db.addresses
         assert worker.reaches("broker") == broker.addresses
@@ -159,3 +165,120 @@ def test_a_removal_waits_for_the_containers_of_a_member_that_runs_an_older_relea
     remove(traffic)
     assert traffic.cluster.run_until(lambda: is_gone(traffic), 3 * STOP_S + 3.0)
     assert [(signal.slot, signal.beside) for signal in traffic.signals[2:]] == [("api/1", ["db/1"]), ("db/1", [])]
+
+
+# Stopping services
+
+
+def have_exited(traffic: Traffic, *slots: str) -> bool:
+    return not any(running.slot in slots for running in traffic.running())
+
+
+def test_a_stop_ends_each_service_when_its_dependents_have_exited() -> None:
+    traffic = traffic_of(chain(), stop_s=STOP_S)
+    stop(traffic)
+    assert traffic.cluster.run_until(lambda: not any(traffic.running()), 3 * STOP_S + 1.0)
+    assert [(signal.slot, signal.beside) for signal in traffic.signals[2:]] == [("api/1", ["db/1"]), ("db/1", [])]
+
+
+def test_named_services_stop_in_order_and_do_not_wait_for_those_that_keep_running() -> None:
+    traffic = traffic_of(chain(), stop_s=STOP_S)
+    stop(traffic, "db", "api")
+    assert traffic.cluster.run_until(lambda: have_exited(traffic, "api/1", "db/1"), 2 * STOP_S + 1.0)
+    assert [(signal.slot, "api/1" in signal.beside) for signal in traffic.signals] == [
+        ("api/1", False),
+        ("db/1", False),
+    ]
+
+
+@pytest.mark.parametrize("second", [stop, remove])
+def test_a_second_command_waits_for_the_containers_that_a_stop_has_signalled(second: Callable[[Traffic], None]) -> None:
+    traffic = traffic_of(chain(replicas=0), stop_s=STOP_S)
+    stop(traffic, "web")
+    traffic.cluster.run(1.0)
+    second(traffic)
+    assert traffic.cluster.run_until(lambda: "db/1" in signalled(traffic), STOP_S)
+    assert have_exited(traffic, "web/1")
+
+
+def test_a_service_that_was_stopped_earlier_delays_no_stop() -> None:
+    traffic = traffic_of(chain())
+    stop(traffic, "web", "api")
+    traffic.cluster.run(5.0)
+    stop(traffic)
+    assert traffic.cluster.run_until(lambda: not any(traffic.running()), 1.0)
+
+
+def test_a_start_during_a_stop_keeps_the_containers_that_were_waiting() -> None:
+    traffic = traffic_of(chain(), stop_s=STOP_S)
+    stop(traffic)
+    traffic.cluster.run(1.0)
+    traffic.cluster.answer(traffic.cluster.hosts[0], "start", {"app": "shop"})
+    traffic.cluster.run(60.0)
+    assert sorted(signalled(traffic)) == ["cron/1", "web/1"]
+    assert sorted(running.slot for running in traffic.running()) == ["api/1", "cron/1", "db/1", "web/1"]
+
+
+def test_a_dead_host_delays_a_stop_only_until_it_is_declared_dead() -> None:
+    traffic = traffic_of(chain())
+    traffic.cluster.kill(traffic.cluster.hosts[2])
+    stop(traffic)
+    assert traffic.cluster.run_until(lambda: have_exited(traffic, "api/1", "db/1"), 10.0)
+
+
+def test_a_dependent_whose_engine_is_down_delays_a_stop_only_for_its_grace_period() -> None:
+    traffic = traffic_of(chain())
+    traffic.cluster.hosts[2].engine.go_down()
+    stop(traffic)
+    traffic.cluster.run(10.0 + SLACK_S - 1.0)
+    assert "api/1" not in signalled(traffic)
+    assert traffic.cluster.run_until(lambda: have_exited(traffic, "api/1", "db/1"), 3.0)
+
+
+def test_a_stop_gives_the_containers_of_an_older_release_their_grace_period() -> None:
+    traffic = traffic_of(chain(), stop_s=STOP_S)
+    replace_with_release(traffic.cluster, traffic.cluster.hosts[2], "0.14.0")
+    traffic.cluster.run(10.0)
+    stop(traffic)
+    assert traffic.cluster.run_until(lambda: not any(traffic.running()), 10.0 + SLACK_S + 2 * STOP_S + 2.0)
+    assert [(signal.slot, signal.beside) for signal in traffic.signals[2:]] == [("api/1", ["db/1"]), ("db/1", [])]
+
+
+def test_a_stop_ends_if_an_older_release_runs_a_service_in_the_middle() -> None:
+    traffic = traffic_of(chain(), stop_s=STOP_S)
+    replace_with_release(traffic.cluster, traffic.cluster.hosts[1], "0.14.0")
+    traffic.cluster.run(10.0)
+    stop(traffic)
+    assert traffic.cluster.run_until(lambda: not any(traffic.running()), 2 * (10.0 + SLACK_S) + STOP_S + 2.0)
+    assert (traffic.signals[-1].slot, traffic.signals[-1].beside) == ("db/1", [])
+
+
+DATABASES = {
+    "failover": database(Partition.FAILOVER).services[0],
+    "hold": database(Partition.HOLD).services[0],
+    "global": Service("web", image="db", mode=Mode.GLOBAL),
+}
+
+
+@pytest.mark.parametrize("kind", DATABASES)
+def test_a_replicated_or_global_service_serves_until_its_dependent_has_exited(kind: str) -> None:
+    traffic, exit_s = traffic_of(), 25.0
+    cluster, safely = traffic.cluster, Safely(b"shop")
+    cluster.watch(safely)
+    needs = (Dependency("db"),)
+    client = Service("worker", image="worker", depends_on=needs, stop_grace_period_s=30.0)
+    settled(cluster, shop(replace(DATABASES[kind], name="db"), client))
+    cluster.run(20.0)
+    worker, before = traffic.one("worker/1"), len(traffic.signals)
+    servers = [running for running in traffic.running() if running != worker]
+    worker.host.timing.stop_s = (exit_s, exit_s)
+    stop(traffic)
+    while traffic.runs(worker):
+        assert worker.reaches("db")
+        assert signalled(traffic)[before:] in ([], ["worker/1"])
+        assert all(cluster.clock.now < each.host.fenced_from_s(each.container.id) for each in servers)
+        cluster.run(0.5)
+    assert cluster.run_until(lambda: not any(traffic.running()), exit_s + 1.0)
+    cluster.answer(cluster.hosts[0], "start", {"app": "shop"})
+    assert cluster.run_until(lambda: len(list(traffic.running())) == len(servers) + 1, 30.0)
+    assert safely.violations == []

@@ -44,7 +44,7 @@ def stop(
 ) -> None:
     """Stop services and remove their containers. Volumes and replica counts are kept.
 
-    They stay stopped until 'gary start', 'gary scale' or 'gary deploy'.
+    The services stop in reverse depends_on order, and stay stopped until 'gary start', 'gary scale' or 'gary deploy'.
     """
     agent = client(context)
     app, services, answer = _change(agent, "stop", targets, as_json)

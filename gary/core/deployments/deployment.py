@@ -21,7 +21,7 @@ from gary.core import stored_records
 from gary.core.cluster import NodeChange
 from gary.core.deployments.containers.connection_draining import Drains, Wait
 from gary.core.deployments.containers.reconciler import Containers
-from gary.core.deployments.containers.removal import LOOK_AGAIN_S, Removal
+from gary.core.deployments.containers.removal import Removal, StopOrder
 from gary.core.deployments.containers.stopping import NetworkState
 from gary.core.deployments.containers.supervisor import SlotSupervisor
 from gary.core.deployments.data.data_check import unheard_owners
@@ -60,7 +60,7 @@ from gary.core.messages import Acceptance, Dismissed, Gone, Invitation, OrphanQu
 from gary.core.retained_data import report_retained
 from gary.core.write_queue import After
 from gary.formats import AUTOMATIC, BACKUPS
-from gary.identity import DeploymentId, NodeId, Slot, rendezvous, service_of
+from gary.identity import DeploymentId, NodeId, Slot, rendezvous
 from gary.runtime.base import Container
 
 EVALUATION_INTERVAL_S = 60.0
@@ -115,8 +115,7 @@ class Deployment:
         self._problems = ProblemLog(here)
         self._propagation = SecretPropagation(here)
         self._network_state = NetworkState()
-        self._removed_at: float | None = None
-        """When this agent learned that the deployment was removed."""
+        self._stop_order = StopOrder(id, here, self.replication, self.slot_supervisor)
         self._alarm_at = 0.0
         self._alarm_token = 0
         self._evaluate_at = now
@@ -395,8 +394,6 @@ class Deployment:
         wake_up = WakeUp(now + EVALUATION_INTERVAL_S * self._node.idle_factor)
         state = self.state
         self._notices.consider(self.document)
-        if not state.is_removed:
-            self._removed_at = None  # The deployment may have been deployed again under the same name.
         compare_at = self.replication.compare_if_due(now)
         self.slot_supervisor.one_offs.advance(state, now, wake_up)
         if state.is_removed:
@@ -453,6 +450,8 @@ class Deployment:
         self._claim_addresses(state, view, placement.own, draft, now)
         self._write_and_invite(draft, placement, now)
         self._operate(containers, now, wake_up)
+        if state.stopped_services and self.replication.is_synced:
+            self._stop_order.report_exits(now)
         if self.state is not state:  # A one-off container may have got its addresses.
             self.slot_supervisor.one_offs.advance(self.state, now, wake_up)
         self._problems.consider(self.id, self.state, view, wake_up)
@@ -473,7 +472,8 @@ class Deployment:
     ) -> None:
         self.slot_supervisor.observe_containers(state, containers, now, wake_up)
         if self.replication.is_synced:
-            self.slot_supervisor.update_promises(state, view, containers, draft, now, wake_up)
+            waiting = self._stop_order.waiting(now, wake_up)
+            self.slot_supervisor.update_promises(state, view, containers, waiting, draft, now, wake_up)
             inherit_homes(self._node, state, containers, draft)
             for slot in self.slot_supervisor.adoptable(state, view, containers):
                 self.slot_supervisor.claim(draft, state, view, slot)
@@ -716,29 +716,13 @@ class Deployment:
 
     def removal(self) -> Removal:
         """Return the progress of stopping the containers of this removed deployment."""
-        cluster, state = self._node.cluster, self.state.before_removal
-        holders = {node for node in cluster.responsible(self.id) if node in cluster.alive} - self.view().unwritable
-        return Removal(state, holders, self._node.node, self.slot_supervisor.slots_here(state))
+        return self._stop_order.progress()
 
     def _finish_removal(self, now: float, wake_up: WakeUp) -> None:
         """Stop a removed deployment's containers in reverse dependency order, then keep only a tombstone."""
-        if self._removed_at is None:
-            self._removed_at = now
-        draft, waited_s = self.document.draft(), now - self._removed_at
-        for promise in self.removal().withdrawals():
-            draft.promise(promise)
-        if draft:
-            self.write(draft, now)
-        state, removal = self.state, self.removal()
-
-        def has_to_wait(slot: Slot) -> bool:
-            if not removal.awaited(service_of(slot)) or waited_s >= removal.wait_limit_s(service_of(slot)):
-                return False
-            # Poll, because nothing triggers an evaluation when a member drops the document.
-            wake_up.by(now + LOOK_AGAIN_S)
-            return True
-
-        nothing_is_left = self.slot_supervisor.stop_all(state, has_to_wait)
+        self._stop_order.report_exits(now)
+        state = self.state
+        nothing_is_left = self.slot_supervisor.stop_all(state, self._stop_order.waiting(now, wake_up))
         self.replication.end_waiting()
         if nothing_is_left and not self.replication.unwritten:
             self._is_dropped = True

@@ -1,8 +1,12 @@
-"""Stop the containers of a removed deployment in reverse ``depends_on`` order, across hosts.
+"""Stop containers in reverse ``depends_on`` order, across hosts, for ``gary remove`` and ``gary stop``.
 
-A member withdraws its promise on a slot once the slot's container has exited. A container is stopped when no service
-that depends on it has an active promise. A promise counts only while its node is up and advertises the document. This
-also handles Gary 0.2 and older, which stop all containers at once, withdraw nothing and then drop the document.
+A member updates its promise on a slot once the slot's container has exited. A container is stopped when that has
+happened for all its dependents that are being stopped too. Until then it keeps its promise, and so its traffic. A
+promise counts only while its node is up and advertises the document, and for a limited time.
+
+After a removal, the member withdraws the promise at the exit. Gary 0.2 and older stop all containers at once, withdraw
+nothing and then drop the document. After a stop, the member withdraws the promise before the stop signal, as for any
+scale-down, and gives it the reason ``STOPPED`` at the exit. Gary 0.14 never does that, so it is awaited to the limit.
 """
 
 from __future__ import annotations
@@ -11,61 +15,74 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 from functools import cached_property
 
+from gary.core.deployments.containers.supervisor import SlotSupervisor
+from gary.core.deployments.documents.document_sync import Replication
 from gary.core.deployments.documents.state import Promise, PromiseState, State
-from gary.identity import NodeId, Slot, service_of
+from gary.core.deployments.next_evaluation import WakeUp
+from gary.core.deployments.node_interface import MemberNode
+from gary.identity import DeploymentId, NodeId, Slot, service_of
+from gary.reasons import STOPPED, ReasonCode
+from gary.runtime.base import ContainerState
 from gary.spec import Service
 
 SLACK_S = 5.0
 """Extra time added to each stop grace period, for killing the container and notifying the other members."""
 LOOK_AGAIN_S = 0.5
+REMOVED = "the deployment was removed"
 
 
 @dataclass(frozen=True)
 class Removal:
-    """The progress of stopping a removed deployment's containers.
+    """The progress of stopping the containers of a removed deployment, or of its stopped services.
 
-    ``state``: the state before the removal. ``holders``: the live nodes that still have the document. ``node``: this
+    ``state``: the state before any removal. ``holders``: the live nodes that still have the document. ``node``: this
     node. ``present``: the slots that still have containers on this node.
     """
 
     state: State
+    is_removed: bool
     holders: Collection[NodeId]
     node: NodeId
     present: Collection[Slot]
 
     @cached_property
     def remaining(self) -> tuple[Promise, ...]:
-        """The promises whose containers have not exited yet."""
-        active = (promise for promises in self.state.active_promises.values() for promise in promises)
+        """The promises whose containers must stop and have not exited yet."""
         return tuple(
             promise
-            for promise in active
+            for promise in filter(self._is_ending, self.state.promises)
             if (promise.slot in self.present if promise.node == self.node else promise.node in self.holders)
         )
+
+    def _is_ending(self, promise: Promise) -> bool:
+        """Whether the promised container must stop, and the promise does not show its exit."""
+        if service_of(promise.slot) in self.state.stopped_services:
+            return promise.reason_code is not ReasonCode.STOPPED
+        return self.is_removed and promise.state is not PromiseState.WITHDRAWN
 
     def awaited(self, service: str) -> list[str]:
         """Return the sorted names of the running services that must exit before ``service`` is stopped."""
         return sorted(self._dependents(service) & {service_of(promise.slot) for promise in self.remaining})
 
     def wait_limit_s(self, service: str) -> float:
-        """Return how long ``service`` waits at most for its dependents: the longest chain of their grace periods."""
-        waits: dict[str, float] = {}
+        """Return how long ``service`` waits at most for its running dependents: their chain of grace periods."""
+        ends: dict[str, float] = {}
         # A service has more dependents than any of its dependents has, so this order puts the dependents first.
-        for name in sorted(
-            {service, *self._dependents(service)}, key=lambda other: (len(self._dependents(other)), other)
-        ):
-            before = (other for other in self._dependents(name) if other in waits)
-            ends = (waits[other] + self._services[other].stop_grace_period_s + SLACK_S for other in before)
-            waits[name] = max(ends, default=0.0)
-        return waits[service]
+        for name in sorted(self._dependents(service), key=lambda other: (len(self._dependents(other)), other)):
+            begins = max((ends[other] for other in self._dependents(name) if other in ends), default=0.0)
+            ends[name] = begins + self._services[name].stop_grace_period_s + SLACK_S
+        return max((ends[name] for name in self.awaited(service)), default=0.0)
 
     def withdrawals(self) -> list[Promise]:
         """Return withdrawals for this node's promises whose containers have exited, to inform the other members."""
         if all(holder == self.node for holder in self.holders):
             return []
-        exited = (promise for promise in self.state.promises_of(self.node) if promise.slot not in self.present)
+        own = (promise for promise in self.state.promises if promise.node == self.node and self._is_ending(promise))
+        reasons = dict.fromkeys(self.state.stopped_services, STOPPED)
         return [
-            replace(promise, state=PromiseState.WITHDRAWN, reason="the deployment was removed") for promise in exited
+            replace(promise, state=PromiseState.WITHDRAWN, reason=reasons.get(service_of(promise.slot), REMOVED))
+            for promise in own
+            if promise.slot not in self.present
         ]
 
     @cached_property
@@ -89,6 +106,50 @@ class Removal:
     def _dependents(self, service: str) -> set[str]:
         """Return the services that depend on ``service``, directly or indirectly."""
         return self._all_dependents.get(service, set())
+
+
+class StopOrder:
+    """Applies ``Removal`` to the containers of one deployment on this node."""
+
+    def __init__(
+        self, id: DeploymentId, here: MemberNode, replication: Replication, supervisor: SlotSupervisor
+    ) -> None:
+        self._id = id
+        self._node = here
+        self._replication = replication
+        self._supervisor = supervisor
+        self._generation, self._since = replication.state.effective, here.clock.now
+        """The current generation, which is None after a removal, and when this agent learned of it."""
+
+    def progress(self) -> Removal:
+        cluster, state = self._node.cluster, self._replication.state
+        last = state.before_removal
+        holders = {node for node in cluster.responsible(self._id) if node in cluster.alive}
+        holders -= cluster.view(last).unwritable
+        return Removal(last, state.is_removed, holders, self._node.node, self._supervisor.slots_here(last))
+
+    def waiting(self, now: float, wake_up: WakeUp) -> set[Slot]:
+        """Return the slots whose containers on this node must stop, but keep running for their dependents."""
+        state, engines = self._replication.state, self._node.engines
+        if self._generation != state.effective:
+            self._generation, self._since = state.effective, now
+        if not (state.is_removed or state.stopped_services):
+            return set()
+        removal, waited_s = self.progress(), now - self._since
+        containers = (*engines.containers(self._id), *engines.living(self._id))
+        running = {container.labels.slot for container in containers if container.state is ContainerState.RUNNING}
+        due = {name for name in map(service_of, running) if state.is_removed or name in state.stopped_services}
+        held = {name for name in due if waited_s < removal.wait_limit_s(name)}
+        if held:
+            wake_up.by(now + LOOK_AGAIN_S)  # Nothing triggers an evaluation when a member drops the document.
+        return {slot for slot in running if service_of(slot) in held}
+
+    def report_exits(self, now: float) -> None:
+        draft = self._replication.document.draft()
+        for promise in self.progress().withdrawals():
+            draft.promise(promise)
+        if draft:
+            self._replication.write(draft, now)
 
 
 def _needs(service: Service) -> Iterable[str]:

@@ -367,17 +367,25 @@ class SlotSupervisor:
                 yield container, tried.reason
 
     def update_promises(
-        self, state: State, view: ClusterView, containers: Containers, draft: Draft, now: float, wake_up: WakeUp
+        self,
+        state: State,
+        view: ClusterView,
+        containers: Containers,
+        waiting: Collection[Slot],
+        draft: Draft,
+        now: float,
+        wake_up: WakeUp,
     ) -> None:
         """Bring this node's promises up to date with its containers, and add the changes to ``draft``.
 
         This also records home nodes, permanent failures, finished jobs, scheduled runs and the progress of updates.
+        ``waiting``: the slots of stopped services that keep their promises until their dependents have exited.
         """
         self.handover.observe_faults(state, view, now, wake_up)
         clear_old_marks(state, self._node.node, draft)
         if state.runs:
             self._schedules.end_runs(state, containers, self.paused(state), draft)
-        for promise in state.promises_of(self._node.node):
+        for promise in (own for own in state.promises_of(self._node.node) if own.slot not in waiting):
             stated = while_restoring(state, self._current_promise(state, view, promise, containers, now, wake_up))
             home = (
                 demoted_home(state, promise.node, promise.slot)
@@ -694,13 +702,13 @@ class SlotSupervisor:
             return True
         return any(is_believed_healthy(promise, view) for promise in live_promises(state, view, slot))
 
-    def stop_all(self, state: State, has_to_wait: Callable[[Slot], bool]) -> bool:
-        """Stop the containers of a removed deployment, except those that have to wait. Return whether none is left."""
+    def stop_all(self, state: State, waiting: Collection[Slot]) -> bool:
+        """Stop the containers of a removed deployment, except the ``waiting`` ones. Return whether none is left."""
         containers: Sequence[Container] = self._node.engines.containers(self._id)
         for container in containers:
             slot = container.labels.slot
             is_skipped = slot in self._operations.busy or is_one_off(slot)
-            if not is_skipped and not (container.state is ContainerState.RUNNING and has_to_wait(slot)):
+            if not is_skipped and not (container.state is ContainerState.RUNNING and slot in waiting):
                 self._operations.perform(state, Stop(container, "the deployment was removed"))
         return not containers and not self.is_busy
 

@@ -39,6 +39,7 @@ from gary.identity import Claim, Generation, NodeId, Slot, index_of, service_of,
 from gary.reasons import ReasonCode, code_of
 from gary.spec import FailureAction, Mode, Network, Payload, Service, Spec
 from gary.spec.floating_addresses import users_by_address
+from gary.spec.stops import is_stopped
 
 UNASSIGNED_MAX = 128
 """The maximum number of unassigned slots per service that are placed at a time."""
@@ -470,6 +471,11 @@ class State:
     def services(self) -> Mapping[str, Service]:
         """The effective spec's services by name."""
         return {} if self.spec is None else {service.name: service for service in self.spec.services}
+
+    @cached_property
+    def stopped_services(self) -> frozenset[str]:
+        """The names of the services that ``gary stop`` has stopped. Their containers may still be running."""
+        return frozenset(name for name, service in self.services.items() if is_stopped(service))
 
     @cached_property
     def networks(self) -> tuple[str, ...]:

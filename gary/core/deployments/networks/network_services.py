@@ -16,7 +16,7 @@ from gary.core.deployments.networks.address_keys import address_key, address_key
 from gary.core.deployments.networks.addresses import SharedEndpoint, address_at, networks_of, shared_slot
 from gary.core.deployments.networks.routing import routing_of
 from gary.core.deployments.networks.traffic_targets import host_rank, may_run, reachable, serves
-from gary.core.deployments.scheduling.assignment import current_slots
+from gary.core.deployments.scheduling.assignment import current_slots, live_promises
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.view_cache import cached_per_view
 from gary.identity import DeploymentId, NodeId, Slot, service_of, slot_order
@@ -124,9 +124,11 @@ def _promised_services(
 
 
 def _replicas(state: State, view: ClusterView, network: str, addresses: Addresses) -> Mapping[str, list[Replica]]:
-    """Return each service's replicas in ``network``, in slot order."""
+    """Return each service's replicas in ``network``, in slot order. A stopped one serves until it is withdrawn."""
     found: dict[str, list[Replica]] = {}
-    for slot in current_slots(state, view):
+    stopped = (slot for slot in state.active_promises if service_of(slot) in state.stopped_services)
+    waiting = sorted((slot for slot in stopped if live_promises(state, view, slot)), key=slot_order)
+    for slot in (*current_slots(state, view), *waiting):
         promise = reachable(state, view, slot)
         # A container of an older spec may be in different networks than its replacement.
         service = None if promise is None else state.promised(promise)
