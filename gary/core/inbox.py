@@ -133,7 +133,7 @@ class Inbox:
                 if id in self._here.tombstones:
                     # The containers may belong to an earlier instance that the document does not list.
                     self._here.notify_removed(sender, id)
-                deployment.received_orphans(sender, message, now)
+                deployment.inviter.received_orphans(sender, message, now)
             case Without():
                 deployment.received_without(sender, message, now)
             case _:

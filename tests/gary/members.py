@@ -166,7 +166,7 @@ class Member:
             case Without():
                 self.deployment.received_without(sender, message, self.now)
             case OrphanQuery():
-                self.deployment.received_orphans(sender, message, self.now)
+                self.deployment.inviter.received_orphans(sender, message, self.now)
             case Gone():
                 self.deployment.received_gone(sender, message, self.now)
             case Sync():

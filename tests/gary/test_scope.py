@@ -13,10 +13,10 @@ import pytest
 from crdt import MessageLimits
 from crdt.messages import Heads, HeadsPurpose, Push, PushPurpose, decode_message
 from gary.core.cluster import NodeChange
-from gary.core.deployments.deployment import FORGET_AFTER_S
 from gary.core.deployments.documents.document_sync import COMPARE_S, Replication
 from gary.core.deployments.documents.membership_proofs import digest, proof_of_instance, proofs
 from gary.core.deployments.documents.state import Role
+from gary.core.deployments.scheduling.departure import FORGET_AFTER_S
 from gary.core.messages import (
     Acceptance,
     Acquaintance,

@@ -174,7 +174,7 @@ def test_a_host_that_lost_its_agent_state_reports_its_data_again(seed: int) -> N
 
 @seeds
 def test_a_slot_waits_for_data_on_a_host_that_was_down_for_over_a_week(seed: int, monkeypatch: Any) -> None:
-    monkeypatch.setattr("gary.core.deployments.deployment.FORGET_AFTER_S", 100.0)
+    monkeypatch.setattr("gary.core.deployments.scheduling.departure.FORGET_AFTER_S", 100.0)
     cluster = settled(cluster_of(4, seed), DATABASE)
     home = database(cluster)
     cluster.kill(home)

@@ -92,7 +92,8 @@ def test_a_secret_in_an_api_reply_is_detected_even_on_a_member() -> None:
 def test_a_changed_secret_that_is_not_propagated_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     run, host = running()
     monkeypatch.setattr(
-        "gary.core.deployments.generations.secret_propagation.SecretPropagation.consider", lambda *arguments: None
+        "gary.core.deployments.generations.automatic_deploys.AutomaticDeploys.propagate_secrets",
+        lambda *arguments: None,
     )
     run.cluster.deploy(host, external("token", "next"))
     run.cluster.run(5.0)

@@ -6,8 +6,8 @@ from itertools import product
 
 import pytest
 
-from gary.core.deployments.deployment import FORGET_AFTER_S
 from gary.core.deployments.documents.state import Role
+from gary.core.deployments.scheduling.departure import FORGET_AFTER_S
 from gary.runtime.memory import Behaviour
 from gary.spec import Mount, MountType, Partition
 from tests.simulations.support import app, cluster_of, is_whole, settled

@@ -10,14 +10,17 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
+from functools import partial
 
+from gary.core.deployments.documents.document_sync import Replication
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.address_keys import may_overlap
 from gary.core.deployments.networks.traffic_targets import reachable, serves
 from gary.core.deployments.next_evaluation import WakeUp
-from gary.core.deployments.scheduling.assignment import current_slots
+from gary.core.deployments.node_interface import MemberNode
+from gary.core.deployments.scheduling.assignment import current_slots, live_members
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.identity import Slot, service_of
+from gary.identity import DeploymentId, NodeId, Slot, service_of
 from gary.runtime.base import Container, ContainerState, Health
 
 DRAIN_S = 2.0
@@ -62,13 +65,22 @@ class _Drain:
 class Drains:
     """Delays the stops of one deployment's containers until their traffic has drained. An agent restart resets this.
 
-    ``announce(until_s)`` returns functions that report whether all hosts have this node's latest changes. They are
-    polled until ``until_s``. ``has_proxy`` tells whether a cluster socket may list the deployment's containers.
+    ``network_state()``: the state from which this host's networks are configured.
     """
 
-    def __init__(self, announce: Callable[[float], Sequence[Wait]], has_proxy: Callable[[], bool]) -> None:
-        self._announce = announce
-        self._has_proxy = has_proxy
+    def __init__(
+        self,
+        id: DeploymentId,
+        here: MemberNode,
+        replication: Replication,
+        view: Callable[[], ClusterView],
+        network_state: Callable[[], State],
+    ) -> None:
+        self._id = id
+        self._node = here
+        self._replication = replication
+        self._view = view
+        self._network_state = network_state
         self._drains: dict[str, _Drain] = {}
 
     def draining(
@@ -91,6 +103,41 @@ class Drains:
                 wake_up.by(check_s)
                 found.append(container)
         return found
+
+    def _announce(self, until_s: float) -> Sequence[Wait]:
+        """Return functions that tell whether all hosts have this node's changes. They are polled until ``until_s``."""
+        self._node.networks.look_soon(self._id)  # Shared networks must learn which containers are about to stop.
+        waits = self.when_replicated(until_s), *self._node.networks.announce(self._network_state(), until_s)
+        return *waits, lambda: not self._node.addresses.is_handing_over(self._id)
+
+    def _has_proxy(self) -> bool:
+        """Whether a cluster socket may list the deployment's containers."""
+        shared = self._node.networks.shared(self._network_state()).values()
+        return self._replication.state.has_proxy or any(network.state.has_proxy for network in shared)
+
+    def when_replicated(self, until_s: float) -> Wait:
+        """Return a function that tells whether all live members have stored the current document.
+
+        The wait is abandoned at ``until_s``.
+        """
+
+        def enough() -> int:
+            view = self._view()
+            return len(set(live_members(self._replication.state, view)) - view.unwritable)
+
+        unconfirmed = set(self._replication.document.replica.heads())
+        for head in sorted(unconfirmed):
+
+            def heard(nodes: tuple[NodeId, ...], head: bytes = head) -> None:
+                unconfirmed.discard(head)
+
+            self._replication.when_durable(head, enough, heard)
+            self._node.clock.after(until_s - self._node.clock.now, partial(self._give_up_waiting, heard))
+        self._replication.check_waiting()
+        return lambda: not unconfirmed
+
+    def _give_up_waiting(self, done: Callable[[tuple[NodeId, ...]], None], now: float) -> None:
+        self._replication.cancel_wait(done)
 
 
 def _may_have_traffic(container: Container) -> bool:

@@ -7,7 +7,7 @@ their results. ``container_operations`` calls the engines, ``updates.slot_update
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 
@@ -46,6 +46,7 @@ from gary.core.deployments.data.replicated_groups import group_with
 from gary.core.deployments.data.restores import waiting_slots, while_restoring
 from gary.core.deployments.data.stopped_slots import clear_old_marks, mark_if_stopped
 from gary.core.deployments.documents.document import REASON_LENGTH_MAX, Draft
+from gary.core.deployments.documents.document_sync import Replication
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.jobs.job_timeouts import timeout_of, with_timeout
 from gary.core.deployments.jobs.one_offs import OneOffs
@@ -92,30 +93,24 @@ from gary.spec import RestartCondition, Service
 class SlotSupervisor:
     """Runs this node's replicas of one deployment, and reports their state in the deployment's document.
 
-    ``restart_states``: the restart counters of each slot on this node, kept in memory only. ``is_synced_with_all()``:
-    whether all other members have sent their changes since the agent started, or have timed out.
+    ``restart_states``: the restart counters of each slot on this node, kept in memory only.
     """
 
     def __init__(
-        self,
-        id: DeploymentId,
-        here: MemberNode,
-        is_synced_with_all: Callable[[], bool],
-        drains: Drains,
-        renumbering: Renumbering,
+        self, id: DeploymentId, here: MemberNode, replication: Replication, drains: Drains, renumbering: Renumbering
     ) -> None:
         self.restart_states: dict[Slot, RestartState] = {}
         self.stopped_for_now: Mapping[Slot, str] = {}
         """The slots that a backup or restore keeps stopped, with the reasons. A restart of the agent ends that."""
         self._id = id
         self._node = here
-        self._is_synced_with_all = is_synced_with_all
+        self._replication = replication
         self._drains = drains
         self._renumbering = renumbering
         self._operations = ContainerOperations(id, here)
         self._schedules = ScheduledSlots(id, here, self._operations, self.restart_states)
         self._updater = SlotUpdater(id, here, self._operations, self.restart_states, self._schedules.is_running)
-        self._outages = Outages(here, is_synced_with_all)
+        self._outages = Outages(here, lambda: replication.is_synced_with_all)
         self._last_errors: dict[Slot, str] = {}
         """The error of the last operation on each slot that has a container, so that a retry logs no new event."""
         self._uncopied: dict[Slot, str] = {}
@@ -405,7 +400,7 @@ class SlotSupervisor:
                     promise,
                     containers,
                     draft,
-                    is_synced_with_all=self._is_synced_with_all(),
+                    is_synced_with_all=self._replication.is_synced_with_all,
                 )
             if stated != promise:
                 draft.promise(stated)
@@ -429,7 +424,11 @@ class SlotSupervisor:
         service = state.promised(promise)
         if service is None or stated != promise or not self._schedules.is_ready(state, promise):
             return False
-        if promise.boot_epoch != self._node.boot_epoch or not self._is_synced_with_all() or self._node.is_expelled:
+        if (
+            promise.boot_epoch != self._node.boot_epoch
+            or not self._replication.is_synced_with_all
+            or self._node.is_expelled
+        ):
             return False
         is_engine_up = engine_down_since(self._node, state, promise) is None
         return is_engine_up and not self._is_start_blocked(state, view, promise.slot, service)
@@ -601,28 +600,22 @@ class SlotSupervisor:
 
     # Containers
 
-    def operate(
-        self,
-        state: State,
-        view: ClusterView,
-        containers: Containers,
-        durable_promises: frozenset[Slot],
-        durable_homes: frozenset[Slot],
-        unwanted: frozenset[Slot],
-        now: float,
-        wake_up: WakeUp,
-        *,
-        is_on_disk: bool,
-    ) -> None:
+    def operate(self, view: ClusterView, containers: Containers, now: float, wake_up: WakeUp) -> None:
         """Start and stop containers so that they match this node's promises.
 
-        Only slots in ``durable_promises`` are started, because a promise that is not on disk yet could be lost in a
-        crash. A stateful slot must also be in ``durable_homes``: the record that its data is on this node must be on
-        disk. The containers of ``unwanted`` slots are stopped. A scheduled run starts only if the whole document
-        ``is_on_disk``, or a crash could repeat it.
+        A slot is started only once its promise is on disk, because the promise could be lost in a crash. For a stateful
+        slot, the record that its data is on this node must be on disk too. A scheduled run starts only if the whole
+        document is on disk, or a crash could repeat it.
         """
+        replication, state = self._replication, self._replication.state
+        if not replication.is_synced:
+            return  # Another node may have started these slots meanwhile.
+        durable_promises, durable_homes = replication.durable_promises, replication.durable_homes
+        seen, paused, is_on_disk = dict(containers), self.paused(state), not replication.unwritten
+        unwanted = frozenset(slot for slot in containers if self.is_elsewhere(state, view, slot))
+        if is_on_disk:  # If the disk fails, the slots keep running instead of waiting for it.
+            unwanted = unwanted.union(paused)
         wanted: dict[Slot, Wanted] = {}
-        seen, paused = dict(containers), self.paused(state)
         for promise in state.promises_of(self._node.node):
             service = state.promised(promise)
             is_durable = promise.slot in durable_promises
@@ -750,7 +743,7 @@ class SlotSupervisor:
 
     def _may_belong_elsewhere(self, state: State, slot: Slot) -> bool:
         """Whether the slot uses another service's data, and a member that has not synced yet may know its location."""
-        return not state.has_data(slot) and uses_data(state, slot) and not self._is_synced_with_all()
+        return not state.has_data(slot) and uses_data(state, slot) and not self._replication.is_synced_with_all
 
     def _is_start_blocked(self, state: State, view: ClusterView, slot: Slot, service: Service) -> bool:
         """Whether the container must wait for a dependency, its image, its files or its network before it starts."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 
 from gary import spec as specs
@@ -11,13 +11,17 @@ from gary.core.deployments.containers.reconciler import (
     promised_container,
 )
 from gary.core.deployments.data.data_check import missing_data
-from gary.core.deployments.data.home_nodes import HOMES_SINCE
+from gary.core.deployments.data.home_nodes import GUESSED_TURN, HOMES_SINCE, slots_with_leftover_data
 from gary.core.deployments.data.missing_mount_directories import mounts_new_directory
 from gary.core.deployments.data.replicated_groups import replicated_slots
 from gary.core.deployments.data.volume_locations import Location, since_after
 from gary.core.deployments.documents.document import Draft
+from gary.core.deployments.documents.document_sync import Replication
 from gary.core.deployments.documents.state import Home, Move, Promise, State
 from gary.core.deployments.node_interface import MemberNode
+from gary.core.deployments.scheduling.assignment import live_members
+from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.core.retained_data import report_retained
 from gary.identity import DeploymentId, NodeId, Slot, index_of
 from gary.spec.host_data import has_initial_contents
 
@@ -112,3 +116,44 @@ def inherit_homes(here: MemberNode, state: State, containers: Containers, draft:
             claims = {source: state.locations.find(source, index_of(slot)) for source in home.sources}
             kept = tuple(source for source, claim in claims.items() if claim and claim.node in (home.node, here.node))
             take_home(here, state, draft, slot, kept, home.turn + 1)
+
+
+class RetainedDataReport:
+    """Reports the data that an earlier deploy has left on this node."""
+
+    def __init__(
+        self, id: DeploymentId, here: MemberNode, replication: Replication, view: Callable[[], ClusterView]
+    ) -> None:
+        self._id = id
+        self._node = here
+        self._replication = replication
+        self._view = view
+        self._is_reporting = False
+
+    def record(self, draft: Draft) -> None:
+        """Record which slots have data on this node from an earlier membership or deployment of this name."""
+        state, here = self._replication.state, self._node.node
+        if state.format < HOMES_SINCE:
+            return
+        retained = self._node.retained_data.of(self._id)
+        report_retained(state, here, retained, draft)
+        for slot in () if retained else slots_with_leftover_data(state, here):
+            draft.move(Move(slot, GUESSED_TURN, here))
+
+    def hand_over(self, now: float) -> None:
+        """Write this node's leftover data to the document, and drop the local record once all members have it."""
+        if (
+            self._is_reporting
+            or self._replication.state.format < HOMES_SINCE
+            or not self._node.retained_data.of(self._id)
+        ):
+            return
+        draft = self._replication.document.draft()
+        self.record(draft)
+        change = self._replication.write(draft, now) if draft else self._replication.document.replica.heads()[0]
+        self._is_reporting = True
+        self._replication.when_durable(
+            change,
+            lambda: len(live_members(self._replication.state, self._view())),
+            lambda nodes: self._node.forget_retained_data(self._id),
+        )

@@ -1,4 +1,4 @@
-"""A deploy that waits until all members of the deployment are upgraded to a Gary version that can read it.
+"""What waits until all members of the deployment are upgraded: a newer document format, and a deploy that needs it.
 
 The spec is stored on the disk of the node that received the deploy. That node writes it into the document as soon as
 all members can read it, and drops it if another deploy comes first.
@@ -15,7 +15,12 @@ from typing import Final
 from gary import formats
 from gary import spec as specs
 from gary.core import stored_records
-from gary.identity import DeploymentId, Generation
+from gary.core.deployments.documents.document import Draft
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.node_interface import MemberNode
+from gary.core.deployments.scheduling.assignment import live_members
+from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.identity import DeploymentId, Generation, NodeId, rendezvous
 from gary.spec import Spec, SpecError
 from gary.storage.base import Write
 
@@ -47,3 +52,18 @@ def pending_deploy_in(raw: bytes) -> PendingDeploy | None:
         return PendingDeploy(Generation.parse(generation), specs.decode(stored[1]))
     except (ValueError, SpecError):
         return None
+
+
+def raise_format(here: MemberNode, state: State, view: ClusterView, draft: Draft) -> None:
+    """Switch the document to the new format once the cluster upgrade is finished and all members can read it."""
+    settled = min(here.upgrade.settled, formats.AUTOMATIC)
+    if state.format >= settled or unable_to_read(here, state, settled):
+        return
+    if rendezvous(str(settled), live_members(state, view))[:1] == [here.node]:
+        draft.raise_format(settled)
+
+
+def unable_to_read(here: MemberNode, state: State, format: int) -> tuple[NodeId, ...]:
+    """Return the members whose Gary version is not known to read document format ``format``."""
+    holders = state.holders if format > state.format else ()
+    return tuple(node for node in holders if here.cluster.reads(node) < format)

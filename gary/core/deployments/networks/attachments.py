@@ -10,6 +10,7 @@ import hashlib
 from dataclasses import dataclass, replace
 
 from gary.core.deployments.data.home_nodes import network_owner
+from gary.core.deployments.documents.document import Draft
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.address_allocation import is_occupied
 from gary.core.deployments.networks.address_claims import NETWORKS_SINCE
@@ -147,3 +148,15 @@ def _range_conflict(id: DeploymentId, here: MemberNode, state: State, service: S
         if range is not None and is_occupied(range, here.networks.occupied(document)):
             return f"the network's address range {range} is already in use on this host"
     return ""
+
+
+def record_shared_endpoints(id: DeploymentId, here: MemberNode, state: State, draft: Draft) -> None:
+    """For a shared network or an external secret, record which containers or applications on this node use it."""
+    shared = here.networks if state.is_network else here.secrets
+    present = {endpoint.slot: endpoint for endpoint in shared.guests(id)}
+    recorded = {endpoint.slot: endpoint for endpoint in state.guests if endpoint.node == here.node}
+    for slot, endpoint in present.items():
+        if endpoint != recorded.get(slot):
+            draft.connect(endpoint)
+    for slot in recorded.keys() - present.keys():
+        draft.disconnect(slot)

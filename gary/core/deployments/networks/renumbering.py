@@ -21,6 +21,7 @@ from gary.core.deployments.documents.document import Draft
 from gary.core.deployments.documents.state import PromiseState, State
 from gary.core.deployments.networks.address_allocation import is_occupied
 from gary.core.deployments.networks.address_claims import (
+    NETWORKS_SINCE,
     RangeHistory,
     claims,
     is_movable,
@@ -107,18 +108,27 @@ class Renumbering:
         self,
         state: State,
         view: ClusterView,
-        slots: Collection[Slot],
+        promised: Collection[Slot],
+        present: Collection[Slot],
         draft: Draft,
         now: float,
-        *,
-        has_containers: bool,
     ) -> None:
-        """Add the ranges, subnets and addresses that ``slots`` need on this node to ``draft``. See ``claims``."""
+        """Add the ranges, subnets and addresses that this node's slots need to ``draft``. See ``claims``.
+
+        ``promised``: the slots that are newly added in ``draft``. ``present``: those that have a container here.
+        """
         networks = self._node.networks
+        if not networks.are_on or state.format < NETWORKS_SINCE:
+            return
+        if self._node.is_expelled:
+            return  # The claims of an expelled node never count, so it would keep making new ones.
+        own_slots = {promise.slot for promise in state.promises_of(self._node.node)}
+        shared_slots = (endpoint.slot for endpoint in networks.guests(self._id)) if state.is_network else ()
+        slots = own_slots.union(promised, present, shared_slots)
         occupied, lacking = networks.occupied(self._id), networks.lacking(state.holders)
         self._observe(state, occupied, now)
         histories = self._current_histories(state)
-        due = claims(state, view, slots, occupied, lacking, networks.space, histories, has_containers=has_containers)
+        due = claims(state, view, slots, occupied, lacking, networks.space, histories, has_containers=bool(present))
         record_claims(draft, due)
         for claim in due.ranges:
             self._record_attempt(state, claim)

@@ -1,4 +1,4 @@
-"""Decide when this node stops being a member of a deployment, and when it may delete the document."""
+"""Decide when this node or a lost one stops being a member of a deployment, and when to delete the document."""
 
 from __future__ import annotations
 
@@ -6,21 +6,23 @@ from collections.abc import Callable
 
 from gary.core.deployments.containers.reconciler import Containers
 from gary.core.deployments.containers.supervisor import SlotSupervisor
+from gary.core.deployments.documents.document import Draft
 from gary.core.deployments.documents.document_sync import Replication
-from gary.core.deployments.documents.state import GONE, State
+from gary.core.deployments.documents.state import GONE, Role, State
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
-from gary.core.deployments.scheduling.assignment import is_dispensable, resilience, staying_members
+from gary.core.deployments.scheduling.assignment import is_dispensable, live_members, resilience, staying_members
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.failover.records import LEAVING_SINCE
-from gary.identity import DeploymentId, NodeId
+from gary.identity import DeploymentId, NodeId, rendezvous
 
 IDLE_MEMBER_S = 30.0
 """How long a node that is no longer needed stays a member of a deployment, in case it is needed again."""
+FORGET_AFTER_S = 7 * 24 * 3600.0
 
 
 class Departure:
-    """This node's departure from one deployment.
+    """The departures from one deployment: this node's own, and those of lost members.
 
     ``without_document``: listed members that no longer have the document. This node does not wait for them.
     """
@@ -44,6 +46,32 @@ class Departure:
     @property
     def _state(self) -> State:
         return self._replication.document.state
+
+    def record_membership(self, state: State, draft: Draft) -> None:
+        """Record that this node is a member of the deployment, if the document does not show it yet."""
+        membership = state.members.get(self._node.node)
+        if membership is None:
+            # The document lists this host's previous node id, which was lost with its disk.
+            draft.stay(self._node.node)
+        elif membership.role is Role.INVITED:
+            # Two members invited this node, and the second invitation overwrote its reply to the first.
+            draft.stay(membership.inviter)
+
+    def forget_lost_members(self, state: State, view: ClusterView, draft: Draft, now: float) -> None:
+        """Remove members that were expelled or have been down too long. One chosen member writes each removal."""
+        for node in state.holders:
+            is_long_gone = node not in view.alive and now - self._node.cluster.missing_since(node) >= FORGET_AFTER_S
+            is_expelled = node in self._node.cluster.expelled
+            if not is_long_gone and not is_expelled:
+                continue
+            if rendezvous(node, live_members(state, view))[:1] == [self._node.node]:
+                draft.forget(node, is_unheard=node in view.owners and not is_expelled)
+        for node in sorted(state.unheard - view.owners):
+            if rendezvous(node, live_members(state, view))[:1] == [self._node.node]:
+                draft.forget(node)  # The node has left or was expelled, so its data is gone too.
+        for node in self._node.enrolment.former:
+            if node in state.holders:  # Only this host knows that its previous id will never return.
+                draft.forget(node)
 
     def cancel(self) -> None:
         """Stop leaving, because this node is needed again."""

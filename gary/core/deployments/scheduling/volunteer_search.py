@@ -12,18 +12,20 @@ from __future__ import annotations
 
 import random
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from gary import formats
 from gary.core.deployments.data.home_nodes import group_of, home_of, places
 from gary.core.deployments.documents.document import Draft
+from gary.core.deployments.documents.document_sync import Replication
 from gary.core.deployments.documents.state import PromiseState, State
 from gary.core.deployments.networks.renumbering import Renumbering
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.assignment import (
     SlotAssignment,
+    current_assignments,
     live_members,
     live_promises,
     resilience,
@@ -49,7 +51,7 @@ from gary.core.deployments.scheduling.placement import (
     sample,
     unsuitable,
 )
-from gary.core.messages import Acceptance, CallForVolunteers, ContactAnswer, Invitation, Offer
+from gary.core.messages import Acceptance, CallForVolunteers, ContactAnswer, Offer
 from gary.core.node_profile import MEMORY_STEP_BYTES
 from gary.identity import WITNESS, DeploymentId, Generation, NodeId, Slot, rendezvous, service_of
 from gary.spec import Service, needs_network
@@ -82,16 +84,13 @@ class Placement:
 
 
 class Recruitment:
-    """Finds nodes for the unassigned slots of one deployment, and tracks the pending offers and invitations.
-
-    ``is_awaited()``: whether a command waits for other members to store a change.
-    """
+    """Finds nodes for the unassigned slots of one deployment, and tracks the pending offers and invitations."""
 
     def __init__(
-        self, deployment: DeploymentId, here: MemberNode, renumbering: Renumbering, is_awaited: Callable[[], bool]
+        self, deployment: DeploymentId, here: MemberNode, renumbering: Renumbering, replication: Replication
     ) -> None:
         self._renumbering = renumbering
-        self._is_awaited = is_awaited
+        self._replication = replication
         self._deployment = deployment
         self._node = here
         self._waits = Timeouts().at(here.pace)
@@ -169,7 +168,19 @@ class Recruitment:
 
     # Placement
 
-    def step(
+    def recruit(self, state: State, view: ClusterView, draft: Draft, now: float, wake_up: WakeUp) -> Placement:
+        """Look for nodes to run the unassigned slots, unless this node is expelled or cannot write to its disk."""
+        if self._node.is_expelled or self._replication.failure:
+            return Placement()
+        placement, look_at = self._step(state, view, current_assignments(state, view), draft, now)
+        wake_up.by(look_at)
+        for invite in (self._invite_owners, self._invite_entries):
+            invited, ask_at = invite(state, view, draft, now)
+            wake_up.by(ask_at)
+            placement = replace(placement, invited={**invited, **placement.invited})
+        return placement
+
+    def _step(
         self, state: State, view: ClusterView, assignments: Mapping[Slot, SlotAssignment], draft: Draft, now: float
     ) -> tuple[Placement, float]:
         """Begin or finish a placement round if one is due. Return the nodes to invite, and when to call this again."""
@@ -198,7 +209,7 @@ class Recruitment:
             return self._close_call(state, view, assignments, draft, now), now
         return Placement(), self._call_until
 
-    def invite_owners(
+    def _invite_owners(
         self, state: State, view: ClusterView, draft: Draft, now: float
     ) -> tuple[Mapping[NodeId, tuple[Slot, ...]], float]:
         """Return the nodes to invite because they have data from an earlier deploy, and when to call this again.
@@ -222,7 +233,7 @@ class Recruitment:
                 draft.invite_owner(node)
         return self._await_answers(invited, due, now)
 
-    def invite_entries(
+    def _invite_entries(
         self, state: State, view: ClusterView, draft: Draft, now: float
     ) -> tuple[Mapping[NodeId, tuple[Slot, ...]], float]:
         """Return the nodes to invite because they publish ports, receive data or vote, and when to call this again."""
@@ -341,7 +352,7 @@ class Recruitment:
 
     def _can_wait_for_witness(self, state: State, view: ClusterView, lost: NodeId) -> bool:
         """Whether ``lost`` was only a witness, the document survives another loss, and no command waits for a copy."""
-        return not state.runs_on(lost) and len(staying_members(state, view)) > 1 and not self._is_awaited()
+        return not state.runs_on(lost) and len(staying_members(state, view)) > 1 and not self._replication.is_awaited
 
     def _vacancy(self, state: State, view: ClusterView, assignment: SlotAssignment) -> Vacancy:
         slot = assignment.slot
@@ -527,27 +538,6 @@ class Recruitment:
                 self._last_resort.add(vacancy.slot)
                 is_due = True
         return is_due
-
-    def invitations(
-        self,
-        placement: Placement,
-        assignments: Mapping[Slot, SlotAssignment],
-        state: State,
-        view: ClusterView,
-        snapshot: bytes,
-    ) -> list[tuple[NodeId, Invitation]]:
-        """Build the invitations for a placement. Nodes that do not have the deployment's document get a snapshot of it.
-
-        Writing the placement to disk takes a while, so slots that were assigned or removed meanwhile are left out.
-        """
-        holding = frozenset(live_members(state, view))
-        messages: list[tuple[NodeId, Invitation]] = []
-        for node, placed in sorted(placement.invited.items()):
-            slots = tuple(slot for slot in placed if slot in assignments and assignments[slot].is_needed)
-            if slots or not placed:
-                given = b"" if node in holding else snapshot
-                messages.append((node, Invitation(self._node.next_number(), self._deployment, slots, given)))
-        return messages
 
     def missing_report(self, slots: Iterable[Slot]) -> dict[Slot, dict[str, int]]:
         """Return, for each slot that could not be placed, how many live nodes declined it for each reason."""

@@ -10,11 +10,12 @@ import pytest
 from gary.core.cluster import NodeChange
 from gary.core.deployments.containers.outages import ENGINE_FAILOVER_S, ENGINE_NOT_RESPONDING
 from gary.core.deployments.data.home_nodes import HOMES_SINCE
-from gary.core.deployments.deployment import NEWS_TIMEOUT_S, RESEND_INTERVAL_S, Deployment
+from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.document_sync import AWAITED_COMPARE_S, COMPARE_S
 from gary.core.deployments.documents.membership_proofs import digest, proofs
 from gary.core.deployments.documents.state import Home, PromiseState
 from gary.core.deployments.scheduling.failover_delay import Timeouts
+from gary.core.deployments.scheduling.inviter import NEWS_TIMEOUT_S, RESEND_INTERVAL_S
 from gary.core.messages import CallForVolunteers, Gone, Invitation, Offer, OrphanQuery, Released, Snapshot, Without
 from gary.identity import Generation, NodeId, Slot
 from gary.runtime.base import Container, ContainerState, Labels, StartRequest
@@ -293,7 +294,7 @@ def test_a_node_with_orphans_is_told_which_of_them_to_stop() -> None:
     member.flush()
     state = member.document.state
     asked = OrphanQuery(ID, ("web/1", "web/2", "web/3"), proofs(state, B, A))
-    member.deployment.received_orphans(B, asked, member.now)
+    member.deployment.inviter.received_orphans(B, asked, member.now)
     assert [message for _, message in member.sent if isinstance(message, Released)] == [
         Released(ID, ("web/1", "web/3"), proofs(state, A, B))
     ]

@@ -1,0 +1,121 @@
+"""Write the generations that no command writes: a pending deploy, a rollback, and new values of external secrets."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from gary.core import stored_records
+from gary.core.deployments.data.missing_mount_directories import without_used_directories
+from gary.core.deployments.documents.document_sync import Replication
+from gary.core.deployments.documents.pending_deploy import PendingDeploy, unable_to_read
+from gary.core.deployments.generations.external_secret_values import origins, with_newer_values
+from gary.core.deployments.generations.history import add_generation
+from gary.core.deployments.generations.history_records import Cause
+from gary.core.deployments.next_evaluation import WakeUp
+from gary.core.deployments.node_interface import MemberNode
+from gary.core.deployments.scheduling.assignment import live_members
+from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.core.deployments.updates.rollbacks import rollback_plan
+from gary.identity import DeploymentId, Generation, rendezvous
+from gary.spec import Spec, SpecError, needed_format
+
+STEP_IN_S = 3.0
+RANKS_MAX = 10
+
+
+class AutomaticDeploys:
+    """``pending``: a spec that was deployed on this node and waits until all members are upgraded to read it."""
+
+    def __init__(
+        self,
+        id: DeploymentId,
+        here: MemberNode,
+        replication: Replication,
+        view: Callable[[], ClusterView],
+        pending: PendingDeploy | None,
+    ) -> None:
+        self.pending = pending
+        self._id = id
+        self._node = here
+        self._replication = replication
+        self._view = view
+        self._due_since: float | None = None
+        self._refused: Spec | None = None
+
+    def apply_pending(self, now: float) -> None:
+        state, pending = self._replication.state, self.pending
+        if pending is None or state.effective is None:
+            return
+        if pending.generation not in state.specs and state.effective.order < pending.generation.order:
+            if unable_to_read(self._node, state, needed_format(pending.spec)):
+                return
+            draft = self._replication.document.draft()
+            add_generation(draft, state, self._view(), pending.generation, pending.spec, self._cause("deploy"))
+            self._replication.write(draft, now)
+            message = "the pending deploy was applied: all nodes of the deployment now support it"
+        else:
+            message = "the deploy that was waiting for node upgrades was dropped: a newer deploy replaced it"
+        self._node.events.tell("deploy", message, deployment=self._replication.state.name)
+        # Writes reach the disk in order, so the spec is in the document before the pending record is deleted.
+        self._replication.write_local((stored_records.drop_waiting(self._id),))
+        self.pending = None
+
+    def roll_back(self, now: float) -> bool:
+        """Write a generation that rolls back the services whose update has failed. Return whether one was written."""
+        state = self._replication.state
+        may_be_due = (state.failed_updates or state.rolled_back) and self._replication.is_synced
+        due = rollback_plan(state, self._view()) if may_be_due and not self._node.is_expelled else None
+        if due is None:
+            return False
+        draft = self._replication.document.draft()
+        add_generation(draft, state, self._view(), due.generation, due.spec, self._cause("automatic rollback"))
+        for rollback in due.rollbacks:
+            draft.roll_back(rollback)
+            message = (
+                f"rolling back service {rollback.service} to generation {state.number(rollback.before)}: "
+                f"{rollback.reason}"
+            )
+            self._node.events.tell("deploy", message, deployment=self._replication.state.name)
+        self._replication.write(draft, now)
+        return True
+
+    def _cause(self, action: str) -> Cause:
+        return Cause(action, self._node.cluster.display_name(self._node.node), int(self._node.clock.wall_s()))
+
+    def propagate_secrets(self, now: float, wake_up: WakeUp) -> None:
+        """Write a generation with the changed values of external secrets, if one is due.
+
+        The first member in rendezvous order writes at once. Each next one waits ``STEP_IN_S`` longer, and writes only
+        if no member has done so.
+        """
+        state = self._replication.state
+        if not state.secrets or not self._replication.is_synced or self._node.is_expelled:
+            return
+        assert state.spec is not None
+        assert state.effective is not None
+        here, view, draft = self._node, self._view(), self._replication.document.draft()
+        members = live_members(state, view)
+        spec = with_newer_values(state.spec, here.secrets.values(state.secrets))
+        if spec in (state.spec, self._refused) or here.node not in members:
+            self._due_since = None
+            return
+        if self._due_since is None:
+            self._due_since = now
+        rank = min(rendezvous(state.name, members).index(here.node), RANKS_MAX)
+        if now < (due_at := self._due_since + rank * STEP_IN_S * here.pace):
+            wake_up.by(due_at)
+            return
+        self._due_since = None
+        changed = [name for name, origin in origins(spec).items() if origin != state.secrets[name]]
+        change = f"the new value of secret {', '.join(sorted(changed or state.secrets))}"
+        generation = Generation(state.effective.instance, state.clock + 1, here.node)
+        try:
+            add_generation(draft, state, view, generation, without_used_directories(state, spec), self._cause("secret"))
+        except SpecError as error:
+            self._refused = spec
+            message = f"cannot apply {change}: the resulting spec {error.reason}; set a smaller value"
+        else:
+            message = f"generation {state.number(state.effective) + 1} applies {change}"
+        here.events.tell("deploy", message, deployment=state.name)
+        if draft:
+            self._replication.write(draft, now)
