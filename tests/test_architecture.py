@@ -28,15 +28,7 @@ MAY_IMPORT = {
 ONLY_IN = {
     "pynng": ("gossip/nng.py", "gossip/nng_endpoints.py"),
     "automerge": ("crdt/",),
-    "aiodocker": (
-        "gary/runtime/docker.py",
-        "gary/runtime/docker_canary.py",
-        "gary/runtime/docker_connection.py",
-        "gary/runtime/docker_log_rotation.py",
-        "gary/runtime/docker_network_checks.py",
-        "gary/runtime/docker_pull_stream.py",
-        "gary/runtime/docker_volume_store.py",
-    ),
+    "aiodocker": ("gary/runtime/docker_connection.py",),
     "typer": ("gary/cli/",),
     "rich": ("gary/cli/", "simulations/"),
     "yaml": ("gary/compose/",),
@@ -181,7 +173,7 @@ def test_the_agent_process_does_not_load_modules_that_it_does_not_need() -> None
     useless = {
         *("typer", "rich", "pydantic", "yaml", "argparse", "gary.cli", "gary.compose"),
         *("prometheus_client", "tomllib", "frozenlist._frozenlist", "cronsim", "gary.backup.restic"),
-        *("aiohttp.web_app", "aiohttp.web_urldispatcher"),
+        *("aiohttp.web_app", "aiohttp.web_urldispatcher", "gary.engine.containers"),
         *("gary.core.replication.participant", "gary.daemon.fence", "gary.daemon.snapshot_host"),
         *("gary.core.commands.doctor.facts", "gary.core.commands.placement_facts"),
     }

@@ -3,23 +3,20 @@
 from __future__ import annotations
 
 import asyncio
-import json
-import ssl
-from collections.abc import AsyncIterator, Sequence
-from contextlib import ExitStack, asynccontextmanager, suppress
-from typing import Any, Final
+from collections.abc import Sequence
+from contextlib import ExitStack, suppress
+from typing import Final
 
 from gary.data.errors import DataError
-from gary.transfer.engine_socket import dial
+from gary.engine.client import EngineError
+from gary.engine.containers import Attachment, ContainerApi, Exec
+from gary.engine.dialing import tls_context
+from gary.engine.frames import STDOUT
+from gary.engine.threads import EngineThreads
 
-_STDOUT: Final = 1
 _CHUNK_BYTES: Final = 1 << 18
 _MESSAGE_BYTES_MAX: Final = 300
-_REQUEST_TIMEOUT_S: Final = 30.0
-_POLL_S: Final = 0.1
 _EXIT_TIMEOUT_S: Final = 30.0
-
-Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
 class ContainerCommand:
@@ -30,97 +27,75 @@ class ContainerCommand:
         self._container = container
         self._command = command
         self._errors = b""
+        self._output_bytes = 0
 
     async def dump(self, sink: asyncio.StreamWriter) -> None:
         """Write the command's standard output to ``sink``. Errors of ``sink`` are raised unchanged."""
-        size_bytes = 0
-        async with self._started(has_input=False) as (reader, _):
-            async for data in self._output(reader):
-                size_bytes += len(data)
-                sink.write(data)
-                await sink.drain()
-        if not size_bytes:
+        await self._run(None, sink)
+        if not self._output_bytes:
             raise DataError("the command printed nothing")
 
     async def load(self, source: asyncio.StreamReader) -> None:
         """Write ``source`` to the command's standard input."""
-
-        async def feed() -> None:
-            with suppress(ConnectionError):  # The command has exited.
-                while data := await source.read(_CHUNK_BYTES):
-                    writer.write(data)
-                    await writer.drain()
-                writer.write_eof()
-
-        async with self._started(has_input=True) as (reader, writer):
-            feeding = asyncio.create_task(feed())
-            try:
-                async for _ in self._output(reader):
-                    pass
-            finally:
-                feeding.cancel()
-                await asyncio.wait({feeding})
-        if await source.read(1):
+        attachment = await self._run(source, None)
+        if attachment.has_unread_input or await source.read(1):
             raise DataError("the command exited before it had read the whole dump")
 
-    @asynccontextmanager
-    async def _started(self, *, has_input: bool) -> AsyncIterator[Streams]:
-        """Start the command, and check its exit code after the block."""
-        body = {"Cmd": list(self._command), "AttachStdin": has_input, "AttachStdout": True, "AttachStderr": True}
-        id = (await self._call("POST", f"containers/{self._container}/exec", body)).get("Id")
-        upgrade = "HTTP/1.1\r\nConnection: Upgrade\r\nUpgrade: tcp"
-        async with self._request("POST", f"exec/{id}/start", {"Detach": False, "Tty": False}, upgrade) as streams:
-            yield streams
-        for _ in range(int(_EXIT_TIMEOUT_S / _POLL_S)):
-            state = await self._call("GET", f"exec/{id}/json", None)
-            if not state.get("Running") and (code := state.get("ExitCode")) is not None:
-                break
-            await asyncio.sleep(_POLL_S)
-        else:
-            raise DataError("the command's output ended, but the command did not")
-        if code:
-            said = " ".join(self._errors.decode(errors="replace").split())
-            raise DataError(f"the command exited with code {code}" + (f": {said}" if said else ""))
-
-    async def _output(self, reader: asyncio.StreamReader) -> AsyncIterator[bytes]:
-        """Yield the standard output, and keep the end of standard error. Each frame has a header of 8 bytes."""
-        try:
-            while first := await reader.read(1):
-                size_bytes = int.from_bytes((await reader.readexactly(7))[3:])
-                data = await reader.readexactly(size_bytes)
-                if first[0] == _STDOUT:
-                    yield data
-                else:
-                    self._errors = (self._errors + data)[-_MESSAGE_BYTES_MAX:]
-        except (OSError, asyncio.IncompleteReadError) as error:
-            said = " ".join(self._errors.decode(errors="replace").split())
-            raise DataError(f"the command's output was cut off{': ' if said else ''}{said}") from error
-
-    async def _call(self, method: str, path: str, body: object) -> dict[str, Any]:
-        async with self._request(method, path, body, "HTTP/1.0") as (reader, _):
-            try:
-                return dict(json.loads(await asyncio.wait_for(reader.read(), _REQUEST_TIMEOUT_S)))
-            except (OSError, ValueError, TypeError) as error:
-                raise DataError("the container engine sent no valid response") from error
-
-    @asynccontextmanager
-    async def _request(self, method: str, path: str, body: object, version: str) -> AsyncIterator[Streams]:
-        """Send a request, and yield the connection after the head of a successful response."""
-        content = b"" if body is None else json.dumps(body).encode()
-        head = f"{method} /{path} {version}\r\nHost: docker\r\nContent-Type: application/json\r\n"
+    async def _run(self, source: asyncio.StreamReader | None, sink: asyncio.StreamWriter | None) -> Attachment:
+        """Run the command, check its exit code, and return its closed streams."""
+        if tls_context(self._url) is not None:  # TLS cannot signal the end of the input.
+            raise DataError("dump and load commands need a container engine without TLS")
+        self._errors, self._output_bytes = b"", 0
+        engine = ContainerApi(self._url, self._container)
+        threads = EngineThreads(engine, 2)  # One for the input and one for the output.
+        streams = {"AttachStdin": source is not None, "AttachStdout": True, "AttachStderr": True}
         with ExitStack() as stack:
             try:
-                async with asyncio.timeout(_REQUEST_TIMEOUT_S):
-                    connection = await asyncio.to_thread(stack.enter_context, dial(self._url))
-                    if isinstance(connection, ssl.SSLSocket):  # TLS cannot signal the end of the input.
-                        raise DataError("dump and load commands need a container engine without TLS")
-                    reader, writer = await asyncio.open_connection(sock=connection.dup(), limit=_CHUNK_BYTES)
-                    stack.callback(writer.transport.abort)
-                    writer.write(f"{head}Content-Length: {len(content)}\r\n\r\n".encode() + content)
-                    status = int((await reader.readuntil(b"\r\n\r\n"))[9:12])
-                    if status >= 300:
-                        said = (await reader.read(_MESSAGE_BYTES_MAX)).decode(errors="replace").strip()
-                        raise DataError(f"the container engine refused the command: {said}")
-            except (OSError, ValueError, asyncio.IncompleteReadError) as error:
-                raise DataError(f"cannot reach the container engine: {error or 'no response'}") from error
-            yield reader, writer
+                command = await threads.run(Exec, engine, {"Cmd": list(self._command), **streams})
+                attachment: Attachment = await threads.run(stack.enter_context, command.start())
+                feeding = asyncio.create_task(_feed(threads, attachment, source))
+                try:
+                    await self._copy_output(threads, attachment, sink)
+                finally:
+                    attachment.socket.shut_down()
+                    feeding.cancel()
+                    await asyncio.wait({feeding})
+                code = await threads.run(command.exit_code, _EXIT_TIMEOUT_S)
+            except EngineError as error:
+                raise DataError(f"cannot run the command: {error}") from error
+            finally:
+                await threads.join()
+        if code is None:
+            raise DataError("the command's output ended, but the command did not")
+        if code:
+            raise self._failure(f"the command exited with code {code}")
+        return attachment
+
+    async def _copy_output(
+        self, threads: EngineThreads, attachment: Attachment, sink: asyncio.StreamWriter | None
+    ) -> None:
+        """Write the standard output to ``sink``, and keep the end of standard error."""
+        output = attachment.output()
+        try:
+            while piece := await threads.run(lambda: next(output, None)):
+                stream, data = piece
+                if stream != STDOUT:
+                    self._errors = (self._errors + data)[-_MESSAGE_BYTES_MAX:]
+                elif sink is not None:
+                    self._output_bytes += len(data)
+                    sink.write(data)
+                    await sink.drain()
+        except EngineError as error:
+            raise self._failure("the command's output was cut off") from error
+
+    def _failure(self, message: str) -> DataError:
+        said = " ".join(self._errors.decode(errors="replace").split())
+        return DataError(f"{message}: {said}" if said else message)
+
+
+async def _feed(threads: EngineThreads, attachment: Attachment, source: asyncio.StreamReader | None) -> None:
+    if source is not None:
+        with suppress(OSError):  # The command has exited.
+            while data := await source.read(_CHUNK_BYTES):
+                await threads.run(attachment.socket.send, data)
+            attachment.end_input()

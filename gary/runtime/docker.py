@@ -26,15 +26,14 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeVar
-from urllib.parse import parse_qsl, quote, urlsplit
+from urllib.parse import quote, urlsplit
 
-import aiodocker
-from aiodocker.exceptions import DockerError
-
+from gary.engine import api_versions
+from gary.engine.client import REQUEST_S_MAX
 from gary.identity import is_one_off
 from gary.network.base import bridge
 from gary.runtime import docker_api as api
-from gary.runtime import docker_hooks, docker_logs, docker_mounts, docker_networks, docker_stats, docker_volumes
+from gary.runtime import docker_logs, docker_mounts, docker_networks, docker_stats, docker_volumes
 from gary.runtime.base import (
     Attachment,
     Capacity,
@@ -47,7 +46,7 @@ from gary.runtime.base import (
     Volume,
     VolumeLabels,
 )
-from gary.runtime.docker_connection import NAME, REQUEST_S_MAX, Connection
+from gary.runtime.docker_connection import NAME, Connection, Refused
 from gary.runtime.docker_errors import shorten_error
 from gary.runtime.docker_images import REGISTRY_S_MAX, DockerImages
 from gary.runtime.docker_log_rotation import LogRotation
@@ -68,7 +67,7 @@ from gary.runtime.host import is_in_container, listening_ports, search_domains
 from gary.runtime.shared_lookups import SharedLookups
 from gary.spec import Mount, MountType, Pin, PullPolicy, Service
 from gary.transfer.base import Image, RegistryCredentials
-from gary.transfer.engine import EngineError, FoundImage
+from gary.transfer.engine import FoundImage
 
 if TYPE_CHECKING:
     from aiohttp import StreamReader
@@ -127,13 +126,13 @@ class DockerRuntime:
         self._url = url
         self._proc = proc
         self._connection = Connection(url, self._set_version)
+        self._request = partial(self._connection.query, limit_s=START_S_MAX)
         self._details: dict[str, api.Detail] = {}
         self._pulls = Pulls(self._connection, pull_silence_s_max)
-        self._log_rotation = LogRotation()
+        self._log_rotation = LogRotation(self._connection)
         self._log_readers = asyncio.Semaphore(LOGS_MAX)
         self._inspections = asyncio.Semaphore(INSPECTIONS_MAX)
-        self._is_podman = False
-        self._images = DockerImages(url, self._image_request, self._pulls.pull_now, registry_s_max)
+        self._images = DockerImages(self._connection, self._pulls.pull_now, registry_s_max)
         self._pinned_images: SharedLookups[FoundImage | None] = SharedLookups()
         self._named_images: SharedLookups[Mapping[str, Any]] = SharedLookups()
         # The anonymous volumes of each slot's previous container, by mount path. Gary 0.1 did not label its volumes.
@@ -152,34 +151,30 @@ class DockerRuntime:
         return NAME
 
     def _set_version(self, version: Mapping[str, Any]) -> None:
-        self._is_podman = api.is_podman(version)
         self._images.learn(version)
         self._log_rotation.forget()
 
     def network_checks(self) -> DockerNetworkChecks:
-        return DockerNetworkChecks(self._connection, lambda: not self._is_podman and not self._is_remote)
+        return DockerNetworkChecks(self._connection, lambda: not self._connection.is_podman and not self._is_remote)
 
     async def capacity(self) -> Capacity:
-        try:
-            async with self._connection.engine(REQUEST_S_MAX) as docker:
-                info = await docker.system.info()
-                self.data_root = "" if self._is_remote else str(info.get("DockerRootDir") or "")
-                running = await docker.containers.list(filters={"status": ["running", "paused"]})
-                published = [port.get("PublicPort", 0) for entry in running for port in entry["Ports"] or ()]
-                # An engine on a Unix socket runs on this host, so the ports of other local programs count too.
-                local = listening_ports() if self._url.startswith("unix:") else frozenset()
-                return Capacity(
-                    cpus=float(info["NCPU"]),
-                    memory_bytes=int(info["MemTotal"]),
-                    architecture=str(info["Architecture"]),
-                    ports_in_use=local.union(port for port in published if port),
-                    os=str(info.get("OSType") or ""),
-                    labels=tuple(sorted(str(label).partition("=")[::2] for label in info.get("Labels") or ())),
-                    runtimes=tuple(sorted(info.get("Runtimes") or ())),
-                    is_remote=self._is_remote,
-                )
-        except DockerError as error:
-            raise EngineUnavailable(self.name, error.message) from error
+        async with self._connection.engine(REQUEST_S_MAX) as docker:
+            info = await docker.system.info()
+            self.data_root = "" if self._is_remote else str(info.get("DockerRootDir") or "")
+            running = await docker.containers.list(filters={"status": ["running", "paused"]})
+            published = [port.get("PublicPort", 0) for entry in running for port in entry["Ports"] or ()]
+            # An engine on a Unix socket runs on this host, so the ports of other local programs count too.
+            local = listening_ports() if self._url.startswith("unix:") else frozenset()
+            return Capacity(
+                cpus=float(info["NCPU"]),
+                memory_bytes=int(info["MemTotal"]),
+                architecture=str(info["Architecture"]),
+                ports_in_use=local.union(port for port in published if port),
+                os=str(info.get("OSType") or ""),
+                labels=tuple(sorted(str(label).partition("=")[::2] for label in info.get("Labels") or ())),
+                runtimes=tuple(sorted(info.get("Runtimes") or ())),
+                is_remote=self._is_remote,
+            )
 
     async def ping(self) -> None:
         await self._connection.ping()
@@ -197,25 +192,21 @@ class DockerRuntime:
         if self._is_remote:
             return False
         try:
-            async with self._connection.engine(REQUEST_S_MAX) as docker:
-                if self._is_podman:
-                    return await self._podman_sees(docker, path)
-                await docker._query_json("containers/create", "POST", data=docker_mounts.probe("scratch", path))
-        except DockerError as error:
+            async with self._connection.engine(REQUEST_S_MAX):
+                if self._connection.is_podman:
+                    return await self._podman_sees(path)
+                await self._request("POST", "containers/create", data=docker_mounts.probe("scratch", path))
+        except Refused as error:
             if error.status >= 500:
-                raise EngineUnavailable(self.name, error.message) from error
-            return path not in error.message
+                raise
+            return path not in error.detail
         return True
 
     async def containers(self, node: str | None) -> Sequence[Container]:
         label = api.LABEL_DEPLOYMENT if node is None else f"{api.LABEL_NODE}={node}"
-        try:
-            async with self._connection.engine(REQUEST_S_MAX) as docker:
-                entries = await docker.containers.list(all=True, filters={"label": [label]})
-                read = [api.summary_of(entry._container) for entry in entries]
-        except DockerError as error:
-            raise EngineUnavailable(self.name, error.message) from error
-        listed = [summary for summary in read if summary is not None]
+        entries = await self._connection.containers(all=True, filters={"label": [label]})
+        with self._connection.translated():
+            listed = [summary for summary in map(api.summary_of, entries) if summary is not None]
         present = {summary.id for summary in listed}
         self._details = {key: detail for key, detail in self._details.items() if key in present}
         containers = [await self._container(summary) for summary in listed]
@@ -244,10 +235,10 @@ class DockerRuntime:
         try:
             async with self._connection.engine(REQUEST_S_MAX) as docker:
                 read = api.inspected(await docker.containers.container(id_or_name).show(), self._details)
-        except DockerError as error:
+        except Refused as error:
             if error.status == 404:
                 raise ContainerMissing(id_or_name) from error
-            raise EngineUnavailable(self.name, error.message) from error
+            raise
         if read is None:
             return None
         summary, detail = read
@@ -291,19 +282,19 @@ class DockerRuntime:
         for attempt in range(START_ATTEMPTS):
             try:
                 container_id = await (self._create_from(found, request) if found else self._create(request))
-            except DockerError as error:
-                if api.is_name_conflict_error(error.message):
+            except Refused as error:
+                if api.is_name_conflict_error(error.detail):
                     present = await self._reuse_existing(request, runs=runs)
                     if present is not None:
                         return present
                     # The engine reserves a name shortly before the container appears and after it disappears.
                     await asyncio.sleep(attempt * REMOVAL_POLL_S)
-                elif not api.is_image_missing_error(error.message):
-                    raise StartRefused(shorten_error(error.message)) from error
+                elif not api.is_image_missing_error(error.detail):
+                    raise StartRefused(shorten_error(error.detail)) from error
                 elif not found and service.pull_policy is PullPolicy.NEVER:
                     raise ImageMissing(service.image, "pull_policy is never; load the image on this node") from error
                 elif found or pulled:
-                    raise ImageMissing(request.service.image, shorten_error(error.message)) from error
+                    raise ImageMissing(request.service.image, shorten_error(error.detail)) from error
                 else:
                     await self._pulls.pull(service.image, service.platform)
                     pulled = True
@@ -313,9 +304,8 @@ class DockerRuntime:
 
     async def _find_pinned_image(self, service: Service, pin: Pin) -> FoundImage | None:
         await self._connection.connect()
-        with self._connection.translated():
-            find = partial(self._images.find_for, service, pin)
-            return await self._pinned_images.get((service.image, service.platform, pin), find)
+        find = partial(self._images.find_for, service, pin)
+        return await self._pinned_images.get((service.image, service.platform, pin), find)
 
     async def _reuse_without_image(self, request: StartRequest, *, runs: bool) -> Container:
         """Reuse an up-to-date existing container when its image is missing, or else raise ``ImageMissing``.
@@ -350,90 +340,82 @@ class DockerRuntime:
     async def _create(self, request: StartRequest, image: Mapping[str, Any] | None = None) -> str:
         """Create a container, and return its ID. ``image`` is its inspected image, if that is already known."""
         async with self._connection.engine(START_S_MAX) as docker:
-            service, version = request.service, api.version_of(docker.api_version)
+            service, version = request.service, api_versions.numbers(docker.api_version.removeprefix("v"))
             body = api.configuration(request, version)  # Raises before any volume is created.
-            if self._is_podman:
-                await self._check_paths(docker, service)
+            if self._connection.is_podman:
+                await self._check_paths(service)
             if image is None:
                 name = quote(service.image, safe="/:@")
                 image = await self._named_images.get(name, partial(docker.images.inspect, name))
-            mounts = await self._ensure_volumes(docker, request, image)
-            if not self._is_podman:
-                await self._check_binds(docker, service)
+            mounts = await self._ensure_volumes(request, image)
+            if not self._connection.is_podman:
+                await self._check_binds(service)
             body["HostConfig"] |= docker_mounts.configuration(mounts, request.application)
             # Not on Podman: it creates the bridge only with the first container, and assigns the router's address to
             # containers.
-            for attachment in () if self._is_podman else request.attachments[:1]:
-                await self._ensure_network(docker, attachment)
+            for attachment in () if self._connection.is_podman else request.attachments[:1]:
+                await self._ensure_network(attachment)
                 docker_networks.attach(body, attachment, search_domains())
                 docker_networks.set_hostname(body, request.name)
             if service.mac_address:
                 docker_networks.set_mac_address(body, service.mac_address, version)
             # Also without hooks, or a label of the service or its image could supply a privileged one.
-            body["Labels"][api.pre_stop_label(request.name)] = json.dumps(docker_hooks.executions(service.pre_stop))
+            body["Labels"][api.pre_stop_label(request.name)] = json.dumps(api.executions(service.pre_stop))
             parameters = {"name": request.name} | ({"platform": service.platform} if service.platform else {})
-            created = await self._log_rotation.create(docker, parameters, body)
+            created = await self._log_rotation.create(parameters, body)
             container_id = str(created["Id"])
             if warning := api.warning_in(created):
                 _remember(self._warnings, container_id, warning)
             return container_id
 
-    async def _connect_networks(
-        self, docker: aiodocker.Docker, container_id: str, further: Sequence[Attachment]
-    ) -> None:
+    async def _connect_networks(self, container_id: str, further: Sequence[Attachment]) -> None:
         """Connect a container to its additional networks. Before API 1.44, it can be created with only one.
 
         This runs before every start, because the agent may have been restarted since it created the container.
         """
         if not further:
             return
-        present = docker_networks.joined(await docker.containers.container(container_id).show())
+        present = docker_networks.joined(await self._request("GET", f"containers/{container_id}/json"))
         for attachment in further:
-            await self._ensure_network(docker, attachment)
+            await self._ensure_network(attachment)
             if bridge(attachment.network) not in present:
                 endpoint = {"Container": container_id, "EndpointConfig": docker_networks.endpoint(attachment)}
-                await docker._query_json(f"networks/{bridge(attachment.network)}/connect", "POST", data=endpoint)
+                await self._request("POST", f"networks/{bridge(attachment.network)}/connect", data=endpoint)
 
-    async def _ensure_network(self, docker: aiodocker.Docker, attachment: Attachment) -> None:
+    async def _ensure_network(self, attachment: Attachment) -> None:
         async with self._network_lock:
             name = bridge(attachment.network)
-            present = await docker._query_json("networks", params={"filters": json.dumps({"name": [f"^{name}$"]})})
+            present = await self._request("GET", "networks", params={"filters": {"name": [f"^{name}$"]}})
             if any(docker_networks.matches_attachment(network, attachment) for network in present):
                 return
             for network in present:  # The settings have changed. Deleting fails while the network is in use.
-                await self._delete_network(docker, network["Id"])
-            await docker._query_json("networks/create", "POST", data=docker_networks.creation(attachment))
+                await self._request("DELETE", f"networks/{network['Id']}")
+            await self._request("POST", "networks/create", data=docker_networks.creation(attachment))
 
     async def keep_networks(self, wanted: Collection[str]) -> None:
-        try:
-            async with self._network_lock, self._connection.engine(REQUEST_S_MAX) as docker:
-                filters = json.dumps({"label": [docker_networks.LABEL_NETWORK]})
-                listed = await docker._query_json("networks", params={"filters": filters})
-                # ``wanted`` may be out of date, so also keep the networks of containers that are being created.
-                kept = {
-                    *wanted,
-                    *(place.network for request in self._pending_requests for place in request.attachments),
-                }
-                if unwanted := docker_networks.unwanted(listed, kept):
-                    # A container that has not started yet needs its network too. It may belong to another agent.
-                    containers = [entry._container for entry in await docker.containers.list(all=True)]
-                    used = {name for container in containers for name in docker_networks.joined(container)}
-                    for name in sorted(unwanted - used):
-                        await self._delete_network(docker, name)
-        except DockerError as error:
-            raise EngineUnavailable(self.name, error.message) from error
+        async with self._network_lock, self._connection.engine(REQUEST_S_MAX):
+            filters = {"label": [docker_networks.LABEL_NETWORK]}
+            listed = await self._request("GET", "networks", params={"filters": filters})
+            # ``wanted`` may be out of date, so also keep the networks of containers that are being created.
+            kept = {
+                *wanted,
+                *(place.network for request in self._pending_requests for place in request.attachments),
+            }
+            if unwanted := docker_networks.unwanted(listed, kept):
+                # A container that has not started yet needs its network too. It may belong to another agent.
+                containers = await self._connection.containers(all=True)
+                used = {name for container in containers for name in docker_networks.joined(container)}
+                for name in sorted(unwanted - used):
+                    await self._request("DELETE", f"networks/{name}")
 
-    async def _delete_network(self, docker: aiodocker.Docker, id: str) -> None:
-        async with docker._query(f"networks/{id}", "DELETE"):
-            pass
-
-    async def _ensure_volumes(
-        self, docker: aiodocker.Docker, request: StartRequest, image: Mapping[str, Any]
-    ) -> Sequence[Mount]:
+    async def _ensure_volumes(self, request: StartRequest, image: Mapping[str, Any]) -> Sequence[Mount]:
         """Create the container's missing volumes, and return its mounts with the volume names filled in."""
         mounts = docker_volumes.with_image_volumes(request.service.mounts, image)
         if request.image_volume is not None:
-            declared = [await request.image_volume(mount.target) for mount in mounts[len(request.service.mounts) :]]
+            try:
+                declared = [await request.image_volume(mount.target) for mount in mounts[len(request.service.mounts) :]]
+            except Refused as error:  # The engine has refused to list its storage, not to create this container.
+                raise EngineUnavailable(self.name, error.detail) from error
             mounts = (*request.service.mounts, *declared)
         if all(mount.type is not MountType.VOLUME for mount in mounts):
             return mounts
@@ -441,51 +423,44 @@ class DockerRuntime:
         provision = docker_volumes.plan_volumes(
             request,
             mounts,
-            await self._listed_volumes(docker),
-            [entry._container for entry in await docker.containers.list(all=True, filters=filters)],
+            await self._connection.volumes(START_S_MAX),
+            await self._connection.containers(START_S_MAX, all=True, filters=filters),
             self._previous_volumes.get(request.labels.of_volumes, {}),
             lambda: secrets.token_hex(32),
         )
         for missing in provision.missing:
-            await docker._query_json("volumes/create", "POST", data=missing)
+            await self._request("POST", "volumes/create", data=missing)
         return provision.mounts
 
-    async def _listed_volumes(self, docker: aiodocker.Docker) -> Sequence[Mapping[str, Any]]:
-        return (await docker._query_json("volumes"))["Volumes"] or ()
-
-    async def _check_paths(self, docker: aiodocker.Docker, service: Service) -> None:
+    async def _check_paths(self, service: Service) -> None:
         """Reject a bind mount whose source is missing, as Docker does. Podman would create it and hide missing data.
 
         The engine does the check, because the agent may not share its file system. The API has no such call, but Podman
         creates a bind-type volume only if the path exists. That volume is never mounted and is deleted immediately.
         """
         for path in sorted({mount.source for mount in service.mounts if docker_mounts.needs_path(mount)}):
-            if not await self._podman_sees(docker, path):
+            if not await self._podman_sees(path):
                 raise StartRefused(shorten_error(f"bind source path does not exist: {path}"))
 
-    async def _podman_sees(self, docker: aiodocker.Docker, path: str) -> bool:
+    async def _podman_sees(self, path: str) -> bool:
         probe = {"Driver": "local", "DriverOpts": {"type": "bind", "device": path}}
         try:
-            made = await docker._query_json("volumes/create", "POST", data=probe)
-        except DockerError as error:
-            return not api.is_path_missing_error(error.message)
-        await self._delete_volume(docker, made["Name"])
+            made = await self._request("POST", "volumes/create", data=probe)
+        except Refused as error:
+            return not api.is_path_missing_error(error.detail)
+        await self._request("DELETE", f"volumes/{made['Name']}")
         return True
 
-    async def _check_binds(self, docker: aiodocker.Docker, service: Service) -> None:
+    async def _check_binds(self, service: Service) -> None:
         """Reject a missing bind mount source that Docker would create because the mount is passed in ``Binds``."""
         for mount in service.mounts:
             if docker_mounts.is_in_binds(mount) and docker_mounts.needs_path(mount):
                 probe = docker_mounts.probe(service.image, mount.source)
                 try:
-                    await docker._query_json("containers/create", "POST", data=probe)
-                except DockerError as error:
-                    if error.status != 400 or "does not exist" in error.message:
+                    await self._request("POST", "containers/create", data=probe)
+                except Refused as error:
+                    if error.status != 400 or "does not exist" in error.detail:
                         raise
-
-    async def _delete_volume(self, docker: aiodocker.Docker, name: str) -> None:
-        async with docker._query(f"volumes/{name}", "DELETE"):
-            pass
 
     async def _reuse_existing(self, request: StartRequest, *, runs: bool) -> Container | None:
         """Resolve a name conflict: return the existing container if it is up to date, and start it if ``runs`` is set.
@@ -518,11 +493,8 @@ class DockerRuntime:
         A time taken just before a restart is the only reliable boundary between two runs in a log. On a busy host, a
         run's last lines are dated after its exit, and the next run's first lines before its start.
         """
-        try:
-            async with self._connection.engine(REQUEST_S_MAX) as docker:
-                return api.seconds_of((await docker.system.info()).get("SystemTime"))
-        except DockerError as error:
-            raise EngineUnavailable(self.name, error.message) from error
+        async with self._connection.engine(REQUEST_S_MAX) as docker:
+            return api.seconds_of((await docker.system.info()).get("SystemTime"))
 
     async def _run(self, container_id: str, request: StartRequest, after_s: float = 0.0) -> Container:
         """Start a created or exited container. If the engine refuses to start it, remove the container.
@@ -532,13 +504,13 @@ class DockerRuntime:
         _remember(self._runs, container_id, (after_s, math.inf))
         try:
             async with self._connection.engine(START_S_MAX) as docker:
-                if not self._is_podman:
-                    await self._connect_networks(docker, container_id, request.attachments[1:])
+                if not self._connection.is_podman:
+                    await self._connect_networks(container_id, request.attachments[1:])
                 await docker.containers.container(container_id).start()
-        except DockerError as error:
+        except Refused as error:
             await self.stop(container_id, 0)
-            refusal = PortTaken if api.is_port_in_use_error(error.message) else StartRefused
-            raise refusal(shorten_error(error.message)) from error
+            refusal = PortTaken if api.is_port_in_use_error(error.detail) else StartRefused
+            raise refusal(shorten_error(error.detail)) from error
         if request.service.post_start:
             await self._run_post_start(container_id, request.service)
         container = await self._inspect_new(container_id)
@@ -546,7 +518,7 @@ class DockerRuntime:
         return container
 
     async def _run_post_start(self, container_id: str, service: Service) -> None:
-        hooks = docker_hooks.executions(service.post_start)
+        hooks = api.executions(service.post_start)
         if failure := await self._run_hooks(container_id, hooks, START_S_MAX):
             await self.stop(container_id, 0)
             raise StartRefused(f"post_start failed: {failure}")
@@ -565,20 +537,9 @@ class DockerRuntime:
         return max(1, math.ceil(until_s - loop.time()))
 
     async def _run_hooks(self, container_id: str, bodies: Sequence[Mapping[str, Any]], limit_s: float) -> str:
-        """Run hook commands in the container. Return the first error message, or an empty string if all succeed."""
-        try:
-            with self._connection.translated():
-                return await docker_hooks.run(self._request, container_id, bodies, limit_s)
-        except DockerError as error:
-            return shorten_error(error.message)
+        from gary.runtime import docker_hooks
 
-    async def _request(self, method: str, path: str, body: object) -> Mapping[str, Any]:
-        data, headers = None if body is None else json.dumps(body), {"Content-Type": "application/json"}
-        async with (
-            self._connection.engine(START_S_MAX) as docker,
-            docker._query(path, method, data=data, headers=headers) as answer,
-        ):
-            return api.parse_json_object(await answer.read())
+        return await docker_hooks.run(self._connection, container_id, bodies, limit_s)
 
     async def _inspect_new(self, container_id: str) -> Container:
         """Inspect a container that was just created or started."""
@@ -595,8 +556,7 @@ class DockerRuntime:
         return self._url
 
     async def look_at_image(self, name: str) -> Pin | None:
-        with self._connection.translated():
-            return await self._images.look_at(name)
+        return await self._images.look_at(name)
 
     async def ask_registry(self, name: str, login: RegistryCredentials | None) -> Pin:
         await self._connection.connect()
@@ -609,8 +569,7 @@ class DockerRuntime:
             return await self._images.pull(image, login)
 
     async def has_image(self, image: Image) -> bool:
-        with self._connection.translated():
-            return await self._images.find(image) is not None
+        return await self._images.find(image) is not None
 
     async def keep_images(self, needed: Collection[Image]) -> None:
         with self._connection.translated():
@@ -623,20 +582,6 @@ class DockerRuntime:
     async def release_images(self, needed: Collection[Image], holder: str) -> None:
         with self._connection.translated():
             await self._images.release(needed, holder)
-
-    async def _image_request(self, method: str, target: str, headers: Mapping[str, str]) -> Any:
-        """Send an image request to the engine and return its JSON. A leading slash omits the API version prefix."""
-        path, _, query = target.removeprefix("/").partition("?")
-        try:
-            async with (
-                self._connection.engine(START_S_MAX) as docker,
-                docker._query(
-                    path, method, params=dict(parse_qsl(query)), headers=headers, versioned_api=target[0] != "/"
-                ) as answer,
-            ):
-                return json.loads((await answer.read()).strip() or "null")
-        except DockerError as error:
-            raise EngineError(error.message, error.status) from None
 
     async def stop(self, container_id: str, grace_s: float) -> None:
         grace = math.ceil(grace_s)
@@ -654,11 +599,11 @@ class DockerRuntime:
                 if grace:
                     await handle.stop(t=grace)
                 await handle.delete(force=True)
-        except DockerError as error:
-            if api.is_removal_in_progress_error(error.message):
+        except Refused as error:
+            if api.is_removal_in_progress_error(error.detail):
                 await self._wait_until_removed(container_id)
             elif error.status != 404:
-                raise StopFailed(shorten_error(error.message)) from error
+                raise StopFailed(shorten_error(error.detail)) from error
         for known in (self._details, self._warnings, self._runs):
             known.pop(container_id, None)
 
@@ -699,19 +644,19 @@ class DockerRuntime:
         return [id for id, detail in self._details.items() if is_in_container(detail.pid, id, self._proc)]
 
     async def volumes(self, *, with_sizes: bool = False) -> Sequence[Volume]:
-        try:
-            async with self._connection.engine(SIZES_S_MAX if with_sizes else REQUEST_S_MAX) as docker:
-                listed = await self._listed_volumes(docker)
-                containers = [entry._container for entry in await docker.containers.list(all=True)]
-                usage = await docker._query_json("system/df", params={"type": "volume"}) if with_sizes else {}
-                return docker_volumes.parse_volumes(listed, containers, docker_volumes.sizes_of(usage))
-        except DockerError as error:
-            raise EngineUnavailable(self.name, error.message) from error
+        limit_s = SIZES_S_MAX if with_sizes else REQUEST_S_MAX
+        listed = await self._connection.volumes(limit_s)
+        containers = await self._connection.containers(limit_s, all=True)
+        usage = (
+            await self._request("GET", "system/df", params={"type": "volume"}, limit_s=limit_s) if with_sizes else {}
+        )
+        with self._connection.translated():
+            return docker_volumes.parse_volumes(listed, containers, docker_volumes.sizes_of(usage))
 
     def volume_store(self) -> VolumeStore:
         from gary.runtime.docker_volume_store import DockerVolumeStore
 
-        return DockerVolumeStore(self._connection, self._previous_volumes, lambda: self._is_podman)
+        return DockerVolumeStore(self._connection, self._previous_volumes)
 
     async def remove_volume(self, name: str) -> None:
         # Remove one at a time, and only existing volumes: Podman treats an unknown name as a prefix of another name.
@@ -722,11 +667,9 @@ class DockerRuntime:
             if not found.is_garys:
                 raise VolumeKept(name, "it does not belong to Gary")
             try:
-                async with self._connection.engine(REQUEST_S_MAX) as docker:
-                    await self._delete_volume(docker, name)
-            except DockerError as error:
-                if error.status != 404:
-                    raise VolumeKept(name, error.message) from error
+                await self._connection.attempt("DELETE", f"volumes/{name}", 404)
+            except Refused as error:
+                raise VolumeKept(name, error.detail) from error
 
     def logs(
         self, container_id: str, *, follow: bool, tail: int | None, since_s: float = 0.0
@@ -749,7 +692,7 @@ class DockerRuntime:
     ) -> AsyncGenerator[LogChunk, None]:
         """Yield a container's log. With a ``window``, yield only the lines in it, with their times."""
         parameters = {"stdout": 1, "stderr": 1, "follow": int(follow), "tail": "all" if tail is None else tail}
-        frames, until_s = api.LogFrames(), math.inf
+        frames, until_s = docker_logs.LogFrames(), math.inf
         first_s = self._first_line_s(container_id, since_s) if since_s else 0.0
         if window is not None:
             frames, first_s, until_s = docker_logs.TimedLogFrames(), max(first_s, window.since_s), window.until_s
@@ -766,10 +709,10 @@ class DockerRuntime:
                 while data := await self._read_until(content, until_s if follow else math.inf):
                     for chunk in frames.feed(data):
                         yield chunk
-        except DockerError as error:
+        except Refused as error:
             if error.status == 404:
                 raise ContainerMissing(container_id) from error
-            raise LogUnreadable(api.log_error_message(error.message)) from error
+            raise LogUnreadable(api.log_error_message(error.detail)) from error
 
     async def _read_until(self, content: StreamReader, until_s: float) -> bytes:
         """Return the next data of a stream, or none if it has ended or is silent after the Unix time ``until_s``."""
@@ -802,17 +745,14 @@ class DockerRuntime:
 
         async def ask(id: str) -> V | None:
             try:
-                async with (
-                    self._inspections,
-                    self._connection.engine(REQUEST_S_MAX) as docker,
-                    docker._query(f"containers/{id}/{path}", params=dict(query)) as answer,
-                ):
-                    body = await answer.read()
-                    return parse(json.loads(body)) if body.strip() else None
-            except DockerError as error:
+                async with self._inspections:
+                    body = await self._connection.query("GET", f"containers/{id}/{path}", params=query)
+                with self._connection.translated():
+                    return None if body is None else parse(body)
+            except Refused as error:
                 if error.status in (404, 409):
                     return None
-                raise EngineUnavailable(self.name, error.message) from error
+                raise
 
         results = await asyncio.gather(*map(ask, container_ids), return_exceptions=True)
         found = {}
@@ -868,8 +808,6 @@ class DockerRuntime:
                         self._details.pop(event.container_id, None)
                     yield None
                 raise EngineUnavailable(self.name, "the engine closed the event stream")
-        except DockerError as error:
-            raise EngineUnavailable(self.name, error.message) from error
         except EngineUnavailable:
             self._connection.forget_version()
             raise

@@ -1,4 +1,4 @@
-"""Converts a service's spec into Docker API requests, and parses the engine's containers, events and logs.
+"""Converts a service's spec into Docker API requests, and parses the engine's containers and events.
 
 No IO, so every field of a spec can be tested without an engine. ``docker.py`` sends the requests. The code targets API
 1.41 (Docker 20.10), newer engines, and Podman's Docker-compatible API.
@@ -17,19 +17,10 @@ from typing import Any, Final
 
 from gary.identity import is_one_off
 from gary.runtime import docker_health, docker_mounts
-from gary.runtime.base import (
-    Container,
-    ContainerState,
-    Health,
-    Labels,
-    LogChunk,
-    PublishedPort,
-    StartRequest,
-    unread_reason,
-)
+from gary.runtime.base import Container, ContainerState, Health, Labels, PublishedPort, StartRequest, unread_reason
 from gary.runtime.docker_errors import shorten_error
 from gary.runtime.errors import StartRefused
-from gary.spec import Device, DeviceRequest, Healthcheck, Port, Service
+from gary.spec import Device, DeviceRequest, Healthcheck, Hook, Port, Service
 from gary.spec.model import SettingValue
 from gary.spec.settings import SETTINGS, Kind
 
@@ -68,8 +59,6 @@ _UNMASKED: Final = frozenset({"systempaths=unconfined", "systempaths:unconfined"
 """A ``security_opt`` value that the Docker CLI implements itself. The engine does not know it."""
 _RESERVATION_BYTES_MIN: Final = 6 << 20
 """The smallest memory reservation that Docker accepts."""
-_STREAMS: Final = {1: "stdout", 2: "stderr"}
-_FRAME_HEADER_BYTES: Final = 8
 _PORT_TAKEN: Final = re.compile(r"port is already allocated|address already in use|proxy already running")
 _HEALTH: Final = re.compile(r"\((?:health: )?(starting|healthy|unhealthy)\)")
 _EXIT_CODE: Final = re.compile(r"\((-?\d+)\)")
@@ -174,10 +163,25 @@ def _needed_apis(service: Service) -> Iterator[tuple[str, tuple[int, int]]]:
     yield from docker_mounts.needed_apis(service.mounts)
 
 
+def executions(hooks: Sequence[Hook]) -> list[dict[str, Any]]:
+    """Convert hooks to request bodies for the engine's ``exec`` endpoint."""
+    return [
+        {
+            "Cmd": list(hook.command),
+            "User": hook.user,
+            "Privileged": hook.privileged,
+            "WorkingDir": hook.working_dir,
+            "Env": [f"{name}={value}" for name, value in hook.environment],
+        }
+        for hook in hooks
+    ]
+
+
 def pre_stop_label(name: str) -> str:
     """Return the key of the label that stores the ``pre_stop`` hooks of the container ``name``.
 
-    The key contains the name so that a container cannot inherit hooks from its image's labels.
+    They are stored there because the service's spec may be gone when the container stops. The key contains the name so
+    that a container cannot inherit hooks from its image's labels.
     """
     return f"gary.pre_stop.{name}"
 
@@ -379,17 +383,6 @@ def parse_json_object(line: bytes) -> dict[str, Any]:
 
 def is_port_in_use_error(message: str) -> bool:
     return _PORT_TAKEN.search(message) is not None
-
-
-def version_of(text: str) -> tuple[int, int]:
-    """Parse an API version such as ``v1.41`` or ``1.41``. Return (0, 0) if it is invalid."""
-    match = re.fullmatch(r"v?(\d{1,6})\.(\d{1,6})", text)
-    return (int(match[1]), int(match[2])) if match else (0, 0)
-
-
-def is_podman(version: Mapping[str, Any]) -> bool:
-    """Whether the response to the engine's ``version`` request comes from Podman."""
-    return any(component.get("Name") == "Podman Engine" for component in version.get("Components") or ())
 
 
 CacheKey = tuple[ContainerState, bool, int | None, bool | None]
@@ -608,50 +601,3 @@ def seconds_of(text: object) -> float:
     if not isinstance(text, str) or not text or text.startswith("0001-"):
         return 0.0
     return datetime.fromisoformat(text).timestamp()
-
-
-def _is_frame(data: bytes) -> bool:
-    """Whether ``data`` can be the start of a frame header in Docker's multiplexed log stream."""
-    return data[:1] <= b"\x03" and not data[1:4].strip(b"\0")
-
-
-class LogFrames:
-    """A parser that splits Docker's multiplexed log stream into stdout and stderr chunks.
-
-    Each frame has an 8-byte header (stream, 3 zeros, length) and then data. Data is returned as it arrives, so only a
-    partial header is buffered. Unknown streams, such as the engine's own messages, count as stderr. A container with a
-    TTY has no headers, and all its output counts as stdout. Real output does not start with a header's zero bytes.
-    """
-
-    def __init__(self) -> None:
-        self._has_frames: bool | None = None
-        self._header = b""
-        self._stream = ""
-        self._remaining = 0
-
-    def feed(self, data: bytes) -> list[LogChunk]:
-        if self._has_frames is None:
-            self._header, data = b"", self._header + data
-            if len(data) < _FRAME_HEADER_BYTES and _is_frame(data):
-                self._header = data
-                return []
-            self._has_frames = _is_frame(data)
-        if not self._has_frames:
-            return self._chunks("stdout", data, ends_frame=False) if data else []
-        chunks: list[LogChunk] = []
-        while data:
-            if not self._remaining:
-                missing = _FRAME_HEADER_BYTES - len(self._header)
-                self._header, data = self._header + data[:missing], data[missing:]
-                if len(self._header) == _FRAME_HEADER_BYTES:
-                    self._stream = _STREAMS.get(self._header[0], "stderr")
-                    self._remaining = int.from_bytes(self._header[4:], "big")
-                    self._header = b""
-                continue
-            part, data = data[: self._remaining], data[self._remaining :]
-            self._remaining -= len(part)
-            chunks += self._chunks(self._stream, part, ends_frame=not self._remaining)
-        return chunks
-
-    def _chunks(self, stream: str, data: bytes, *, ends_frame: bool) -> list[LogChunk]:
-        return [LogChunk(stream, data)]

@@ -3,17 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import math
 import tarfile
 from pathlib import Path
 from typing import Any, Final
 
-from aiodocker.exceptions import DockerError
-
-from gary.runtime.docker_connection import NAME, Connection
+from gary.runtime.docker_connection import Connection, Refused
 from gary.runtime.docker_errors import shorten_error
-from gary.runtime.errors import EngineUnavailable
 
 STEP_S_MAX: Final = 20.0
 _PROGRAM_DIRECTORIES: Final = tuple(path for path in ("/usr", "/bin", "/lib", "/lib64") if Path(path).is_dir())
@@ -41,14 +37,7 @@ async def _attempt(connection: Connection, name: str, program: dict[str, object]
     await remove()  # An earlier attempt may have been interrupted.
     error = (
         await _request(connection, "POST", "images/create", params=source, data=bytes(tarfile.RECORDSIZE), headers=tar)
-        or await _request(
-            connection,
-            "POST",
-            "containers/create",
-            params={"name": name},
-            data=json.dumps(settings),
-            headers={"Content-Type": "application/json"},
-        )
+        or await _request(connection, "POST", "containers/create", params={"name": name}, data=settings)
         or await _request(connection, "POST", f"{container}/start")
     )
     await remove()
@@ -58,14 +47,10 @@ async def _attempt(connection: Connection, name: str, program: dict[str, object]
 async def _request(connection: Connection, method: str, path: str, **arguments: Any) -> str:
     """Make a request, and return the engine's error or an empty string."""
     try:
-        async with (
-            asyncio.timeout(STEP_S_MAX),
-            connection.engine(math.inf) as docker,
-            docker._query(path, method, **arguments) as response,
-        ):
-            await response.read()
-    except DockerError as error:
+        async with asyncio.timeout(STEP_S_MAX):
+            await connection.send(method, path, limit_s=math.inf, **arguments)
+    except Refused as error:
         if error.status in (401, 403):  # A policy forbids the test, which says nothing about other containers.
-            raise EngineUnavailable(NAME, error.message) from error
-        return shorten_error(error.message) or f"status {error.status}"
+            raise
+        return shorten_error(error.detail) or f"status {error.status}"
     return ""

@@ -1,11 +1,12 @@
 """The connection to a Docker engine: API version negotiation, timeouts, streaming and error translation.
 
-An error response from the engine is raised as ``DockerError``. All other failures become ``EngineUnavailable``.
+An error response from the engine is raised as ``Refused``. It and all other failures are ``EngineUnavailable``.
 """
 
 from __future__ import annotations
 
 import asyncio
+import json
 import math
 import socket
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
@@ -16,26 +17,34 @@ import aiodocker
 import aiohttp
 from aiodocker.exceptions import DockerError
 
+from gary.engine import api_versions
+from gary.engine.client import REQUEST_S_MAX, EngineError
+from gary.engine.dialing import tls_context
 from gary.runtime import docker_api as api
 from gary.runtime.errors import EngineUnavailable
-from gary.transfer import api_versions
-from gary.transfer.engine import EngineError
-from gary.transfer.engine_socket import tls_context
 
 NAME: Final = "docker"
 CONNECT_S_MAX: Final = 5.0
-REQUEST_S_MAX: Final = 30.0
 LINE_BYTES_MAX: Final = 1 << 20
 """Maximum length of a line in an event or progress stream. A real engine never sends a longer one."""
 _NO_CONNECTION: Final = 900
 """The status code that aiodocker sets on an error if no HTTP response was received."""
 
 
+class Refused(EngineUnavailable):
+    """The engine responded with the HTTP error ``status``, and the message ``detail``."""
+
+    def __init__(self, status: int, detail: str) -> None:
+        super().__init__(NAME, detail)
+        self.status = status
+
+
 class Connection:
     """A connection to a Docker engine that opens on first use. ``learn`` is called with the ``version`` response."""
 
     def __init__(self, url: str, learn: Callable[[Mapping[str, Any]], None]) -> None:
-        self._url = url
+        self.url = url
+        self.is_podman = False
         self._learn = learn
         self._docker: aiodocker.Docker | None = None
         self._connect_lock = asyncio.Lock()
@@ -59,6 +68,37 @@ class Connection:
                     yield await self._connected_client()
             except TimeoutError as error:
                 raise EngineUnavailable(NAME, f"no answer within {limit_s:g} s") from error
+
+    async def send(self, method: str, path: str, *, limit_s: float = REQUEST_S_MAX, **arguments: Any) -> bytes:
+        """Send one request, and return the body of the response. A mapping in ``data`` is sent as JSON."""
+        if isinstance(arguments.get("data"), Mapping):
+            arguments["data"] = json.dumps(arguments["data"])
+        async with self.engine(limit_s) as docker, docker._query(path, method, **arguments) as response:
+            return await response.read()
+
+    async def query(self, method: str, path: str, **arguments: Any) -> Any:
+        """Like ``send``, but return the JSON of the response, or None if it is empty."""
+        with self.translated():
+            return json.loads((await self.send(method, path, **arguments)).strip() or "null")
+
+    async def attempt(self, method: str, path: str, *harmless: int, **arguments: Any) -> bool:
+        """Like ``send``, but return whether the request succeeded. The ``harmless`` statuses raise no error."""
+        try:
+            await self.send(method, path, **arguments)
+        except Refused as error:
+            if error.status not in harmless:
+                raise
+            return False
+        return True
+
+    async def containers(self, limit_s: float = REQUEST_S_MAX, **parameters: object) -> list[dict[str, Any]]:
+        """Return the engine's list of containers. Without ``all=True``, it has only the running ones."""
+        async with self.engine(limit_s) as docker:
+            return [entry._container for entry in await docker.containers.list(**parameters)]
+
+    async def volumes(self, limit_s: float = REQUEST_S_MAX) -> list[dict[str, Any]]:
+        with self.translated():
+            return (await self.query("GET", "volumes", limit_s=limit_s))["Volumes"] or []
 
     @asynccontextmanager
     async def stream(
@@ -98,14 +138,13 @@ class Connection:
 
     async def ping(self) -> None:
         """Wait for any answer of the engine. An idle agent does this often, so a local one is asked without aiohttp."""
-        if not self._url.startswith("unix://"):
-            with suppress(DockerError):
-                async with self.engine(REQUEST_S_MAX) as docker, docker._query("_ping"):
-                    pass
+        if not self.url.startswith("unix://"):
+            with suppress(Refused):
+                await self.send("GET", "_ping")
             return
         with self.translated(), socket.socket(socket.AF_UNIX) as connection:
             connection.setblocking(False)
-            connection.connect(self._url.removeprefix("unix://"))
+            connection.connect(self.url.removeprefix("unix://"))
             connection.send(b"HEAD /_ping HTTP/1.0\r\n\r\n")
             await asyncio.get_running_loop().sock_recv(connection, 4096)
 
@@ -115,11 +154,11 @@ class Connection:
             if self._docker is None:
                 try:
                     timeout = aiohttp.ClientTimeout(sock_connect=CONNECT_S_MAX)
-                    tls = tls_context(self._url)
-                    url = self._url if tls is None else f"https://{self._url.partition('://')[2]}"
+                    tls = tls_context(self.url)
+                    url = self.url if tls is None else f"https://{self.url.partition('://')[2]}"
                     self._docker = aiodocker.Docker(url=url, timeout=timeout, ssl_context=tls)
                 except (ValueError, ImportError) as error:
-                    raise EngineUnavailable(NAME, f"invalid engine URL {self._url!r}: {error}") from error
+                    raise EngineUnavailable(NAME, f"invalid engine URL {self.url!r}: {error}") from error
                 # Remove the default limit of 100 connections. Logs and slow stops would use them up, and the engine
                 # would seem to be down.
                 self._docker.connector._limit = 0
@@ -131,22 +170,27 @@ class Connection:
                         raise
                     raise EngineUnavailable(NAME, f"cannot get the engine's version: {error.message}") from error
                 version = api_versions.negotiate(described)
+                self.is_podman = api_versions.is_podman(described)
                 self._learn(described)
                 self._docker.api_version = f"v{version}"
             return self._docker
 
     @contextmanager
     def translated(self) -> Iterator[None]:
-        """Translate connection errors and malformed responses into ``EngineUnavailable``."""
+        """Translate the errors of both clients, and those of parsing a response, into ``EngineUnavailable``."""
         try:
             yield
         except DockerError as error:
             if error.status != _NO_CONNECTION:
-                raise
+                raise Refused(error.status, error.message) from error
             raise EngineUnavailable(NAME, error.message) from error
+        except EngineError as error:
+            if error.status:
+                raise Refused(error.status, error.reason) from error
+            raise EngineUnavailable(NAME, str(error)) from error
         except aiohttp.ClientPayloadError as error:
             raise EngineUnavailable(NAME, "the connection closed in the middle of a response") from error
-        except (aiohttp.ClientError, OSError, EngineError) as error:
+        except (aiohttp.ClientError, OSError) as error:
             raise EngineUnavailable(NAME, str(error) or type(error).__name__) from error
         except api.MALFORMED as error:
             raise EngineUnavailable(NAME, f"invalid Docker API response ({error!r})") from error

@@ -1,53 +1,45 @@
 """Runs the Compose ``post_start`` and ``pre_stop`` hooks in a container with ``docker exec``.
 
-The ``pre_stop`` hooks are stored in a container label, because the service's spec may be gone when the container stops.
+It is imported only when a hook runs.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import Any, Final
+import math
+from collections.abc import Sequence
+from contextlib import closing
 
-from gary.spec import Hook
-
-SendRequest = Callable[[str, str, object], Awaitable[Mapping[str, Any]]]
-"""Sends a request (method, path, body) to the engine and returns the JSON response."""
-
-_POLL_S: Final = 0.1
-
-
-def executions(hooks: Sequence[Hook]) -> list[dict[str, Any]]:
-    """Convert hooks to request bodies for the engine's ``exec`` endpoint."""
-    return [
-        {
-            "Cmd": list(hook.command),
-            "User": hook.user,
-            "Privileged": hook.privileged,
-            "WorkingDir": hook.working_dir,
-            "Env": [f"{name}={value}" for name, value in hook.environment],
-        }
-        for hook in hooks
-    ]
+from gary.engine.client import Json
+from gary.engine.containers import ContainerApi, Exec
+from gary.engine.threads import EngineThreads
+from gary.runtime.docker_connection import Connection, Refused
+from gary.runtime.docker_errors import shorten_error
 
 
-async def run(send: SendRequest, container_id: str, bodies: Sequence[Mapping[str, Any]], limit_s: float) -> str:
+async def run(connection: Connection, container_id: str, bodies: Sequence[Json], limit_s: float) -> str:
     """Run hook commands in order until one fails. Return its error message, or an empty string if all succeed."""
+    engine = ContainerApi(connection.url, container_id)
     try:
         async with asyncio.timeout(limit_s):
-            for body in bodies:
-                if code := await _exit_code(send, container_id, body):
-                    return f"{body['Cmd'][0][:64]} exited with code {code}"
+            with closing(EngineThreads(engine, 1)) as threads, connection.translated():
+                for body in bodies:
+                    if code := await threads.run(_exit_code, engine, body, limit_s, connection.is_podman):
+                        return f"{body['Cmd'][0][:64]} exited with code {code}"
     except TimeoutError:
         return f"the hook timed out after {limit_s:g} s"
+    except Refused as error:
+        return shorten_error(error.detail)
     return ""
 
 
-async def _exit_code(send: SendRequest, container_id: str, body: Mapping[str, Any]) -> int:
-    created = await send("POST", f"containers/{container_id}/exec", body)
-    await send("POST", f"exec/{created['Id']}/start", {"Detach": True})
-    while True:
-        state = await send("GET", f"exec/{created['Id']}/json", None)
-        if not state["Running"] and state["ExitCode"] is not None:
-            return int(state["ExitCode"])
-        await asyncio.sleep(_POLL_S)
+def _exit_code(engine: ContainerApi, body: Json, limit_s: float, is_podman: bool) -> int | None:
+    # The caller's timeout comes first.
+    command = Exec(engine, {**body, "AttachStdout": is_podman, "AttachStderr": is_podman}, timeout_s=limit_s + 1)
+    if is_podman:  # Podman 4.3 still reports a detached command as running after it has exited.
+        with command.start() as attachment:
+            for _ in attachment.output():
+                pass
+    else:
+        command.start_detached()
+    return command.exit_code(math.inf)

@@ -8,23 +8,27 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Collection, Mapping
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
+from functools import partial
 from typing import Any, Final, TypeVar
-from urllib.parse import quote, urlencode
+from urllib.parse import quote
 
+from gary.engine.threads import EngineThreads
 from gary.runtime import docker_api as api
 from gary.runtime import docker_registries as registries
+from gary.runtime.docker_connection import Connection, Refused
 from gary.runtime.docker_errors import shorten_error
 from gary.runtime.docker_pull_stream import RegistryStalled
 from gary.runtime.errors import ImageMissing, RegistryFailure, RegistryTrouble
 from gary.spec import Origin, Pin, Service, Variant
 from gary.transfer import image_identity
 from gary.transfer.base import Image, RegistryCredentials
-from gary.transfer.engine import Engine, EngineError, FoundImage
+from gary.transfer.engine import Engine, FoundImage
 
 REGISTRY_S_MAX: Final = 8.0
 """Timeout for resolving a tag, which takes four or five registry requests. The engine's own is about 30 s."""
+REQUEST_S_MAX: Final = 120.0
+"""Timeout for other requests about images. Removing a large image takes long on a busy disk."""
 THREADS_MAX: Final = 4
 _INCOMPLETE: Final = (
     "the engine pulled the image without some layers and cannot export it; to download them, log in to the registry "
@@ -34,8 +38,6 @@ _INCOMPLETE: Final = (
 logger = logging.getLogger(__name__)
 
 T = TypeVar("T")
-SendRequest = Callable[[str, str, Mapping[str, str]], Awaitable[Any]]
-"""Sends a request (method, target, headers) to the engine and returns the parsed JSON. Raises ``EngineError``."""
 PullByName = Callable[[str, str, RegistryCredentials | None], Awaitable[None]]
 """Pulls an image, given its name, platform and registry credentials. Raises ``ImageMissing``."""
 
@@ -45,38 +47,32 @@ class _LookupTimeout(RegistryFailure):
 
 
 class DockerImages:
-    """The image operations of the Docker runtime, as specified in ``gary.runtime.images``.
+    """The image operations of the Docker runtime, as specified in ``gary.runtime.images``."""
 
-    Methods may raise ``EngineError``, which ``DockerRuntime`` translates.
-    """
-
-    def __init__(self, url: str, ask: SendRequest, pull: PullByName, registry_s_max: float) -> None:
-        self._engine = Engine(url)
-        self._request = ask
+    def __init__(self, connection: Connection, pull: PullByName, registry_s_max: float) -> None:
+        self._connection = connection
+        self._engine = Engine(connection.url)
+        self._threads = EngineThreads(self._engine, THREADS_MAX)
+        self._request = partial(connection.query, limit_s=REQUEST_S_MAX)
         self._pull = pull
         self._registry_s_max = registry_s_max
-        self._threads: ThreadPoolExecutor | None = None
         self._temporary_tag_lock = asyncio.Lock()
         self._hold_lock = asyncio.Lock()
-        self._is_podman = False
         self._platform = ""
 
     def learn(self, version: Mapping[str, Any]) -> None:
-        """Record the engine's type (Docker or Podman) and platform from its ``version`` response."""
+        """Record the engine's platform from its ``version`` response."""
         self._engine.forget_version()
-        self._is_podman = api.is_podman(version)
         self._platform = f"{version.get('Os')}/{version.get('Arch')}"
 
     def close(self) -> None:
-        threads, self._threads = self._threads, None
-        if threads is not None:
-            threads.shutdown(wait=False, cancel_futures=True)
-            self._engine.interrupt()
+        self._threads.close()
+        self._engine = Engine(self._connection.url)
+        self._threads = EngineThreads(self._engine, THREADS_MAX)
 
     async def _in_thread(self, work: Callable[[], T]) -> T:
-        # Use a separate pool, because a hanging engine would block all threads of the loop's default executor.
-        self._threads = self._threads or ThreadPoolExecutor(THREADS_MAX, "images")
-        return await asyncio.get_running_loop().run_in_executor(self._threads, work)
+        with self._connection.translated():
+            return await self._threads.run(work)
 
     async def look_at(self, name: str) -> Pin | None:
         return await self._in_thread(lambda: self._engine.look(name))
@@ -99,7 +95,7 @@ class DockerImages:
 
     async def ask_registry(self, name: str, login: RegistryCredentials | None) -> Pin:
         async def ask(login: RegistryCredentials | None) -> Pin:
-            if self._is_podman:
+            if self._connection.is_podman:
                 return await self._resolve_by_pulling(name, login)
             response = await self._query_registry(name, f"distribution/{_quoted(api.tagged(name))}/json", login)
             # Older engines report no platform for a single OCI manifest. Assume this one; the pull verifies it.
@@ -113,17 +109,17 @@ class DockerImages:
                 raise
         return replace(await ask(login), origin=Origin.PRIVATE)
 
-    async def _query_registry(self, name: str, target: str, login: RegistryCredentials | None) -> Any:
+    async def _query_registry(self, name: str, path: str, login: RegistryCredentials | None, **arguments: Any) -> Any:
         try:
             async with asyncio.timeout(self._registry_s_max):
-                return await self._request("GET", target, registries.headers(login))
+                return await self._request("GET", path, headers=registries.headers(login), **arguments)
         except TimeoutError:
             detail = f"no answer within {self._registry_s_max:g} s"
             raise _LookupTimeout(name, RegistryTrouble.OUT_OF_REACH, detail) from None
-        except EngineError as error:
+        except Refused as error:
             is_refused = error.status in (401, 403)
-            trouble = RegistryTrouble.LOGIN_REFUSED if is_refused else registries.classify_error(str(error))
-            detail = shorten_error(registries.without_secrets(str(error), login))
+            trouble = RegistryTrouble.LOGIN_REFUSED if is_refused else registries.classify_error(error.detail)
+            detail = shorten_error(registries.without_secrets(error.detail, login))
         raise RegistryFailure(name, trouble or RegistryTrouble.OUT_OF_REACH, detail)
 
     async def _resolve_by_pulling(self, name: str, login: RegistryCredentials | None) -> Pin:
@@ -140,7 +136,7 @@ class DockerImages:
                 )
             listed = await self._listed_by_podman(name, login)
             await self._pull_from_registry(name, name, "", login)
-            inspected = await self._request("GET", f"images/{_quoted(name)}/json", {})
+            inspected = await self._request("GET", f"images/{_quoted(name)}/json")
             # The image has two digests: that of the manifest list and that of its own manifest.
             entries = tuple(entry["digest"] for entry in listed)
             of_list = [digest for digest in image_identity.digests_in(inspected) if not digest.endswith(entries)]
@@ -154,8 +150,9 @@ class DockerImages:
 
     async def _listed_by_podman(self, name: str, login: RegistryCredentials | None) -> list[Mapping[str, Any]]:
         """Return the entries of an image's manifest list. Empty if it has no list, or if Podman cannot read it."""
+        path = f"v4.0.0/libpod/manifests/{_quoted(name)}/json"
         try:
-            response = await self._query_registry(name, f"/v4.0.0/libpod/manifests/{_quoted(name)}/json", login)
+            response = await self._query_registry(name, path, login, versioned_api=False)
         except RegistryFailure as failure:
             if isinstance(failure, _LookupTimeout) or "dial tcp" in failure.detail:
                 raise  # Fail now, because a pull would retry several times.
@@ -191,10 +188,10 @@ class DockerImages:
             )
         other = await self._in_thread(lambda: self._engine.inspect(source))
         is_ours = other is None or bool(image_identity.pulled_digests(other, (source,)))
-        if other and is_ours and image_identity.id_in(other) and not self._is_podman:
+        if other and is_ours and image_identity.id_in(other) and not self._connection.is_podman:
             await self._remove(source)  # In the classic image store, a digest refers to only one platform at a time.
         await self._pull_from_registry(image.name, source, image.platform, login)
-        inspected = await self._request("GET", f"images/{_quoted(source)}/json", {})
+        inspected = await self._request("GET", f"images/{_quoted(source)}/json")
         platform = image_identity.platform_of(inspected)
         if image_identity.has_other_platform(inspected, image.platform):
             if is_ours:
@@ -238,7 +235,7 @@ class DockerImages:
 
     async def _tag(self, source: str, name: str) -> None:
         repository, _, tag = name.rpartition(":")
-        await self._request("POST", f"images/{_quoted(source)}/tag?{urlencode({'repo': repository, 'tag': tag})}", {})
+        await self._request("POST", f"images/{_quoted(source)}/tag", params={"repo": repository, "tag": tag})
 
     async def hold(self, image: Image, holder: str) -> str:
         """Add a protective tag to the image. Return the image's id, or an empty string if it is absent.
@@ -261,7 +258,7 @@ class DockerImages:
                 # A build with attestations gives the same image a new id each time. Holding the first is enough.
                 if await self._in_thread(lambda: self._engine.inspect(name)) is None:
                     await self._tag(id, name)
-            except EngineError as error:
+            except Refused as error:
                 if error.status == 404:
                     return ""
                 logger.warning(
@@ -270,7 +267,7 @@ class DockerImages:
                         "version: %s"
                     ),
                     image.name,
-                    error,
+                    error.detail,
                 )
         return str(id)
 
@@ -280,19 +277,19 @@ class DockerImages:
             f"{image_identity.HELD_PREFIX}{holder}/",
         )
         async with self._hold_lock:
-            for entry in await self._request("GET", "images/json", {}):
+            for entry in await self._request("GET", "images/json"):
                 for tag in image_identity.tags_in(entry):
                     if tag.startswith(prefix) and tag not in names:
                         await self._remove(tag)
 
     async def keep(self, needed: Collection[Image]) -> None:
         names = {image_identity.own_name(image) for image in needed}
-        listed = await self._request("GET", "images/json", {})
+        listed = await self._request("GET", "images/json")
         spare = [entry for entry in listed if (own := image_identity.gary_tags_in(entry)) and names.isdisjoint(own)]
         if not spare:
             return
         used = {found.inspected["Id"] for image in needed if (found := await self.find(image))}
-        used |= {container["ImageID"] for container in await self._request("GET", "containers/json?all=1", {})}
+        used |= {entry["ImageID"] for entry in await self._connection.containers(REQUEST_S_MAX, all=True)}
         for entry in spare:
             if entry["Id"] not in used:
                 own = image_identity.gary_tags_in(entry)
@@ -302,22 +299,22 @@ class DockerImages:
                     else image_identity.pulled_digests(entry, image_identity.digests_in(entry))
                 )
                 # Podman removes the whole image for a digest, possibly another platform's, so use the id.
-                for name in (*own, entry["Id"]) if digests and self._is_podman else (*digests, *own):
+                for name in (*own, entry["Id"]) if digests and self._connection.is_podman else (*digests, *own):
                     await self._remove(name)
 
     def _is_shared(self, described: Mapping[str, Any]) -> bool:
         """Whether the image has a tag that Gary does not own, which removing one of its digests could also remove."""
         others = set(image_identity.tags_in(described)).difference(image_identity.gary_tags_in(described))
-        return any(self._is_podman or not tag.startswith(image_identity.HELD_PREFIX) for tag in others)
+        return any(self._connection.is_podman or not tag.startswith(image_identity.HELD_PREFIX) for tag in others)
 
     async def _remove(self, name: str) -> None:
         """Remove a tag or digest, and the image too if that was its last reference. Never forces the removal."""
         try:
-            await self._request("DELETE", f"images/{_quoted(name)}?noprune=1", {})
-        except EngineError as error:
+            await self._request("DELETE", f"images/{_quoted(name)}", params={"noprune": 1})
+        except Refused as error:
             if error.status not in (404, 409):
                 raise
-            logger.debug("the image %s is already removed or still in use: %s", name, error)
+            logger.debug("the image %s is already removed or still in use: %s", name, error.detail)
 
 
 def _quoted(name: str) -> str:

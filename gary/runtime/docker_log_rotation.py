@@ -7,15 +7,15 @@ the first container is created without options, and again with a limit if it got
 from __future__ import annotations
 
 import asyncio
+import math
 import re
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-import aiodocker
-
-from gary.runtime.docker_api import is_podman
+from gary.runtime.docker_connection import Connection
 from gary.runtime.docker_logs import unrotated_path
 
 _OPTIONS: Final = {"max-size": "20m", "max-file": "5"}
@@ -26,7 +26,8 @@ _PODMAN_DIRECTORIES: Final = ("/usr/share/containers", "/etc/containers", "~/.co
 class LogRotation:
     """Creates the containers of one engine."""
 
-    def __init__(self) -> None:
+    def __init__(self, connection: Connection) -> None:
+        self._connection = connection
         self._default: Mapping[str, Any] | None = None
         """The settings to add to a container without any, or None if the engine's own are unknown."""
         self._lock = asyncio.Lock()
@@ -35,26 +36,26 @@ class LogRotation:
         """Find out the engine's settings again. They change only when it restarts."""
         self._default = None
 
-    async def create(self, docker: aiodocker.Docker, parameters: Mapping[str, str], body: Mapping[str, Any]) -> Any:
-        """Send ``containers/create``, and return the response."""
+    async def create(self, parameters: Mapping[str, str], body: Mapping[str, Any]) -> Any:
+        """Send ``containers/create``, and return the response. The caller limits the time."""
+        request = partial(self._connection.query, limit_s=math.inf)
 
         async def create_with(settings: Mapping[str, Any]) -> Any:
             data = {**body, "HostConfig": {**body["HostConfig"], **settings}}
-            return await docker._query_json("containers/create", "POST", params=dict(parameters), data=data)
+            return await request("POST", "containers/create", params=parameters, data=data)
 
         if "LogConfig" in body["HostConfig"]:
             return await create_with({})
         async with self._lock:
             if (default := self._default) is None:
                 created = await create_with({})
-                container = docker.containers.container(created["Id"])
-                default = rotation_for(await container.show())
-                if default and sets_log_size(_PODMAN_DIRECTORIES) and is_podman(await docker.version()):
+                default = rotation_for(await request("GET", f"containers/{created['Id']}/json"))
+                if default and self._connection.is_podman and sets_log_size(_PODMAN_DIRECTORIES):
                     default = {}
                 self._default = default
                 if not default:
                     return created
-                await container.delete()
+                await request("DELETE", f"containers/{created['Id']}")
         return await create_with(default)
 
 

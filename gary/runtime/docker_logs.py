@@ -1,4 +1,4 @@
-"""Reads a Docker log with its timestamps, and finds out whether the engine rotates it."""
+"""Parses a Docker log and its timestamps, and finds out whether the engine rotates it."""
 
 from __future__ import annotations
 
@@ -9,13 +9,48 @@ from datetime import datetime
 from functools import lru_cache
 from typing import Any, Final
 
+from gary.engine.frames import HEADER_BYTES, STDOUT, Frames
 from gary.runtime.base import LogChunk
-from gary.runtime.docker_api import LogFrames
 
 _TIMESTAMP: Final = re.compile(rb"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:\.(\d{1,9}))?(Z|[+-]\d\d:\d\d) ")
 _TIMESTAMP_BYTES_MAX: Final = 40
 _FILE_DRIVERS: Final = ("json-file", "k8s-file")
 """The log drivers of Docker and Podman that write a file, and rotate it only if ``max-size`` is set."""
+
+
+def _is_frame(data: bytes) -> bool:
+    """Whether ``data`` can be the start of a frame header."""
+    return data[:1] <= b"\x03" and not data[1:4].strip(b"\0")
+
+
+class LogFrames:
+    """A parser that splits a log into stdout and stderr chunks, as its data arrives.
+
+    A container with a TTY has no frames, and all its output counts as stdout. Real output does not start with a
+    header's zero bytes.
+    """
+
+    def __init__(self) -> None:
+        self._has_frames: bool | None = None
+        self._start = b""
+        self._frames = Frames()
+
+    def feed(self, data: bytes) -> list[LogChunk]:
+        if self._has_frames is None:
+            data = self._start + data
+            if len(data) < HEADER_BYTES and _is_frame(data):
+                self._start = data
+                return []
+            self._has_frames = _is_frame(data)
+        if not self._has_frames:
+            return self._chunks("stdout", data) if data else []
+        chunks: list[LogChunk] = []
+        for stream, piece in self._frames.feed(memoryview(data)):
+            chunks += self._chunks("stdout" if stream == STDOUT else "stderr", bytes(piece))
+        return chunks
+
+    def _chunks(self, stream: str, data: bytes) -> list[LogChunk]:
+        return [LogChunk(stream, data)]
 
 
 class TimedLogFrames(LogFrames):
@@ -30,10 +65,10 @@ class TimedLogFrames(LogFrames):
         """The part of a timestamp that has arrived, or None in the middle of a message."""
         self._at_ns = 0
 
-    def _chunks(self, stream: str, data: bytes, *, ends_frame: bool) -> list[LogChunk]:
+    def _chunks(self, stream: str, data: bytes) -> list[LogChunk]:
         chunks = []
         for part in [data] if self._has_frames else re.findall(rb"[^\n]*\n|[^\n]+", data):
-            ends_message = ends_frame if self._has_frames else part.endswith(b"\n")
+            ends_message = not self._frames.is_in_frame if self._has_frames else part.endswith(b"\n")
             if text := self._without_timestamp(part, ends_message=ends_message):
                 chunks.append(LogChunk(stream, text, self._at_ns))
             if ends_message:

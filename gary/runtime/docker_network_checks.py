@@ -2,20 +2,16 @@
 
 from __future__ import annotations
 
-import json
 import logging
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final
-
-from aiodocker import DockerError
+from typing import Final
 
 from gary.network.base import network_at
-from gary.runtime.docker_connection import NAME, REQUEST_S_MAX, Connection
+from gary.runtime.docker_connection import Connection, Refused
 from gary.runtime.docker_errors import shorten_error
 from gary.runtime.docker_networks import LABEL_NETWORK, joined
-from gary.runtime.errors import EngineUnavailable
 
 _log = logging.getLogger(__name__)
 
@@ -33,12 +29,12 @@ class DockerNetworkChecks:
         await self._connection.connect()
         if not self._is_local_docker():
             return None
-        listed = await self._list("networks", filters=json.dumps({"label": [LABEL_NETWORK]}))
+        listed = await self._connection.query("GET", "networks", params={"filters": {"label": [LABEL_NETWORK]}})
         with self._connection.translated():
             return [entry["Name"] for entry in listed if network_at(entry["Name"])]
 
     async def addresses(self) -> Collection[str]:
-        listed = await self._list("containers/json")
+        listed = await self._connection.containers()
         with self._connection.translated():
             networks = ((entry.get("NetworkSettings") or {}).get("Networks") or {} for entry in listed)
             places = [place for each in networks for place in each.values()]
@@ -46,7 +42,7 @@ class DockerNetworkChecks:
 
     async def attached(self) -> Mapping[str, Sequence[str]]:
         await self._connection.connect()
-        listed = await self._list("containers/json") if self._is_local_docker() else ()
+        listed = await self._connection.containers() if self._is_local_docker() else ()
         found: dict[str, list[str]] = {}
         with self._connection.translated():
             for entry in listed:
@@ -55,44 +51,33 @@ class DockerNetworkChecks:
         return found
 
     async def reconnect(self, container: str, bridge: str) -> bool:
-        shown = await self._list(f"containers/{container}/json")
+        shown = await self._connection.query("GET", f"containers/{container}/json")
         with self._connection.translated():
             place, pid = shown["NetworkSettings"]["Networks"].get(bridge, {}), shown["State"]["Pid"]
         if not place.get("IPAddress") or not _has_lost(pid, place["IPAddress"]):
             return False
         endpoint = {key: place.get(key) for key in ("IPAMConfig", "Links", "MacAddress")}
         try:
-            async with self._connection.engine(REQUEST_S_MAX) as docker:
-                for verb, body in (("disconnect", {"Force": True}), ("connect", {"EndpointConfig": endpoint})):
-                    await docker._query_json(f"networks/{bridge}/{verb}", "POST", data={"Container": container, **body})
-        except DockerError as error:
-            _log.warning("cannot connect container %.12s to %s again; restart it: %s", container, bridge, error.message)
+            for verb, body in (("disconnect", {"Force": True}), ("connect", {"EndpointConfig": endpoint})):
+                await self._connection.send("POST", f"networks/{bridge}/{verb}", data={"Container": container, **body})
+        except Refused as error:
+            _log.warning("cannot connect container %.12s to %s again; restart it: %s", container, bridge, error.detail)
             return False
         return True
 
     async def network_error(self) -> str:
         await self._delete_test_network()
         try:
-            async with self._connection.engine(REQUEST_S_MAX) as docker:
-                await docker._query_json("networks/create", "POST", data=_TEST_NETWORK)
-        except DockerError as error:
+            await self._connection.send("POST", "networks/create", data=_TEST_NETWORK)
+        except Refused as error:
             # Other statuses mean that the name or the subnet is taken, or that the request is not allowed.
-            return f"cannot create a network: {shorten_error(error.message)}" if error.status >= 500 else ""
+            return f"cannot create a network: {shorten_error(error.detail)}" if error.status >= 500 else ""
         await self._delete_test_network()
         return ""
 
     async def _delete_test_network(self) -> None:
-        with suppress(DockerError):  # It does not exist, or the next test deletes it.
-            path = f"networks/{_TEST_NETWORK['Name']}"
-            async with self._connection.engine(REQUEST_S_MAX) as docker, docker._query(path, "DELETE"):
-                pass
-
-    async def _list(self, path: str, **parameters: str) -> Any:
-        try:
-            async with self._connection.engine(REQUEST_S_MAX) as docker:
-                return await docker._query_json(path, params=parameters)
-        except DockerError as error:
-            raise EngineUnavailable(NAME, error.message) from error
+        with suppress(Refused):  # It does not exist, or the next test deletes it.
+            await self._connection.send("DELETE", f"networks/{_TEST_NETWORK['Name']}")
 
 
 def _has_lost(pid: int, address: str) -> bool:

@@ -10,11 +10,9 @@ import asyncio
 import math
 from typing import Final
 
-from aiodocker.exceptions import DockerError
-
 from gary.runtime import docker_registries
 from gary.runtime.docker_api import parse_json_object, progress_error, tagged
-from gary.runtime.docker_connection import NAME, Connection
+from gary.runtime.docker_connection import NAME, Connection, Refused
 from gary.runtime.docker_errors import shorten_error
 from gary.runtime.errors import EngineUnavailable, ImageMissing
 from gary.transfer.base import RegistryCredentials
@@ -107,8 +105,8 @@ class Pulls:
         except TimeoutError as error:
             failure = ImageMissing if progress.is_unpacking() else RegistryStalled
             raise failure(image, progress.timeout_message()) from error
-        except DockerError as error:
-            raise ImageMissing(image, shorten_error(docker_registries.without_secrets(error.message, login))) from None
+        except Refused as error:
+            raise ImageMissing(image, shorten_error(docker_registries.without_secrets(error.detail, login))) from None
 
     async def close(self) -> None:
         pulls = list(self._pulls.values())

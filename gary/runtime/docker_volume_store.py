@@ -5,19 +5,17 @@ from __future__ import annotations
 import re
 import secrets
 import tarfile
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from posixpath import dirname, normpath
 from typing import Any, Final
 from urllib.parse import quote
 
-from aiodocker.exceptions import DockerError
-
 from gary.data.errors import DataError
 from gary.runtime.base import VolumeLabels
-from gary.runtime.docker_api import LABEL_DEPLOYMENT, LABEL_NODE, LABEL_SLOT, is_anonymous, summary_of
-from gary.runtime.docker_connection import NAME, REQUEST_S_MAX, Connection
-from gary.runtime.docker_volumes import Entry, reusable_volumes, volume_labels
+from gary.runtime.docker_api import LABEL_DEPLOYMENT, is_anonymous, summary_of
+from gary.runtime.docker_connection import Connection, Refused
+from gary.runtime.docker_volumes import Entry, owner_of, reusable_volumes, volume_labels
 from gary.runtime.errors import EngineUnavailable
 from gary.runtime.volume_store import ContainerMount, EngineStorage, StoredVolume
 from gary.spec import Mount
@@ -35,22 +33,18 @@ _PROGRAM_DIRECTORIES: Final = ("/usr", "/bin", "/lib", "/lib64")
 class DockerVolumeStore:
     """``previous`` is the runtime's record of the anonymous volumes that each slot's previous container had."""
 
-    def __init__(
-        self, connection: Connection, previous: Mapping[VolumeLabels, dict[str, str]], is_podman: Callable[[], bool]
-    ) -> None:
+    def __init__(self, connection: Connection, previous: Mapping[VolumeLabels, dict[str, str]]) -> None:
         self._connection = connection
         self._previous = previous
-        self._is_podman = is_podman
 
     async def storage(self) -> EngineStorage:
-        info, listed = await self._request("GET", "info"), await self._request("GET", "volumes")
-        containers = await self._request("GET", "containers/json", params={"all": "1"})
-        if self._is_podman():  # Podman 4.3 lists mounts without their sources.
+        info, volumes = await self._connection.query("GET", "info"), await self._connection.volumes()
+        containers = await self._connection.containers(all=True)
+        if self._connection.is_podman:  # Podman 4.3 lists mounts without their sources.
             containers = [entry | {"Mounts": await self._inspected_mounts(entry["Id"])} for entry in containers]
         with self._connection.translated():
-            volumes = listed["Volumes"] or ()
             stored = {str(volume["Name"]): _stored(volume) for volume in volumes}
-            slots = {slot for entry in (*volumes, *containers) if (slot := _slot_of(entry))} | self._previous.keys()
+            slots = {slot for entry in (*volumes, *containers) if (slot := owner_of(entry))} | self._previous.keys()
             return EngineStorage(
                 root=str(info["DockerRootDir"]),
                 volumes_dir=dirname(
@@ -61,7 +55,7 @@ class DockerVolumeStore:
                 mounts=tuple(_mounts(containers, volumes)),
                 anonymous={
                     slot: reusable_volumes(
-                        slot, volumes, [c for c in containers if _slot_of(c) == slot], self._previous.get(slot, {})
+                        slot, volumes, [c for c in containers if owner_of(c) == slot], self._previous.get(slot, {})
                     )
                     for slot in slots
                 },
@@ -70,19 +64,19 @@ class DockerVolumeStore:
 
     async def provide(self, slot: VolumeLabels, application: str, mount: Mount, root_owner: tuple[int, int]) -> str:
         name = mount.external_name
-        volumes = (await self._request("GET", "volumes"))["Volumes"] or ()
+        volumes = await self._connection.volumes()
         volume = next((volume for volume in volumes if volume["Name"] == name), None)
         if volume is None:
             body: dict[str, object] = {"Name": name, "Labels": volume_labels(slot, application, mount)}
-            if self._is_podman():  # Otherwise the first start gives the root the owner and mode from the image.
+            if self._connection.is_podman:  # Otherwise the first start gives the root the image's owner and mode.
                 body["DriverOpts"] = {"o": "uid={},gid={}".format(*root_owner)}
-            volume = await self._request("POST", "volumes/create", data=body)
+            volume = await self._connection.query("POST", "volumes/create", data=body)
         if is_anonymous(name):
             self._previous.get(slot, {}).pop(normpath(mount.target), None)
         return str(volume["Mountpoint"])
 
     async def remove(self, name: str) -> None:
-        await self._attempt("DELETE", f"volumes/{quote(name)}")
+        await self._connection.send("DELETE", f"volumes/{quote(name)}")
 
     async def hold(self, name: str, volume: str) -> None:
         if (labels := await self._labels(volume)) is None:
@@ -93,74 +87,55 @@ class DockerVolumeStore:
             if (found := await self._labels(volume)) != labels:
                 await self.release(name)
                 if found == {}:  # The engine has created an empty volume for the hold.
-                    await self._attempt("DELETE", f"volumes/{quote(volume)}", 404, 409)
+                    await self._connection.attempt("DELETE", f"volumes/{quote(volume)}", 404, 409)
                 raise DataError(f"the volume {volume} was removed")
 
     async def _run_hold(self, name: str, volume: str) -> None:
         """Start the hold. Until it runs, a prune can remove it or its image, and so make any step fail."""
         for attempts_left in reversed(range(_HOLD_ATTEMPTS)):
             try:
-                if not await self._attempt("GET", f"containers/{name}/json", 404):
+                if not await self._connection.attempt("GET", f"containers/{name}/json", 404):
                     await self._create_hold(name, volume)
-                await self._attempt("POST", f"containers/{name}/start")
+                await self._connection.send("POST", f"containers/{name}/start")
             except EngineUnavailable:
                 if not attempts_left:
                     raise
-                await self._attempt("DELETE", f"containers/{name}", 404, 409)  # A hold of Gary 0.14 cannot start.
+                # A hold of Gary 0.14 cannot start.
+                await self._connection.attempt("DELETE", f"containers/{name}", 404, 409)
             else:
                 return
 
     async def _create_hold(self, name: str, volume: str) -> None:
-        if not await self._attempt("GET", f"images/{_HOLD_IMAGE}/json", 404):
+        if not await self._connection.attempt("GET", f"images/{_HOLD_IMAGE}/json", 404):
             source, headers = {"fromSrc": "-", "repo": _HOLD_IMAGE}, {"Content-Type": "application/x-tar"}
-            await self._attempt("POST", "images/create", params=source, data=bytes(tarfile.RECORDSIZE), headers=headers)
-        await self._request("POST", "containers/create", params={"name": name}, data=_hold_settings(volume))
+            archive = bytes(tarfile.RECORDSIZE)
+            await self._connection.send("POST", "images/create", params=source, data=archive, headers=headers)
+        await self._connection.query("POST", "containers/create", params={"name": name}, data=_hold_settings(volume))
 
     async def release(self, name: str) -> None:
-        await self._attempt("DELETE", f"containers/{name}", 404, params={"force": "1"})
-        containers = await self._request("GET", "containers/json", params={"all": "1"})
+        await self._connection.attempt("DELETE", f"containers/{name}", 404, params={"force": "1"})
+        containers = await self._connection.containers(all=True)
         if all(entry.get("Image") != _HOLD_IMAGE for entry in containers):
-            await self._attempt("DELETE", f"images/{_HOLD_IMAGE}", 404, 409)
+            await self._connection.attempt("DELETE", f"images/{_HOLD_IMAGE}", 404, 409)
 
     async def _labels(self, volume: str) -> Mapping[str, str] | None:
-        volumes = (await self._request("GET", "volumes"))["Volumes"] or ()
+        volumes = await self._connection.volumes()
         return next((entry.get("Labels") or {} for entry in volumes if entry["Name"] == volume), None)
-
-    async def _attempt(self, method: str, path: str, *harmless: int, **arguments: Any) -> bool:
-        """Make a request, and discard its response. Return False if it fails with one of the ``harmless`` statuses."""
-        try:
-            async with (
-                self._connection.engine(REQUEST_S_MAX) as docker,
-                docker._query(path, method, **arguments) as response,
-            ):
-                await response.read()
-        except DockerError as error:
-            if error.status in harmless:
-                return False
-            raise EngineUnavailable(NAME, error.message) from error
-        return True
 
     async def _probe(self) -> str:
         """Return the path of a temporary volume. The API has no other way to tell where volumes are."""
-        volume = await self._request("POST", "volumes/create", data={"Name": secrets.token_hex(32)})
+        volume = await self._connection.query("POST", "volumes/create", data={"Name": secrets.token_hex(32)})
         await self.remove(volume["Name"])
         return str(volume["Mountpoint"])
 
     async def _inspected_mounts(self, container_id: str) -> Any:
         try:
-            async with self._connection.engine(REQUEST_S_MAX) as docker:
-                return (await docker._query_json(f"containers/{container_id}/json"))["Mounts"]
-        except DockerError as error:
-            if error.status == 404:
-                return ()
-            raise EngineUnavailable(NAME, error.message) from error
-
-    async def _request(self, method: str, path: str, **arguments: Any) -> Any:
-        try:
-            async with self._connection.engine(REQUEST_S_MAX) as docker:
-                return await docker._query_json(path, method, **arguments)
-        except DockerError as error:
-            raise EngineUnavailable(NAME, error.message) from error
+            with self._connection.translated():
+                return (await self._connection.query("GET", f"containers/{container_id}/json"))["Mounts"]
+        except Refused as error:
+            if error.status != 404:
+                raise
+            return ()
 
 
 def _hold_settings(volume: str) -> dict[str, object]:
@@ -192,11 +167,6 @@ def _stored(volume: Entry) -> StoredVolume:
     is_plain = volume.get("Driver") == "local" and all(map(_OWNER_OPTION.fullmatch, options))
     deployment = (volume.get("Labels") or {}).get(LABEL_DEPLOYMENT) or ""
     return StoredVolume(str(volume["Mountpoint"]) if is_plain else "", str(deployment), _bound_path(volume))
-
-
-def _slot_of(entry: Entry) -> VolumeLabels | None:
-    values = [(entry.get("Labels") or {}).get(name) for name in (LABEL_DEPLOYMENT, LABEL_SLOT, LABEL_NODE)]
-    return VolumeLabels(*map(str, values)) if all(values) else None
 
 
 def _owner_offset(info: Entry) -> int | None:

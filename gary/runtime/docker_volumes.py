@@ -138,7 +138,7 @@ def reusable_volumes(
     labelled = [
         {_target_of(volume): str(volume["Name"])}
         for volume in sorted(volumes, key=lambda volume: str(volume.get("CreatedAt")))
-        if _labels_of(volume) == owner and is_anonymous(str(volume["Name"]))
+        if owner_of(volume) == owner and is_anonymous(str(volume["Name"]))
     ]
     ours = {
         state: [mounted for summary, mounted in read if summary is not None and summary.state is state]
@@ -156,8 +156,9 @@ def reusable_volumes(
     return found
 
 
-def _labels_of(volume: Entry) -> VolumeLabels | None:
-    found = volume.get("Labels") or {}
+def owner_of(entry: Entry) -> VolumeLabels | None:
+    """Return the replica that the labels of a volume or container name, if any."""
+    found = entry.get("Labels") or {}
     values = [found.get(name) for name in (LABEL_DEPLOYMENT, LABEL_SLOT, LABEL_NODE)]
     valid = [value for value in values if isinstance(value, str) and value]
     return VolumeLabels(*valid) if len(valid) == len(values) else None
@@ -189,7 +190,7 @@ def parse_volumes(
 
 def _parse_volume(volume: Entry, users: Sequence[tuple[VolumeLabels | None, str]], sizes: Mapping[str, int]) -> Volume:
     name, raw_labels = str(volume["Name"]), volume.get("Labels") or {}
-    labels, target, application = _labels_of(volume), _target_of(volume), str(raw_labels.get(LABEL_APPLICATION) or "")
+    labels, target, application = owner_of(volume), _target_of(volume), str(raw_labels.get(LABEL_APPLICATION) or "")
     if labels is None:
         labels, target = next((user for user in users if user[0] is not None), (None, ""))
         named = None if raw_labels or is_anonymous(name) else _NAMED_BY_0_1.match(name)

@@ -9,10 +9,11 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
 
+from gary.engine.client import EngineError
 from gary.transfer.archives import ArchiveError, layers_of
 from gary.transfer.base import Blob, Content, Image, Source
 from gary.transfer.blob_store import CONFIGURATION_BYTES_MAX, key_of
-from gary.transfer.engine import Engine, EngineError
+from gary.transfer.engine import Engine
 from gary.transfer.errors import TransferFailed
 from gary.transfer.exports import export
 from gary.transfer.partial_blobs import KEEPALIVE_INTERVAL_S, OpenBlob, PartialBlobs

@@ -1,44 +1,30 @@
-"""A blocking Docker Engine API client that finds, exports and loads images. It needs only the standard library."""
+"""Finds, exports and loads the images of a Docker or Podman engine."""
 
 from __future__ import annotations
 
 import contextlib
 import functools
 import hashlib
-import http.client
-import io
 import itertools
-import json
-import socket
-import ssl
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote
 
+from gary.engine import api_versions
+from gary.engine.client import EngineApi, EngineError, Response, engine_errors, error_message
 from gary.spec.pins import Pin
-from gary.transfer import api_versions, archives, image_identity
+from gary.transfer import archives, image_identity
 from gary.transfer.base import Image
-from gary.transfer.engine_socket import dial
 
 if TYPE_CHECKING:
     from gary.transfer.engine_files import EngineFiles
 
-REQUEST_S_MAX: Final = 30.0
 ARCHIVE_TIMEOUT_S: Final = 1800.0
 """The socket timeout for saving and loading images. An engine sends nothing while it packs or unpacks an image."""
 COMPARED_MAX: Final = 200
 """How many of the engine's newest images are searched for a matching image or for shared layers."""
-_RESPONSE_BYTES_MAX: Final = 32 << 20
-
-
-class EngineError(Exception):
-    """The container engine is unreachable or returned an error. ``status`` is the HTTP status, or 0 without one."""
-
-    def __init__(self, message: str, status: int = 0) -> None:
-        super().__init__(message)
-        self.status = status
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,173 +33,6 @@ class FoundImage:
 
     name: str
     inspected: Mapping[str, Any]
-
-
-@contextlib.contextmanager
-def engine_errors() -> Iterator[None]:
-    """Convert connection errors and errors from parsing a response to ``EngineError``."""
-    try:
-        yield
-    except (OSError, http.client.HTTPException) as error:
-        raise EngineError(
-            f"the connection to the container engine failed: {error}; check that the engine is running"
-        ) from error
-    except (ValueError, LookupError, TypeError, AttributeError) as error:
-        raise EngineError(f"invalid container engine address or API response: {error}") from error
-
-
-class _EngineStoppedReading(Exception):
-    """The engine closed the connection during an upload, for example on a full disk. Its response has the cause."""
-
-
-class _HttpConnection(http.client.HTTPConnection):
-    """An HTTP connection over an open socket. It distinguishes socket errors from errors of the request body."""
-
-    auto_open = 0
-
-    def __init__(self, sock: socket.socket) -> None:
-        super().__init__("localhost")
-        self.sock = sock
-
-    @engine_errors()
-    def send(self, data: Any) -> None:
-        try:
-            super().send(data)
-        except (ConnectionError, ssl.SSLEOFError) as error:  # Over TLS, a broken pipe can appear as SSLEOFError.
-            raise _EngineStoppedReading from error
-
-
-class _Response:
-    """The body of an HTTP response from the engine. Read errors are raised as ``EngineError``."""
-
-    def __init__(self, response: http.client.HTTPResponse) -> None:
-        self._response = response
-
-    def read(self, size: int = archives.CHUNK_BYTES, /) -> bytes:
-        with engine_errors():
-            return self._response.read(size)
-
-    def read_line(self) -> bytes:
-        with engine_errors():
-            return self._response.readline(_RESPONSE_BYTES_MAX)
-
-    def header(self, name: str) -> str:
-        return self._response.getheader(name, "")
-
-    def read_all(self) -> bytes:
-        data = b""
-        while len(data) < _RESPONSE_BYTES_MAX and (part := self.read()):
-            data += part
-        return data
-
-
-class _Unbuffered:
-    """Lets ``HTTPResponse`` read the headers from a socket without reading ahead, into the stream that follows them."""
-
-    def __init__(self, sock: socket.socket) -> None:
-        self._socket = sock
-
-    def makefile(self, _mode: str) -> io.BufferedReader:
-        return io.BufferedReader(self._socket.makefile("rb", buffering=0), buffer_size=1)
-
-
-class EngineApi:
-    """Sends HTTP requests to the Docker or Podman engine at ``url``. It is thread-safe, and raises ``EngineError``."""
-
-    def __init__(self, url: str) -> None:
-        self._url = url
-        self._connections: set[socket.socket] = set()
-        self._cached_get = functools.cache(self._get)
-
-    def forget_version(self) -> None:
-        """Clear the cached ``/version`` and ``/info``. A restarted engine may have another version or image store."""
-        self._cached_get.cache_clear()
-
-    def interrupt(self) -> None:
-        """Shut down all open connections to the engine, so that requests in other threads fail."""
-        for connection in self._connections.copy():
-            with contextlib.suppress(OSError):  # Another thread has just closed the socket.
-                connection.shutdown(socket.SHUT_RDWR)
-
-    @engine_errors()
-    def _api_version(self) -> str:
-        return api_versions.negotiate(self._cached_get("/version"))
-
-    def _get(self, target: str) -> Any:
-        return self._request_json(target)
-
-    def _request_json(self, target: str, method: str = "GET") -> Any:
-        with self._request(method, target, REQUEST_S_MAX) as answer, engine_errors():
-            return json.loads(answer.read_all())
-
-    @contextlib.contextmanager
-    def _request(
-        self, method: str, target: str, timeout_s: float | None, body: Iterable[bytes] | Mapping[str, Any] | None = None
-    ) -> Iterator[_Response]:
-        """Send an HTTP request to the engine and yield the response body. Raises ``EngineError`` from status 300 up.
-
-        A mapping is sent as JSON, and any other ``body`` is streamed as a tar archive. Exceptions from ``body`` or from
-        the caller's block propagate unchanged.
-        """
-        with self._send(method, target, timeout_s, body, {}) as connection, contextlib.ExitStack() as stack:
-            with engine_errors():
-                response = stack.enter_context(connection.getresponse())
-            yield self._checked(response)
-
-    @contextlib.contextmanager
-    def _upgrade(self, target: str, body: Mapping[str, Any] | None) -> Iterator[socket.socket]:
-        """POST a request after whose response the connection carries a process's streams, and yield the socket."""
-        headers = {"Connection": "Upgrade", "Upgrade": "tcp"}
-        with self._send("POST", target, REQUEST_S_MAX, body, headers) as connection:
-            with (
-                engine_errors(),
-                http.client.HTTPResponse(cast(socket.socket, _Unbuffered(connection.sock))) as response,
-            ):
-                response.begin()
-                self._checked(response)
-            yield connection.sock
-
-    @contextlib.contextmanager
-    def _send(
-        self,
-        method: str,
-        target: str,
-        timeout_s: float | None,
-        body: Iterable[bytes] | Mapping[str, Any] | None,
-        headers: Mapping[str, str],
-    ) -> Iterator[_HttpConnection]:
-        target = target if target in ("/version", "/_ping") else f"/v{self._api_version()}{target}"
-        with contextlib.ExitStack() as stack:
-            with engine_errors():
-                sock = stack.enter_context(dial(self._url))
-                self._connections.add(sock)
-                stack.callback(self._connections.discard, sock)
-                sock.settimeout(timeout_s)
-                connection = _HttpConnection(sock)
-                connection.putrequest(method, target, skip_accept_encoding=True)
-            is_chunked = body is not None and not isinstance(body, Mapping)
-            if isinstance(body, Mapping):
-                text = json.dumps(body).encode()
-                headers, body = (
-                    {**headers, "Content-Type": "application/json", "Content-Length": str(len(text))},
-                    [text],
-                )
-            elif is_chunked:
-                headers = {**headers, "Content-Type": "application/x-tar", "Transfer-Encoding": "chunked"}
-            for name, value in headers.items():
-                connection.putheader(name, value)
-            with contextlib.suppress(_EngineStoppedReading):
-                connection.endheaders(body, encode_chunked=is_chunked)
-            yield connection
-
-    def _checked(self, response: http.client.HTTPResponse) -> _Response:
-        answer = _Response(response)
-        if response.status == 400:  # The engine also returns 400 for an unsupported API version.
-            self.forget_version()
-        if response.status >= 300:
-            reason = _error_message(answer.read()) or f"HTTP status {response.status}"
-            raise EngineError(f"the container engine returned an error: {reason}", response.status)
-        return answer
 
 
 class Engine(EngineApi):
@@ -383,13 +202,12 @@ class Engine(EngineApi):
     ) -> Mapping[str, Any] | None:
         """Load a manifest that refers to blobs already in the engine, and return the new image's inspect data."""
         id, archive = archives.manifest_archive(configuration, layers)
-        with self._request("POST", "/images/load?quiet=1", ARCHIVE_TIMEOUT_S, [archive]) as answer:
-            answer.read_all()  # Errors in the response are ignored: the caller checks the resulting image.
+        self._post_archive([archive])  # Errors in the response are ignored: the caller checks the resulting image.
         return self.inspect(id)
 
     def _remove_if_untagged(self, inspected: Mapping[str, Any]) -> None:
         if not image_identity.tags_in(inspected):
-            self._request_json(f"/images/{inspected['Id']}?noprune=1", "DELETE")
+            self.send("DELETE", f"/images/{inspected['Id']}?noprune=1")
 
     def load(self, image: Image, configuration: bytes, layer: archives.OpenLayer, present: int = 0) -> None:
         """Load an image into the engine, as ``docker load`` does, and tag it under ``gary.local/``.
@@ -410,18 +228,19 @@ class Engine(EngineApi):
             # The engine accepts an image whose base was removed meanwhile, but reports no diff IDs for it.
             if self._layers_of(name) == layers:
                 return
-            self._request_json(f"/images/{name}", "DELETE")
+            self.send("DELETE", f"/images/{name}")
         raise EngineError(f"cannot load image {image.name}: its base layers were removed from the container engine")
 
+    def _post_archive(self, body: Iterable[bytes]) -> bytes:
+        return self.send("POST", "/images/load?quiet=1", body, ARCHIVE_TIMEOUT_S)
+
     def _load_archive(self, image: Image, body: Iterable[bytes]) -> None:
-        with self._request("POST", "/images/load?quiet=1", ARCHIVE_TIMEOUT_S, body) as answer:
-            lines = answer.read_all().splitlines()
-        for line in lines:
+        for line in self._post_archive(body).splitlines():
             if b"Error unpacking image" in line:  # The containerd image store reports this and still keeps the tag.
-                self._request_json(f"/images/{image_identity.own_name(image)}", "DELETE")
+                self.send("DELETE", f"/images/{image_identity.own_name(image)}")
             elif b'"errorDetail"' not in line and b'"error"' not in line:
                 continue
-            raise EngineError(f"cannot load image {image.name} into the container engine: {_error_message(line)}")
+            raise EngineError(f"cannot load image {image.name} into the container engine: {error_message(line)}")
 
     def _require(self, image: Image) -> FoundImage:
         found = self.find(image)
@@ -437,7 +256,7 @@ class Engine(EngineApi):
 
     @property
     def _is_podman(self) -> bool:
-        return any(part.get("Name") == "Podman Engine" for part in self._cached_get("/version").get("Components") or ())
+        return api_versions.is_podman(self._cached_get("/version"))
 
     @property
     def _files(self) -> EngineFiles | None:
@@ -452,7 +271,7 @@ class Engine(EngineApi):
 
     def _newest(self) -> list[Mapping[str, Any]]:
         """Return the engine's image list (``GET /images/json``), newest first."""
-        return sorted(self._request_json("/images/json"), key=lambda entry: -entry.get("Created", 0))
+        return sorted(self.query("GET", "/images/json"), key=lambda entry: -entry.get("Created", 0))
 
     @engine_errors()
     def _layers_of(self, id: str) -> tuple[str, ...]:
@@ -482,14 +301,14 @@ class Engine(EngineApi):
         except archives.ArchiveError as error:
             raise EngineError(str(error)) from error
 
-    def _save(self, id: str) -> contextlib.AbstractContextManager[_Response]:
-        return self._request("GET", f"/images/{id}/get", ARCHIVE_TIMEOUT_S)
+    def _save(self, id: str) -> contextlib.AbstractContextManager[Response]:
+        return self.stream("GET", f"/images/{id}/get", timeout_s=ARCHIVE_TIMEOUT_S)
 
     def inspect(self, name: str) -> Mapping[str, Any] | None:
         """Return the ``docker inspect`` data of the image with this name or ID, or None if the engine has none."""
         version = self._api_version()
         try:
-            return dict(self._request_json(f"/images/{quote(image_identity.exact_name(name), safe='/:@')}/json"))
+            return dict(self.query("GET", f"/images/{quote(image_identity.exact_name(name), safe='/:@')}/json"))
         except EngineError as error:
             if error.status not in (301, 400, 404):  # The engine returns 301 or 400 for an invalid name.
                 raise
@@ -498,20 +317,8 @@ class Engine(EngineApi):
     def has_volume(self, name: str) -> bool:
         try:
             # Podman also finds a volume by a prefix of its name.
-            return bool(self._request_json(f"/volumes/{quote(name)}").get("Name") == name)
+            return bool(self.query("GET", f"/volumes/{quote(name)}").get("Name") == name)
         except EngineError as error:
             if error.status != 404:
                 raise
         return False
-
-
-def _error_message(body: bytes) -> str:
-    """Extract the message from an engine's error response, truncated to its last 300 characters."""
-    try:
-        value = json.loads(body)
-    except ValueError:
-        value = None
-    match value:
-        case {"errorDetail": {"message": message}} | {"error": message} | {"message": message} | {"stream": message}:
-            return str(message).strip()[-300:]
-    return body.decode(errors="replace").strip()[-300:]

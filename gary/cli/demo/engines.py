@@ -13,8 +13,8 @@ from typing import Protocol
 from urllib.parse import quote
 
 from gary.cli.client import UnixConnection
+from gary.engine import api_versions
 from gary.errors import GaryError
-from gary.transfer import api_versions
 
 IMAGE = "busybox"
 """The image that ``samples/demo.yaml`` uses."""

@@ -16,9 +16,9 @@ from functools import cached_property
 from typing import IO, Any, Final
 
 from gary.cli.terminal import print_stderr
+from gary.engine import api_versions
 from gary.errors import CommandError, ErrorCode
 from gary.spec import Pin, Variant
-from gary.transfer import api_versions
 from gary.transfer.archives import ArchiveError, ArchiveSummary, summarize_archive
 from gary.transfer.image_identity import exact_name, id_in, pin_of
 

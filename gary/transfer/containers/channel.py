@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Final
 
-from gary.transfer.containers.duplex_socket import DuplexSocket
+from gary.engine.duplex_socket import DuplexSocket
 from gary.transfer.errors import PeerFailed, TransferFailed
 from gary.transfer.protocol import Connection, Message, encoded, number, peer_errors
 

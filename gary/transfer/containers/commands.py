@@ -12,10 +12,10 @@ from functools import partial
 from itertools import chain
 from typing import Final
 
+from gary.engine.client import EngineError, Json
+from gary.engine.containers import Attachment, ContainerApi, Exec
 from gary.transfer.containers.channel import STDERR, Channel
-from gary.transfer.containers.engine import Attachment, ContainerApi, Json
 from gary.transfer.containers.processes import is_visible, signal_command
-from gary.transfer.engine import EngineError
 from gary.transfer.errors import PeerFailed, TransferFailed
 from gary.transfer.protocol import Message, number, string_list
 
@@ -46,21 +46,21 @@ def run_command(channel: Channel, engine: ContainerApi, *, is_privileged: bool) 
         "AttachStdout": not is_detached,
         "AttachStderr": not is_detached,
     }
-    id = engine.create_exec({**options, "ConsoleSize": size} if size else options)
+    command = Exec(engine, {**options, "ConsoleSize": size} if size else options)
     channel.check()
     if is_detached:
         channel.send(ready=True)
-        channel.send(exit=_start_detached(id, channel, engine, is_terminal=is_terminal))
+        channel.send(exit=_start_detached(command, channel))
         return
-    send_signal = partial(_signal_command, engine, id)
-    with engine.start_exec(id, is_terminal=is_terminal) as attachment:
+    send_signal = partial(_signal_command, engine, command)
+    with command.start() as attachment:
         try:
-            channel.on_urgent = partial(_handle_urgent, channel, partial(engine.resize, exec_id=id), send_signal)
+            channel.on_urgent = partial(_handle_urgent, channel, command.resize, send_signal)
             if size:
                 channel.on_urgent({"size": size})  # Engines before Docker 23 ignore ``ConsoleSize``.
             with _feeding(channel, attachment, has_input=bool(options["AttachStdin"])):
                 try:
-                    exit_code = _send_output_of(id, channel, engine, attachment)
+                    exit_code = _send_output_of(command, channel, attachment)
                 except (TransferFailed, EngineError):
                     # This precedes the end of the input, which the command would take for complete.
                     with suppress(TransferFailed, EngineError):  # The first error is the one to report.
@@ -71,9 +71,9 @@ def run_command(channel: Channel, engine: ContainerApi, *, is_privileged: bool) 
     channel.send(exit=exit_code)
 
 
-def _start_detached(id: str, channel: Channel, engine: ContainerApi, *, is_terminal: bool) -> int:
+def _start_detached(command: Exec, channel: Channel) -> int:
     try:
-        engine.start_detached(id, is_terminal=is_terminal)
+        command.start_detached()
     except EngineError as error:
         if "OCI " not in str(error):
             raise
@@ -87,29 +87,24 @@ def _report_failed_start(channel: Channel, reason: str) -> int:
     return NOT_FOUND if "chdir" not in reason and any(map(reason.__contains__, _NOT_FOUND_PHRASES)) else CANNOT_RUN
 
 
-def _send_output_of(id: str, channel: Channel, engine: ContainerApi, attachment: Attachment) -> int:
+def _send_output_of(command: Exec, channel: Channel, attachment: Attachment) -> int:
     with channel.on_failure(attachment.socket.stop_receiving):
         channel.send(ready=True)
         output = attachment.output()
         first = next(output, None)
-        if first is not None and first[1].startswith(_START_FAILED) and not engine.inspect_exec(id).get("Pid"):
+        if first is not None and first[1].startswith(_START_FAILED) and not command.inspect().get("Pid"):
             reason = b"".join(data for _, data in chain([first], output))
             return _report_failed_start(channel, reason.decode(errors="replace"))
         for stream, data in chain([first] if first else [], output):
             channel.send_data(data, stream=stream)
-    deadline, pause_s = time.monotonic() + EXIT_WAIT_S, 0.002
-    while time.monotonic() < deadline:
-        channel.check()
-        state = engine.inspect_exec(id)
-        if not state.get("Running") and type(code := state.get("ExitCode")) is int:
-            return code
-        time.sleep(pause_s := min(0.1, 2 * pause_s))
-    raise EngineError(_CUT_OFF)
+    if (code := command.exit_code(EXIT_WAIT_S, channel.check)) is None:
+        raise EngineError(_CUT_OFF)
+    return code
 
 
-def _signal_command(engine: ContainerApi, id: str, number: signal.Signals) -> None:
+def _signal_command(engine: ContainerApi, command: Exec, number: signal.Signals) -> None:
     deadline = time.monotonic() + EXIT_WAIT_S
-    while not (state := engine.inspect_exec(id)).get("Pid") and state.get("ExitCode") is None:  # It is still starting.
+    while not (state := command.inspect()).get("Pid") and state.get("ExitCode") is None:  # It is still starting.
         if time.monotonic() > deadline:
             break
         time.sleep(0.02)

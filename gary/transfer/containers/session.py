@@ -6,11 +6,11 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import closing
 
+from gary.engine.client import EngineError
+from gary.engine.containers import ContainerApi
 from gary.transfer.base import StreamKind
 from gary.transfer.containers import commands, processes, sockets
 from gary.transfer.containers.channel import Channel
-from gary.transfer.containers.engine import ContainerApi
-from gary.transfer.engine import EngineError
 from gary.transfer.errors import PeerFailed, TransferFailed
 from gary.transfer.ipc import ContainerOffer
 from gary.transfer.protocol import Connection, number

@@ -8,8 +8,8 @@ import threading
 from contextlib import suppress
 from typing import Final
 
+from gary.engine.duplex_socket import DuplexSocket
 from gary.transfer.containers.channel import Channel
-from gary.transfer.containers.duplex_socket import DuplexSocket
 from gary.transfer.errors import PeerFailed, TransferFailed
 
 BUFFER_BYTES: Final = 2**17

@@ -4,8 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import json
+import socketserver
+import threading
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from http.server import BaseHTTPRequestHandler
+from pathlib import Path
+from socket import MSG_PEEK
 
 import pytest
 
@@ -30,14 +35,16 @@ async def command(output: bytes, code: int, received: Sink | None = None) -> Asy
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         head = (await reader.readuntil(b"\r\n\r\n")).decode()
-        await reader.readexactly(int(head.split()[-1]))
+        if "POST" in head:
+            await reader.readexactly(int(head.split()[-1]))
         if "/start" in head:
             writer.write(b"HTTP/1.1 101 UPGRADED\r\n\r\n")
             if received is not None:
                 received.write(await reader.read())
             writer.write(output)
         else:
-            writer.write(b"HTTP/1.0 200 OK\r\n\r\n" + json.dumps({"Id": "1", "ExitCode": code}).encode())
+            body = json.dumps({"Id": "1", "ExitCode": code}).encode()
+            writer.write(b"HTTP/1.0 200 OK\r\nApi-Version: 1.41\r\n\r\n" + body)
         writer.close()
 
     async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
@@ -86,3 +93,28 @@ async def test_a_load_that_fails_or_exits_early_is_an_error() -> None:
     async with command(b"", 0) as load:
         with pytest.raises(DataError, match=r"before it had read the whole dump|cut off"):
             await load.load(source(b"rows" * 10_000_000))
+
+
+async def test_a_load_that_leaves_a_small_dump_unread_in_the_socket_is_an_error(tmp_path: Path) -> None:
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            self.wfile.write(b'HTTP/1.0 200 OK\r\nApi-Version: 1.41\r\n\r\n{"Id": "1", "ExitCode": 0}')
+
+        def do_POST(self) -> None:
+            self.rfile.read(int(self.headers["Content-Length"]))
+            if self.path.endswith("/start"):
+                self.wfile.write(b"HTTP/1.1 101 UPGRADED\r\n\r\n")
+                self.connection.recv(1, MSG_PEEK)
+            else:
+                self.do_GET()
+
+    class Server(socketserver.UnixStreamServer):
+        shutdown_request = socketserver.TCPServer.close_request  # A shutdown would hide the reset.
+
+    with Server(str(tmp_path / "sock"), Handler) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        try:
+            with pytest.raises(DataError, match="before it had read the whole dump"):
+                await ContainerCommand(f"unix://{tmp_path}/sock", "db", ("tool",)).load(source(b"rows"))
+        finally:
+            server.shutdown()

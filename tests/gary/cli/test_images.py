@@ -16,8 +16,8 @@ from gary.cli.images import build_contexts, build_plans, build_platforms, buildi
 from gary.cli.images.docker import Docker
 from gary.cli.images.registry_credentials import DEFAULT_REGISTRY, read_credentials
 from gary.cli.images.replication_wait import wait_for_copies
+from gary.engine.api_versions import NEWEST_TESTED
 from gary.errors import CommandError
-from gary.transfer.api_versions import NEWEST_TESTED
 from tests.gary.agent_double import AgentDouble, PreparedCommands
 from tests.gary.cli.support import DEPLOYED, WHOLE, a_slot, a_status, gary
 from tests.gary.compose.test_builds import application

@@ -15,6 +15,7 @@ from urllib.parse import parse_qs, urlencode, urlsplit
 
 import pytest
 
+from gary.engine import api_versions
 from gary.network.base import default_host_name
 from gary.runtime import docker_api as api
 from gary.runtime.base import Attachment, Container, ContainerState, Health, Labels, NetworkRuntime, StartRequest
@@ -230,7 +231,7 @@ class TestFields:
     async def test_a_start_interval_is_honoured_or_refused(self, engine: Engine, bench: Bench) -> None:
         runtime = bench.open()
         request = bench.request(healthcheck=Healthcheck(("CMD", "true"), start_period_s=60, start_interval_s=0.1))
-        if api.version_of(engine.ask("GET", "/version")["ApiVersion"]) < api.START_INTERVAL_API:
+        if api_versions.numbers(engine.ask("GET", "/version")["ApiVersion"]) < api.START_INTERVAL_API:
             with pytest.raises(StartRefused, match="start_interval needs engine API"):
                 await runtime.start(request)
         else:

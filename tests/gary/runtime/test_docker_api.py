@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 
 from gary.runtime import docker_api as api
 from gary.runtime.base import ContainerState, Health, Labels, LogChunk, PublishedPort, StartRequest, volume_name
+from gary.runtime.docker_logs import LogFrames
 from gary.runtime.errors import StartRefused
 from gary.spec import Device, Mount, MountType, Port, Service, Ulimit
 
@@ -189,7 +190,7 @@ def test_parsing_any_event_or_progress_line_never_raises(line: bytes) -> None:
 def test_log_frames_are_parsed_however_the_stream_is_split(written: list[tuple[int, bytes]], cuts: list[int]) -> None:
     stream = b"".join(bytes([kind, 0, 0, 0]) + len(data).to_bytes(4, "big") + data for kind, data in written)
     edges = [0, *sorted(min(cut, len(stream)) for cut in cuts), len(stream)]
-    frames = api.LogFrames()
+    frames = LogFrames()
     chunks = [chunk for start, end in pairwise(edges) for chunk in frames.feed(stream[start:end])]
     for name, kind in (("stdout", 1), ("stderr", 2)):
         assert b"".join(c.data for c in chunks if c.stream == name) == b"".join(d for k, d in written if k == kind)
@@ -197,7 +198,7 @@ def test_log_frames_are_parsed_however_the_stream_is_split(written: list[tuple[i
 
 @given(st.binary(max_size=200))
 def test_any_bytes_parse_as_log_chunks(data: bytes) -> None:
-    chunks = api.LogFrames().feed(data)
+    chunks = LogFrames().feed(data)
     assert all(isinstance(chunk, LogChunk) and chunk.data for chunk in chunks)
 
 
@@ -304,7 +305,7 @@ def test_a_container_gets_the_engine_options_of_its_service() -> None:
 @given(st.lists(st.binary(min_size=1, max_size=20), min_size=1, max_size=4))
 def test_terminal_output_is_passed_through_unchanged(parts: list[bytes]) -> None:
     parts[0] = b"$ " + parts[0]
-    frames = api.LogFrames()
+    frames = LogFrames()
     chunks = [chunk for part in parts for chunk in frames.feed(part)]
     assert {chunk.stream for chunk in chunks} == {"stdout"}
     assert b"".join(chunk.data for chunk in chunks) == b"".join(parts)

@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 
 from gary.cli.images.docker import Docker
+from gary.engine.client import EngineError
 from gary.runtime.base import Labels, StartRequest
 from gary.runtime.docker import DockerRuntime
 from gary.runtime.errors import ImageMissing, RegistryFailure, RegistryTrouble
@@ -23,27 +24,16 @@ from gary.spec import Origin, Pin, PullPolicy, Service, Variant
 from gary.transfer import archives
 from gary.transfer.base import Image, RegistryCredentials
 from gary.transfer.engine import Engine as Client
-from gary.transfer.engine import EngineError
 from gary.transfer.image_identity import own_name
 from tests.engines.dockers import CURRENT, buildx
 from tests.engines.engines import ARCHITECTURE, Engine, configuration_of, digest_of, single_engine
 from tests.engines.other_engines import Podman, layers_saying
 from tests.engines.registries import PASSWORD, Registry, registry
-from tests.engines.requirement import require_programs
 
 pytestmark = pytest.mark.engine
 
 PLATFORM = f"linux/{ARCHITECTURE}"
 LISTED = {ARCHITECTURE: layers_saying("listed", "here"), "s390x": layers_saying("listed", "there")}
-
-
-@pytest.fixture(scope="module")
-def podman(engine: Engine) -> Iterator[Engine]:
-    require_programs("podman")
-    podman = Podman(engine.machine, engine.socket.parent / "podman", "")
-    podman.start()
-    yield podman
-    podman.stop()
 
 
 @pytest.fixture
@@ -57,12 +47,6 @@ def listed(engine: Engine) -> Iterator[str]:
 def private(engine: Engine) -> Iterator[Registry]:
     with registry(engine.machine, 1, password=PASSWORD, port=5001) as private:
         yield private
-
-
-@pytest.fixture(params=["engine", "podman"])
-def either(request: pytest.FixtureRequest) -> Engine:
-    found: Engine = request.getfixturevalue(request.param)
-    return found
 
 
 @pytest.fixture

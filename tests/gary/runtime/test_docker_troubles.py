@@ -16,7 +16,15 @@ from aiohttp import web
 from gary.runtime import docker_api as api
 from gary.runtime.base import Attachment, ContainerState, Labels, StartRequest
 from gary.runtime.docker import DockerRuntime
-from gary.runtime.errors import ImageMissing, RegistryFailure, RegistryTrouble, RuntimeFailure, StartRefused
+from gary.runtime.docker_connection import Refused
+from gary.runtime.errors import (
+    EngineUnavailable,
+    ImageMissing,
+    RegistryFailure,
+    RegistryTrouble,
+    RuntimeFailure,
+    StartRefused,
+)
 from gary.runtime.testing import PATIENCE_S, Bench, written
 from gary.spec import Mount, MountType, Origin, Pin, Resources, Variant
 from gary.transfer.base import Image
@@ -153,6 +161,18 @@ async def test_an_unwanted_network_stays_only_while_its_container_is_being_creat
             await start
         await runtime.keep_networks([])
         assert not engine.networks
+
+
+async def test_an_engine_error_while_the_agent_places_a_volume_is_not_blamed_on_the_container(tmp_path: Path) -> None:
+    async def answer(_: web.BaseRequest) -> web.Response:
+        return web.json_response({"ApiVersion": "1.41", "Config": {"Volumes": {"/data": {}}}})
+
+    async def image_volume(_: str) -> Mount:
+        raise Refused(500, "cannot list volumes")
+
+    async with runtime_for(answer, tmp_path) as runtime:
+        with pytest.raises(EngineUnavailable, match="cannot list volumes"):
+            await runtime.start(replace(REQUEST, image_volume=image_volume))
 
 
 async def test_a_registry_rate_limit_is_reported(tmp_path: Path) -> None:

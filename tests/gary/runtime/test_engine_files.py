@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 
+from gary.engine.client import EngineError
 from gary.transfer import archives
 from gary.transfer.engine import Engine as Client
-from gary.transfer.engine import EngineError
 from gary.transfer.engine_files import EngineFiles
 from gary.transfer.image_identity import own_name
 from tests.engines.dockers import DEFAULT

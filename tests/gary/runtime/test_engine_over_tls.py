@@ -14,9 +14,9 @@ from pathlib import Path
 import pytest
 from aiohttp import web
 
+from gary.engine.dialing import dial
 from gary.runtime.docker_connection import Connection
 from gary.runtime.errors import EngineUnavailable
-from gary.transfer.engine_socket import dial
 from gossip.certificates import Authority
 
 

@@ -15,12 +15,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from gary.engine.client import EngineError
+from gary.engine.containers import Attachment
 from gary.transfer.base import StreamKind
 from gary.transfer.containers.channel import DATA_BYTES_MAX, STDERR, STDOUT, WINDOW_BYTES, Channel
-from gary.transfer.containers.engine import Attachment
 from gary.transfer.containers.processes import signal_command
 from gary.transfer.containers.sockets import relay
-from gary.transfer.engine import EngineError
 from gary.transfer.errors import TransferFailed
 from gary.transfer.protocol import Connection, Message
 from tests.gary.transfer.workers import APP, DATA, Host, until

@@ -15,11 +15,12 @@ from pathlib import Path
 
 import pytest
 
+from gary.engine.client import EngineError
 from gary.spec import Origin, Pin
 from gary.transfer import engine as engine_module
 from gary.transfer.archives import archive
 from gary.transfer.base import Image
-from gary.transfer.engine import Engine, EngineError
+from gary.transfer.engine import Engine
 from gary.transfer.image_identity import own_name
 from gossip.certificates import Authority
 from tests.engines.engines import configuration_of
@@ -138,3 +139,11 @@ def test_an_export_is_streamed_and_can_be_interrupted(docker: FakeDocker) -> Non
         engine.interrupt()
         with pytest.raises(EngineError, match=r"IncompleteRead|EOF"):
             stream.read(5)
+
+
+def test_no_request_is_sent_after_an_interrupt(docker: FakeDocker) -> None:
+    engine = Engine(docker.url)
+    engine.interrupt()
+    with pytest.raises(EngineError, match="interrupted"):
+        engine.load(IMAGE, CONFIGURATION, open_layer)
+    assert not docker.uploads

@@ -15,6 +15,7 @@ from typing import cast
 
 from gary.core.certificate_requests import CaCreated, CreateCa
 from gary.daemon.certificates import answer
+from gary.engine.client import EngineError
 from gary.spec import Origin, Pin, Variant
 from gary.transfer.archives import ArchiveError, OpenLayer, layers_of
 from gary.transfer.base import CONTAINER_KEY, Blob, Content, Image, Source, StreamKind
@@ -23,7 +24,7 @@ from gary.transfer.containers.channel import Channel
 from gary.transfer.containers.client import Target
 from gary.transfer.data_copies import DataCopies
 from gary.transfer.downloads import Downloads
-from gary.transfer.engine import Engine, EngineError
+from gary.transfer.engine import Engine
 from gary.transfer.ipc import Admit, ContainerOffer
 from gary.transfer.partial_blobs import PartialBlobs
 from gary.transfer.protocol import dial

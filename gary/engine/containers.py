@@ -6,22 +6,23 @@ import base64
 import contextlib
 import json
 import socket
-from collections.abc import Iterable, Iterator, Mapping
+import time
+from collections.abc import Callable, Iterable, Iterator
 from datetime import datetime
 from functools import cached_property
-from typing import Any, Final
+from itertools import groupby
+from operator import itemgetter
+from typing import Final
 from urllib.parse import urlencode
 
-from gary.transfer.api_versions import negotiate
-from gary.transfer.containers.channel import DATA_BYTES_MAX, STDERR, STDOUT
-from gary.transfer.containers.duplex_socket import DuplexSocket
-from gary.transfer.engine import REQUEST_S_MAX, EngineApi, EngineError, engine_errors
+from gary.engine.api_versions import negotiate
+from gary.engine.client import CHUNK_BYTES, REQUEST_S_MAX, EngineApi, EngineError, Json, engine_errors
+from gary.engine.duplex_socket import DuplexSocket
+from gary.engine.frames import STDOUT, Frames
 
 DETACH_KEYS: Final = "ctrl-^,ctrl-_,ctrl-],ctrl-^,ctrl-_,ctrl-]"
 """Keys that nobody types. Docker cannot turn detaching off, and with its default it would hold back each Ctrl-P."""
-_HEADER_BYTES: Final = 8
-
-Json = Mapping[str, Any]
+_POLL_S_MAX: Final = 0.1
 
 
 class Attachment:
@@ -29,6 +30,8 @@ class Attachment:
 
     def __init__(self, sock: socket.socket, *, is_terminal: bool) -> None:
         self.socket = DuplexSocket(sock)
+        self.has_unread_input = False
+        """Whether the end of the output has shown that the process left input unread."""
         self._is_terminal = is_terminal
         self._is_local = sock.family == socket.AF_UNIX
 
@@ -36,32 +39,14 @@ class Attachment:
         if not self._is_terminal:  # For a terminal, Docker would end the output too.
             self.socket.shut_down(socket.SHUT_WR)
 
-    def output(self) -> Iterator[tuple[int, bytearray]]:
+    def output(self) -> Iterator[tuple[int, bytes]]:
         """Yield ``STDOUT`` or ``STDERR`` with each piece of output. Pieces that arrive together are joined."""
-        buffer, header = memoryview(bytearray(DATA_BYTES_MAX)), bytearray()
-        stream, missing_bytes = STDOUT, 0
+        buffer, frames = memoryview(bytearray(CHUNK_BYTES)), Frames()
         while received := buffer[: self._receive_into(buffer)]:
-            if self._is_terminal:
-                yield STDOUT, bytearray(received)
-                continue
-            joined = bytearray()
-            while received:
-                count = min(len(received), missing_bytes or _HEADER_BYTES - len(header))
-                piece, received = received[:count], received[count:]
-                if missing_bytes:
-                    joined += piece
-                    missing_bytes -= count
-                    continue
-                header += piece
-                if len(header) == _HEADER_BYTES:
-                    following = STDOUT if header[0] == STDOUT else STDERR
-                    if joined and following != stream:
-                        yield stream, joined
-                        joined = bytearray()
-                    stream, missing_bytes, header = following, int.from_bytes(header[4:]), bytearray()
-            if joined:
-                yield stream, joined
-        if missing_bytes or header:
+            pieces = [(STDOUT, received)] if self._is_terminal else frames.feed(received)
+            for stream, group in groupby(pieces, itemgetter(0)):
+                yield stream, b"".join(piece for _, piece in group)
+        if frames.is_in_frame:
             raise EngineError("the container engine closed the connection in the middle of the output")
 
     @engine_errors()
@@ -71,7 +56,8 @@ class Attachment:
         except ConnectionResetError:
             if not self._is_local:
                 raise
-            return 0  # The process exited without reading all input. A Unix socket delivers the output before this.
+            self.has_unread_input = True
+            return 0  # A Unix socket delivers all output before it reports the reset.
 
 
 class ContainerApi(EngineApi):
@@ -89,60 +75,42 @@ class ContainerApi(EngineApi):
     @cached_property
     def _current_version(self) -> str:
         """The engine's newest API version if that is tested. ``/version`` is slow: it starts several programs."""
-        with self._request("GET", "/_ping", REQUEST_S_MAX) as answer:
+        with self.stream("GET", "/_ping") as answer:
             newest = answer.header("Api-Version")
         return newest if newest and negotiate({"ApiVersion": newest}) == newest else ""
 
+    @engine_errors()
     def inspect(self) -> Json:
-        return self._object(f"{self._path}/json")
+        return dict(self.query("GET", f"{self._path}/json"))
 
     @engine_errors()
     def is_rootless(self) -> bool:
         return "name=rootless" in (self._cached_get("/info").get("SecurityOptions") or ())
 
     def wait_until_stopped(self) -> None:
-        with self._request("POST", f"{self._path}/wait", None) as answer:
-            if not answer.read_all():
-                raise EngineError("the container engine closed the connection; check that it is running")
-
-    # Commands
-
-    @engine_errors()
-    def create_exec(self, options: Json) -> str:
-        return str(self._object(f"{self._path}/exec", "POST", {**options, "DetachKeys": DETACH_KEYS})["Id"])
-
-    def start_detached(self, id: str, *, is_terminal: bool) -> None:
-        self._post(f"/exec/{id}/start", {"Detach": True, "Tty": is_terminal})
-
-    @contextlib.contextmanager
-    def start_exec(self, id: str, *, is_terminal: bool) -> Iterator[Attachment]:
-        with self._upgrade(f"/exec/{id}/start", {"Detach": False, "Tty": is_terminal}) as sock:
-            yield Attachment(sock, is_terminal=is_terminal)
-
-    def inspect_exec(self, id: str) -> Json:
-        return self._object(f"/exec/{id}/json")
-
-    def resize(self, rows: int, columns: int, exec_id: str = "") -> None:
-        """Resize the terminal of a command, or else that of the container."""
-        self._post(f"{f'/exec/{exec_id}' if exec_id else self._path}/resize?h={rows}&w={columns}")
+        if not self.send("POST", f"{self._path}/wait", timeout_s=None):
+            raise EngineError("the container engine closed the connection; check that it is running")
 
     # The container's own process
 
     @contextlib.contextmanager
     def attach(self, *, has_input: bool, is_terminal: bool) -> Iterator[Attachment]:
         query = urlencode({"stream": 1, "stdin": int(has_input), "stdout": 1, "stderr": 1, "detachKeys": DETACH_KEYS})
-        with self._upgrade(f"{self._path}/attach?{query}", None) as sock:
+        with self.upgrade(f"{self._path}/attach?{query}", None) as sock:
             yield Attachment(sock, is_terminal=is_terminal)
 
+    def resize(self, rows: int, columns: int) -> None:
+        self.send("POST", f"{self._path}/resize?h={rows}&w={columns}")
+
     def kill(self, signal: str) -> None:
-        self._post(f"{self._path}/kill?signal={signal}")
+        self.send("POST", f"{self._path}/kill?signal={signal}")
 
     def events(self, inspected: Json) -> Iterator[tuple[str, Json]]:
         """Yield the action and attributes of each event since the inspected container was created, and of new ones."""
         with engine_errors():
             since = int(datetime.fromisoformat(inspected["Created"]).timestamp())
         query = urlencode({"since": since, "filters": json.dumps({"container": [self.container]})})
-        with self._request("GET", f"/events?{query}", None) as answer:
+        with self.stream("GET", f"/events?{query}", timeout_s=None) as answer:
             while line := answer.read_line():
                 with engine_errors():
                     event = json.loads(line)
@@ -155,7 +123,7 @@ class ContainerApi(EngineApi):
     def stat(self, path: str) -> Json | None:
         """Return the engine's description of ``path``, or None if it does not exist. A final link is not followed."""
         try:
-            with self._request("HEAD", self._archive(path), REQUEST_S_MAX) as answer:
+            with self.stream("HEAD", self._archive(path)) as answer:
                 encoded = answer.header("X-Docker-Container-Path-Stat")
         except EngineError as error:
             if error.status != 404:
@@ -164,24 +132,56 @@ class ContainerApi(EngineApi):
         return dict(json.loads(base64.urlsafe_b64decode(encoded)))  # Docker's and Podman's alphabets are both accepted.
 
     def read_archive(self, path: str) -> Iterator[bytes]:
-        with self._request("GET", self._archive(path), None) as answer:
-            while data := answer.read(DATA_BYTES_MAX):
+        with self.stream("GET", self._archive(path), timeout_s=None) as answer:
+            while data := answer.read():
                 yield data
 
     def extract_archive(self, directory: str, archive: Iterable[bytes]) -> None:
         """Extract a tar archive. The files get the owners that it names, not the container's user."""
         flags = "&noOverwriteDirNonDir=true&copyUIDGID=false"
-        with self._request("PUT", self._archive(directory) + flags, None, archive) as answer:
-            answer.read_all()
+        self.send("PUT", self._archive(directory) + flags, archive, timeout_s=None)
 
     def _archive(self, path: str) -> str:
         return f"{self._path}/archive?{urlencode({'path': path}, errors='surrogateescape')}"
 
-    @engine_errors()
-    def _object(self, target: str, method: str = "GET", body: Json | None = None) -> Json:
-        with self._request(method, target, REQUEST_S_MAX, body) as answer:
-            return dict(json.loads(answer.read_all()))
 
-    def _post(self, target: str, body: Json | None = None) -> None:
-        with self._request("POST", target, REQUEST_S_MAX, body) as answer:
-            answer.read_all()
+class Exec:
+    """A command in a container, as ``docker exec`` runs it: for ``gary exec``, hooks, and the dumps of backups.
+
+    ``options`` is the body of the engine's ``exec`` request. The constructor creates the command without starting it.
+    It and all methods raise ``EngineError``.
+    """
+
+    def __init__(self, engine: ContainerApi, options: Json, timeout_s: float = REQUEST_S_MAX) -> None:
+        self._engine = engine
+        self._is_terminal = bool(options.get("Tty"))
+        self._timeout_s = timeout_s
+        target, body = f"/containers/{engine.container}/exec", {**options, "DetachKeys": DETACH_KEYS}
+        with engine_errors():
+            self._path = f"/exec/{engine.query('POST', target, body, timeout_s)['Id']}"
+
+    def start_detached(self) -> None:
+        self._engine.send("POST", f"{self._path}/start", {"Detach": True, "Tty": self._is_terminal}, self._timeout_s)
+
+    @contextlib.contextmanager
+    def start(self) -> Iterator[Attachment]:
+        with self._engine.upgrade(f"{self._path}/start", {"Detach": False, "Tty": self._is_terminal}) as sock:
+            yield Attachment(sock, is_terminal=self._is_terminal)
+
+    @engine_errors()
+    def inspect(self) -> Json:
+        return dict(self._engine.query("GET", f"{self._path}/json", timeout_s=self._timeout_s))
+
+    def resize(self, rows: int, columns: int) -> None:
+        self._engine.send("POST", f"{self._path}/resize?h={rows}&w={columns}")
+
+    def exit_code(self, wait_s: float, check: Callable[[], None] = lambda: None) -> int | None:
+        """Poll for the exit code, or return None after ``wait_s``. ``check`` can end the wait by raising."""
+        deadline, pause_s = time.monotonic() + wait_s, 0.002
+        while time.monotonic() < deadline:
+            check()
+            state = self.inspect()
+            if not state.get("Running") and type(code := state.get("ExitCode")) is int:
+                return code
+            time.sleep(pause_s := min(_POLL_S_MAX, 2 * pause_s))
+        return None

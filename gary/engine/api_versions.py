@@ -1,4 +1,4 @@
-"""Negotiate the Docker Engine API version. No IO."""
+"""Negotiate the Docker Engine API version, and tell Podman from Docker. No IO."""
 
 from __future__ import annotations
 
@@ -16,11 +16,17 @@ def negotiate(version_info: Mapping[str, Any]) -> str:
     This is the newest tested version that the engine supports. If the engine supports no tested version, it is the
     engine's oldest version. Raises ``ValueError`` if the response has no valid version.
     """
-    capped = min(str(version_info.get("ApiVersion")), NEWEST_TESTED, key=_numbers)
-    return max(capped, str(version_info.get("MinAPIVersion") or capped), key=_numbers)
+    capped = min(str(version_info.get("ApiVersion")), NEWEST_TESTED, key=numbers)
+    return max(capped, str(version_info.get("MinAPIVersion") or capped), key=numbers)
 
 
-def _numbers(version: str) -> tuple[int, int]:
+def numbers(version: str) -> tuple[int, int]:
+    """Parse an API version such as ``1.41``. Raises ``ValueError``."""
     if not (matched := re.fullmatch(r"([0-9]+)\.([0-9]+)", version)):
         raise ValueError(f"invalid API version {version[:40]!r}: expected a number such as {NEWEST_TESTED}")
     return int(matched[1]), int(matched[2])
+
+
+def is_podman(version_info: Mapping[str, Any]) -> bool:
+    """Whether the response to ``GET /version`` comes from Podman."""
+    return any(component.get("Name") == "Podman Engine" for component in version_info.get("Components") or ())
