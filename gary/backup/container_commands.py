@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, suppress
 from typing import Final
 
@@ -14,7 +14,7 @@ from gary.engine.dialing import tls_context
 from gary.engine.frames import STDOUT
 from gary.engine.threads import EngineThreads
 
-_CHUNK_BYTES: Final = 1 << 18
+_CHUNK_BYTES: Final = 1 << 20
 _MESSAGE_BYTES_MAX: Final = 300
 _EXIT_TIMEOUT_S: Final = 30.0
 
@@ -55,7 +55,12 @@ class ContainerCommand:
                 attachment: Attachment = await threads.run(stack.enter_context, command.start())
                 feeding = asyncio.create_task(_feed(threads, attachment, source))
                 try:
-                    await self._copy_output(threads, attachment, sink)
+                    output = attachment.output()
+                    while data := await threads.run(self._read, output):
+                        self._output_bytes += len(data)
+                        if sink is not None:
+                            sink.write(data)
+                            await sink.drain()
                 finally:
                     attachment.socket.shut_down()
                     feeding.cancel()
@@ -71,22 +76,20 @@ class ContainerCommand:
             raise self._failure(f"the command exited with code {code}")
         return attachment
 
-    async def _copy_output(
-        self, threads: EngineThreads, attachment: Attachment, sink: asyncio.StreamWriter | None
-    ) -> None:
-        """Write the standard output to ``sink``, and keep the end of standard error."""
-        output = attachment.output()
+    def _read(self, output: Iterator[tuple[int, bytes]]) -> bytearray:
+        """Return a chunk of standard output, which is empty at its end. Keep the end of standard error."""
+        chunk = bytearray()
         try:
-            while piece := await threads.run(lambda: next(output, None)):
-                stream, data = piece
-                if stream != STDOUT:
+            for stream, data in output:
+                if stream == STDOUT:
+                    chunk += data
+                else:
                     self._errors = (self._errors + data)[-_MESSAGE_BYTES_MAX:]
-                elif sink is not None:
-                    self._output_bytes += len(data)
-                    sink.write(data)
-                    await sink.drain()
+                if len(chunk) >= _CHUNK_BYTES:  # Waking the event loop for each small piece would slow a dump down.
+                    break
         except EngineError as error:
             raise self._failure("the command's output was cut off") from error
+        return chunk
 
     def _failure(self, message: str) -> DataError:
         said = " ".join(self._errors.decode(errors="replace").split())
