@@ -22,6 +22,7 @@ from collections import defaultdict
 from collections.abc import Callable, Container, Iterable, Iterator
 from typing import Final
 
+from gossip.backoff import Backoff
 from gossip.config import SwimConfig
 from gossip.digest import BUCKETS, Digest, Fact
 from gossip.directory import Directory, Publication
@@ -71,6 +72,7 @@ class AntiEntropy:
         self._counters = counters
         self._expelled = expelled
         self._claim_about = claim_about
+        self._backoff = Backoff(config.sync_interval_s, config.sync_interval_max_s)
         self._interval_s = config.sync_interval_s
         self._not_before = float("-inf")
         self._started_at = float("-inf")
@@ -143,7 +145,7 @@ class AntiEntropy:
             return
         self._started_at = now
         self._not_before = now + self._interval_s
-        self._interval_s = min(self._interval_s * 2, self._config.sync_interval_max_s)
+        self._interval_s = self._backoff.after(self._interval_s)
         self._counters["syncs_started"] += 1
         self._outbox.send(peer, Lane.BULK, Buckets(self._digest.buckets))
 

@@ -17,6 +17,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from gossip.backoff import Backoff
 from gossip.config import SwimConfig
 from gossip.effects import Forgotten, JoinFailed, JoinFailure, TimerKind
 from gossip.membership import Membership
@@ -65,6 +66,7 @@ class Joiner:
         self._seeks_until = 0.0
         self._is_rejoining = False
         self._rejoin_number = rng.getrandbits(62)
+        self._backoff = Backoff(config.join_retry_s, _REJOIN_INTERVAL_MAX_S, _REJOIN_GROWTH)
         self._rejoin_interval_s = config.join_retry_s
 
     def begin(self, address: str, now: float) -> None:
@@ -188,7 +190,7 @@ class Joiner:
                 self._ping(Peer("", seed.address), self._outbox.now)
         interval_s = self._rejoin_interval_s if self._is_rejoining else _SEEK_INTERVAL_S
         self._outbox.arm(TimerKind.REJOIN, interval_s * self._rng.uniform(0.75, 1.25))
-        self._rejoin_interval_s = min(self._rejoin_interval_s * _REJOIN_GROWTH, _REJOIN_INTERVAL_MAX_S)
+        self._rejoin_interval_s = self._backoff.after(self._rejoin_interval_s)
 
     def disregard(self, node: str) -> None:
         """Remove ``node`` from the peers that this node tries to rejoin through."""

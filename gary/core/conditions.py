@@ -14,12 +14,12 @@ from gary.core.clock import Clock
 from gary.core.path_reports import NO_REPORT, PathReport
 from gary.host_faults import HostFault
 from gary.identity import NodeId
+from gossip.backoff import Backoff
 
 FLAPPING_S = 180.0
 """A fault that returns within this time stays published for a *hold time* after its checks pass again."""
-HOLD_S_MIN = 10.0
-HOLD_S_MAX = 160.0
-"""The hold time doubles with each return, up to this limit."""
+HOLD = Backoff(10.0, 160.0)
+"""The hold time doubles with each return."""
 LASTING_S = 5.0
 """A replica moves only after its host's fault has been known for this long."""
 MOVES_AT_ONCE = 10
@@ -72,7 +72,7 @@ class Conditions:
         if error:
             if not history.errors:
                 is_flapping = fault in self.errors or self._clock.now < history.ended_at + FLAPPING_S
-                history.hold_s = min(HOLD_S_MAX, max(HOLD_S_MIN, 2 * history.hold_s)) if is_flapping else 0.0
+                history.hold_s = HOLD.after(history.hold_s) if is_flapping else 0.0
                 self._clock.forget(history.timer)
             self.errors[fault] = history.errors[source] = error
             self._publish()

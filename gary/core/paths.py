@@ -23,12 +23,12 @@ from gary.core.path_repairs import Reports, is_blocked
 from gary.core.path_reports import NO_REPORT, PEERS_MAX, PathReport
 from gary.host_faults import HostFault
 from gary.identity import NodeId
+from gossip.backoff import Backoff
 
 PROBES_SINCE: Final = 7
 """The data format of the first Gary version that answers probes."""
-RECOVERY_S: Final = 5.0
+RECOVERY: Final = Backoff(5.0, 80.0)
 """How long a path must be better before it is used. This doubles each time that it fails again within ``STABLE_S``."""
-RECOVERY_S_MAX: Final = 80.0
 STABLE_S: Final = 300.0
 LINGER_S: Final = 3.0
 """How long probes continue after a peer's agent has died, while this node finds out whether its host is up."""
@@ -47,14 +47,14 @@ class _Path:
     """The assessment of one path. ``size_bytes`` is the largest packet that it is trusted to carry."""
 
     size_bytes: int
-    recovery_s: float = RECOVERY_S
+    recovery_s: float = RECOVERY.first_s
     recovers_at: float = math.inf
     recovered_at: float = -math.inf
 
     def observe(self, size_bytes: int, now: float) -> None:
         if size_bytes < self.size_bytes:
             is_flapping = now < self.recovered_at + STABLE_S
-            self.recovery_s = min(2 * self.recovery_s, RECOVERY_S_MAX) if is_flapping else RECOVERY_S
+            self.recovery_s = RECOVERY.after(self.recovery_s) if is_flapping else RECOVERY.first_s
         if size_bytes <= self.size_bytes:
             self.size_bytes, self.recovers_at = size_bytes, math.inf
         elif now >= self.recovers_at:

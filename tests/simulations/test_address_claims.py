@@ -7,7 +7,7 @@ from itertools import pairwise
 
 import pytest
 
-from gary.core.floating.claim_command import REPEAT_S, RETRY_S_MAX
+from gary.core.floating.claim_command import REPEAT_S, RETRY
 from gary.spec import Origin, Service
 from simulations.content.images import make_image
 from tests.simulations.floating import ADDRESS, Site, service, shop
@@ -115,7 +115,7 @@ def test_a_failing_claim_is_a_problem_and_is_retried_with_backoff_and_without_wr
     assert site.changes() == changes
     assert pauses_s(site) == pytest.approx([2, 4, 8, 16, 32, 60, 60], abs=2)
     site.cluster.provider.refused.clear()
-    site.settle(RETRY_S_MAX + 5.0)
+    site.settle(RETRY.max_s + 5.0)
 
 
 def test_claims_that_fail_on_all_hosts_cause_no_writes() -> None:
@@ -128,7 +128,7 @@ def test_claims_that_fail_on_all_hosts_cause_no_writes() -> None:
     assert (site.changes(), len(site.problems())) == (changes, 3)
     assert len(site.cluster.provider.claims) < 30
     site.cluster.provider.refused.clear()
-    site.settle(RETRY_S_MAX + 10.0)
+    site.settle(RETRY.max_s + 10.0)
 
 
 def test_a_claim_that_hangs_is_stopped_at_its_timeout() -> None:

@@ -21,11 +21,11 @@ from gary.identity import NodeId
 from gary.reasons import waiting_for
 from gary.spec.pins import Origin
 from gary.transfer.base import Content, Image, Source
+from gossip.backoff import Backoff
 
 HEAD_START_S = 1.0
 """How long a registry pull runs before peers are tried as well."""
-PAUSE_S_MIN = 0.25
-PAUSE_S_MAX = 30.0
+BACKOFF = Backoff(0.25, 30.0)
 FAILING_AFTER_ATTEMPTS = 2
 FAILING_AFTER_S = 5.0
 """How long attempts must fail without progress before this host lets another node take over."""
@@ -50,7 +50,7 @@ class _RetryState:
     """The failures and backoff of a download. ``best_bytes`` is the most that has been downloaded so far."""
 
     tried: list[NodeId] = field(default_factory=list)
-    pause_s: float = PAUSE_S_MIN
+    pause_s: float = BACKOFF.first_s
     retry_at_s: float = 0.0
     failures: int = 0
     failing_since_s: float = math.inf
@@ -151,7 +151,7 @@ class Download:
         self.presence, self.seen_at_s, self._inspect_error = presence, self._node.clock.now, error
         retry = self._retry
         if presence.stored_bytes > retry.best_bytes:
-            retry.best_bytes, retry.failures, retry.pause_s = presence.stored_bytes, 0, PAUSE_S_MIN
+            retry.best_bytes, retry.failures, retry.pause_s = presence.stored_bytes, 0, BACKOFF.first_s
         waiting, self._after_check = self._after_check, []
         for then in waiting:
             then()
@@ -172,7 +172,7 @@ class Download:
 
     def reset_backoff(self) -> None:
         """Allow the next download attempt at once, because a source may have become available."""
-        self._retry.retry_at_s, self._retry.pause_s = 0.0, PAUSE_S_MIN
+        self._retry.retry_at_s, self._retry.pause_s = 0.0, BACKOFF.first_s
 
     def reset_failures(self) -> None:
         """Reset the failure count and backoff, so that a new deploy retries a failed download."""
@@ -249,7 +249,7 @@ class Download:
         if not self._is_pulling and not self._pull():
             self._count_failure()
         self._pause(retry.pause_s)
-        retry.pause_s = min(PAUSE_S_MAX, 2 * retry.pause_s)
+        retry.pause_s = BACKOFF.after(retry.pause_s)
 
     def _count_failure(self) -> None:
         retry, now = self._retry, self._node.clock.now

@@ -15,12 +15,13 @@ from functools import partial
 from gary.core.content.artifacts import Artifact, artifacts_of, copy_candidates
 from gary.core.content.node_interface import ContentNode
 from gary.core.content.peer_requests import Holding, Holdings, PeerRequests
-from gary.core.content.pull_and_fetch_retries import PAUSE_S_MAX, PAUSE_S_MIN
+from gary.core.content.pull_and_fetch_retries import BACKOFF
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.scheduling.assignment import resilience
 from gary.identity import NodeId
+from gossip.backoff import Backoff
 
-LEAVING_PAUSE_S_MAX = 2.0
+LEAVING_BACKOFF = Backoff(BACKOFF.first_s, 2.0)
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,7 +100,7 @@ class Copies:
         if inputs != self._inputs:
             self._inputs, self._is_settled = inputs, not inputs.artifacts
             if inputs.artifacts:
-                self._count(inputs, PAUSE_S_MIN)
+                self._count(inputs, BACKOFF.first_s)
             else:
                 self.to_fetch = frozenset()
         return self._is_settled
@@ -108,7 +109,7 @@ class Copies:
         if inputs is self._inputs:
             keys = sorted({key for artifact in inputs.artifacts for key in artifact})
             # Never on the first count, or two failing nodes would make each other recount forever.
-            recount = pause_s > PAUSE_S_MIN and any(self._own.get(key) is Holding.FAILING for key in self.to_fetch)
+            recount = pause_s > BACKOFF.first_s and any(self._own.get(key) is Holding.FAILING for key in self.to_fetch)
             PeerRequests(self._node, self._deployment).survey(
                 keys, partial(self._on_answers, inputs, pause_s), recount=recount
             )
@@ -126,8 +127,8 @@ class Copies:
         self.to_fetch = frozenset(key for part in shares for key in part.keys)
         self._is_settled = not any(part.is_open for part in shares) and not self._misses_any(inputs, all_answers)
         if not self._is_settled:
-            longest_s = LEAVING_PAUSE_S_MAX if here.advertising.is_leaving else PAUSE_S_MAX
-            here.clock.after(pause_s, lambda now: self._count(inputs, min(longest_s, 2 * pause_s)))
+            backoff = LEAVING_BACKOFF if here.advertising.is_leaving else BACKOFF
+            here.clock.after(pause_s, lambda now: self._count(inputs, backoff.after(pause_s)))
         here.evaluate(self._deployment.id)
 
     def _misses_any(self, inputs: _CountInputs, answers: Mapping[NodeId, Holdings]) -> bool:

@@ -12,11 +12,11 @@ from gary.core.deployments.jobs.one_off_plans import as_one_off
 from gary.core.deployments.jobs.one_offs import OneOff, OneOffPlan, OneOffStage
 from gary.core.moves.node_interface import MovingNode
 from gary.spec import Service
+from gossip.backoff import Backoff
 
 TIMEOUT_S = 60.0
 """The time limit of a run, unless its service has ``x-gary.timeout``. It includes fetching the image."""
-RETRY_S_MIN = 2.0
-RETRY_S_MAX = 60.0
+RETRY = Backoff(2.0, 60.0)
 REPEAT_S = 300.0
 REPEAT_S_MIN = 5.0
 """The pause before a run that a change of the members causes. Providers limit the rate of requests."""
@@ -134,7 +134,7 @@ class ClaimCommand:
     def _finish(self, run: _Run, failure: str) -> None:
         here, container = self._node, run.container.container
         run.failure = failure
-        self._retry_s = min(RETRY_S_MAX, max(RETRY_S_MIN, 2 * self._retry_s)) if failure else 0.0
+        self._retry_s = RETRY.after(self._retry_s) if failure else 0.0
         if failure:
             self._due_at = here.clock.now + self._retry_s
             here.counters["address_claims_failed"] += 1

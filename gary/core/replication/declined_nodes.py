@@ -15,9 +15,9 @@ from typing import Any
 from gary.core.replication.node_interface import CHECK_REPLICATION
 from gary.core.replication.participant import Participant
 from gary.identity import NodeId
+from gossip.backoff import Backoff
 
-PAUSE_S = 60.0
-PAUSE_S_MAX = 600.0
+PAUSE = Backoff(60.0, 600.0)
 """How long a node is not asked again. The time doubles with each failure."""
 POLL_S = 10.0
 POLLED_MAX = 16
@@ -51,7 +51,7 @@ class DeclinedNodes:
         self._failures = {n: failure for n, failure in self._failures.items() if n in alive or now < failure.until}
         failure = self._failures.setdefault(node, _Failure())
         if now >= failure.until:
-            failure.pause_s = min(PAUSE_S_MAX, max(PAUSE_S, 2 * failure.pause_s))
+            failure.pause_s = PAUSE.after(failure.pause_s)
             failure.reason, failure.until = reason, now + failure.pause_s
 
     def forget(self, node: NodeId) -> None:
@@ -77,7 +77,7 @@ class DeclinedNodes:
         if not isinstance(problems, list | tuple):
             self._group.here.counters["messages_malformed"] += 1
         elif failure.reason in problems:
-            failure.may_be_repaired, failure.until = True, now + PAUSE_S
+            failure.may_be_repaired, failure.until = True, now + PAUSE.first_s
         elif failure.may_be_repaired:
             # A poll cannot see every cause, such as a full disk. Such a cause gets only this one early attempt.
             failure.may_be_repaired, failure.until, failure.pause_s = False, now, 0.0

@@ -11,6 +11,7 @@ from gary.core.io_requests import IoRequest
 from gary.core.replication.node_interface import ReplicatingNode
 from gary.core.snapshot_requests import ImportData, OpenStore
 from gary.data.snapshots import LIVE, Store, StoreContents
+from gossip.backoff import Backoff
 
 RETRY_S = 5.0
 RETRY_S_MAX = 15.0
@@ -126,7 +127,7 @@ class LocalStore:
 
     def record_failure(self, kind: type, reason: str, first_pause_s: float = RETRY_S) -> None:
         now, (_, pause_s) = self._node.clock.now, self._retries.get(kind, (0.0, 0.0))
-        pause_s = min(RETRY_S_MAX, max(first_pause_s, 2 * pause_s))
+        pause_s = Backoff(first_pause_s, RETRY_S_MAX).after(pause_s)
         self._retries[kind] = now + pause_s, pause_s
         if self.errors.get(kind) != reason:
             self._report(reason)

@@ -25,6 +25,7 @@ from gary.core.replication.participant import Participant
 from gary.core.snapshot_requests import StartFromSnapshot
 from gary.identity import NodeId
 from gary.spec import Partition
+from gossip.backoff import Backoff
 
 NOTICE_S = 10.0
 """How long a fault must last. Half of it is enough if the engine answers and the services do not run."""
@@ -36,8 +37,7 @@ LAST_WRITES_S = 60.0
 """The limit for stopping the services and sending the final snapshot."""
 TAKEOVER_S = 3 * WAIT_S
 """How long the home waits for a holder to take over, before it serves again as well as it can."""
-PAUSE_S = 30.0
-PAUSE_S_MAX = 600.0
+PAUSE = Backoff(30.0, 600.0)
 """The pause between two attempts of one node. It doubles for each cause that returns within the longest pause."""
 AT_ONCE_MAX = 4
 """How many of a node's groups send their data at the same time, unless their leases are ending."""
@@ -129,9 +129,9 @@ class Resignation:
         if self._attempt is not None:
             self._drop_flush(self._attempt)
             group.is_resigning = False
-            self._pauses = {cause: last for cause, last in self._pauses.items() if group.now < last[1] + PAUSE_S_MAX}
+            self._pauses = {cause: last for cause, last in self._pauses.items() if group.now < last[1] + PAUSE.max_s}
             last = self._pauses.get(self._attempt.cause.reason)
-            pause_s = PAUSE_S if last is None else min(PAUSE_S_MAX, 2 * last[0])
+            pause_s = PAUSE.first_s if last is None else PAUSE.after(last[0])
             self._pauses[self._attempt.cause.reason], self._ended_at = (pause_s, group.now + pause_s), group.now
             group.wake(group.now)
         self._attempt, self._faulty_since, self.waiting, group.intent = None, None, "", Intent.STAYS
@@ -166,7 +166,7 @@ class Resignation:
         is_urgent = len(group.record.all_voters) > 1 and not group.now + 2 * RENEW_S < self._lease.until
         is_urgent = is_urgent and bool(group.state_failure or self._lease.error or home.data_failure())
         notice_s = NOTICE_S / 2 if self._can_hand_over() and not (is_start_failure or group.is_running()) else NOTICE_S
-        not_before = max(self._ended_at + PAUSE_S, self._pauses.get(cause.reason, (0.0, -math.inf))[1])
+        not_before = max(self._ended_at + PAUSE.first_s, self._pauses.get(cause.reason, (0.0, -math.inf))[1])
         due_at = self._faulty_since + RENEW_S if is_urgent else max(self._faulty_since + notice_s, not_before)
         is_free = not ((home.is_operating or group.is_exiting) and self._can_hand_over())
         if not group.is_due(due_at) or not is_free or (is_urgent and self._has_just_ended()):
@@ -188,7 +188,7 @@ class Resignation:
 
     def _has_just_ended(self) -> bool:
         """Whether the voters have had no time for an election since the last attempt postponed it."""
-        return self._group.now < self._ended_at + PAUSE_S
+        return self._group.now < self._ended_at + PAUSE.first_s
 
     def _successors(self, attempt: _Attempt) -> list[NodeId]:
         """Return the holders that would serve better, best first."""

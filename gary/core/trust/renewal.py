@@ -19,12 +19,11 @@ from gary.core.trust.ledger_entries import BadStatement
 from gary.core.trust.node_interface import TrustNode
 from gary.core.trust.state import Tls
 from gary.identity import NodeId
+from gossip.backoff import Backoff
 from gossip.transport import Credentials
 
 RETRY_S = 2.0
-ASK_NEXT_S = 0.5
-ASK_NEXT_GROWTH = 1.1
-ASK_NEXT_MAX_S = 30.0
+ASK_NEXT = Backoff(0.5, 30.0, factor=1.1)
 """The backoff before asking another node. It grows, because no live node may have the CA key."""
 FAILED_RETRY_S = 60.0
 SPREAD_S = 0.05
@@ -44,7 +43,7 @@ class Renewal:
         self._keys: Keys | None = None
         self._is_making_keys = False
         self._asked: NodeId = ""
-        self._ask_next_s = ASK_NEXT_S
+        self._ask_next_s = ASK_NEXT.first_s
 
     # Scheduling
 
@@ -59,7 +58,7 @@ class Renewal:
 
     def root_changed(self, *, is_urgent: bool) -> None:
         """Schedule a certificate renewal after a random delay, because the root CA was rotated."""
-        self._ask_next_s = ASK_NEXT_S
+        self._ask_next_s = ASK_NEXT.first_s
         spread_s = min(SPREAD_URGENT_MAX_S if is_urgent else SPREAD_MAX_S, SPREAD_S * len(self._node.cluster.alive))
         self._schedule_check(self._node.rng.uniform(0.0, spread_s))
 
@@ -160,7 +159,7 @@ class Renewal:
         here = self._node
         if rejection.others_may:
             self._schedule_check(self._ask_next_s * here.rng.uniform(0.75, 1.25))
-            self._ask_next_s = min(self._ask_next_s * ASK_NEXT_GROWTH, ASK_NEXT_MAX_S)
+            self._ask_next_s = ASK_NEXT.after(self._ask_next_s)
         else:
             here.events.tell(
                 "trust",

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from gary.core.clock import Clock
 from gary.core.conditions import (
     FLAPPING_S,
-    HOLD_S_MAX,
+    HOLD,
     LASTING_S,
     MOVE_INTERVAL_S,
     MOVES_AT_ONCE,
@@ -61,7 +61,7 @@ def test_a_fault_is_published_while_any_check_finds_it_and_then_ends(steps: list
         host.conditions.report(FAULT, error, source)
         host.wait(wait_s)
         assert host.conditions.is_failing(FAULT) == any(found.values())
-    host.wait(HOLD_S_MAX)
+    host.wait(HOLD.max_s)
     assert bool(host.conditions.faults) == any(found.values())
 
 

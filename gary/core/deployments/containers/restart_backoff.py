@@ -12,14 +12,13 @@ from dataclasses import dataclass, replace
 from gary import frozen_text, reasons
 from gary.runtime.base import Container, ContainerState, Health
 from gary.spec import RestartCondition, RestartPolicy
+from gossip.backoff import Backoff
 
 SETTLE_S = 1.0
 """A container without a health check is healthy when it has run for this long."""
 BACKOFF_S_MAX = 300.0
 """The limit for doubling the restart delay. A configured delay that is already longer is used as it is."""
 DELAY_S_MIN = 0.1
-DOUBLINGS_MAX = 12
-"""Enough doublings to take the minimum delay past the maximum. Without a limit, the float would overflow."""
 STEADY_S = 10.0
 """The failure count is reset once a container has been healthy this long, or as long as its last backoff."""
 SHUTDOWN_S = 15.0
@@ -58,9 +57,8 @@ class RestartState:
 
 def backoff_s(policy: RestartPolicy, failures: int) -> float:
     """Return the restart delay after ``failures`` consecutive failures. It doubles with each one, up to a limit."""
-    doublings = min(max(1, failures) - 1, DOUBLINGS_MAX)
     delay_s = max(DELAY_S_MIN, policy.delay_s)
-    return float(max(delay_s, min(BACKOFF_S_MAX, delay_s * 2**doublings)))
+    return float(max(delay_s, Backoff(delay_s, BACKOFF_S_MAX).nth(failures)))
 
 
 def failed(

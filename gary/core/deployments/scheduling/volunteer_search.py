@@ -55,11 +55,11 @@ from gary.core.messages import Acceptance, CallForVolunteers, ContactAnswer, Off
 from gary.core.node_profile import MEMORY_STEP_BYTES
 from gary.identity import WITNESS, DeploymentId, Generation, NodeId, Slot, rendezvous, service_of
 from gary.spec import Service, needs_network
+from gossip.backoff import Backoff
 
 NOTHING_DUE_S = 3600.0
 """The wake-up interval when nothing is pending. The deployment is evaluated more often than this anyway."""
-BACKOFF_S_MIN = 0.5
-BACKOFF_S_MAX = 300.0
+BACKOFF = Backoff(0.5, 300.0)
 FAILED_S = 300.0
 """For this long after a service has failed permanently on a node, that node is the last choice for its replicas."""
 SILENT_SEARCHES_MAX = 3
@@ -523,9 +523,8 @@ class Recruitment:
         if is_complete and self._begin_last_resort(view, unplaced):
             return
         if is_unsatisfied:
-            backoff = min(BACKOFF_S_MAX, BACKOFF_S_MIN * 2**self._attempts)
-            self._attempts = min(self._attempts + 1, 20)
-            self._not_before = now + backoff * self._node.rng.uniform(0.75, 1.25)
+            self._attempts += 1
+            self._not_before = now + BACKOFF.nth(self._attempts) * self._node.rng.uniform(0.75, 1.25)
 
     def _begin_last_resort(self, view: ClusterView, unplaced: Sequence[Vacancy]) -> bool:
         """Let the nodes that declined ``unplaced`` be invited again. Return whether a second search is due now."""
