@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 from asyncio.subprocess import PIPE, Process
 
+from gary.child_processes import start_module
 from gary.core.certificate_requests import LENGTH_SIZE_BYTES, MESSAGE_SIZE_BYTES_MAX, decode_answer, encode
 from gary.core.io_requests import IoRequest, T
 from gary.errors import GaryError
-from gary.python_subprocess import module_command
 
 IDLE_S = 5.0
 """How long the idle child process waits for more requests. Nodes often join a cluster in quick succession."""
@@ -51,9 +51,7 @@ class CertificateIssuer:
 
     async def _exchange(self, request: bytes) -> bytes:
         if self._child is None or self._child.returncode is not None:
-            self._child = await asyncio.create_subprocess_exec(
-                *module_command("gary.daemon.certificates"), stdin=PIPE, stdout=PIPE
-            )
+            self._child = await start_module("gary.daemon.certificates", stdin=PIPE, stdout=PIPE)
         assert self._child.stdin is not None
         assert self._child.stdout is not None
         self._child.stdin.write(request)

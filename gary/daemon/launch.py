@@ -10,14 +10,14 @@ import importlib
 import os
 import ssl
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from types import ModuleType
 
 from gary.config import decode
 from gary.daemon.log_format import print_startup_error
 from gary.errors import ConfigError
+from gary.pinned_code import PinnedCode
 
 
 def main() -> int:
@@ -27,32 +27,11 @@ def main() -> int:
     except ConfigError as error:
         print_startup_error(str(error), "do not run this module directly; start the agent with 'gary agent'")
         return 2
+    PinnedCode.pin()
     load()
     from gary.daemon.daemon import run
 
-    sys.meta_path.insert(0, UpgradeGuard(Path(__file__).parents[1] / "__init__.py"))
     return run(config)
-
-
-class UpgradeGuard:
-    """An import hook that refuses to load command handlers after another version has replaced Gary's files.
-
-    They would not fit the modules that are already loaded. ``version_file`` is the source file with the version.
-    """
-
-    def __init__(self, version_file: Path) -> None:
-        self._version_file = version_file
-        self._at_start = version_file.read_bytes()
-
-    def find_spec(self, name: str, path: Sequence[str] | None, target: ModuleType | None = None, /) -> None:
-        if not name.startswith("gary.core.commands."):
-            return
-        try:
-            current = self._version_file.read_bytes()
-        except OSError as error:
-            raise ImportError(f"cannot read {self._version_file}: {error.strerror}") from error
-        if current != self._at_start:
-            raise ImportError("another version of Gary was installed after the agent started")
 
 
 def load() -> None:

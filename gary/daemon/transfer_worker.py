@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import pickle
+from asyncio.subprocess import PIPE
 from collections import Counter
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 
-from gary.python_subprocess import module_command
+from gary.child_processes import start_module
 from gary.transfer.base import Ticket
 from gary.transfer.errors import TransferFailed
 from gary.transfer.ipc import LENGTH_BYTES, Get, Report, Setup, WorkerRequest, framed
@@ -59,9 +60,7 @@ class TransferWorkerProcess:
 
     async def _start(self) -> asyncio.StreamWriter:
         await self.close()
-        process = await asyncio.create_subprocess_exec(
-            *module_command("gary.transfer.worker"), stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE
-        )
+        process = await start_module("gary.transfer.worker", stdin=PIPE, stdout=PIPE)
         assert process.stdin is not None
         self._counters["couriers_started"] += 1
         self._pipe = process.stdin

@@ -9,6 +9,7 @@ a long-lived application. The fifth creates an application with a new name, netw
 from __future__ import annotations
 
 import argparse
+import os
 import sys
 import time
 from functools import partial
@@ -42,9 +43,14 @@ def deploy(hosts: Cluster, number: int) -> None:
         first.agent.gary("remove", f"preview{number}")
 
 
+def open_files(pid: int) -> int:
+    """Count the descriptors of a process, without those of the agent's pinned code."""
+    return sum(not os.path.realpath(path).endswith((".py", ".so")) for path in Path(f"/proc/{pid}/fd").iterdir())
+
+
 def usage(host: Host) -> dict[str, float]:
     memory = sum_by_program([host], resident_mb)
-    descriptors = sum_by_program([host], lambda pid: len(list(Path(f"/proc/{pid}/fd").iterdir())))
+    descriptors = sum_by_program([host], open_files)
     state = host.machine.run(["du", "--summarize", "--bytes", str(host.agent.directory)])
     return {
         "agent, MB": memory[AGENT],

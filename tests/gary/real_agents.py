@@ -25,10 +25,11 @@ WAIT_S = 30.0
 class RealAgent:
     """A context manager that runs an agent. The agent writes only under ``directory``; its state is in ``state_dir``.
 
-    ``port`` is the port of the probe lane. The bulk lane uses the next port.
+    ``port`` is the port of the probe lane. The bulk lane uses the next port. The agent imports its packages from
+    ``installed``, if they are there.
     """
 
-    def __init__(self, directory: Path, *flags: str, umask: int = 0o022) -> None:
+    def __init__(self, directory: Path, *flags: str, umask: int = 0o022, installed: Path = REPOSITORY) -> None:
         self.directory = directory
         self.state_dir = directory / "state"
         self.log = directory / "log"
@@ -37,6 +38,7 @@ class RealAgent:
         self.client = Client(self.state_dir / "agent.sock", directory / "home" / ".config" / "gary" / "operator.key")
         self._flags = flags
         self._umask = umask
+        self._installed = installed
         self._process: subprocess.Popen[bytes] | None = None
 
     @property
@@ -62,7 +64,7 @@ class RealAgent:
                 stdout=log,
                 stderr=log,
                 env=self.environment(),
-                cwd=REPOSITORY,
+                cwd=self._installed,
                 umask=self._umask,
                 start_new_session=True,
             )

@@ -1,4 +1,4 @@
-"""Tests that the agent loads a feature only when it is used, and of what happens if it cannot load one.
+"""Tests that the agent loads a feature only when it is used.
 
 A test that looks at imports uses its own process, because imports cannot be undone.
 """
@@ -12,8 +12,6 @@ import textwrap
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
-
-import pytest
 
 from gary.api.routes import ROUTES
 from gary.core.commands import operations
@@ -38,9 +36,7 @@ UNUSED = {
 def _result_with_agent(code: str) -> Any:
     """Run ``code`` in a new process beside the daemon ``agent``, and return the value that it gives to ``result``."""
     program = f"""
-import asyncio, json, pathlib, sys
-from gary.daemon.launch import UpgradeGuard
-from gary.errors import CommandError
+import asyncio, json, sys
 from tests.gary.daemon.test_daemon import answer, daemon, program, slot_after
 
 async def main():
@@ -66,32 +62,6 @@ def test_a_plain_deploy_and_its_status_load_no_other_feature() -> None:
     """)
     assert "gary.core.commands.status" in loaded
     assert UNUSED & set(loaded) == set()
-
-
-@pytest.mark.parametrize(
-    ("change", "reason"),
-    [("write_text('0.2.0')", "another version of Gary was installed"), ("unlink()", "No such file or directory")],
-)
-def test_a_command_fails_clearly_while_the_files_of_the_agent_are_replaced(
-    tmp_path: Path, change: str, reason: str
-) -> None:
-    code, message, version, listing = _result_with_agent(f"""
-        file = pathlib.Path({str(tmp_path / "version")!r})
-        file.write_text("0.1.0")
-        sys.meta_path.insert(0, UpgradeGuard(file))
-        file.{change}
-        try:
-            await answer(agent, "ps", {{}})
-        except CommandError as error:
-            result = [error.code, error.message, await answer(agent, "version", {{}})]
-        file.write_text("0.1.0")
-        result.append(await answer(agent, "ps", {{}}))
-    """)
-    assert code == "unavailable"
-    assert message.startswith("the agent on node-1 cannot load the code for this command")
-    assert reason in message
-    assert version["version"]
-    assert listing["deployments"] == []
 
 
 def test_the_handler_of_every_operation_can_be_loaded() -> None:
