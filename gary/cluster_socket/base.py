@@ -4,6 +4,10 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+CONTROL_NAME = "control.sock"
+"""The socket to which agents connect, beside the one that containers mount."""
+COUNTERS = ("connections_refused", "requests_refused")
+
 Pairs = tuple[tuple[str, str], ...]
 
 

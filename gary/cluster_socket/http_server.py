@@ -12,7 +12,6 @@ import select
 import socket
 import threading
 import time
-from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -42,10 +41,10 @@ DISCARDED_BYTES_MAX: Final = 1 << 20
 
 
 class HttpServer:
-    """``counters`` counts the refused requests and connections."""
+    """``count`` is called with the name of a counter for each refused request and connection."""
 
-    def __init__(self) -> None:
-        self.counters: Counter[str] = Counter()
+    def __init__(self, count: Callable[[str], None]) -> None:
+        self.count = count
         self.changed = threading.Condition()
         self.listing: Listing | None = None
         self.recent: Listing | None = None
@@ -73,7 +72,7 @@ class HttpServer:
         if self._free.acquire(blocking=False):
             threading.Thread(target=self._handle, args=(connection,), daemon=True).start()
         else:
-            self.counters["connections_refused"] += 1
+            self.count("connections_refused")
             connection.close()
 
     def _handle(self, connection: socket.socket) -> None:
@@ -165,7 +164,7 @@ class _Handler(BaseHTTPRequestHandler):
 
     def _refuse(self, status: int, message: str) -> None:
         if status != 404:
-            self._server.counters["requests_refused"] += 1
+            self._server.count("requests_refused")
         self._send(status, json.dumps({"message": message}).encode())
 
     def _send(self, status: int, body: bytes, content_type: str = "application/json") -> None:
@@ -180,4 +179,4 @@ class _Handler(BaseHTTPRequestHandler):
         self.end_headers()
 
     def log_message(self, format: str, *args: Any) -> None:
-        """Log nothing, so that a client cannot fill the disk. The counters show refusals."""
+        """Log nothing, so that a client cannot fill the memory. The counters show refusals."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
@@ -14,7 +13,7 @@ from gary.runtime.base import StartRequest
 from gary.spec import Mount, MountType
 
 if TYPE_CHECKING:
-    from gary.cluster_socket.supervisor import SocketSupervisor
+    from gary.cluster_socket.supervisor import ClusterSocketServers
 
 
 class HostSockets:
@@ -22,23 +21,27 @@ class HostSockets:
 
     def __init__(self, root: Path) -> None:
         self._root = root
-        self._supervisor: SocketSupervisor | None = None
+        self._servers: ClusterSocketServers | None = None
 
     def counters(self) -> Mapping[str, int]:
-        return {} if self._supervisor is None else dict(self._supervisor.counters)
+        return {} if self._servers is None else dict(self._servers.counters)
 
     async def answer(self, request: ServeSockets) -> Mapping[str, str | IoFailure]:
-        if self._supervisor is None:
+        if self._servers is None:
             if not request.listings and not any(self._root.glob("*")):
                 return {}
-            from gary.cluster_socket.supervisor import SocketSupervisor
+            from gary.cluster_socket.supervisor import ClusterSocketServers
 
-            self._supervisor = SocketSupervisor(self._root)
-        served = await asyncio.to_thread(self._supervisor.serve, request.listings)
+            self._servers = ClusterSocketServers(self._root)
+        served = await self._servers.serve(request.listings)
         return {
             key: IoFailure(f"cannot serve a cluster socket: {found}") if isinstance(found, OSError) else found
             for key, found in served.items()
         }
+
+    async def close(self) -> None:
+        if self._servers is not None:
+            await self._servers.close()
 
     def mounted(self, request: StartRequest) -> StartRequest:
         """Return ``request`` with its service's cluster socket, if it has one, as a bind mount."""

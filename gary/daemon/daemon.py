@@ -351,6 +351,7 @@ class Daemon:
         await self._data.close()
         await self._content.close()
         await self._files.close()
+        await self._sockets.close()
         if self._network is not None:
             await self._network.close()
         for runtime in self._runtimes.values():

@@ -1,15 +1,9 @@
 """The main program of the DNS server process. It serves the latest table of records that the agent has sent.
 
-The agent connects to a Unix socket. Agents and servers of different versions use this protocol, so two things must not
-change:
-
-- The server greets with ``PID BUILD`` and passes its file descriptors: the UDP, TCP and control sockets, the counters
-  and stderr.
-- The agent sends frames with a four-byte length prefix. An empty frame shuts the server down gracefully: it closes the
-  connection, leaves the sockets to its successor, answers the queries in flight and exits.
-
-Any other frame is a marshalled ``Table``, which the server confirms with one byte. Only an agent of the same build
-sends one. While no agent is connected, the server exits if its network namespace is removed or Gary is uninstalled.
+``gary.child_processes`` describes the protocol. A frame is a marshalled ``Table``. Agents of other versions expect the
+greeting ``PID BUILD``, with these descriptors: the UDP, TCP and control sockets, the counters and stderr. A server that
+is told to exit first answers the queries in flight. While no agent is connected, the server exits if its network
+namespace is removed or Gary is uninstalled.
 """
 
 from __future__ import annotations
@@ -111,3 +105,7 @@ def main(namespace: str, identity: str, build: str, agent: str, *files: str) -> 
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))  # Each forwarded query needs a socket.
     _Process(namespace, int(identity), build, [*map(int, files)]).run(socket.socket(fileno=int(agent)))
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

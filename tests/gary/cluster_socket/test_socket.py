@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import http.client
 import json
 import os
+import shutil
 import signal
 import socket
 import struct
+import subprocess
+import sys
+from functools import partial
 from pathlib import Path
 from urllib.parse import quote
 
@@ -16,12 +21,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.cluster_socket import supervisor
+from gary import child_processes
 from gary.cluster_socket.base import ListedContainer, ListedNetwork, ListedService, Listing
 from gary.cluster_socket.docker_api import DockerApi, Refusal, parse_filters
 from gary.cluster_socket.http_server import CONNECTIONS_MAX
-from gary.cluster_socket.supervisor import SocketSupervisor
+from gary.cluster_socket.supervisor import ClusterSocketServers
 from gary.core.deployments.networks.routing import Routing, decode_routing, encode_routing
+from simulations.releases.archive import read
 
 OWN = "ab" * 32
 NETWORKS = (ListedNetwork("proxy", "proxy", "10.130.0.0/20"), ListedNetwork("edge_back", "back", "10.131.0.0/20"))
@@ -41,11 +47,16 @@ def listing(*containers):
 class Host:
     def __init__(self, root):
         self.root = root
-        self.agent = SocketSupervisor(root)
+        self.agent = ClusterSocketServers(root)
         self.connections = contextlib.ExitStack()
+        self.run = self.connections.enter_context(asyncio.Runner()).run
+
+    def restart_agent(self):
+        self.run(self.agent.close())
+        self.agent = ClusterSocketServers(self.root)
 
     def serve(self, listed):
-        identity = self.agent.serve({"key": listed})["key"]
+        identity = self.run(self.agent.serve({"key": listed}))["key"]
         assert isinstance(identity, str), identity
         return identity
 
@@ -73,7 +84,8 @@ class Host:
     def server_pid(self):
         with socket.socket(socket.AF_UNIX) as sock, contextlib.chdir(self.root / "key"):
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED, 1)
-            sock.connect("control.sock")
+            sock.connect("docker.sock")
+            sock.sendall(b"HEAD /_ping HTTP/1.0\r\n\r\n")
             _, ((_, _, credentials),), _, _ = sock.recvmsg(4096, socket.CMSG_LEN(12))
         return struct.unpack("3i", credentials)[0]
 
@@ -83,7 +95,7 @@ def host(tmp_path):
     host = Host(tmp_path / ("a-state-directory-whose-path-is-too-long-for-a-socket" * 2))
     with host.connections:
         yield host
-    host.agent.serve({})
+        host.run(host.agent.serve({}))
     assert not list(host.root.iterdir())
 
 
@@ -160,14 +172,49 @@ def test_connections_over_the_limit_are_closed_and_counted(host):
 def test_the_socket_stays_the_same_through_a_new_agent_a_new_version_and_a_killed_server(host, monkeypatch):
     identity, first = host.serve(listing(web("1"))), host.server_pid()
     assert Path(f"/proc/{first}/status").read_text().partition("Uid:")[2].split()[0] != "0"
-    former, host.agent = host.agent, SocketSupervisor(host.root)
-    monkeypatch.setattr(supervisor, "_build", lambda: "a later version")
+    host.restart_agent()
+    assert (host.serve(listing(web("1"))), host.server_pid()) == (identity, first)
+    host.restart_agent()
+    monkeypatch.setattr(child_processes, "_build", lambda: "a later version")
     assert (host.serve(None), host.names(), host.server_pid()) == (identity, ["/shop-web-1"], first)
     assert (host.serve(listing(web("2"))), host.names()) == (identity, ["/shop-web-2"])
     assert host.server_pid() != first
     os.kill(host.server_pid(), signal.SIGKILL)
     assert (host.serve(listing(web("2"))), host.names()) == (identity, ["/shop-web-2"])
-    former.serve({})
+
+
+@pytest.mark.long
+def test_the_socket_stays_the_same_through_an_upgrade_from_0_14_and_a_downgrade(host, tmp_path):
+    command = ["git", "archive", "--output", tmp_path / "old.zip", read("0.14.0")[0], "gary"]
+    subprocess.run(command, cwd=Path(__file__).parents[3], check=True)
+    shutil.unpack_archive(tmp_path / "old.zip", tmp_path / "old")
+    program = """
+import pathlib, sys
+from gary.cluster_socket import base, supervisor
+served = supervisor.SocketSupervisor(pathlib.Path(sys.argv[1])).serve({"key": base.Listing((), (), (), ())})
+print(served["key"], end="")
+"""
+    old_agent = partial(subprocess.check_output, [sys.executable, "-c", program, host.root], cwd=tmp_path / "old")
+    identity, old_server = old_agent(text=True), host.server_pid()
+    assert (host.serve(None), host.names(), host.server_pid()) == (identity, [], old_server)
+    assert (host.serve(listing(web("1"))), host.names()) == (identity, ["/shop-web-1"])
+    host.restart_agent()
+    assert (old_agent(text=True), host.names()) == (identity, [])
+
+
+def test_a_server_that_hangs_is_replaced_and_its_successor_gets_the_last_listing(host, monkeypatch):
+    identity = host.serve(listing(web("1")))
+    os.kill(host.server_pid(), signal.SIGSTOP)
+    monkeypatch.setattr(child_processes, "_TIMEOUT_S", 3.0)
+    assert (host.serve(None), host.names()) == (identity, ["/shop-web-1"])
+
+
+@pytest.mark.parametrize("remove", [lambda key: (key / "docker.sock").unlink(), shutil.rmtree])
+def test_a_removed_socket_is_created_again_with_a_new_identity(host, remove):
+    identity = host.serve(listing(web("1")))
+    remove(host.root / "key")
+    assert host.serve(listing(web("1"))) != identity
+    assert host.names() == ["/shop-web-1"]
 
 
 @given(st.lists(st.sampled_from(["containers", "json", "tasks", "networks", "services", "x"]), max_size=3), st.data())

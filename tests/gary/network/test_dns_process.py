@@ -80,7 +80,8 @@ def until(condition: Callable[[], object]) -> None:
 
 
 def test_the_server_imports_nothing_that_costs_much_memory() -> None:
-    program = "import sys; sys.path.append(sys.argv[1]); import gary.network.dns.process; print(*sys.modules)"
+    imports = "import gary.pinned_code, gary.network.dns.process"
+    program = f"import sys; sys.path.append(sys.argv[1]); {imports}; print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-I", "-S", "-B", "-c", program, REPOSITORY], text=True).split()
     assert not {"asyncio", "dataclasses", "json", "logging", "pathlib", "re", "typing", "gary.network.base"} & {*loaded}
 
@@ -189,7 +190,7 @@ def test_a_server_that_cannot_start_is_reported_with_its_error(site: Site, other
     site.restart_agent(other_install)
     assert site.host.agent.apply(Wanted()) == ""
     (other_install / "gary/network/dns").rename(other_install / "aside")
-    assert "No module named 'gary.network.dns'" in site.host.agent.apply(WANTED)
+    assert "No module named 'gary.network.dns.process'" in site.host.agent.apply(WANTED)
     (other_install / "aside").rename(other_install / "gary/network/dns")
     assert site.host.agent.apply(WANTED) == ""
     assert site.client.addresses("db") == (DB,)
