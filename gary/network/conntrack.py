@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv4Network
 from typing import Final
 
-from gary.network.netfilter import FAMILY, REQUEST_ALL, REQUEST_WITH_ACK, attributes, request
+from gary.network.netfilter import FAMILY, REQUEST_ALL, REQUEST_WITH_ACK, attribute, attributes, request
 
 # linux/netlink.h and linux/netfilter/nfnetlink_conntrack.h
 _GET: Final = 0x0101
@@ -50,7 +50,7 @@ class Direction:
 def delete_flows(marks: Iterable[int]) -> None:
     """Delete the conntrack entries with these marks in the calling thread's network namespace. Raises ``OSError``."""
     for mark in marks:
-        body = FAMILY + _number(_MARK, mark) + _number(_MARK_MASK, 0xFFFFFFFF)
+        body = FAMILY + attribute(_MARK, mark.to_bytes(4)) + attribute(_MARK_MASK, b"\xff" * 4)
         for _ in request(_DELETE, REQUEST_WITH_ACK, body):
             raise OSError("unexpected response from the kernel to a conntrack delete request")
 
@@ -68,7 +68,7 @@ def delete_misdirected_flows(targets: Mapping[int, int], destination: IPv4Addres
             continue
         reply = _direction(parts[_REPLY])
         if (reply.source, reply.source_port) != (destination, targets[original.target_port]) and _is_local(original):
-            body = FAMILY + struct.pack("=HH", 4 + len(parts[_ORIGINAL]), _ORIGINAL | _NESTED) + parts[_ORIGINAL]
+            body = FAMILY + attribute(_ORIGINAL | _NESTED, parts[_ORIGINAL])
             with suppress(FileNotFoundError):  # The entry has just expired.
                 list(request(_DELETE, REQUEST_WITH_ACK, body))
 
@@ -131,7 +131,3 @@ def syn_packet(direction: Direction) -> bytes:
     checksum = ~(total + (total >> 16)) & 0xFFFF
     header = struct.pack("!BBHHHBBH", 0x45, 0, 40, 0, 0, 64, socket.IPPROTO_TCP, 0)  # the kernel adds its checksum
     return header + addresses + ports + rest[:-4] + struct.pack("!HH", checksum, 0)
-
-
-def _number(kind: int, number: int) -> bytes:
-    return struct.pack("=HH", 8, kind) + struct.pack("!I", number)

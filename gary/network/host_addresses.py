@@ -18,7 +18,7 @@ from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_add
 from typing import Final
 
 from gary.network.kernel_events import ADDRESSES, LOST, KernelEvents, subscribe
-from gary.network.netfilter import REQUEST_ALL, REQUEST_WITH_ACK, attributes, request
+from gary.network.netfilter import REQUEST_ALL, REQUEST_WITH_ACK, attribute, attributes, request
 
 SUBNETS_MAX: Final = 16
 SETTLE_S: Final = 0.5
@@ -134,5 +134,5 @@ def _change(kind: int, flags: int, ip: Ip, device: int, values: dict[int, bytes]
     family, scope = (socket.AF_INET, _HOST) if ip.version == 4 else (socket.AF_INET6, _GLOBAL)
     body = _HEADER.pack(family, ip.max_prefixlen, 0, scope, device)
     for key, value in {_LOCAL: ip.packed, _ADDRESS: ip.packed, **values}.items():
-        body += struct.pack("=HH", 4 + len(value), key) + value + bytes(-len(value) % 4)
+        body += attribute(key, value)
     list(request(kind, REQUEST_WITH_ACK | flags, body, socket.NETLINK_ROUTE))

@@ -40,6 +40,11 @@ def request(kind: int, flags: int, body: bytes, protocol: int = NETLINK_NETFILTE
                 yield message
 
 
+def attribute(kind: int, value: bytes) -> bytes:
+    """Encode one netlink attribute."""
+    return struct.pack("=HH", 4 + len(value), kind) + value + bytes(-len(value) % 4)
+
+
 def attributes(data: bytes) -> dict[int, bytes]:
     """Return the values of consecutive netlink attributes by their type."""
     found = {}
