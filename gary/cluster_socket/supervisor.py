@@ -34,10 +34,9 @@ class ClusterSocketServers:
         self._servers: dict[str, _SocketSupervisor] = {}
         self._counted: Counter[str] = Counter()
 
-    @property
     def counters(self) -> Counter[str]:
-        """The sums of the counters of all servers, including removed ones."""
-        return sum((server.counts for server in self._servers.values()), self._counted)
+        """Return the sums of the counters of all servers, including removed ones."""
+        return sum((server.counts for server in self._servers.values()), self._counted.copy())
 
     async def serve(self, listings: Mapping[str, Listing | None]) -> dict[str, str | OSError]:
         """Serve exactly the sockets in ``listings``, and return the identity of each, or its error.

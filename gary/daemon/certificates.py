@@ -8,9 +8,17 @@ common name and the subject alternative names.
 
 from __future__ import annotations
 
+import datetime
 import os
 import sys
-from typing import TYPE_CHECKING, BinaryIO
+from typing import BinaryIO
+
+from cryptography import x509
+from cryptography.exceptions import InvalidSignature
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, PublicFormat
+from cryptography.x509.oid import NameOID
 
 from gary.core.certificate_requests import (
     BACKDATED_DAYS,
@@ -36,10 +44,6 @@ from gary.core.certificate_requests import (
 )
 from gossip.transport import server_names
 
-if TYPE_CHECKING:
-    from cryptography import x509
-    from cryptography.hazmat.primitives.asymmetric import ec
-
 
 def main() -> int:
     """Read certificate requests from standard input and write responses to standard output, until input closes."""
@@ -63,8 +67,6 @@ def _answer(request: bytes) -> bytes:
 
 def answer(request: IssuerRequest) -> IssuerResponse:
     """Create or verify the requested keys and certificates. Raises ``ValueError`` or ``TypeError`` on invalid input."""
-    from cryptography.hazmat.primitives.asymmetric import ec
-
     match request:
         case CreateCa(root, node):
             root_key, key = _new_key(), _new_key()
@@ -97,11 +99,6 @@ def answer(request: IssuerRequest) -> IssuerResponse:
 def _certificate(
     subject: str, public: ec.EllipticCurvePublicKey, issuer: str, key: ec.EllipticCurvePrivateKey, *, is_root: bool
 ) -> x509.Certificate:
-    import datetime
-
-    from cryptography import x509
-    from cryptography.hazmat.primitives import hashes
-
     begin = datetime.datetime.now(datetime.UTC) - datetime.timedelta(days=BACKDATED_DAYS)
     builder = (
         x509.CertificateBuilder()
@@ -120,19 +117,12 @@ def _certificate(
 
 
 def _name(text: str) -> x509.Name:
-    from cryptography import x509
-    from cryptography.x509.oid import NameOID
-
     return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, text)])
 
 
 def _issuer(certificate: str, key: str) -> tuple[str, ec.EllipticCurvePrivateKey]:
     """Return the CA certificate's common name and the CA's private key. Raises ``ValueError`` if they do not match."""
-    from cryptography import x509
-    from cryptography.hazmat.primitives.asymmetric import ec
-    from cryptography.hazmat.primitives.serialization import load_pem_private_key
-
-    loaded = load_pem_private_key(key.encode(), None)
+    loaded = serialization.load_pem_private_key(key.encode(), None)
     if not isinstance(loaded, ec.EllipticCurvePrivateKey):
         raise TypeError("the root CA key is not an elliptic curve key")
     root = x509.load_pem_x509_certificate(certificate.encode())
@@ -142,9 +132,6 @@ def _issuer(certificate: str, key: str) -> tuple[str, ec.EllipticCurvePrivateKey
 
 
 def _verify(root_certificate: str, certificate: str, public: bytes, name: str) -> None:
-    from cryptography import x509
-    from cryptography.exceptions import InvalidSignature
-
     root = x509.load_pem_x509_certificate(root_certificate.encode())
     leaf = x509.load_pem_x509_certificates(certificate.encode())[0]
     try:
@@ -156,42 +143,29 @@ def _verify(root_certificate: str, certificate: str, public: bytes, name: str) -
 
 
 def _common_name(certificate: x509.Certificate) -> str:
-    from cryptography.x509.oid import NameOID
-
     return str(certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)[0].value)
 
 
 def _new_key() -> ec.EllipticCurvePrivateKey:
-    from cryptography.hazmat.primitives.asymmetric import ec
-
     return ec.generate_private_key(ec.SECP256R1())
 
 
 def _public(der: bytes) -> ec.EllipticCurvePublicKey:
-    from cryptography.hazmat.primitives.asymmetric import ec
-    from cryptography.hazmat.primitives.serialization import load_der_public_key
-
-    public = load_der_public_key(der)
+    public = serialization.load_der_public_key(der)
     if not isinstance(public, ec.EllipticCurvePublicKey) or public.curve.name != "secp256r1":
         raise TypeError("invalid public key: expected an elliptic curve key on P-256")
     return public
 
 
 def _public_der(public: ec.EllipticCurvePublicKey) -> bytes:
-    from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
-
     return public.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
 
 
 def _key_pem(key: ec.EllipticCurvePrivateKey) -> str:
-    from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
-
     return key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()).decode()
 
 
 def _pem(certificate: x509.Certificate) -> str:
-    from cryptography.hazmat.primitives.serialization import Encoding
-
     return certificate.public_bytes(Encoding.PEM).decode()
 
 

@@ -153,7 +153,7 @@ def test_writes_and_other_reads_are_refused_and_counted(host):
     garbage.sendall(b"\xff\x00 \x01\r\n\r\n")
     assert b"invalid HTTP request" in garbage.makefile("rb", 0).read()
     host.serve(None)
-    assert (host.agent.counters, host.names()) == ({"requests_refused": 8}, ["/shop-web-1"])
+    assert (host.agent.counters(), host.names()) == ({"requests_refused": 8}, ["/shop-web-1"])
 
 
 def test_a_client_can_finish_sending_a_write_and_then_read_the_refusal(host):
@@ -166,7 +166,7 @@ def test_connections_over_the_limit_are_closed_and_counted(host):
     *_, last = (host.connect() for _ in range(CONNECTIONS_MAX + 1))
     assert last.recv(1) == b""
     host.serve(None)
-    assert host.agent.counters == {"connections_refused": 1}
+    assert host.agent.counters() == {"connections_refused": 1}
 
 
 def test_the_socket_stays_the_same_through_a_new_agent_a_new_version_and_a_killed_server(host, monkeypatch):
