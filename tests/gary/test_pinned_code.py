@@ -160,5 +160,5 @@ def test_a_replaced_module_is_refused_if_no_file_descriptor_was_free_for_it(exte
 
 def test_pinning_leaves_the_usual_limit_of_open_files_and_all_descriptors_below_it(extension: Path) -> None:
     limit = "resource.setrlimit(resource.RLIMIT_NOFILE, (1024, 4096))"
-    after = "import extension.late; print(os.dup(0), *resource.getrlimit(resource.RLIMIT_NOFILE))"
-    assert run_pinned(extension, "import extension", after, limit).stdout == "the old version\n3 1024 4096\n"
+    after = "import extension.late; print(os.dup(0), os.dup(0), *resource.getrlimit(resource.RLIMIT_NOFILE))"
+    assert run_pinned(extension, "import extension", after, limit).stdout == "the old version\n3 4 1024 4096\n"
