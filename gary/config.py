@@ -21,6 +21,7 @@ from typing import Any, Generic, TypeVar, cast
 
 from gary.errors import ConfigError, ConfigProblem
 from gary.filesystem import exists
+from gary.host_and_port import join_address, split_address
 from gary.shell_commands import shell_command
 from gary.text_files import TextFileError, is_missing, read_text
 
@@ -308,25 +309,6 @@ def local_address(config: AgentConfig) -> str:
     """Return the IP address at which this host can connect to its own agent's ports."""
     host = split_address(config.bind)[0]
     return "127.0.0.1" if host in _WILDCARDS else host
-
-
-def split_address(text: str) -> tuple[str, int]:
-    """Split ``host:port`` or ``[ipv6]:port`` into host and port. Raises ``ValueError`` if the address is invalid."""
-    host, colon, port = text.rpartition(":")
-    if not colon or not host:
-        raise ValueError(f"invalid address {text!r}: expected HOST:PORT")
-    if host.startswith("[") and host.endswith("]"):
-        host = host[1:-1]
-    elif ":" in host:
-        raise ValueError(f"invalid address {text!r}: put an IPv6 address in brackets, as in [{host}]:{port}")
-    if not port.isascii() or not port.isdigit() or not 1 <= int(port) <= 65535:
-        raise ValueError(f"invalid address {text!r}: the port must be a number from 1 to 65535")
-    return host, int(port)
-
-
-def join_address(host: str, port: int) -> str:
-    """Format an address as ``host:port``, or as ``[host]:port`` for IPv6."""
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 T = TypeVar("T")

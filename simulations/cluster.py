@@ -29,6 +29,7 @@ from gary.core.trust.state import found, founding_writes
 from gary.errors import CommandError, ErrorCode, StorageFailed, error_in
 from gary.identity import NodeId
 from gary.network.memory import MemoryNetwork
+from gary.operations import OPERATIONS
 from gary.runtime.base import Capacity, Container, ContainerState
 from gary.runtime.memory import DEFAULT_CAPACITY, MemoryEngine
 from gary.spec import Spec, to_json
@@ -399,7 +400,7 @@ class Cluster:
     def command(self, host: Host, operation: str, arguments: Mapping[str, Any], wait_s: float = 30.0) -> Reply:
         """Run a command on ``host`` and advance virtual time until it is answered. Raises ``TimeoutError``."""
         try:
-            items = list(self.operator(host, wait_s=wait_s).command(operation, arguments))
+            items = list(self.operator(host, wait_s=wait_s).command(OPERATIONS[operation], arguments))
         except CommandError as error:
             return Reply(self._commands, error=error.to_json())
         return Reply(self._commands, items[-1] if items else {})

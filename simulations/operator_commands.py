@@ -13,6 +13,7 @@ from gary.core.client.operator import Operator
 from gary.core.effects import Effect, Reply
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
+from gary.operations import OPERATIONS
 from gary.spec import Origin, Pin, from_json
 from gary.transfer.base import Content, Ticket
 from simulations.cluster import Cluster, reply_items
@@ -105,7 +106,7 @@ class CommandExecution:
         try:
             if self._images or self._blobs:
                 return [operator.deploy(self._arguments, self._local_artifacts(recorded))]
-            return list(operator.command(self._operation, self._arguments))
+            return list(operator.command(OPERATIONS[self._operation], self._arguments))
         except CommandError as error:
             return error
         except _NotAnsweredYet:

@@ -17,6 +17,7 @@ from typing import Any
 from gary.cli.client import Client
 from gary.cli.dashboard.feeds import Agents
 from gary.cli.dashboard.server import serving
+from gary.operations import Operation
 from gary.spec import Partition, Service, Spec
 from simulations.cluster import Cluster
 from simulations.host import Host
@@ -35,7 +36,7 @@ class SimulatedAgent(Client):
         self._lock = threading.Lock()
         self._answers: dict[str, list[Any]] = {}
 
-    def stream(self, operation: str, **arguments: Any) -> Any:
+    def stream(self, operation: Operation, **arguments: Any) -> Any:
         if (key := repr((operation, arguments))) not in self._answers:
             with self._lock:
                 self._answers[key] = list(self._operator.command(operation, arguments))

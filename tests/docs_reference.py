@@ -15,10 +15,10 @@ from pathlib import Path
 from rich.console import Console
 from typer.main import get_command
 
-from gary.api.routes import ROUTES
 from gary.api.server import STATUS
 from gary.cli.app import app
 from gary.config import SETTING_NAMES, AgentConfig
+from gary.operations import Trait
 from simulations.faults.catalogue import KINDS
 from simulations.lifeguard_report import (
     Result,
@@ -34,6 +34,7 @@ from simulations.scenarios.library import find, names
 from simulations.scenarios.reader import key_of
 from simulations.units import format_duration
 from tests.docs_tour import with_block
+from tests.routes import ROUTES
 
 REPOSITORY = Path(__file__).parents[1]
 DOCS = REPOSITORY / "docs"
@@ -89,9 +90,9 @@ def routes() -> str:
     """Return the table of API routes and their arguments."""
     rows = ["| method | path | query | body | response |", "| --- | --- | --- | --- | --- |"]
     for route in ROUTES:
-        query = ", ".join(f"`{field.name}`" for field in route.query)
-        body = ", ".join(f"`{field.name}`" for field in route.body)
-        response = "JSON lines" if route.streams else "JSON"
+        query = ", ".join(f"`{field.name}`" for field in route.fields_in("query"))
+        body = ", ".join(f"`{field.name}`" for field in route.fields_in("body"))
+        response = "JSON lines" if Trait.STREAMS in route.traits else "JSON"
         rows.append(f"| {route.method} | `{route.path}` | {query} | {body} | {response} |")
     rows.append("| GET | `/metrics` | | | Prometheus text |")
     return "\n".join(rows) + "\n"

@@ -25,6 +25,7 @@ from typing import Protocol
 
 from typer.testing import CliRunner
 
+from gary import operations as ops
 from gary.cli.app import app
 from gary.cli.client import UnixConnection
 from gary.cli.demo.cluster import DemoAgent, DemoCluster, free_ports
@@ -214,7 +215,7 @@ class Tour:
         return Scene(f"{node}$ gary {arguments}\n{self._as_on_hosts(output)}".rstrip(), exit_code)
 
     def _runs_web(self, node: str) -> bool:
-        slots = self._agents["node-2"].client.call("status", app="shop")["slots"]
+        slots = self._agents["node-2"].client.call(ops.STATUS, app="shop")["slots"]
         return any((slot["service"], slot["node_name"]) == ("web", node) for slot in slots)
 
     def _socket(self, node: str) -> str:
@@ -226,7 +227,7 @@ class Tour:
         observer = self._agents["node-2"]
 
         def has_recovered() -> bool:
-            status = observer.client.call("status", app="shop")
+            status = observer.client.call(ops.STATUS, app="shop")
             return status["state"] == "whole" and all(
                 slot["state"] == "healthy" and slot["node"] != agent.node for slot in status["slots"]
             )
@@ -235,7 +236,7 @@ class Tour:
         return Scene(f"# {agent.name} loses its power; {time.monotonic() - started:.1f} s later:")
 
     def _sees(self, node: str) -> int:
-        nodes = self._agents[node].client.call("nodes")["nodes"]
+        nodes = self._agents[node].client.call(ops.NODES)["nodes"]
         return sum(other["status"] == "alive" for other in nodes)
 
     def _until(self, condition: Callable[[], bool], failure: str) -> None:

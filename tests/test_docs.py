@@ -22,7 +22,6 @@ import pytest
 from typer.main import get_command
 
 from gary import formats
-from gary.api.routes import ROUTES
 from gary.cli.app import app
 from gary.cli.demo.cluster import free_ports
 from gary.compose import load
@@ -51,6 +50,7 @@ from tests.docs_tour import (
     in_process,
     tour,
 )
+from tests.routes import ROUTES
 
 REPOSITORY = Path(__file__).parents[1]
 PROGRAM_TIMEOUT_S = 30.0
@@ -112,7 +112,7 @@ def test_documented_format_versions_match_the_code() -> None:
         "gossip/messages.py": VERSIONS.highest,
         "gossip/framing.py": framing.VERSION,
         "gary/core/trust/join_request.py": join_request.VERSION,
-        "gary/api/routes.py": max(int(route.path[2]) for route in ROUTES),
+        "gary/operations.py": max(int(route.path[2]) for route in ROUTES),
         "gary/core/backups/catalog.py": MANIFEST_FORMAT,
         "simulations/trace.py": trace.FORMAT,
         "simulations/result.py": result.FORMAT,
@@ -246,7 +246,10 @@ def test_requests_shown_for_curl_have_a_route_and_its_arguments() -> None:
         patterns = {route: re.sub(r"\{\w+\}", "[^/]+", route.path) for route in ROUTES if route.method == method}
         (route,) = [route for route, pattern in patterns.items() if re.fullmatch(pattern, url.path)]
         body = json.loads(words[words.index("-d") + 1]) if "-d" in words else {}
-        for fields, given in ((route.query, {k: v[0] for k, v in parse_qs(url.query).items()}), (route.body, body)):
+        for fields, given in (
+            (route.fields_in("query"), {k: v[0] for k, v in parse_qs(url.query).items()}),
+            (route.fields_in("body"), body),
+        ):
             readers = {field.name: field.read for field in fields}
             for name, value in given.items():
                 readers[name](value)

@@ -35,9 +35,11 @@ from aiohttp.web_server import Server
 
 from gary.api import unix_socket
 from gary.api.connections import Connection, Connections, Limits
-from gary.api.routes import PATH_FIELDS, REQUIRED, ROUTES, Field, Route
-from gary.config import ControlSocket, split_address
+from gary.arguments import read_fields
+from gary.config import ControlSocket
 from gary.errors import CommandError, ErrorCode, SocketUnusable
+from gary.host_and_port import split_address
+from gary.operations import OPERATIONS, Operation, Trait
 
 BODY_SIZE_BYTES_MAX = 4 * 1024 * 1024
 STREAMS_MAX = 64
@@ -136,7 +138,7 @@ class Api:
         assert self._listener is not None
         metrics = ("GET", "/metrics", self._metrics)
         tunnel = ("POST", "/v1/nodes/{node}/courier/{port}", self._tunnel)
-        commands = [(route.method, route.path, partial(self._command, route)) for route in ROUTES]
+        commands = [(each.method, each.path, partial(self._command, each)) for each in OPERATIONS.values() if each.path]
         await self._serve([*commands, tunnel, metrics], self._listener, self._limits, ALLOWED_HOSTS)
         if self._metrics_bind:
             listener = _listen_over_tcp(self._metrics_bind)
@@ -254,12 +256,12 @@ class Api:
         relaying.add_done_callback(self._tunnels.remove)
         return Response()  # Never sent: the connection is no longer HTTP.
 
-    async def _command(self, route: Route, request: BaseRequest, values: PathValues) -> StreamResponse:
-        self._counters[f"requests_{route.op}"] += 1
-        args = await _arguments(route, request, values)
-        if route.streams:
-            return await self._stream(request, route.op, args)
-        return json_response(await self._commands.call(route.op, args))
+    async def _command(self, operation: Operation, request: BaseRequest, values: PathValues) -> StreamResponse:
+        self._counters[f"requests_{operation.name}"] += 1
+        args = await _arguments(operation, request, values)
+        if Trait.STREAMS in operation.traits:
+            return await self._stream(request, operation.name, args)
+        return json_response(await self._commands.call(operation.name, args))
 
     async def _stream(self, request: BaseRequest, op: str, args: Arguments) -> StreamResponse:
         if self._streams_open >= STREAMS_MAX:
@@ -387,37 +389,22 @@ def _no_such_route(request: BaseRequest) -> CommandError:
     return CommandError(ErrorCode.NOT_FOUND, message, "see the API reference for the available routes")
 
 
-async def _arguments(route: Route, request: BaseRequest, values: PathValues) -> Arguments:
-    """Return the validated path, query and body arguments. Raises one ``CommandError`` that lists all problems."""
-    problems: list[str] = []
-    path_fields = tuple(field for field in PATH_FIELDS if field.name in values)
-    arguments = _read_fields(path_fields, values, "path", problems)
-    arguments |= _read_fields(route.query, dict(request.query), "query", problems)
-    body = await request.read()
-    if body and not route.body:
+async def _arguments(operation: Operation, request: BaseRequest, values: PathValues) -> Arguments:
+    """Return the parsed path, query and body arguments. Raises one ``CommandError`` that lists all problems."""
+    body, takes_body = await request.read(), bool(operation.fields_in("body"))
+    parts = {"path": values, "query": dict(request.query), "body": _json_object(body) if takes_body else {}}
+    arguments, problems = Arguments(), []
+    for part, given in parts.items():
+        valid, invalid = read_fields(operation.fields_in(part), given)
+        unknown = sorted(given.keys() - {field.name for field in operation.fields_in(part)})
+        problems += [
+            f"{part}: {problem}" for problem in (*(f"unknown argument {name!r}" for name in unknown), *invalid)
+        ]
+        arguments |= valid
+    if body and not takes_body:
         problems.append("body: this route does not accept a request body")
-    elif route.body:
-        arguments |= _read_fields(route.body, _json_object(body), "body", problems)
     if problems:
-        raise CommandError(ErrorCode.BAD_REQUEST, f"{route.op}: " + "; ".join(problems))
-    return arguments
-
-
-def _read_fields(fields: tuple[Field, ...], given: Mapping[str, object], where: str, problems: list[str]) -> Arguments:
-    names = {field.name for field in fields}
-    problems += [f"{where}: unknown argument {name!r}" for name in sorted(given.keys() - names)]
-    arguments: Arguments = {}
-    for field in fields:
-        value = given.get(field.name, field.default)
-        if value is REQUIRED:
-            problems.append(f"{where}: missing required argument {field.name!r}")
-        elif field.name not in given or (value is None and field.default is not REQUIRED):
-            arguments[field.name] = field.default
-        else:
-            try:
-                arguments[field.name] = field.read(value)
-            except ValueError as error:
-                problems.append(f"{where}: {field.name!r} must be {error}")
+        raise CommandError(ErrorCode.BAD_REQUEST, f"{operation.name}: " + "; ".join(problems))
     return arguments
 
 

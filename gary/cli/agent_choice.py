@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from gary import operations as ops
 from gary.cli.client import Client
 from gary.cli.exit_codes import AgentUnreachable, BadInput
 from gary.cli.key_file import default_key_file
@@ -39,7 +40,7 @@ class AgentChoice:
         """Return a client for each host, and the index of the first that answers. Raises ``AgentUnreachable``."""
         if not (hosts := self._hosts()):
             local = self.open(on_close, response_timeout_s)
-            local.call("version")
+            local.call(ops.VERSION)
             return [local], 0
         from gary.cli.remote.addresses import parse_addresses
         from gary.cli.remote.client import RemoteClient

@@ -5,10 +5,12 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Iterator
 
+from gary import operations as ops
 from gary.cli.client import Answer, Client, brief_status
 from gary.cli.exit_codes import BadInput
 from gary.core.commands.node_names import listed
 from gary.errors import CommandError, ErrorCode
+from gary.operations import Operation
 from gary.shell_commands import shell_command
 
 SEARCHED_MAX = 20
@@ -23,7 +25,7 @@ def application(agent: Client, typed: str | None) -> str:
     if typed is not None:
         return typed.lower()
     names = applications(agent)
-    if not names and agent.call("ps").get("withheld"):
+    if not names and agent.call(ops.PS).get("withheld"):
         hint = "name the application; the error then shows the command that gives you access"
         raise BadInput("your operator key has no access to any application", hint=hint)
     if not names:
@@ -63,7 +65,7 @@ def hint_if_service_name(agent: Client, name: str, command: Callable[[str], str]
 
 
 def applications(agent: Client) -> list[str]:
-    rows = agent.call("ps").get("deployments", ())
+    rows = agent.call(ops.PS).get("deployments", ())
     return [row["name"] for row in rows if is_application(row)]
 
 
@@ -72,7 +74,7 @@ def is_application(row: Answer) -> bool:
     return not row.get("network") and not row.get("secret")
 
 
-def query_application(agent: Client, operation: str, app: str | None) -> Answer:
+def query_application(agent: Client, operation: Operation, app: str | None) -> Answer:
     name = application(agent, app)
-    with hint_if_service_name(agent, name, lambda found: shell_command("gary {} {}", operation, found)):
+    with hint_if_service_name(agent, name, lambda found: shell_command("gary {} {}", operation.name, found)):
         return agent.call(operation, app=name)

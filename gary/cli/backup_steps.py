@@ -6,6 +6,7 @@ import time
 from collections.abc import Iterable
 from pathlib import Path
 
+from gary import operations as ops
 from gary.cli.client import Answer, Client
 from gary.cli.deploy_steps import INTERRUPTED_CHANGE, explain_ctrl_c, wait_and_report
 from gary.cli.deploy_wait import ProgressLines, status_or_error, status_unavailable_error
@@ -58,18 +59,18 @@ def begin_restore(agent: Client, found: Answer, *, replaces: bool, is_quiet: boo
     values = {file.external: file.payload.data for file in external.external_files(spec) if file.payload}
     for secret, value in sorted(values.items()):
         if value is not None and not _has_secret(agent, secret):
-            agent.call("deploy", spec=to_json(external.secret(secret, value)))
+            agent.call(ops.DEPLOY, spec=to_json(external.secret(secret, value)))
             print_stderr(f"created the external secret {secret}")
     arguments = {"spec": found["spec"], "content": found.get("content") or None, "replace": replaces}
     with explain_ctrl_c(INTERRUPTED_CHANGE, name):
-        answer = result_of(agent.use_backups("restore", name, arguments), "generation", is_quiet=is_quiet)
+        answer = result_of(agent.use_backups(ops.RESTORE, name, arguments), "generation", is_quiet=is_quiet)
     print_stderr(*(f"warning: {warning}" for warning in as_strings(answer.get("warnings"))))
     return {**answer, "restore": found["spec"]["restore"]["id"]}
 
 
 def _has_secret(agent: Client, name: str) -> bool:
     try:
-        agent.call("secret", app=external.PREFIX + name)
+        agent.call(ops.SECRET, app=external.PREFIX + name)
     except CommandError as error:
         if error.code is not ErrorCode.NOT_FOUND:
             raise

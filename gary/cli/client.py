@@ -17,13 +17,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 from urllib.parse import quote, urlencode
 
-from gary.api.routes import ROUTES
+from gary import operations as ops
 from gary.cli.exit_codes import AgentUnreachable, BadInput
 from gary.cli.http_response import HttpResponse
 from gary.cli.key_file import load_key
 from gary.config import SHARED_SOCKET, SOCKET_NAME
 from gary.core.client.operator import Operator
 from gary.errors import CommandError, ErrorCode, error_in
+from gary.operations import OPERATIONS, Operation, Trait
 from gary.printable import is_utf8
 from gary.shell_commands import shell_command
 
@@ -72,14 +73,14 @@ class Client:
     def close(self) -> None:
         """End the connection to the agent's host, if there is one. The next request makes a new one."""
 
-    def call(self, operation: str, **arguments: Any) -> Answer:
+    def call(self, operation: Operation, **arguments: Any) -> Answer:
         """Run an API operation and return its response. Of a streamed response, return the last item."""
         answer: Answer = {}
         for item in self.stream(operation, **arguments):
             answer = item
         return answer
 
-    def stream(self, operation: str, **arguments: Any) -> Iterator[Answer]:
+    def stream(self, operation: Operation, **arguments: Any) -> Iterator[Answer]:
         """Run an API operation and yield the items of its response as they arrive. An error item is raised.
 
         An operation on a deployment is routed to a node that stores the deployment.
@@ -97,7 +98,7 @@ class Client:
         _check_utf8(spec)
         return self._operator.prepare_run(service, spec, artifacts)
 
-    def use_backups(self, operation: str, app: str, arguments: Mapping[str, Any]) -> Iterator[Answer]:
+    def use_backups(self, operation: Operation, app: str, arguments: Mapping[str, Any]) -> Iterator[Answer]:
         """Run an operation that reads a repository, and yield the items of its response. ``app`` need not exist."""
         _check_utf8([app, arguments])
         return self._operator.use_backups(operation, app, arguments)
@@ -107,18 +108,18 @@ class Client:
         _check_utf8(app)
         return str(self._operator.shared_credential(app)) if with_shared else self._operator.credential(app)
 
-    def _request_local(self, operation: str, arguments: Mapping[str, Any]) -> Iterator[Answer]:
+    def _request_local(self, name: str, arguments: Mapping[str, Any]) -> Iterator[Answer]:
         """Send an operation to this host's agent over HTTP, and yield the items of the response."""
-        (route,) = (route for route in ROUTES if route.op == operation)
-        url = re.sub(r"\{(\w+)\}", lambda match: quote(str(arguments[match[1]]), safe=""), route.path)
-        parameters = {field.name: arguments.get(field.name) for field in route.query}
+        operation = OPERATIONS[name]
+        url = re.sub(r"\{(\w+)\}", lambda match: quote(str(arguments[match[1]]), safe=""), operation.path)
+        parameters = {field.name: arguments.get(field.name) for field in operation.fields_in("query")}
         if query := {name: value for name, value in parameters.items() if value is not None and value is not False}:
             url += "?" + urlencode({name: "1" if value is True else value for name, value in query.items()})
-        body = {field.name: arguments[field.name] for field in route.body if arguments.get(field.name) is not None}
-        content = json.dumps(body).encode() if route.body else b""
-        timeout_s = self._response_timeout_s or (None if route.streams else ANSWER_TIMEOUT_S)
-        with self._request(route.method, url, content, timeout_s) as response:
-            if route.streams:
+        fields, streams = operation.fields_in("body"), Trait.STREAMS in operation.traits
+        body = {field.name: arguments[field.name] for field in fields if arguments.get(field.name) is not None}
+        timeout_s = self._response_timeout_s or (None if streams else ANSWER_TIMEOUT_S)
+        with self._request(operation.method, url, json.dumps(body).encode() if fields else b"", timeout_s) as response:
+            if streams:
                 yield from (_checked(_decoded(line)) for line in response.lines())
             else:
                 yield _checked(_decoded(response.read()))
@@ -154,11 +155,11 @@ class Client:
 def brief_status(agent: Client, app: str) -> Answer:
     """Return a deployment's status without most of its unassigned replicas, of which there may be thousands."""
     try:
-        return agent.call("status", app=app, brief=True)
+        return agent.call(ops.STATUS, app=app, brief=True)
     except CommandError as error:
         if error.code is not ErrorCode.BAD_REQUEST:
             raise
-    return agent.call("status", app=app)  # Agents of Gary 0.1 do not support ``brief``.
+    return agent.call(ops.STATUS, app=app)  # Agents of Gary 0.1 do not support ``brief``.
 
 
 def _check_utf8(value: object, place: str = "") -> None:

@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from gary import operations as ops
 from gary.cli.application_names import applications
 from gary.cli.client import Client
 from gary.cli.exit_codes import BadInput
@@ -116,7 +117,7 @@ def _named_by_variable(found: Application, agent: Client) -> Spec:
     hint = f"use {update} to update it, or {second} to start a second one with its own volumes"
     as_before = to_json(replace(with_host_paths(found), name=old))
     has_files = any(service.files for service in found.spec.services)
-    if has_files or change_lines(agent.call("deploy", spec=as_before, dry_run=True, replace=True)):
+    if has_files or change_lines(agent.call(ops.DEPLOY, spec=as_before, dry_run=True, replace=True)):
         raise BadInput(message, hint=hint)
     print_stderr(f"warning: {message}: {hint}")
     return replace(found.spec, name=old)

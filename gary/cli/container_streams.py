@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from gary import operations as ops
 from gary.cli.application_names import applications_with_service
 from gary.cli.client import Answer, Client
 from gary.cli.exit_codes import BadInput
@@ -21,7 +22,7 @@ def request_target(agent: Client, replica: str, kind: StreamKind, *, is_privileg
 
     def request(app: str, *slot: str | None) -> Answer:
         name = "/".join(filter(None, slot))
-        return agent.call("container_ticket", app=app, slot=name, kind=kind.value, privileged=is_privileged)
+        return agent.call(ops.CONTAINER_TICKET, app=app, slot=name, kind=kind.value, privileged=is_privileged)
 
     first, second, index = split_source(replica)
     try:
@@ -31,7 +32,7 @@ def request_target(agent: Client, replica: str, kind: StreamKind, *, is_privileg
     except (BadInput, CommandError) as error:
         if isinstance(error, CommandError) and error.code is not ErrorCode.NOT_FOUND:
             raise
-        check_has_streams(str(agent.call("version").get("version")), "the agent")
+        check_has_streams(str(agent.call(ops.VERSION).get("version")), "the agent")
         apps = applications_with_service(agent, normalized_name(first)) if index is None else []
         if len(apps) != 1:
             raise

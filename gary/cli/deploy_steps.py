@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from gary import operations as ops
 from gary.cli.client import Client
 from gary.cli.exit_codes import AgentUnreachable, NotConverged
 from gary.cli.terminal import print_json, print_stderr, print_stdout, wrapped
@@ -114,7 +115,7 @@ def _print_addresses(client: Client, app: str, status: Answer) -> None:
 
     has_ports = any(slot.get("ports") for slot in status.get("slots", ()))
     try:
-        found = client.call("endpoints", app=app) if has_ports else {}
+        found = client.call(ops.ENDPOINTS, app=app) if has_ports else {}
     except (CommandError, AgentUnreachable) as error:
         command = shell_command("gary endpoints {}", app)
         print_stderr(f"cannot list the published ports ({error.message}); try: {command}")

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Iterator
 from datetime import datetime
 from typing import TYPE_CHECKING
 
+from gary import operations as ops
 from gary.cli.exit_codes import AgentUnreachable
 from gary.errors import CommandError, ErrorCode
 from gary.printable import printable
@@ -107,7 +108,9 @@ def evidence(client: Client, app: str, status: Answer) -> list[str]:
     for failure in _one_per_service(status.get("failures", ()))[:SERVICES_SHOWN]:
         service, _, index = str(failure.get("slot")).partition("/")
         try:
-            items = list(client.stream("logs", app=app, service=service, index=index, tail=LINES_SHOWN, previous=True))
+            items = list(
+                client.stream(ops.LOGS, app=app, service=service, index=index, tail=LINES_SHOWN, previous=True)
+            )
         except (CommandError, AgentUnreachable) as error:
             report += [heading(failure), f"  cannot get the container's logs: {error.message}"]
             continue

@@ -8,6 +8,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterable, Iterator
 
+from gary import operations as ops
 from gary.cli.client import Answer, Client
 from gary.cli.exit_codes import TRANSIENT_ERRORS, NotConverged
 from gary.cli.output import moves as output
@@ -29,7 +30,7 @@ def begin_move(agent: Client, app: str, slot: str, to: str = "", *, is_dry_run: 
     """Begin the move of ``slot``, and return its description. If it is already being moved, return that move."""
     with progress_message(f"measuring the data of {app}/{slot}"):
         while True:
-            move = agent.call("move", app=app, slot=slot, to=to or None, dry_run=is_dry_run)
+            move = agent.call(ops.MOVE, app=app, slot=slot, to=to or None, dry_run=is_dry_run)
             if move.get("step") != "planning":
                 return move
 
@@ -40,7 +41,7 @@ def follow_move(agent: Client, app: str, move: Answer, *, is_quiet: bool) -> Ans
     Raises ``NotConverged`` if the replicas have moved but do not become healthy.
     """
     shown, shown_at, starting_since = "", 0.0, None
-    for state in states(move, lambda: rows_of(agent.call("moves", app=app), "moves")):
+    for state in states(move, lambda: rows_of(agent.call(ops.MOVES, app=app), "moves")):
         step, now = state.get("step"), time.monotonic()
         if step in ("done", "failed"):
             return state

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
+from gary import operations as ops
 from gary.cli.client import Answer, Client
 from gary.cli.exit_codes import BadInput
 from gary.cli.process_streams import Stdio, attach
@@ -71,7 +72,7 @@ def run_one_off(agent: Client, arguments: Mapping[str, Any], choice: ComposeSele
         print_stderr(f"warning: {warning}")
 
     def start() -> None:
-        agent.call("start_run", app=app, node=created["node"], id=created["id"])
+        agent.call(ops.START_RUN, app=app, node=created["node"], id=created["id"])
         status.wait(lambda item: item["stage"] in ("running", "exited"))
 
     exit_code = attach(Target.from_answer(agent.socket_path, {**created, **created["ticket"]}), stdio, start)
@@ -95,13 +96,13 @@ def _create_any(agent: Client, arguments: Mapping[str, Any], choice: ComposeSele
         if error.code is not ErrorCode.NOT_FOUND:
             raise
         missing = error
-    check_has_streams(str(agent.call("version").get("version")), "the agent")
-    agent.call("history", app=arguments["app"])  # Raises if it is the application that is missing.
+    check_has_streams(str(agent.call(ops.VERSION).get("version")), "the agent")
+    agent.call(ops.HISTORY, app=arguments["app"])  # Raises if it is the application that is missing.
     return _create(agent, {**arguments, **_upload_service(agent, choice, missing)})
 
 
 def _create(agent: Client, arguments: Mapping[str, Any]) -> tuple[_Status, Answer]:
-    status = _Status(agent.stream("run", **arguments))
+    status = _Status(agent.stream(ops.RUN, **arguments))
     with progress_message(f"creating a container of {arguments['service']}"):
         return status, status.wait(lambda item: "ticket" in item)
 

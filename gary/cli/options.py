@@ -6,6 +6,7 @@ from typing import Annotated
 
 import typer
 
+from gary import operations as ops
 from gary.cli.client import Client
 from gary.cli.exit_codes import BadInput
 from gary.cli.slot_labels import SlotLabels
@@ -46,7 +47,7 @@ def client(context: typer.Context) -> Client:
     """
     if _CLIENT not in context.meta:
         opened = context.meta[_CLIENT] = context.meta[CHOICE].open(context.find_root().call_on_close)
-        context.with_resource(renaming_slots(SlotLabels(lambda: opened.call("nodes")).rename))
+        context.with_resource(renaming_slots(SlotLabels(lambda: opened.call(ops.NODES)).rename))
     agent: Client = context.meta[_CLIENT]
     return agent
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 
+from gary import operations as ops
 from gary.cli.client import Answer, Client
 from gary.cli.exit_codes import NotConverged
 from gary.cli.move_steps import UNKNOWN_S_MAX, states
@@ -24,7 +25,7 @@ def finish_operation(
     """
 
     def fetch() -> list[Answer]:
-        groups = rows_of(agent.call("replication", app=app), "groups")
+        groups = rows_of(agent.call(ops.REPLICATION, app=app), "groups")
         return [operation for group in groups for operation in rows_of(group, "operations")]
 
     shown, starting_since = "", None
@@ -55,14 +56,14 @@ def restore_snapshot(
     agent: Client, app: str, slot: str, id: str, wait_s: float | None, *, is_dry_run: bool, asks: bool, as_json: bool
 ) -> None:
     """Take ``slot`` back to the snapshot ``id``. Without ``wait_s``, return once that has begun."""
-    state = agent.call("restore_snapshot", app=app, slot=slot, id=id, dry_run=True)
+    state = agent.call(ops.RESTORE_SNAPSHOT, app=app, slot=slot, id=id, dry_run=True)
     what = f"{slots_of(state)} of {app}"
     if not as_json:
         print_stdout(f"{what}: {snapshot_phrase(as_mapping(state.get('snapshot')))}")
     if not is_dry_run:
         if asks and not as_json:
             confirm(f"Stop {what}, keep its present state as a snapshot, and go back to this one?")
-        state = agent.call("restore_snapshot", app=app, slot=slot, id=id)
+        state = agent.call(ops.RESTORE_SNAPSHOT, app=app, slot=slot, id=id)
         lines = [f"the restore has begun; to follow it: {shell_command('gary status {} --watch', app)}"]
         if wait_s is not None:
             state = finish_operation(agent, app, state, wait_s, "restore", "see 'gary status'", is_quiet=as_json)

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import asdict, dataclass, replace
 from enum import StrEnum
 
+from gary import operations as ops
 from gary.cli.client import Answer, Client, brief_status
 from gary.cli.exit_codes import BadInput
 from gary.cli.terminal import print_json, print_stderr, print_stdout, progress_message
@@ -71,9 +72,9 @@ def change_access(agent: Client, app: str, operator: str, *, revoke: bool, as_js
         parts = _shared_parts(agent, status, change)
         had_access = change.key in status["operators"]
         if change.credential:
-            agent.call("grant", app=app, operator=str(change.credential.application))
+            agent.call(ops.GRANT, app=app, operator=str(change.credential.application))
         elif had_access:
-            agent.call("grant", app=app, operator=change.key, revoke=True)
+            agent.call(ops.GRANT, app=app, operator=change.key, revoke=True)
         for index, shared in enumerate(parts):
             try:
                 parts[index] = replace(shared, outcome=_apply(agent, shared, change))
@@ -108,7 +109,7 @@ def _shared_parts(agent: Client, status: Answer, change: _Change) -> list[Shared
         hint = "upgrade them, or run the command without --with-shared for the application and each secret and network"
         raise CommandError(ErrorCode.REFUSED, f"{message}; nothing was changed", hint)
     kinds = _kinds(status)
-    rows = agent.call("ps")["deployments"] if kinds else []
+    rows = agent.call(ops.PS)["deployments"] if kinds else []
     others = dict(_statuses(agent, (row for row in rows if row["name"] != status["name"])))
     parts = []
     for name, kind in kinds.items():
@@ -147,7 +148,7 @@ def _apply(agent: Client, shared: Shared, change: _Change) -> Outcome:
     if shared.kept_for:
         return Outcome.KEPT
     try:
-        agent.call("grant", app=shared.name, operator=change.operator(shared), revoke=not change.credential)
+        agent.call(ops.GRANT, app=shared.name, operator=change.operator(shared), revoke=not change.credential)
     except CommandError as error:
         if error.code is not ErrorCode.NOT_FOUND:  # It was removed, or the key to revoke has no access.
             raise

@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import Any, Final
 
+from gary import operations as ops
 from gary.cli.application_names import is_application
 from gary.cli.client import SUMMARIES_AT_ONCE, Answer
 from gary.cli.output.deploy_plan import address_change
@@ -81,17 +82,17 @@ class ClusterFacts:
 def cluster_facts(call: Call) -> ClusterFacts:
     def facts_of(name: str) -> Answer | str:
         try:
-            return call("placement", app=name)
+            return call(ops.PLACEMENT, app=name)
         except CommandError as error:
             is_older = error.code in (ErrorCode.BAD_REQUEST, ErrorCode.NOT_FOUND)
             why = "it was removed, or its nodes need Gary 0.14.0" if is_older else error.message
             return f"{name} is left out: {why}"
 
-    listing = call("ps")
+    listing = call(ops.PS)
     with ThreadPoolExecutor(SUMMARIES_AT_ONCE) as pool:
         found = list(pool.map(facts_of, [row["name"] for row in listing["deployments"] if is_application(row)]))
     left_out = [*(each for each in found if isinstance(each, str)), *unlisted_lines(listing)]
-    return ClusterFacts(call("nodes")["nodes"], [each for each in found if not isinstance(each, str)], left_out)
+    return ClusterFacts(call(ops.NODES)["nodes"], [each for each in found if not isinstance(each, str)], left_out)
 
 
 def unlisted_lines(listing: Answer) -> list[str]:

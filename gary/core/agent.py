@@ -10,9 +10,9 @@ Inputs are dispatched as follows:
 - ``persisted``, ``persist_failed``: to the ``WriteQueue`` of the node or of the deployment that wrote.
 - ``observed``, ``programs_seen``, ``operated``: to ``Engines``, then to the ``Deployment``.
 - ``host_checked``, ``write_hangs``, ``start_is_slow``: to ``Conditions``, directly or through ``host_checks``.
-- ``command``, ``cancel``, ``logged``, ``reader_lags``, ``reader_caught_up``: to ``Commands``.
-- ``logged``, if no command requested the logs: to ``Failures``.
-- ``answered``: to the callback registered with ``IoRequests``.
+- ``command``, ``cancel``, ``reader_lags``, ``reader_caught_up``: to ``Commands``.
+- ``logged``: to the command that requested the logs, or else to ``Failures``.
+- ``answered``: to the callback registered with ``IoRequests``, which may resume a task.
 
 After each input, the affected deployments are reconciled. Many of them, or a large one, may wait for a later input.
 """
@@ -360,13 +360,14 @@ class Agent:
     def logged(self, stream: int, chunk: tuple[str, bytes] | None, now: float, at_ns: int = 0) -> list[Effect]:
         """Handle a chunk (stream name, bytes) of a container's logs, written at ``at_ns``. None marks their end."""
         self.here.clock.now = now
-        self.here.commands.logged(stream, chunk, at_ns)
+        if (reader := self.here.log_readers.get(stream)) is not None:
+            reader.logged(chunk, at_ns)
         self.here.failures.logged(stream, chunk, at_ns)
         return self._finish()
 
     def is_log_held(self, stream: int) -> bool:
         """Whether reading the log stream should pause because its client is too slow (backpressure)."""
-        return self.here.commands.is_log_held(stream)
+        return stream in self.here.log_readers and self.here.log_readers[stream].is_held
 
     def reader_lags(self, command: int) -> None:
         """Stop requesting data from other nodes for ``command``, whose client is slow, until ``reader_caught_up``."""
@@ -382,7 +383,8 @@ class Agent:
         """Reconcile the deployments that the current input affected, and return the pending effects."""
         here = self.here
         here.evaluate_touched()
-        here.commands.check_access()
+        if here.commands.running.check():
+            here.evaluate_touched()
         self._gossip.remember_peers_soon()
         return here.take_effects()
 

@@ -14,17 +14,13 @@ EVENTS_MAX = 1000
 
 
 class EventLog:
-    """A bounded log of events. ``past`` holds the most recent ones, oldest first."""
+    """A bounded log of events. ``past`` holds the most recent ones, oldest first. ``listeners`` get new ones."""
 
     def __init__(self, clock: Clock, emit: Callable[[Sequence[Notify]], None]) -> None:
         self.past: deque[Event] = deque(maxlen=EVENTS_MAX)
         self._clock = clock
         self._emit = emit
-        self._listeners: list[Callable[[Event], None]] = []
-
-    def listen(self, listener: Callable[[Event], None]) -> None:
-        """Call ``listener`` with every future event."""
-        self._listeners.append(listener)
+        self.listeners: list[Callable[[Event], None]] = []
 
     def tell(self, kind: str, message: str, *, deployment: str = "", slot: Slot = "", state: str = "") -> None:
         """Log an event and notify the listeners. Stored reasons that ``message`` quotes are reworded for display."""
@@ -33,5 +29,5 @@ class EventLog:
     def add(self, event: Event) -> None:
         self.past.append(event)
         self._emit([Notify(event)])
-        for listener in self._listeners:
+        for listener in tuple(self.listeners):
             listener(event)

@@ -10,14 +10,8 @@ from __future__ import annotations
 from gary.core.boot import Boot
 from gary.core.node import Node
 from gary.errors import CommandError, ErrorCode
+from gary.operations import OPERATIONS, Trait
 
-_AVAILABLE_OPERATIONS = frozenset(
-    {
-        *("version", "doctor", "events", "trust", "invitations", "volumes", "remove_volume"),
-        *("ps", "status", "promises", "endpoints", "holders", "network", "secret", "logs"),
-    }
-)
-"""The operations that need neither the disk nor a peer, and so stay available."""
 _FIX = "free up space or repair the disk; the agent resumes automatically"
 
 
@@ -39,7 +33,7 @@ class FullDiskStart:
 
     def refusal(self, operation: str) -> CommandError | None:
         """Return an error if ``operation`` is unavailable while the disk is not writable, otherwise None."""
-        if not self.reason or operation in _AVAILABLE_OPERATIONS:
+        if not self.reason or (operation in OPERATIONS and Trait.ON_FULL_DISK in OPERATIONS[operation].traits):
             return None
         return CommandError(ErrorCode.UNAVAILABLE, self._explanation, _FIX)
 

@@ -74,8 +74,8 @@ class Gossip:
                     self._advertisement_changed(node)
                 case Joined():
                     self._joined()
-                case JoinFailed(address, reason, detail):
-                    here.commands.join_failed(address, reason, detail)
+                case JoinFailed():
+                    here.join_ended(effect)
                 case IdentityConflict(node, address):
                     message = (
                         f"duplicate node id {node}: the node at {address} uses it too, so one of the two hosts is "
@@ -181,4 +181,4 @@ class Gossip:
         here = self._here
         here.advertising.publish_again()
         here.remember_peers()
-        here.persist([], lambda at: here.commands.joined())
+        here.persist([], lambda at: here.join_ended(None))

@@ -20,6 +20,7 @@ from gary.core.boot import EPOCH_RAISED_MAX, Boot
 from gary.core.clock import Clock
 from gary.core.cluster import Cluster, NodeChange
 from gary.core.commands.dispatch import Commands
+from gary.core.commands.node_interface import LogReader
 from gary.core.conditions import Conditions
 from gary.core.content.manager import ContentManager
 from gary.core.deployments.deployment import Deployment
@@ -47,6 +48,7 @@ from gary.core.retained_data import RetainedData, homes_to_retain
 from gary.core.rpc import Requests
 from gary.core.shared_networks import SharedNetworks
 from gary.core.stored_records import put_epoch
+from gary.core.tasks import Future, Tasks
 from gary.core.tombstones import Tombstones
 from gary.core.trust.invitations import Invitations
 from gary.core.trust.join_request import Approval
@@ -59,7 +61,7 @@ from gary.core.write_queue import After, WriteQueue
 from gary.errors import CommandError, ErrorCode
 from gary.identity import DeploymentId, NodeId
 from gary.storage.base import DropDocument, Stored, StoredDocument, Table, Write
-from gossip import PROFILES, Advertisement, Peer, Status, Swim, SwimConfig
+from gossip import PROFILES, Advertisement, JoinFailed, Peer, Status, Swim, SwimConfig
 from gossip import Effect as SwimEffect
 
 ABANDONED_GRACE_S = 10.0
@@ -131,7 +133,6 @@ class Node:
         self.tombstones = Tombstones(stored.records[Table.TOMBSTONE])
         self.retained_data = RetainedData(stored.records[Table.DEPLOYMENT])
         self.upgrade = Upgrade(stored, is_founded=boot.is_founded)
-        self.volumes = Volumes(self.clock, self.questions)
         self.swim = Swim(
             node=boot.node,
             address=address,
@@ -146,6 +147,11 @@ class Node:
         )
         self.outbox = Outbox(self.swim, self.clock, self.perform_swim)
         self.requests = Requests(self.outbox.send, self.next_number, self.clock.after)
+        self.commands = Commands(self)
+        self.tasks = Tasks(self.node, self.clock, self.questions, self.requests, self.commands.run_here)
+        self.log_readers: dict[int, LogReader] = {}
+        self.joining: Future[JoinFailed | None] | None = None
+        self.volumes = Volumes(self.clock, self.tasks)
         self.engines = Engines(
             runtimes, self.next_number, self.emit, self.events.tell, are_named=settings.names_runtimes
         )
@@ -230,7 +236,6 @@ class Node:
             lambda: {g.local.deployment.id for g in self.replicator.all_groups() if g.local.is_converting},
         )
         self.addresses = AddressManager(self)
-        self.commands = Commands(self)
         self._told_too_old = RateLimit(TOO_OLD_AGAIN_S)
 
     # Effects
@@ -358,7 +363,7 @@ class Node:
 
     def check_access(self) -> None:
         """End the commands and transfers that are no longer permitted after an expulsion."""
-        self.commands.check_access()
+        self.commands.running.check()
         self.supply.tickets.check(self.deployments)
 
     def disconnect(self, node: NodeId) -> None:
@@ -414,6 +419,10 @@ class Node:
 
     def join(self, address: str) -> None:
         self.perform_swim(self.swim.join(address, self.clock.now))
+
+    def join_ended(self, failure: JoinFailed | None) -> None:
+        if self.joining is not None:
+            self.joining.set(failure)
 
     def announce_offers(self) -> None:
         """Tell the cluster and this node's deployments that the work which this node accepts has changed."""

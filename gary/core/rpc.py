@@ -20,6 +20,7 @@ import msgpack
 from gary.core.messages import Cancel, MalformedMessage, More, Request, Response
 from gary.errors import CommandError, ErrorCode, error_in
 from gary.identity import NodeId
+from gary.operations import Operation
 
 REPEAT_S = 1.0
 PAUSE_S_MIN = 0.01
@@ -33,6 +34,10 @@ FIRST_WINDOW = 2
 """The number of items of a paced response that are sent before the client grants more."""
 WINDOW = 16
 """The maximum number of items in flight to one client."""
+
+
+class TooManyRequests(CommandError):
+    """This node has not sent a request, so the failure says nothing about the other node."""
 
 
 class Responder(Protocol):
@@ -109,11 +114,8 @@ class Requests:
         ``room`` enables flow control: it returns how many more items the caller can accept now.
         """
         if len(self._open) >= OPEN_MAX:
-            raise CommandError(
-                ErrorCode.UNAVAILABLE,
-                "this agent has too many pending requests to other nodes",
-                "try again in a moment",
-            )
+            message = "this agent has too many pending requests to other nodes"
+            raise TooManyRequests(ErrorCode.UNAVAILABLE, message, "try again in a moment")
         body: bytes = msgpack.packb(dict(arguments) if room is None else {**arguments, PACED: True})
         request = Request(self._next_id(), operation, body)
         pending = self._open[request.id] = _PendingRequest(node, request, heard, failed, now + timeout_s, room)
@@ -123,7 +125,7 @@ class Requests:
     def ask_once(
         self,
         node: NodeId,
-        operation: str,
+        operation: Operation,
         arguments: Mapping[str, Any],
         now: float,
         *,
@@ -144,7 +146,7 @@ class Requests:
         try:
             request = self.ask(
                 node,
-                operation,
+                operation.name,
                 arguments,
                 now,
                 timeout_s=timeout_s,

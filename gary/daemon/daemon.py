@@ -28,7 +28,7 @@ from gary import __version__
 from gary.api.metrics import Metrics, Value
 from gary.api.replies import Replies
 from gary.api.server import Api
-from gary.config import AgentConfig, content_ports, local_address, split_address
+from gary.config import AgentConfig, content_ports, local_address
 from gary.core.agent import Agent, Settings
 from gary.core.boot import Boot, boot, refused
 from gary.core.clones.location import LocationRecord
@@ -70,6 +70,7 @@ from gary.daemon.mounts import Files, FilesRequest
 from gary.daemon.network_requirements import wait_until_installed
 from gary.daemon.start_limiter import SLOW_START_S, StartLimiter
 from gary.errors import CommandError, ErrorCode, GaryError, StorageFailed, error_in
+from gary.host_and_port import split_address
 from gary.host_faults import HostFault
 from gary.identity import NodeId
 from gary.network.base import HostNetwork, NetworkFailed, NetworkSettings, load_network

@@ -9,8 +9,8 @@ import stat
 from collections.abc import Iterator
 from pathlib import Path
 
-from gary.config import join_address, split_address
 from gary.core.io_requests import DiskFacts
+from gary.host_and_port import join_address, split_address
 
 DIAL_TIMEOUT_S = 2.0
 _OTHER_USERS = stat.S_IRWXG | stat.S_IRWXO

@@ -13,9 +13,10 @@ from ipaddress import ip_address
 from pathlib import Path
 from typing import Final
 
-from gary.config import AgentConfig, advertised_address, split_address
+from gary.config import AgentConfig, advertised_address
 from gary.core.clones.location import Location, LocationRecord
 from gary.errors import ConfigError, ConfigProblem
+from gary.host_and_port import split_address
 from gary.network.host_addresses import host_addresses
 from gary.network.kernel_events import IPV4_ADDRESSES_AND_ROUTES, IPV6_ADDRESSES_AND_ROUTES, KernelEvents, subscribe
 

@@ -13,9 +13,10 @@ from collections import Counter
 from collections.abc import AsyncIterator, Collection, Mapping
 from contextlib import asynccontextmanager, suppress
 
-from gary.config import AgentConfig, content_ports, split_address
+from gary.config import AgentConfig, content_ports
 from gary.core.content.io_requests import Fetch, IssueTicket, Keep, Presence, RevokeTickets
 from gary.daemon.transfer_worker import TransferWorkerProcess, outcome
+from gary.host_and_port import split_address
 from gary.runtime.errors import RuntimeFailure
 from gary.runtime.images import ImageRuntime
 from gary.spec import Origin

@@ -25,6 +25,7 @@ from statistics import median
 from rich.console import Console
 from rich.table import Table
 
+from gary import operations as ops
 from tests.gary.real_agents import REPOSITORY, RealAgent
 
 APPLICATION = """
@@ -78,7 +79,7 @@ def measure(agent: RealAgent, checkouts: Sequence[Path], runs: int) -> Iterator[
             if sample := timed([word.format(name=name) for word in words], checkout, environment):
                 samples[checkout].append(sample)
                 if "{name}" in words:
-                    agent.client.call("remove", app=name)
+                    agent.client.call(ops.REMOVE, app=name)
         yield [label, *map(medians, samples.values())]
 
 

@@ -23,6 +23,7 @@ from pathlib import Path
 from rich.console import Console
 from rich.table import Table
 
+from gary import operations as ops
 from gary.cli.demo.cluster import DemoAgent, DemoCluster
 from gary.cli.demo.engines import ProcessEngine
 from gary.core.certificate_requests import Keys, MakeKeys
@@ -39,7 +40,7 @@ TABLE_WIDTH = 100
 
 def joins(issuer: DemoAgent, guests: int, at_once: int) -> tuple[float, list[float]]:
     """Return the total time of all join requests, and the time of each, in seconds."""
-    text = issuer.client.call("invite", uses=guests)["token"]
+    text = issuer.client.call(ops.INVITE, uses=guests)["token"]
     token = read(str(text))
     make = load_transport("nng")
     keys = answer(MakeKeys(token.guest_number))
@@ -70,7 +71,7 @@ def joins(issuer: DemoAgent, guests: int, at_once: int) -> tuple[float, list[flo
 
 def cli_joins(issuer: DemoAgent, others: Sequence[DemoAgent]) -> list[float]:
     """Run ``gary join`` on each agent in turn, and return the durations in seconds."""
-    token = str(issuer.client.call("invite", uses=len(others))["token"])
+    token = str(issuer.client.call(ops.INVITE, uses=len(others))["token"])
     taken = []
     for agent in others:
         socket = str(agent.state_dir / "agent.sock")

@@ -17,6 +17,7 @@ import time
 from rich.console import Console
 from rich.table import Table
 
+from gary import operations as ops
 from gary.cli.demo.cluster import DemoAgent, DemoCluster
 from gary.cli.demo.engines import ProcessEngine
 from tests.benchmarks.measuring import cpu_s, wait_until
@@ -41,15 +42,15 @@ def gary(agent: DemoAgent, *words: str, given: str = "") -> str:
 
 
 def holds(agent: DemoAgent) -> bool:
-    return agent.client.call("holders", app="shop")["here"] is True
+    return agent.client.call(ops.HOLDERS, app="shop")["here"] is True
 
 
 def measure(cluster: DemoCluster, lines: int) -> Table:
     cluster.wait_until_up()
     runner, *others = cluster.agents
-    token = runner.client.call("invite", uses=len(others))["token"]
+    token = runner.client.call(ops.INVITE, uses=len(others))["token"]
     for agent in others:
-        agent.client.call("join", token=token)
+        agent.client.call(ops.JOIN, token=token)
     gary(runner, "deploy", "-", given=APPLICATION.format(lines=lines))
     wait_until(lambda: any(map(holds, others)), TIMEOUT_S, "there is a second member")
     outsider, member = sorted(others, key=holds)

@@ -15,7 +15,6 @@ from typing import Any
 import pytest
 from typer.main import get_command
 
-from gary.api.routes import ROUTES
 from gary.cli.app import app
 from gary.spec import File, FileKind, Payload, Service, Spec, to_json
 from gary.spec.external import PREFIX
@@ -24,6 +23,7 @@ from tests.engines.canaries import canary, found
 from tests.engines.engines import IMAGE, request
 from tests.engines.hosts import TAKE_OVER_TIMEOUT_S, Cluster, Host, in_parallel
 from tests.engines.planted import EXTERNAL, PLACES, SECRETS, piped, plant, read_inside
+from tests.routes import ROUTES
 
 READ_ONLY = {
     "deploy {file} --dry-run": 0,
@@ -112,8 +112,8 @@ def route_responses(host: Host, word: str) -> Iterator[tuple[str, bytes]]:
         for name, (how, body) in product(names, bodies.items() if route.method == "POST" else [("", "")]):
             path = "/".join(name if part.startswith("{") else part for part in route.path.split("/"))
             status, answer = request(host.agent.socket, route.method, path, body.encode())
-            if route.op in ("status", "deploy", "resolve"):
-                assert (status == 200) == (how in ("", "plan")), (route.op, how, answer)
+            if route.name in ("status", "deploy", "resolve"):
+                assert (status == 200) == (how in ("", "plan")), (route.name, how, answer)
             yield f"{route.method} {path} {how}", answer
 
 

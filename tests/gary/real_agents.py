@@ -13,6 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 from types import TracebackType
 
+from gary import operations as ops
 from gary.cli.client import Client
 from gary.cli.demo.cluster import free_ports
 from gary.cli.demo.engines import ProcessEngine
@@ -127,7 +128,7 @@ class RealAgent:
 
     def _answers(self) -> bool:
         try:
-            self.client.call("version")
+            self.client.call(ops.VERSION)
         except AgentUnreachable:
             return False
         return True

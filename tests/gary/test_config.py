@@ -25,13 +25,12 @@ from gary.config import (
     decode,
     default_socket,
     encode,
-    join_address,
     nearest_socket,
     resolve,
-    split_address,
 )
 from gary.daemon.log_format import configure_logging
 from gary.errors import ConfigError
+from gary.host_and_port import join_address, split_address
 from tests.examples import examples
 
 

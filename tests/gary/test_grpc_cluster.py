@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from gary import operations as ops
 from tests.gary.real_agents import RealAgent
 
 pytestmark = pytest.mark.long
@@ -57,7 +58,7 @@ def test_five_agents_deploy_lose_a_node_and_heal(tmp_path: Path) -> None:
 
 def alive(agent: RealAgent) -> int:
     """Return the number of nodes that ``agent`` considers alive."""
-    return sum(node["status"] == "alive" for node in agent.client.call("nodes")["nodes"])
+    return sum(node["status"] == "alive" for node in agent.client.call(ops.NODES)["nodes"])
 
 
 def containers_count(agents: Iterable[RealAgent]) -> int:
@@ -66,7 +67,7 @@ def containers_count(agents: Iterable[RealAgent]) -> int:
 
 def healthy_slots(agent: RealAgent) -> dict[str, str]:
     """Return the node name for each slot that ``agent`` reports as healthy."""
-    slots = agent.client.call("status", app="shop")["slots"]
+    slots = agent.client.call(ops.STATUS, app="shop")["slots"]
     return {slot["slot"]: slot["node_name"] for slot in slots if slot["state"] == "healthy"}
 
 

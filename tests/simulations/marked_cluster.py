@@ -10,6 +10,7 @@ from gary import compose
 from gary.core.effects import Effect, Persist, RequestIo, SetAlarm
 from gary.errors import CommandError, ErrorCode
 from gary.identity import service_of
+from gary.operations import OPERATIONS
 from gary.runtime.base import ContainerState, StartRequest
 from gary.spec import to_json
 from gary.spec.host_data import EMPTY
@@ -75,7 +76,7 @@ class Simulated:
 
     def _ask(self, host: str, operation: str, arguments: Mapping[str, Any]) -> Mapping[str, Any]:
         try:
-            *_, answer = self.cluster.operator(self.hosts[host], wait_s=130.0).command(operation, arguments)
+            *_, answer = self.cluster.operator(self.hosts[host], wait_s=130.0).command(OPERATIONS[operation], arguments)
         except CommandError as error:
             if error.code is ErrorCode.INTERNAL:
                 raise

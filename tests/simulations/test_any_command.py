@@ -16,7 +16,6 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from gary.api.routes import ROUTES
 from gary.core.agent import Agent
 from gary.core.effects import Effect
 from gary.core.gossip import PEERS_S
@@ -25,6 +24,7 @@ from gary.errors import CommandError, ErrorCode, error_in
 from gary.storage.base import Stored
 from simulations.cluster import Cluster
 from tests.examples import examples
+from tests.routes import ROUTES
 from tests.simulations.support import app, asked, cluster_of, settled
 
 ANSWER_WAIT_S = 45.0
@@ -58,12 +58,17 @@ PATH_KEYS = ("app", "node", "invitation")
 
 def _keys(operation: str) -> tuple[str, ...]:
     """Return the names of the arguments that the operation accepts."""
-    fields = [field.name for route in ROUTES if route.op == operation for field in (*route.query, *route.body)]
+    fields = [
+        field.name
+        for route in ROUTES
+        if route.name == operation
+        for field in (*route.fields_in("query"), *route.fields_in("body"))
+    ]
     return (*fields, *NODE_OPERATION_KEYS.get(operation, ()), *PATH_KEYS, "watchword")
 
 
 OPERATIONS = {
-    operation: _keys(operation) for operation in sorted({*(route.op for route in ROUTES), *NODE_OPERATIONS, "none"})
+    operation: _keys(operation) for operation in sorted({*(route.name for route in ROUTES), *NODE_OPERATIONS, "none"})
 }
 
 _cluster: list[Cluster] = []

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from gary import operations as ops
 from gary.errors import CommandError
 from gary.spec import Port, RestartCondition, RestartPolicy, Retention, Service, to_json
 from tests.simulations.support import first_of
@@ -92,7 +93,7 @@ def deploy_on_each_host(it: Site) -> None:
 
 def back_up_on_each_host(it: Site) -> None:
     for host in it.cluster.live():
-        *_, result = it.cluster.operator(host, wait_s=300.0).command("backup", {"app": f"app-{host.name}"})
+        *_, result = it.cluster.operator(host, wait_s=300.0).command(ops.BACKUP, {"app": f"app-{host.name}"})
         assert result["parts"]
 
 

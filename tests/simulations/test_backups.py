@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from gary import formats
+from gary import operations as ops
 from gary.core.backups.history import OVERDUE_S
 from gary.core.backups.planning import coordinator
 from gary.core.backups.slot_backup import ABANDONED_S
@@ -109,7 +110,7 @@ class Site:
         return self.cluster.answer(self.member, "status", {"app": "shop"})
 
     def backup(self, at: Host | None = None) -> Any:
-        *_, result = self.cluster.operator(at or self.member, wait_s=120.0).command("backup", {"app": "shop"})
+        *_, result = self.cluster.operator(at or self.member, wait_s=120.0).command(ops.BACKUP, {"app": "shop"})
         assert self.cluster.run_until(lambda: is_whole(self.cluster, self.member), 30.0, 0.5)
         return result
 
@@ -240,7 +241,7 @@ def test_nothing_starts_while_the_repository_fails_even_after_another_deploy() -
     new.cluster.run(100.0)
     assert (new.starts, new.member.agent.gauges()["documents_changes"]) == ([], heads)
     with pytest.raises(CommandError, match="a restore of the application is not finished"):
-        list(new.cluster.operator(new.member).command("move", {"app": "shop", "slot": "db"}))
+        list(new.cluster.operator(new.member).command(ops.MOVE, {"app": "shop", "slot": "db"}))
     new.repository.error = ""
     with pytest.raises(CommandError, match="the restore of db/1 is not finished"):
         new.backup()
@@ -348,9 +349,9 @@ def test_a_move_and_a_backup_exclude_each_other() -> None:
     it.begin_backup_and_wait_for_the_stop()
     operator = it.cluster.operator(it.member)
     with pytest.raises(CommandError, match="a backup of the application is running"):
-        list(operator.command("move", {"app": "shop", "slot": "db"}))
+        list(operator.command(ops.MOVE, {"app": "shop", "slot": "db"}))
     it.cluster.run(10.0)
-    list(operator.command("move", {"app": "shop", "slot": "db"}))
+    list(operator.command(ops.MOVE, {"app": "shop", "slot": "db"}))
     with pytest.raises(CommandError, match="db/1 is being moved"):
         it.backup()
     with pytest.raises(CommandError, match="db/1 is being moved"):
@@ -427,7 +428,7 @@ def test_a_changed_external_secret_is_used_and_restarts_nothing() -> None:
     operator = it.cluster.operator(it.cluster.hosts[0])
 
     def deploy(spec: Spec) -> None:
-        list(operator.command("deploy", {"spec": to_json(spec)}))
+        list(operator.command(ops.DEPLOY, {"spec": to_json(spec)}))
         it.cluster.run(10.0)
 
     deploy(external.secret("backup", SECRET.encode()))

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from gary import operations as ops
 from gary.core.engines import Engines
 from gary.errors import CommandError, ErrorCode
 from gary.spec import Constraint
@@ -18,7 +19,7 @@ from tests.simulations.test_losing_access import LIMIT_S, OTHER, Scene
 
 def ticket(scene: Scene, host: Host, slot: str, **more: object) -> Mapping[str, Any]:
     arguments = {"app": "shop", "slot": slot, "kind": "exec", **more}
-    (answer,) = scene.cluster.operator(host, OTHER).command("container_ticket", arguments)
+    (answer,) = scene.cluster.operator(host, OTHER).command(ops.CONTAINER_TICKET, arguments)
     return answer
 
 
@@ -81,7 +82,7 @@ def test_a_replica_on_an_older_node_is_refused_with_its_version() -> None:
     cluster.form()
     settled(cluster, app(1, constraints=(Constraint("node.hostname", True, old.name),)), new)
     with pytest.raises(CommandError, match=rf"{old.name}, which runs web/1, has Gary 0\.2\.0"):
-        list(cluster.operator(new).command("container_ticket", {"app": "shop", "slot": "web", "kind": "exec"}))
+        list(cluster.operator(new).command(ops.CONTAINER_TICKET, {"app": "shop", "slot": "web", "kind": "exec"}))
 
 
 def test_a_plain_process_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:

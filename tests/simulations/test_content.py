@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
+from gary import operations as ops
 from gary.core.agent import Agent
 from gary.core.content.io_requests import Fetch
-from gary.core.content.peer_requests import HOLDINGS, TICKET
 from gary.core.content.staging import QUIET_S, STAGED_S
 from gary.core.effects import Effect
 from gary.core.messages import Request
@@ -317,11 +317,15 @@ def test_only_members_get_tickets_and_only_for_content_in_the_document() -> None
         cluster.run(1.0)
         return heard[0]
 
-    assert answer(non_member, TICKET, key=id_of(ONE)) == answer(non_member, HOLDINGS, keys=[id_of(ONE)]) == "REFUSED"
-    assert answer(peer, TICKET, key=id_of(ONE)) == ["after", "certificate", "port", "secret"]
-    assert answer(peer, TICKET, key=id_of(TWO)) == "NOT_FOUND"
-    assert answer(peer, HOLDINGS, keys=[id_of(TWO), {}]) == []
-    assert answer(peer, HOLDINGS, keys=7) == "BAD_REQUEST"
+    assert (
+        answer(non_member, ops.CONTENT_TICKET.name, key=id_of(ONE))
+        == answer(non_member, ops.CONTENT_HOLDINGS.name, keys=[id_of(ONE)])
+        == "REFUSED"
+    )
+    assert answer(peer, ops.CONTENT_TICKET.name, key=id_of(ONE)) == ["after", "certificate", "port", "secret"]
+    assert answer(peer, ops.CONTENT_TICKET.name, key=id_of(TWO)) == "NOT_FOUND"
+    assert answer(peer, ops.CONTENT_HOLDINGS.name, keys=[id_of(TWO), {}]) == []
+    assert answer(peer, ops.CONTENT_HOLDINGS.name, keys=7) == "BAD_REQUEST"
 
 
 def test_another_node_takes_a_copy_when_a_member_cannot_replace_its_lost_one(

@@ -7,9 +7,11 @@ from typing import Any
 
 import pytest
 
+from gary import operations as ops
 from gary.core.host_shutdown import STALLED_S
 from gary.core.trust.keys import KeyPair
 from gary.errors import CommandError, ErrorCode
+from gary.operations import OPERATIONS
 from gary.runtime.memory import Behaviour
 from gary.spec import (
     Constraint,
@@ -52,7 +54,7 @@ def other_than(cluster: Cluster, host: Host) -> Host:
 
 def error_of(cluster: Cluster, host: Host, operation: str, **arguments: Any) -> CommandError:
     with pytest.raises(CommandError) as raised:
-        list(cluster.operator(host).command(operation, arguments))
+        list(cluster.operator(host).command(OPERATIONS[operation], arguments))
     return raised.value
 
 
@@ -322,7 +324,7 @@ def test_only_an_operator_of_the_application_learns_its_slots_through_a_node_tha
     arguments = {"node": home.name}
 
     *_, plain = asked(cluster, outsider, "drain", arguments)
-    *_, stranger = cluster.operator(outsider, KeyPair(bytes(32))).command("drain", arguments)
+    *_, stranger = cluster.operator(outsider, KeyPair(bytes(32))).command(ops.DRAIN, arguments)
 
     assert "shop" not in str(plain)
     assert "db/1" not in str(plain)

@@ -8,8 +8,10 @@ from typing import Any
 
 import pytest
 
+from gary import operations as ops
 from gary.core.trust.keys import SEED_SIZE_BYTES, KeyPair
 from gary.errors import CommandError
+from gary.operations import OPERATIONS
 from gary.runtime.base import ContainerState
 from gary.runtime.memory import Behaviour
 from gary.spec import FailureAction, File, FileKind, Payload, Service, Spec, Update, to_json
@@ -110,8 +112,8 @@ def test_no_reply_contains_the_value_or_its_digest() -> None:
     operator = cluster.operator(cluster.hosts[0])
     for operation in ("ps", "status", "promises", "endpoints", "events"):
         for name in (DOCUMENT, "shop"):
-            answers += operator.command(operation, {"app": name})
-    answers += operator.command("deploy", {"spec": to_json(SHOP), "dry_run": True})
+            answers += operator.command(OPERATIONS[operation], {"app": name})
+    answers += operator.command(ops.DEPLOY, {"spec": to_json(SHOP), "dry_run": True})
     assert answers[-1]["generation"] == 2
     for fragment in ("second'", "c2Vjb25k", Payload.of(b"second").digest[7:19]):
         assert fragment not in repr(answers)
@@ -129,7 +131,7 @@ def test_only_an_operator_authorized_for_a_secret_can_use_it() -> None:
     colleague = cluster.operator(outside, KeyPair(b"c" * SEED_SIZE_BYTES))
     for spec in (SHOP, secret(NAME, b"theirs")):
         with pytest.raises(CommandError, match="is not authorized for"):
-            list(colleague.command("deploy", {"spec": to_json(spec)}))
+            list(colleague.command(ops.DEPLOY, {"spec": to_json(spec)}))
     for origin, message in (
         ("", "missing the origin"),
         (f"{'0' * 32}.1.{outside.node}", "timed out fetching the secret"),
@@ -137,10 +139,10 @@ def test_only_an_operator_authorized_for_a_secret_can_use_it() -> None:
         with pytest.raises(CommandError, match=message):
             list(asked(cluster, outside, "deploy", {"spec": to_json(app(1, files=(replace(FILE, origin=origin),)))}))
     cluster.answer(outside, "grant", {"app": DOCUMENT, "operator": colleague.credential(DOCUMENT)})
-    list(colleague.command("deploy", {"spec": to_json(SHOP), "dry_run": True}))
+    list(colleague.command(ops.DEPLOY, {"spec": to_json(SHOP), "dry_run": True}))
     cluster.run(2.0)
     assert outside.name not in holders(cluster, DOCUMENT)
-    list(colleague.command("deploy", {"spec": to_json(SHOP)}))
+    list(colleague.command(ops.DEPLOY, {"spec": to_json(SHOP)}))
     assert cluster.run_until(lambda: values(cluster) == [b"first"] * 3, 30.0)
 
 
@@ -221,7 +223,7 @@ def test_several_services_can_share_a_secret_of_maximum_size_but_a_second_one_is
     put(cluster, large.upper(), name="shop")
     cluster.run(10.0)
     assert are_current(cluster, "secret.shop") == [False]
-    assert "cannot apply" in repr(list(cluster.operator(cluster.hosts[0]).command("events", {"app": "shop"})))
+    assert "cannot apply" in repr(list(cluster.operator(cluster.hosts[0]).command(ops.EVENTS, {"app": "shop"})))
     assert "with its external secrets" in repr(cluster.deploy(cluster.hosts[0], spec).error)
 
 

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 import pytest
 
+from gary import operations as ops
 from gary.core.effects import Effect
 from gary.runtime.base import LogChunk
 from gary.storage.base import Write
@@ -43,7 +44,7 @@ def test_a_long_log_arrives_complete_and_in_few_frames_through_any_node() -> Non
     cluster, frames = cluster_with_logs("\n".join(LINES)), Frames()
     cluster.watch(frames)
     for host in cluster.hosts:
-        items = list(cluster.operator(host).command("logs", {"app": "shop"}))
+        items = list(cluster.operator(host).command(ops.LOGS, {"app": "shop"}))
         for slot in ("web/1", "web/2"):
             assert [item["line"] for item in items if item["slot"] == slot] == LINES
     assert frames.count < len(LINES) / 10
@@ -52,7 +53,7 @@ def test_a_long_log_arrives_complete_and_in_few_frames_through_any_node() -> Non
 def test_a_very_long_line_is_not_truncated() -> None:
     line = "".join(LINES) * 4
     cluster = cluster_with_logs(line)
-    items = cluster.operator(cluster.hosts[0]).command("logs", {"app": "shop", "index": "1"})
+    items = cluster.operator(cluster.hosts[0]).command(ops.LOGS, {"app": "shop", "index": "1"})
     assert sum(len(item["line"]) for item in items) == len(line)
 
 

@@ -9,11 +9,13 @@ from typing import Any
 
 import pytest
 
+from gary import operations as ops
 from gary.core.agent import Agent
 from gary.core.client.operator import Operator
 from gary.core.effects import Effect
 from gary.core.trust.keys import KeyPair
 from gary.errors import CommandError, ErrorCode
+from gary.operations import OPERATIONS
 from gary.spec import Constraint, Spec, shared_network, to_json
 from simulations.cluster import Cluster, reply_items
 from simulations.content.placeholders import external
@@ -76,7 +78,7 @@ class Scene:
             lambda: OTHER, random.Random(1).randbytes, lambda: host.wall_offset_s + cluster.clock.now, ask
         )
         with pytest.raises(CommandError) as ended:
-            self.items.extend(operator.command(operation, {"app": name, "follow": True}))
+            self.items.extend(operator.command(OPERATIONS[operation], {"app": name, "follow": True}))
         assert streams, ended.value
         return ended.value
 
@@ -149,7 +151,7 @@ def test_the_streams_of_an_expelled_member_end_on_it_and_on_the_other_members(op
         "this node was expelled"
     )
     assert not scene.open_requests()
-    assert any(event["kind"] == "expelled" for event in scene.cluster.operator(member).command("events", {}))
+    assert any(event["kind"] == "expelled" for event in scene.cluster.operator(member).command(ops.EVENTS, {}))
 
 
 def test_a_member_gets_no_more_logs_once_it_has_left_the_deployment() -> None:

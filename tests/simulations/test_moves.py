@@ -7,8 +7,10 @@ from typing import Any
 
 import pytest
 
+from gary import operations as ops
 from gary.core.deployments.data.data_moves import PEER_DOWN_S_MAX
 from gary.errors import CommandError, ErrorCode
+from gary.operations import OPERATIONS
 from gary.runtime.memory import Behaviour
 from gary.spec import Constraint, Mount, MountType, Partition, RestartCondition, RestartPolicy, Service, Spec, to_json
 from simulations.checkers.data_loss import DataLoss
@@ -46,7 +48,7 @@ class Moving:
         return next(host for host in self.cluster.hosts if host.name == name)
 
     def ask(self, operation: str, **arguments: Any) -> Any:
-        (answer,) = self.cluster.operator(self.other).command(operation, {"app": "shop", **arguments})
+        (answer,) = self.cluster.operator(self.other).command(OPERATIONS[operation], {"app": "shop", **arguments})
         return answer
 
     def begin(self, target: Host | None = None, **arguments: Any) -> Any:
@@ -392,14 +394,14 @@ def test_the_checker_detects_a_service_that_runs_on_both_hosts() -> None:
 
 def test_a_drained_node_moves_its_data_and_that_of_a_service_without_replicas() -> None:
     it = Moving(WITH_READER)
-    list(it.cluster.operator(it.source).command("drain", {}))
+    list(it.cluster.operator(it.source).command(ops.DRAIN, {}))
     it.ask("scale", services={"web": 0, "reader": 0})
     it.cluster.run(3.0)
     it.begin()
     it.until("done")
     it.ask("scale", services={"web": 1, "reader": 1})
     it.ends_on(it.target)
-    assert list(it.cluster.operator(it.source).command("drain", {}))[-1]["staying"] == []
+    assert list(it.cluster.operator(it.source).command(ops.DRAIN, {}))[-1]["staying"] == []
 
 
 def test_an_expelled_target_loses_its_ticket() -> None:

@@ -7,9 +7,11 @@ from typing import Any
 
 import pytest
 
+from gary import operations as ops
 from gary.core.io_requests import MeasureUsage, RequestIo
 from gary.core.trust.keys import KeyPair
 from gary.errors import CommandError, ErrorCode
+from gary.operations import OPERATIONS
 from gary.runtime.base import LogChunk
 from gary.spec import Mode
 from simulations.cluster import Cluster, reply_items
@@ -20,7 +22,9 @@ OLD = "0.2.0"
 
 
 def run(cluster: Cluster, host: Host, operation: str, **arguments: Any) -> list[Mapping[str, Any]]:
-    return [item for item in cluster.operator(host).command(operation, {"app": "shop", **arguments}) if item]
+    return [
+        item for item in cluster.operator(host).command(OPERATIONS[operation], {"app": "shop", **arguments}) if item
+    ]
 
 
 def write_lines(cluster: Cluster) -> None:
@@ -129,9 +133,9 @@ def test_only_an_operator_sees_the_usage_of_replicas_and_any_node_sees_that_of_h
     assert (replica["slot"], replica["node_name"], replica["cpu_percent"]) == ("web/1", runner.name, 50.0)
     stranger = cluster.operator(outsider, KeyPair(b"s" * 32))
     with pytest.raises(CommandError) as refused:
-        list(stranger.command("stats", {"app": "shop"}))
+        list(stranger.command(ops.STATS, {"app": "shop"}))
     assert refused.value.code is ErrorCode.REFUSED
-    (hosts,) = stranger.command("host_stats", {})
+    (hosts,) = stranger.command(ops.HOST_STATS, {})
     assert [row["cpu_percent"] for row in hosts["hosts"]] == [25.0] * 3
     assert "web" not in str(hosts)
 

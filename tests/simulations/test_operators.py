@@ -9,12 +9,14 @@ from typing import Any
 
 import pytest
 
+from gary import operations as ops
 from gary.core.agent import Agent
 from gary.core.effects import Effect
 from gary.core.messages import Response
 from gary.core.trust.keys import KeyPair
 from gary.core.trust.replay_guard import WINDOW_S
 from gary.errors import CommandError, ErrorCode
+from gary.operations import OPERATIONS
 from gary.spec import Constraint, Spec, to_json
 from simulations.cluster import Cluster, Watcher
 from simulations.content.placeholders import FORMS, edited
@@ -62,7 +64,7 @@ def two_members(seed: int, spec: Spec, *watchers: Watcher) -> tuple[Cluster, lis
 
 
 def commands(cluster: Cluster, host: Host, key: KeyPair, operation: str, arguments: Mapping[str, Any]) -> list[Any]:
-    return list(cluster.operator(host, key).command(operation, arguments))
+    return list(cluster.operator(host, key).command(OPERATIONS[operation], arguments))
 
 
 def refusal(cluster: Cluster, host: Host, key: KeyPair, operation: str, arguments: Mapping[str, Any]) -> CommandError:
@@ -104,7 +106,7 @@ def test_a_relay_neither_sees_nor_stores_the_data_that_it_forwards(seed: int) ->
         assert cluster.answer(relaying, operation, {"app": name, **arguments})
     assert [row["name"] for row in cluster.answer(relaying, "ps")["deployments"]] == [name, "secret.token"]
     # Any member may answer, and one that has only been a witness has no events for the deployment.
-    events = [item for _ in range(8) for item in cluster.operator(relaying).command("events", {"app": name})]
+    events = [item for _ in range(8) for item in cluster.operator(relaying).command(ops.EVENTS, {"app": name})]
     assert any(item.get("deployment") == name for item in events)
     assert deployed(cluster, relaying, edited(planted(canary_app(3)), "2"))["generation"] == 2
     assert cluster.answer(relaying, "scale", {"app": name, "services": {"web": 4}})["generation"] == 3
@@ -164,7 +166,7 @@ def test_the_scope_checker_detects_data_that_reaches_a_relaying_node() -> None:
     safety = Safely(CANARIES["name"].encode())
     cluster.watch(safety)
     with pytest.raises(CommandError):
-        list(cluster.operator(cluster.hosts[0])._ask("status", {"app": CANARIES["name"]}))
+        list(cluster.operator(cluster.hosts[0])._ask(ops.STATUS, {"app": CANARIES["name"]}))
     assert "an API reply of n0 reveals" in safety.pop()
 
 

@@ -5,6 +5,7 @@ from typing import Any
 
 import pytest
 
+from gary import operations as ops
 from gary.core.effects import Effect, StartContainer
 from gary.storage.base import Write
 from simulations.checkers import liveness
@@ -241,7 +242,7 @@ def scale(cluster: Cluster, host: Host, replicas: int) -> Any:
 
 
 def events(cluster: Cluster, host: Host) -> list[dict[str, Any]]:
-    return [dict(item) for item in cluster.operator(host).command("events", {})]
+    return [dict(item) for item in cluster.operator(host).command(ops.EVENTS, {})]
 
 
 DAY_S = 86400.0

@@ -7,12 +7,14 @@ from typing import Any
 
 import pytest
 
+from gary import operations as ops
 from gary.cli import failed_container_logs
 from gary.cli.deploy_wait import wait_until_converged
 from gary.cli.exit_codes import NotConverged
 from gary.core.failure_logs import SLOTS_MAX
 from gary.core.trust.keys import KeyPair
 from gary.errors import CommandError, ErrorCode
+from gary.operations import Operation
 from gary.runtime.base import Health, LogChunk
 from gary.runtime.memory import Behaviour
 from gary.spec import FailureAction, Healthcheck, Order, RestartCondition, RestartPolicy, Spec, Update
@@ -35,14 +37,14 @@ class Shop:
         settled(cluster, spec)
         self.at = cluster.hosts[0]
 
-    def call(self, operation: str, **arguments: Any) -> Any:
-        return self.cluster.answer(self.at, operation, {"app": "shop", **arguments})
+    def call(self, operation: Operation, **arguments: Any) -> Any:
+        return self.cluster.answer(self.at, operation.name, {"app": "shop", **arguments})
 
-    def stream(self, operation: str, **arguments: Any) -> Iterator[Mapping[str, Any]]:
+    def stream(self, operation: Operation, **arguments: Any) -> Iterator[Mapping[str, Any]]:
         return self.cluster.operator(self.at).command(operation, {"app": "shop", **arguments})
 
     def previous(self, **arguments: Any) -> list[Mapping[str, Any]]:
-        return [item for item in self.stream("logs", previous=True, **arguments) if item]
+        return [item for item in self.stream(ops.LOGS, previous=True, **arguments) if item]
 
     def run(self, seconds: float) -> None:
         """Advance the time, then fail the health checks of containers of the image ``sick``."""
@@ -89,9 +91,9 @@ def test_a_deploy_that_rolls_back_prints_what_the_failed_container_wrote(
     assert "rolled back" in output
     assert "web/1 (generation 2) failed on" in output
     assert f"  | {expected}\n" in output
-    assert bool(failed_container_logs.failing_checks(shop.call("status"))) == (image == "sick")
+    assert bool(failed_container_logs.failing_checks(shop.call(ops.STATUS))) == (image == "sick")
     settled(shop.cluster, app(1, image="fixed", healthcheck=CHECK, update=update))
-    assert shop.call("status")["failures"] == []
+    assert shop.call(ops.STATUS)["failures"] == []
     assert len(shop.previous()) == 1
 
 
@@ -117,10 +119,10 @@ def test_output_is_readable_through_any_node_and_stored_only_on_its_host_until_t
     outsider = next(host for host in cluster.hosts if host.agent and not host.agent.deployments)
     assert not any(OUTPUT.encode() in frame for _, peer, frame in tap.sent if peer.node == outsider.node)
     with pytest.raises(CommandError) as refused:
-        list(cluster.operator(outsider, KeyPair(bytes(32))).command("logs", {"app": "shop", "previous": True}))
+        list(cluster.operator(outsider, KeyPair(bytes(32))).command(ops.LOGS, {"app": "shop", "previous": True}))
     assert refused.value.code is ErrorCode.REFUSED
 
-    shop.call("remove")
+    shop.call(ops.REMOVE)
     cluster.run(10.0)
     assert shop.hosts_with(OUTPUT) == []
 
@@ -179,7 +181,7 @@ def test_warnings_name_members_that_are_too_old_or_do_not_respond() -> None:
     cluster.kill(lost)
     warnings: list[str] = []
     with pytest.raises(CommandError, match="no logs of a failed container are stored for shop"):
-        failed_container_logs.previous(shop.stream("logs", previous=True), "shop", warnings.append)
+        failed_container_logs.previous(shop.stream(ops.LOGS, previous=True), "shop", warnings.append)
     assert sorted(
         line.removeprefix("warning: cannot get the logs of failed containers from ") for line in warnings
     ) == [
@@ -200,5 +202,5 @@ def test_an_older_member_does_not_return_the_current_output_instead() -> None:
     cluster.run(20.0)
     shop.at = new
     with pytest.raises(CommandError) as raised:
-        failed_container_logs.previous(shop.stream("logs", previous=True), "shop", print)
+        failed_container_logs.previous(shop.stream(ops.LOGS, previous=True), "shop", print)
     assert "needs Gary 0.14.0" in raised.value.hint

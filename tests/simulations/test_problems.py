@@ -17,6 +17,7 @@ from gary.compose import load
 from gary.core.agent import Agent
 from gary.core.commands.doctor.conditions import application_findings
 from gary.core.commands.problem_json import problem_gauges
+from gary.operations import OPERATIONS
 from simulations.host import Host
 from tests.simulations.replicated import Replicated, database
 from tests.simulations.support import cluster_of, settled
@@ -34,7 +35,7 @@ class Shop:
         self.witness = next(host for host in self.cluster.hosts if host not in (self.host, self.outsider))
 
     def ask(self, operation: str, host: Host | None = None, **arguments: object) -> Mapping[str, Any]:
-        *_, answer = self.cluster.operator(host or self.outsider).command(operation, arguments)
+        *_, answer = self.cluster.operator(host or self.outsider).command(OPERATIONS[operation], arguments)
         return answer
 
     def events(self) -> list[str]:

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from gary import operations as ops
 from gary.cli.prometheus_targets import target_groups
 from gary.core.effects import StopContainer
 from gary.core.io_requests import RequestIo, ServeSockets
@@ -59,7 +60,7 @@ class Proxy(Checker):
         self.cluster.run(8.0)
 
     def remarks(self, spec):
-        *_, answer = self.cluster.operator(self.cluster.hosts[0]).command("deploy", {"spec": to_json(spec)})
+        *_, answer = self.cluster.operator(self.cluster.hosts[0]).command(ops.DEPLOY, {"spec": to_json(spec)})
         self.cluster.run(10.0)
         return " ".join(answer.get("notes", ())), " ".join(answer.get("warnings", ()))
 

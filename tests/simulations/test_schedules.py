@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from gary import operations as ops
 from gary.core.agent import Agent
 from gary.core.deployments.jobs.run_records import RUNS_KEPT
 from gary.core.effects import Effect
@@ -420,7 +421,7 @@ def test_the_job_follows_its_data_to_another_host(start: Worlds) -> None:
     source = world.holder
     target = next(host for host in world.cluster.hosts if host is not source)
     world.until(5)
-    list(world.cluster.operator(source).command("move", {"app": "shop", "slot": "job", "to": target.name}))
+    list(world.cluster.operator(source).command(ops.MOVE, {"app": "shop", "slot": "job", "to": target.name}))
     world.until(70)
     assert [(run.host, run.at_s) for run in world.starts] == [(source, 0), (target, 60)]
 
@@ -439,10 +440,10 @@ def test_a_backup_keeps_the_last_output_and_a_restore_runs_nothing(start: Worlds
     world = start(replace(shop(**DATA), backup=SETTINGS), output=b"done\n")
     world.until(10)
     operator = world.cluster.operator(world.holder, wait_s=120.0)
-    list(operator.command("backup", {"app": "shop"}))
+    list(operator.command(ops.BACKUP, {"app": "shop"}))
     assert [item["line"] for item in asked(world.cluster, world.holder, "logs", {"app": "shop"})] == ["done"]
-    *_, found = operator.use_backups("read_backup", "shop", {})
-    list(operator.use_backups("restore", "shop", {"spec": found["spec"], "content": found["content"]}))
+    *_, found = operator.use_backups(ops.READ_BACKUP, "shop", {})
+    list(operator.use_backups(ops.RESTORE, "shop", {"spec": found["spec"], "content": found["content"]}))
     world.cluster.run(30.0)
     status = world.ask("status")
     assert (status["state"], status["restore"]["waiting"], world.times) == ("whole", [], [0])
@@ -452,7 +453,7 @@ def test_a_backup_keeps_the_last_output_and_a_restore_runs_nothing(start: Worlds
 def test_a_run_that_a_backup_has_stopped_is_repeated(start: Worlds) -> None:
     world = start(replace(shop(**DATA), backup=SETTINGS), ends_after_s=20.0)
     world.until(1)
-    list(world.cluster.operator(world.holder, wait_s=120.0).command("backup", {"app": "shop"}))
+    list(world.cluster.operator(world.holder, wait_s=120.0).command(ops.BACKUP, {"app": "shop"}))
     world.cluster.run(30.0)
     assert world.results == ["interrupted", "succeeded"]
 

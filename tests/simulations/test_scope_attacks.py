@@ -15,6 +15,7 @@ from typing import Any
 import msgpack
 import pytest
 
+from gary import operations as ops
 from gary.core.client.operator import AskAgent, Operator
 from gary.core.commands.signed_commands import SignedCommands
 from gary.core.deployments.documents.document import Document
@@ -40,7 +41,6 @@ from gary.core.messages import (
     encode,
 )
 from gary.core.node_profile import encode_profile
-from gary.core.rpc import RemoteResponder
 from gary.core.trust.envelope import AnswerSealer, BadEnvelope, open_command
 from gary.errors import CommandError, ErrorCode
 from gary.identity import Generation
@@ -211,16 +211,15 @@ class Liar:
         self._carry_out = SignedCommands.carry_out
         monkeypatch.setattr(SignedCommands, "carry_out", lambda *arguments: self._take(*arguments))
 
-    def _take(self, commands: SignedCommands, envelope: bytes, relay: str, responder: RemoteResponder) -> None:
+    async def _take(self, commands, here, request):
         try:
-            command = open_command(envelope, self._here.key)
+            command = open_command(request["envelope"], self._here.key)
         except BadEnvelope:  # The command is for an honest node.
-            self._carry_out(commands, envelope, relay, responder)
-            return
+            return await self._carry_out(commands, here, request)
         self.opened.append((command.operation, command.arguments))
         answers = AnswerSealer(command, self._here.key, self._here.random_bytes)
-        responder.seal = lambda item, last: {"sealed": answers.seal(item, last=last)}
-        responder.end({"name": "shop", "watchword": b"w" * 16, "state": "whole"})
+        request.responder.seal = lambda item, last: {"sealed": answers.seal(item, last=last)}
+        return {"name": "shop", "watchword": b"w" * 16, "state": "whole"}
 
 
 @seeds
@@ -327,7 +326,7 @@ def test_a_tampered_response_is_rejected(tampering: str, operation: str) -> None
     cluster, _, others = two_members(1, app(2, resilience=2))
     operator = tampered_operator(cluster, others[0], TAMPERINGS[tampering], operation)
     with pytest.raises(CommandError) as refused:
-        list(operator.command("status", {"app": "shop"}))
+        list(operator.command(ops.STATUS, {"app": "shop"}))
     assert refused.value.code in (ErrorCode.INTERNAL, ErrorCode.UNAVAILABLE)
 
 
@@ -346,7 +345,7 @@ def test_a_redirect_to_another_deployment_is_detected() -> None:
         yield from asked(cluster, relaying, operation, arguments)
 
     with pytest.raises(CommandError) as refused:
-        list(operator_with(cluster, relaying, ask).command("remove", {"app": "test"}))
+        list(operator_with(cluster, relaying, ask).command(ops.REMOVE, {"app": "test"}))
     assert refused.value.code in (ErrorCode.NOT_FOUND, ErrorCode.UNAVAILABLE)
     assert documents(cluster) == before
 
@@ -430,7 +429,7 @@ def test_events_of_a_deployment_are_visible_only_on_its_members() -> None:
     cluster, members, others = two_members(1, app(2, resilience=2))
     cluster.watch(tap)
     for host in cluster.hosts:
-        seen = [dict(item) for item in cluster.operator(host).command("events", {})]
+        seen = [dict(item) for item in cluster.operator(host).command(ops.EVENTS, {})]
         about = {item["deployment"] for item in seen if item.get("deployment")}
         assert about == ({"shop"} if host in members else set())
         assert any(item.get("kind") == "member" for item in seen)

@@ -12,11 +12,13 @@ from typing import Any
 import pytest
 from typer.testing import CliRunner, Result
 
+from gary import operations as ops
 from gary.cli.agent_choice import AgentChoice
 from gary.cli.app import app as cli
 from gary.core.client.operator import Operator
 from gary.core.trust.keys import SEED_SIZE_BYTES, KeyPair
 from gary.errors import CommandError, ErrorCode
+from gary.operations import Operation
 from gary.spec import Constraint, Network, Spec, to_json
 from gary.spec.external import secret
 from simulations.host import Host
@@ -42,7 +44,7 @@ class SimulatedClient:
     def __init__(self, operator: Operator) -> None:
         self._operator = operator
 
-    def call(self, operation: str, **arguments: Any) -> Mapping[str, Any]:
+    def call(self, operation: Operation, **arguments: Any) -> Mapping[str, Any]:
         *_, answer = self._operator.command(operation, arguments)
         return answer
 
@@ -82,7 +84,7 @@ class Scene:
         return "".join(result.stdout for result in results)
 
     def access(self) -> set[str]:
-        return {row["name"] for row in self.newcomer.call("ps")["deployments"]}
+        return {row["name"] for row in self.newcomer.call(ops.PS)["deployments"]}
 
 
 @pytest.fixture
@@ -99,8 +101,8 @@ def test_the_one_printed_command_gives_access_to_an_application_and_all_that_it_
         "  granted: the network proxy, also used by blog",
     ]
     assert scene.access() == {"shop", DOCUMENT, "proxy"}
-    scene.newcomer.call("deploy", spec=to_json(SHOP))
-    assert scene.newcomer.call("deploy", spec=to_json(secret(NAME, b"new")))["generation"] == 2
+    scene.newcomer.call(ops.DEPLOY, spec=to_json(SHOP))
+    assert scene.newcomer.call(ops.DEPLOY, spec=to_json(secret(NAME, b"new")))["generation"] == 2
 
 
 def test_a_new_application_gets_the_commands_for_all_its_secrets_and_networks_at_once(scene: Scene) -> None:
@@ -108,7 +110,7 @@ def test_a_new_application_gets_the_commands_for_all_its_secrets_and_networks_at
     refusal = scene.refusal("deploy", spec=spec)
     assert [grant["name"] for grant in refusal.details["grants"]] == [DOCUMENT, "proxy"]  # type: ignore[attr-defined]
     scene.follow(refusal.hint)
-    assert scene.newcomer.call("deploy", spec=spec)["created"]
+    assert scene.newcomer.call(ops.DEPLOY, spec=spec)["created"]
 
 
 def test_a_revocation_keeps_what_another_application_of_the_key_uses(scene: Scene) -> None:
@@ -117,7 +119,7 @@ def test_a_revocation_keeps_what_another_application_of_the_key_uses(scene: Scen
     result = scene.gary(f"gary grant shop {KEY} --revoke --with-shared")
     assert "kept: the network proxy, because the key has access to blog" in result.stdout
     assert scene.access() == {"blog", DOCUMENT, "proxy"}
-    scene.newcomer.call("deploy", spec=to_json(BLOG))
+    scene.newcomer.call(ops.DEPLOY, spec=to_json(BLOG))
 
     scene.gary(re.findall(r"run: (gary .*)", result.stdout)[0])
     result = scene.gary(f"gary grant blog {KEY} --revoke --with-shared --json")
@@ -145,4 +147,4 @@ def test_a_derived_verification_secret_is_not_accepted_for_the_deploy_of_an_appl
     own = scene.cluster.operator(scene.outside, NEWCOMER).shared_credential("shop")
     scene.gary(f"gary grant blog {own.derived('blog')}")
     with pytest.raises(CommandError, match="does not know the verification secret"):
-        scene.newcomer.call("deploy", spec=to_json(BLOG))
+        scene.newcomer.call(ops.DEPLOY, spec=to_json(BLOG))

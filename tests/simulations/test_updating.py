@@ -7,6 +7,7 @@ import pytest
 
 from gary.core.agent import Agent
 from gary.core.effects import Effect
+from gary.operations import OPERATIONS
 from gary.runtime.memory import DEFAULT_CAPACITY, Behaviour
 from gary.spec import Constraint, Healthcheck, Mode, Port, Resources, RuntimeName, to_json
 from simulations.cluster import Cluster
@@ -383,7 +384,7 @@ def test_a_non_member_answers_commands_as_the_members_do(seed: int) -> None:
 
 
 def stream(cluster: Cluster, host: Host, operation: str, arguments: dict[str, Any]) -> list[Any]:
-    return list(cluster.operator(host).command(operation, arguments))
+    return list(cluster.operator(host).command(OPERATIONS[operation], arguments))
 
 
 @seeds

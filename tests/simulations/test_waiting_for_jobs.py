@@ -7,10 +7,12 @@ from typing import Any
 import pytest
 import typer
 
+from gary import operations as ops
 from gary.cli.deploy_wait import STALL_TIMEOUT_S, wait_until_converged
 from gary.cli.exit_codes import reports_errors
 from gary.cli.output.replica_table import problem_lines, slot_line
 from gary.compose import load
+from gary.operations import Operation
 from gary.runtime.memory import Behaviour
 from simulations.cluster import Cluster
 from tests.simulations.support import cluster_of
@@ -32,17 +34,17 @@ class Operator:
         for host in self.cluster.hosts:
             host.engine.behave("job", Behaviour(ends_after_s=after_s, exit_code=exit_code))
 
-    def call(self, operation: str, **arguments: Any) -> Any:
-        return self.cluster.answer(self.cluster.live()[0], operation, {"app": "shop", **arguments})
+    def call(self, operation: Operation, **arguments: Any) -> Any:
+        return self.cluster.answer(self.cluster.live()[0], operation.name, {"app": "shop", **arguments})
 
-    def stream(self, operation: str, **arguments: Any) -> Any:
+    def stream(self, operation: Operation, **arguments: Any) -> Any:
         return self.cluster.operator(self.cluster.live()[0]).command(operation, arguments)
 
     def deploy(self, services: str) -> int:
         """Deploy ``services``, wait as ``gary deploy`` does, and return its exit code."""
         cluster, spec = self.cluster, load(None, {}, text=f"{{name: shop, services: {{{services}}}}}")
         assert cluster.deploy(cluster.live()[0], spec).error is None
-        wait, generation = reports_errors(wait_until_converged), self.call("status")["generation"]
+        wait, generation = reports_errors(wait_until_converged), self.call(ops.STATUS)["generation"]
         try:
             wait(self, "shop", generation, 300.0, clock=lambda: cluster.clock.now, sleep=cluster.run)
         except typer.Exit as raised:
@@ -50,7 +52,7 @@ class Operator:
         return 0
 
     def displayed_states(self) -> list[str]:
-        return [slot_line(slot).split()[1].rstrip(":") for slot in self.call("status")["slots"]]
+        return [slot_line(slot).split()[1].rstrip(":") for slot in self.call(ops.STATUS)["slots"]]
 
     def starts(self) -> set[tuple[str, float]]:
         now = self.cluster.clock.now
@@ -66,7 +68,9 @@ def test_a_deploy_waits_for_jobs_that_take_long(services: str, count: int) -> No
     operator = Operator(2 * STALL_TIMEOUT_S)
     assert operator.deploy(services) == 0
     assert operator.displayed_states() == ["completed"] * count
-    assert {(slot["state"], slot["reason"]) for slot in operator.call("status")["slots"]} == {("healthy", "completed")}
+    assert {(slot["state"], slot["reason"]) for slot in operator.call(ops.STATUS)["slots"]} == {
+        ("healthy", "completed")
+    }
 
 
 @pytest.mark.parametrize("services", [ONCE, AWAITED, JOB])
@@ -102,7 +106,7 @@ def test_jobs_stay_completed_while_each_host_dies_and_returns(services: str) -> 
         for change in (cluster.kill, cluster.start):
             change(host)
             cluster.run(30.0)
-            status = operator.call("status")
+            status = operator.call(ops.STATUS)
             assert (status["state"], problem_lines(status), set(operator.displayed_states())) == (
                 "whole",
                 [],
@@ -120,7 +124,7 @@ def test_a_restart_cascades_to_dependents_with_restart_true() -> None:
     assert operator.deploy(services) == 0
     for _ in range(2):
         before = operator.starts()
-        operator.call("restart", service="db")
+        operator.call(ops.RESTART, service="db")
         operator.cluster.run(20.0)
         assert [slot for slot, _ in sorted(operator.starts() - before, key=lambda start: start[1])] == [
             "db/1",

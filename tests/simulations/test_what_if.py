@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from gary import operations as ops
 from gary.cli.dashboard.spans import spans_by_slot
 from gary.cli.output.what_if import loss_page, losses_table
 from gary.cli.what_if import cluster_facts
@@ -26,15 +27,15 @@ def caller(cluster, host):
 def facts_of(cluster):
     """Collect the facts one request at a time, because the simulator is not thread-safe."""
     call = caller(cluster, cluster.live()[-1])
-    answers = {("ps", None): call("ps"), ("nodes", None): call("nodes")}
-    answers |= {("placement", row["name"]): call("placement", app=row["name"]) for row in call("ps")["deployments"]}
+    answers = {("ps", None): call(ops.PS), ("nodes", None): call(ops.NODES)}
+    answers |= {("placement", row["name"]): call(ops.PLACEMENT, app=row["name"]) for row in call(ops.PS)["deployments"]}
     return cluster_facts(lambda operation, app=None: answers[operation, app])
 
 
 def healthy(cluster):
     """Return the host of each healthy replica, by application and slot."""
     call = caller(cluster, cluster.live()[-1])
-    statuses = [call("status", app=row["name"]) for row in call("ps")["deployments"]]
+    statuses = [call(ops.STATUS, app=row["name"]) for row in call(ops.PS)["deployments"]]
     rows = ((status["name"], row) for status in statuses for row in status["slots"])
     return {(name, row["slot"]): row["node_name"] for name, row in rows if row["state"] == "healthy"}
 

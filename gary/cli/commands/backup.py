@@ -5,6 +5,7 @@ from typing import Annotated
 
 import typer
 
+from gary import operations as ops
 from gary.cli.application_names import application
 from gary.cli.deploy_steps import WAIT_TIMEOUT_S
 from gary.cli.exit_codes import BadInput, reports_errors
@@ -59,7 +60,7 @@ def backup(context: typer.Context, app: OptionalApp = None, as_json: AsJson = Fa
 
     name = application(client(context), app)
     with explain_ctrl_c("interrupted; the backup continues in the cluster", name):
-        result = result_of(client(context).stream("backup", app=name), "id", is_quiet=as_json)
+        result = result_of(client(context).stream(ops.BACKUP, app=name), "id", is_quiet=as_json)
     if as_json:
         print_json(result)
         return
@@ -83,7 +84,7 @@ def backups(
     from gary.cli.output.backups import backups_table
 
     arguments, name = repository_arguments(repository, secret_file), application(client(context), app)
-    found = result_of(client(context).use_backups("backups", name, arguments), "backups", is_quiet=True)
+    found = result_of(client(context).use_backups(ops.BACKUPS, name, arguments), "backups", is_quiet=True)
     if as_json:
         print_json(found)
     elif found["backups"]:
@@ -155,7 +156,7 @@ def restore(
         raise BadInput(message, hint="to take one replicated service back, add --snapshot ID; see 'gary snapshots'")
     agent, name = client(context), app.lower()
     arguments = {**repository_arguments(repository, secret_file), "id": id}
-    found = result_of(agent.use_backups("read_backup", name, arguments), "spec", is_quiet=as_json)
+    found = result_of(agent.use_backups(ops.READ_BACKUP, name, arguments), "spec", is_quiet=as_json)
     plan = {key: value for key, value in found.items() if key not in ("spec", "content")}
     if not as_json:
         print_stdout(*plan_lines(plan))

@@ -8,6 +8,7 @@ from typing import Annotated, Any
 
 import typer
 
+from gary import operations as ops
 from gary.cli.agent_choice import AgentChoice
 from gary.cli.application_names import applications
 from gary.cli.client import Client, brief_status
@@ -161,11 +162,11 @@ def _values(agent: Client, parameter: Any, cursor: _Cursor, prefix: str) -> list
     if kind.startswith("APP"):
         return _parts(agent, kind, prefix)
     if kind == "NETWORK":
-        return [row["name"] for row in agent.call("ps")["deployments"] if row.get("network")]
+        return [row["name"] for row in agent.call(ops.PS)["deployments"] if row.get("network")]
     if kind == "SECRET":
-        return [row["secret"]["name"] for row in agent.call("ps")["deployments"] if row.get("secret")]
+        return [row["secret"]["name"] for row in agent.call(ops.PS)["deployments"] if row.get("secret")]
     if kind in ("NODE", "HOST"):
-        return [row["name"] for row in agent.call("nodes")["nodes"] if row["status"] != "expelled"]
+        return [row["name"] for row in agent.call(ops.NODES)["nodes"] if row["status"] != "expelled"]
     if kind.startswith("SERVICE=N"):
         return [f"{row['name']}=" for row in brief_status(agent, cursor.arguments[0])["services"]]
     return kind.split("|") if "|" in kind else []
@@ -182,5 +183,5 @@ def _parts(agent: Client, kind: str, prefix: str) -> list[str]:
     status = brief_status(agent, app)
     if depth == 1:
         return [f"{app}/{row['name']}{'' if '[' in kind else more}" for row in status["services"]]
-    labels = SlotLabels(lambda: agent.call("nodes"))
+    labels = SlotLabels(lambda: agent.call(ops.NODES))
     return [labels.rename(f"{app}/{row['slot']}") for row in status["slots"]]

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 import typer
 
+from gary import operations as ops
 from gary.cli.client import Answer, UnixConnection
 from gary.cli.exit_codes import FAILED, AgentUnreachable, reports_errors
 from gary.cli.options import AsJson, client, example
@@ -39,7 +40,7 @@ def doctor(context: typer.Context, as_json: AsJson = False) -> None:
     agent = client(context)
     with progress_message("checking this host and contacting other nodes"):
         try:
-            answer = agent.call("doctor")
+            answer = agent.call(ops.DOCTOR)
         except AgentUnreachable as error:
             findings = examine(_facts_without_agent(error, os.environ) if agent.is_local else _remote_facts(error))
         else:

@@ -4,12 +4,13 @@ from typing import Annotated
 
 import typer
 
-from gary.api.routes import DRAIN_TIMEOUT_S
+from gary import operations as ops
 from gary.cli.client import Answer, Client
 from gary.cli.exit_codes import reports_errors
 from gary.cli.options import AsJson, MoveData, client, example
 from gary.cli.streamed_result import streamed_result
 from gary.cli.terminal import print_json, print_stderr, print_stdout
+from gary.operations import DRAIN_TIMEOUT_S
 from gary.shell_commands import shell_command
 
 OptionalNode = Annotated[
@@ -65,7 +66,7 @@ def drain(
 
 def drain_node(agent: Client, node: str | None, timeout_s: float, *, moves_data: bool, as_json: bool) -> Answer:
     """Drain ``node``, or this node, while showing the progress. Return the result."""
-    items = agent.stream("drain", node=node, timeout_s=timeout_s)
+    items = agent.stream(ops.DRAIN, node=node, timeout_s=timeout_s)
     result = streamed_result(items, "drained", "the node was drained; check with 'gary nodes'", as_json=as_json)
     if not moves_data or not (result.get("staying") or result.get("withheld")):
         return result
@@ -81,7 +82,7 @@ def undrain(context: typer.Context, node: OptionalNode = None, as_json: AsJson =
 
     Global services start there at once. Other replicas do not move back until you run 'gary rebalance'.
     """
-    answer = client(context).call("undrain", node=node)
+    answer = client(context).call(ops.UNDRAIN, node=node)
     if as_json:
         print_json(answer)
     else:

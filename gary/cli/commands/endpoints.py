@@ -5,6 +5,7 @@ from typing import Annotated
 
 import typer
 
+from gary import operations as ops
 from gary.cli.application_names import query_application
 from gary.cli.client import Answer
 from gary.cli.exit_codes import BadInput, reports_errors
@@ -51,7 +52,7 @@ def endpoints(
     """
     if format is not Format.PROMETHEUS and (ports or network):
         raise BadInput("--port and --network need --format prometheus")
-    answer = query_application(client(context), "endpoints", app)
+    answer = query_application(client(context), ops.ENDPOINTS, app)
     if format is Format.PROMETHEUS:
         _print_targets(answer, ports or [], network or "")
     elif as_json:

@@ -4,6 +4,7 @@ from typing import Annotated
 
 import typer
 
+from gary import operations as ops
 from gary.cli.exit_codes import reports_errors
 from gary.cli.options import AsJson, Follow, client, example
 from gary.cli.terminal import print_json, print_stdout
@@ -26,7 +27,7 @@ def events(
     """Show cluster and application events, oldest first."""
     from gary.cli.output.events import event_line
 
-    for item in client(context).stream("events", app=deployment and deployment.lower(), follow=follow):
+    for item in client(context).stream(ops.EVENTS, app=deployment and deployment.lower(), follow=follow):
         if as_json:
             print_json(item)
         else:

@@ -4,6 +4,7 @@ from typing import Annotated
 
 import typer
 
+from gary import operations as ops
 from gary.cli.client import Answer
 from gary.cli.exit_codes import reports_errors
 from gary.cli.options import AsJson, Yes, client, example
@@ -33,12 +34,12 @@ def expel(
     agent = client(context)
     if is_interactive() and not (yes or as_json or dry_run):
         try:
-            _warn(agent.call("plan_expulsion", node=node), f"without {node}: ")
+            _warn(agent.call(ops.PLAN_EXPULSION, node=node), f"without {node}: ")
         except CommandError as error:  # Nothing may prevent the expulsion of a compromised node.
             print_stderr(f"warning: cannot check which services need {node}: {error.message}")
         confirm(f"Remove {node} from the cluster permanently? It can rejoin only as a new node.")
     with progress_message(f"{'checking' if dry_run else 'expelling'} {node}"):
-        answer = agent.call("plan_expulsion" if dry_run else "expel", node=node)
+        answer = agent.call(ops.PLAN_EXPULSION if dry_run else ops.EXPEL, node=node)
     if as_json:
         print_json(answer)
     elif dry_run:

@@ -4,6 +4,7 @@ from typing import Annotated
 
 import typer
 
+from gary import operations as ops
 from gary.cli.exit_codes import BadInput, reports_errors
 from gary.cli.options import AsJson, client, example
 from gary.cli.terminal import print_json, print_stdout, progress_message
@@ -74,14 +75,14 @@ def grant(
         if with_shared:
             raise BadInput("--cluster cannot be combined with --with-shared, which applies to an application")
         with progress_message("granting access to the cluster"):
-            answer = client(context).call("admit", key=cluster)
+            answer = client(context).call(ops.ADMIT, key=cluster)
         subject = "the cluster"
     elif app and operator and with_shared:
         change_access(client(context), app, operator, revoke=revoke, as_json=as_json)
         return
     elif app and operator:
         with progress_message(f"updating access to {app}"):
-            answer = client(context).call("grant", app=app, operator=without_seed(operator), revoke=revoke)
+            answer = client(context).call(ops.GRANT, app=app, operator=without_seed(operator), revoke=revoke)
         subject = app
     else:
         raise BadInput("an application and a key are required: gary grant APP KEY")

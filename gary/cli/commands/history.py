@@ -2,6 +2,7 @@
 
 import typer
 
+from gary import operations as ops
 from gary.cli.exit_codes import reports_errors
 from gary.cli.options import App, AsJson, client, example
 from gary.cli.terminal import print_json, progress_message, show
@@ -19,7 +20,7 @@ def history(context: typer.Context, app: App, as_json: AsJson = False) -> None:
     given, and the start of the operator's key. 'gary rollback' can go back to the generations that are marked 'kept'.
     """
     with progress_message(f"reading the history of {app}"):
-        answer = client(context).call("history", app=app.lower())
+        answer = client(context).call(ops.HISTORY, app=app.lower())
     if as_json:
         print_json(answer)
         return

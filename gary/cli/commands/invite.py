@@ -5,6 +5,7 @@ from typing import Annotated
 
 import typer
 
+from gary import operations as ops
 from gary.cli.durations import parse_duration_s
 from gary.cli.exit_codes import reports_errors
 from gary.cli.options import AsJson, client, example
@@ -52,11 +53,11 @@ def invite(
     """
     agent = client(context)
     if list_all:
-        answer = agent.call("invitations")
+        answer = agent.call(ops.INVITATIONS)
     elif revoke is not None:
-        answer = agent.call("revoke", invitation=revoke)
+        answer = agent.call(ops.REVOKE, invitation=revoke)
     else:
-        answer = agent.call("invite", uses=uses, expires_s=parse_duration_s(expires), vouch=vouch)
+        answer = agent.call(ops.INVITE, uses=uses, expires_s=parse_duration_s(expires), vouch=vouch)
     if as_json:
         print_json(answer)
     elif list_all:

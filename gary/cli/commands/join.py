@@ -6,11 +6,13 @@ from typing import Annotated
 
 import typer
 
+from gary import operations as ops
 from gary.cli.commands.nodes import warn_about_duplicate_name
 from gary.cli.exit_codes import BadInput, reports_errors
 from gary.cli.options import AsJson, client, example
 from gary.cli.terminal import print_json, print_stdout, progress_message
-from gary.config import DEFAULT_PORT, join_address, split_address
+from gary.config import DEFAULT_PORT
+from gary.host_and_port import join_address, split_address
 from gary.text_files import TextFileError, decoded, read_text
 
 TOKEN_FILE_BYTES_MAX = 65_536
@@ -57,7 +59,7 @@ def join(
             hint="to create one, run 'gary invite' on a node of the cluster",
         )
     with progress_message(f"contacting {peer or 'the node that created the token'}"):
-        answer = client(context).call("join", peer=peer, token=given)
+        answer = client(context).call(ops.JOIN, peer=peer, token=given)
     if as_json:
         print_json(answer)
         return

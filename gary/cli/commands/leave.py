@@ -4,6 +4,7 @@ from typing import Annotated
 
 import typer
 
+from gary import operations as ops
 from gary.cli.commands.drain import drain_node
 from gary.cli.exit_codes import BadInput, reports_errors
 from gary.cli.options import AsJson, MoveData, client, example
@@ -43,6 +44,6 @@ def leave(
         drain_node(client(context), None, timeout_s, moves_data=True, as_json=as_json)
     options = {"abandon_data": True} if abandon_data else {}
     awaited = "the node had left the cluster; check with 'gary nodes' on another node"
-    streamed_result(client(context).stream("leave", timeout_s=timeout_s, **options), "left", awaited, as_json=as_json)
+    streamed_result(client(context).stream(ops.LEAVE, timeout_s=timeout_s, **options), "left", awaited, as_json=as_json)
     if not as_json:
         print_stdout("left the cluster")

@@ -8,6 +8,7 @@ from typing import Annotated
 
 import typer
 
+from gary import operations as ops
 from gary.cli.application_names import application, applications_with_service, hint_if_service_name
 from gary.cli.client import Answer, Client
 from gary.cli.exit_codes import BadInput, reports_errors
@@ -177,7 +178,7 @@ def _log_items(agent: Client, source: str, **options: object) -> Iterator[Answer
     APP may be omitted if exactly one application has a service with the given name.
     """
     app, service, index = split_source(source)
-    items = agent.stream("logs", app=app, service=service, index=index, **options)
+    items = agent.stream(ops.LOGS, app=app, service=service, index=index, **options)
     with hint_if_service_name(agent, app, lambda found: shell_command("gary logs {}/{}", found, app)):
         try:
             yield from itertools.islice(items, 1)
@@ -185,5 +186,5 @@ def _log_items(agent: Client, source: str, **options: object) -> Iterator[Answer
             found = applications_with_service(agent, app) if error.code is ErrorCode.NOT_FOUND and index is None else []
             if len(found) != 1:
                 raise
-            items = agent.stream("logs", app=found[0], service=app, index=service, **options)
+            items = agent.stream(ops.LOGS, app=found[0], service=app, index=service, **options)
     yield from items

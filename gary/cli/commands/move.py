@@ -4,6 +4,7 @@ from typing import Annotated
 
 import typer
 
+from gary import operations as ops
 from gary.cli.client import Client
 from gary.cli.exit_codes import BadInput, reports_errors
 from gary.cli.options import AsJson, Yes, client, example, split_service
@@ -84,7 +85,7 @@ def _cancel(agent: Client, app: str, slot: str, *, is_forced: bool, waits: bool,
     from gary.cli.move_steps import follow_move
     from gary.cli.output.moves import slots_of, step_line
 
-    state = agent.call("cancel_move", app=app, slot=slot, force=is_forced)
+    state = agent.call(ops.CANCEL_MOVE, app=app, slot=slot, force=is_forced)
     if waits:
         state = follow_move(agent, app, state, is_quiet=as_json)
     if state.get("step") == "done":

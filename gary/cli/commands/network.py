@@ -4,6 +4,7 @@ from typing import Annotated
 
 import typer
 
+from gary import operations as ops
 from gary.cli.exit_codes import BadInput, reports_errors
 from gary.cli.options import AsJson, client, example
 from gary.cli.terminal import print_json, print_stderr, print_stdout, progress_message, show
@@ -44,7 +45,7 @@ def create(
 
     name = _normalized(name)
     with progress_message(f"creating network {name}"):
-        answer = client(context).call("deploy", spec=to_json(shared_network(name, is_internal=internal)))
+        answer = client(context).call(ops.DEPLOY, spec=to_json(shared_network(name, is_internal=internal)))
     if as_json:
         print_json(answer)
     else:
@@ -57,7 +58,7 @@ def ls(context: typer.Context, as_json: AsJson = False) -> None:
 
     HELD BY lists the nodes that store the network's definition.
     """
-    answer = client(context).call("ps")
+    answer = client(context).call(ops.PS)
     if as_json:
         print_json({**answer, "deployments": [row for row in answer.get("deployments", ()) if row.get("network")]})
         return
@@ -70,9 +71,9 @@ def ls(context: typer.Context, as_json: AsJson = False) -> None:
 def rm(context: typer.Context, name: Name, as_json: AsJson = False) -> None:
     """Remove a network that no application uses."""
     agent, name = client(context), _normalized(name)
-    agent.call("network", app=name)  # This fails if the name belongs to an application.
+    agent.call(ops.NETWORK, app=name)  # This fails if the name belongs to an application.
     with progress_message(f"removing network {name}"):
-        answer = agent.call("remove", app=name)
+        answer = agent.call(ops.REMOVE, app=name)
     if as_json:
         print_json(answer)
     else:

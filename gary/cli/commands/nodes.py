@@ -4,6 +4,7 @@ from collections import Counter
 
 import typer
 
+from gary import operations as ops
 from gary.cli.exit_codes import reports_errors
 from gary.cli.options import AsJson, client, example
 from gary.cli.terminal import print_json, print_stderr, show, wrapped
@@ -40,7 +41,7 @@ def nodes(context: typer.Context, as_json: AsJson = False) -> None:
     A container without reservations counts as 32 MiB and no CPU. The containers and memory of other nodes are rounded.
     Lines below the table show what else restricts a node.
     """
-    answer = client(context).call("nodes")
+    answer = client(context).call(ops.NODES)
     if as_json:
         print_json(answer)
         return

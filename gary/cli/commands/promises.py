@@ -2,6 +2,7 @@
 
 import typer
 
+from gary import operations as ops
 from gary.cli.application_names import query_application
 from gary.cli.exit_codes import reports_errors
 from gary.cli.options import AsJson, OptionalApp, client, example
@@ -25,7 +26,7 @@ def promises(context: typer.Context, app: OptionalApp = None, as_json: AsJson = 
       unknown   the replica's health is not known yet, or the member did not respond
     """
     with progress_message("querying the deployment's nodes"):
-        answer = query_application(client(context), "promises", app)
+        answer = query_application(client(context), ops.PROMISES, app)
     if as_json:
         print_json(answer)
         return

@@ -4,6 +4,7 @@ from typing import Annotated
 
 import typer
 
+from gary import operations as ops
 from gary.cli.exit_codes import reports_errors
 from gary.cli.options import AsJson, ReplicatedService, Yes, client, example, split_service
 from gary.cli.terminal import confirm, print_json, print_stderr, print_stdout, progress_message, wrapped
@@ -45,7 +46,7 @@ def promote(
 
     (app, slot), agent = split_service(name), client(context)
     with progress_message(f"looking for copies of {app}/{slot}"):
-        state = agent.call("promote", app=app, slot=slot, to=to or None, force=force, dry_run=True)
+        state = agent.call(ops.PROMOTE, app=app, slot=slot, to=to or None, force=force, dry_run=True)
     if not as_json:
         print_stdout(*promotion_lines(app, state))
     risk = state.get("risk")
@@ -54,7 +55,7 @@ def promote(
     if not dry_run:
         if (force or not risk) and not (yes or as_json):
             confirm(f"Start {app}/{slot} on {state.get('to')}?")
-        state = agent.call("promote", app=app, slot=slot, to=to or None, force=force)
+        state = agent.call(ops.PROMOTE, app=app, slot=slot, to=to or None, force=force)
         hint = "if the old host is switched off, add --force" if state.get("is_elected") else "see 'gary status'"
         state = finish_operation(agent, app, state, START_S_MAX, "promote", hint, is_quiet=as_json)
         if not as_json:

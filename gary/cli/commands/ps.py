@@ -4,6 +4,7 @@ from typing import Annotated
 
 import typer
 
+from gary import operations as ops
 from gary.cli.commands.status import status
 from gary.cli.exit_codes import reports_errors
 from gary.cli.options import AsJson, client, example
@@ -38,7 +39,7 @@ def ps(
     if app is not None:
         status(context, app, as_json=as_json)
         return
-    answer = client(context).call("ps")
+    answer = client(context).call(ops.PS)
     if as_json:
         print_json(answer)
         return

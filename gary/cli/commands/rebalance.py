@@ -4,7 +4,7 @@ from typing import Annotated
 
 import typer
 
-from gary.api.routes import REBALANCE_TIMEOUT_S
+from gary import operations as ops
 from gary.cli.application_names import applications
 from gary.cli.client import Answer, Client
 from gary.cli.deploy_steps import explain_ctrl_c
@@ -13,6 +13,7 @@ from gary.cli.options import AsJson, client, example
 from gary.cli.streamed_result import streamed_result
 from gary.cli.terminal import print_stderr, print_stdout
 from gary.errors import CommandError
+from gary.operations import REBALANCE_TIMEOUT_S
 
 
 def add_to(app: typer.Typer) -> None:
@@ -55,7 +56,7 @@ def rebalance(
 def _rebalance(agent: Client, name: str, timeout_s: float, *, dry_run: bool, as_json: bool) -> list[str]:
     """Rebalance one application, and print the result. Return a line for each replica that should move and did not."""
     with explain_ctrl_c("interrupted; no further replica moves", name):
-        items = agent.stream("rebalance", app=name, dry_run=dry_run, timeout_s=timeout_s)
+        items = agent.stream(ops.REBALANCE, app=name, dry_run=dry_run, timeout_s=timeout_s)
         result = streamed_result(items, "moves", f"the rebalance of {name} had finished", as_json=as_json)
     if not as_json:
         print_stdout(*_lines(name, result, dry_run=dry_run))

@@ -4,6 +4,7 @@ from typing import Annotated
 
 import typer
 
+from gary import operations as ops
 from gary.cli.exit_codes import reports_errors
 from gary.cli.options import AsJson, Yes, client, example, split_slot
 from gary.cli.terminal import confirm, print_json, print_stderr, print_stdout, wrapped
@@ -45,7 +46,7 @@ def release(
     if not (yes or as_json):
         confirm(_question(f"{app}/{name}", to))
     # Agents of Gary 0.1 do not support ``to``.
-    answer = client(context).call("release", app=app, slot=name, **({"to": to} if to else {}))
+    answer = client(context).call(ops.RELEASE, app=app, slot=name, **({"to": to} if to else {}))
     if as_json:
         print_json(answer)
         return

@@ -5,6 +5,7 @@ from typing import Annotated
 
 import typer
 
+from gary import operations as ops
 from gary.cli.client import Answer, Client
 from gary.cli.exit_codes import reports_errors
 from gary.cli.options import App, AsJson, client, example
@@ -37,7 +38,7 @@ def remove(
     """
     agent = client(context)
     with progress_message(f"removing {app}"):
-        answer = agent.call("remove", app=app)
+        answer = agent.call(ops.REMOVE, app=app)
     if not detach:
         try:
             _follow(agent, app, timeout_s)
@@ -68,7 +69,7 @@ def _holders(agent: Client, app: str) -> Answer:
     The result is empty if all of them are unreachable. They stop its containers when they come back.
     """
     try:
-        return agent.call("holders", app=app)
+        return agent.call(ops.HOLDERS, app=app)
     except CommandError as error:
         if error.code is not ErrorCode.UNAVAILABLE:
             raise

@@ -4,6 +4,7 @@ from typing import Annotated
 
 import typer
 
+from gary import operations as ops
 from gary.cli.application_names import hint_if_service_name
 from gary.cli.deploy_steps import (
     INTERRUPTED_CHANGE,
@@ -50,7 +51,7 @@ def restart(
         explain_ctrl_c(INTERRUPTED_CHANGE, app),
         hint_if_service_name(agent, app, lambda found: shell_command("gary restart {}/{}", found, app)),
     ):
-        answer = agent.call("restart", app=app, service=service)
+        answer = agent.call(ops.RESTART, app=app, service=service)
     print_changes(answer, as_json, dry_run=False)
     if not detach:
         wait_and_report(agent, answer, timeout_s, as_json, "")

@@ -4,6 +4,7 @@ from typing import Annotated
 
 import typer
 
+from gary import operations as ops
 from gary.cli.client import Answer
 from gary.cli.deploy_steps import (
     INTERRUPTED_CHANGE,
@@ -52,7 +53,7 @@ def rollback(
     """
     agent, app = client(context), app.lower()
     with progress_message(f"planning the rollback of {app}"):
-        plan = agent.call("rollback", app=app, generation=generation, dry_run=True)
+        plan = agent.call(ops.ROLLBACK, app=app, generation=generation, dry_run=True)
     target = plan.get("to_generation")
     print_stderr(f"{app}: {'would roll' if dry_run else 'rolling'} back to generation {target}")
     _warn_of_old_secrets(plan, asks=not (yes or as_json or dry_run))
@@ -60,7 +61,7 @@ def rollback(
         print_changes(plan, as_json, dry_run=True)
         return
     with progress_message(f"rolling back {app}"), explain_ctrl_c(INTERRUPTED_CHANGE, app):
-        answer = agent.call("rollback", app=app, generation=target, expected=plan.get("from_stamp"))
+        answer = agent.call(ops.ROLLBACK, app=app, generation=target, expected=plan.get("from_stamp"))
     print_changes(answer, as_json, dry_run=bool(answer.get("waits_for")))
     if answer.get("waits_for"):
         wait_for_upgrade(answer, detach=detach)

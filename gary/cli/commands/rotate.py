@@ -5,6 +5,7 @@ from typing import Annotated
 
 import typer
 
+from gary import operations as ops
 from gary.cli.durations import parse_duration_s
 from gary.cli.exit_codes import reports_errors
 from gary.cli.options import AsJson, Yes, client, example
@@ -44,7 +45,7 @@ def rotate(
         when = "now" if no_overlap else f"for more than {overlap}"
         confirm(f"Replace the cluster's root key? Nodes that are down {when} will need a new invitation.")
     with progress_message("creating a new root key"):
-        answer = client(context).call("rotate", overlap_s=overlap_s, urgent=no_overlap)
+        answer = client(context).call(ops.ROTATE, overlap_s=overlap_s, urgent=no_overlap)
     if as_json:
         print_json(answer)
         return

@@ -4,6 +4,7 @@ from typing import Annotated
 
 import typer
 
+from gary import operations as ops
 from gary.cli.deploy_steps import (
     INTERRUPTED_CHANGE,
     WAIT_TIMEOUT_S,
@@ -37,7 +38,7 @@ def scale(
     """Set the number of replicas of one or more services."""
     replicas = split_replicas(services)
     with progress_message(f"scaling {app}"), explain_ctrl_c(INTERRUPTED_CHANGE, app):
-        answer = client(context).call("scale", app=app.lower(), services=replicas)
+        answer = client(context).call(ops.SCALE, app=app.lower(), services=replicas)
     print_changes(answer, as_json, dry_run=False)
     if not detach:
         before = [f"{name}={count}" for name, count in answer.get("replicas_before", {}).items() if name in replicas]

@@ -6,6 +6,7 @@ from typing import Annotated, Any
 
 import typer
 
+from gary import operations as ops
 from gary.cli.exit_codes import BadInput, reports_errors
 from gary.cli.options import AsJson, client, example
 from gary.cli.terminal import print_json, print_stderr, print_stdout, progress_message, show
@@ -58,7 +59,7 @@ def set_value(context: typer.Context, name: Name, as_json: AsJson = False) -> No
         message = f"the secret's value is larger than {external.VALUE_BYTES_MAX} bytes"
         raise BadInput(message, hint="for a larger secret, use 'file:' in the Compose file")
     with progress_message(f"setting secret {name}"):
-        answer = client(context).call("deploy", spec=to_json(external.secret(name, value)))
+        answer = client(context).call(ops.DEPLOY, spec=to_json(external.secret(name, value)))
     is_new, is_changed = bool(answer.get("created")), bool(answer.get("durable_on"))
     if as_json:
         print_json({"name": name, "version": answer.get("generation"), "created": is_new, "changed": is_changed})
@@ -76,7 +77,7 @@ def ls(context: typer.Context, as_json: AsJson = False) -> None:
 
     HELD BY lists the nodes that store the secret.
     """
-    answer = client(context).call("ps")
+    answer = client(context).call(ops.PS)
     secrets, unanswered = _secrets(answer.get("deployments", ())), answer.get("unanswered", [])
     if as_json:
         print_json({"secrets": secrets, "unanswered": unanswered})
@@ -100,7 +101,7 @@ def rm(context: typer.Context, name: Name, as_json: AsJson = False) -> None:
     document = _document_name(name)
     try:
         with progress_message(f"removing secret {name}"):
-            client(context).call("remove", app=document)
+            client(context).call(ops.REMOVE, app=document)
     except CommandError as error:
         if error.code is not ErrorCode.NOT_FOUND:
             raise

@@ -4,6 +4,7 @@ from typing import Annotated
 
 import typer
 
+from gary import operations as ops
 from gary.cli.client import Client
 from gary.cli.exit_codes import reports_errors
 from gary.cli.options import AsJson, ReplicatedService, Yes, client, example, split_service
@@ -37,7 +38,7 @@ def snapshots(
         _remove(agent, app, slot, remove, asks=not (yes or as_json), as_json=as_json)
         return
     with progress_message("listing snapshots"):
-        answer = agent.call("snapshots", app=app, slot=slot)
+        answer = agent.call(ops.SNAPSHOTS, app=app, slot=slot)
     if as_json:
         print_json(answer)
         return
@@ -53,13 +54,13 @@ def _remove(agent: Client, app: str, slot: str, id: str, *, asks: bool, as_json:
     from gary.cli.output.cells import as_strings
     from gary.cli.output.replication import snapshot_phrase
 
-    found = agent.call("remove_snapshot", app=app, slot=slot, id=id, dry_run=True)
+    found = agent.call(ops.REMOVE_SNAPSHOT, app=app, slot=slot, id=id, dry_run=True)
     hosts = list(as_strings(found.get("remaining")))
     if asks:
         confirm(f"Delete {snapshot_phrase(found)} for good? It has {found.get('kept_for')}.")
     with progress_message("removing the snapshot"):
         for _ in hosts:
-            found = agent.call("remove_snapshot", app=app, slot=slot, id=id)
+            found = agent.call(ops.REMOVE_SNAPSHOT, app=app, slot=slot, id=id)
     if as_json:
         print_json({**found, "hosts": hosts})
     else:

@@ -8,6 +8,7 @@ from typing import Annotated
 
 import typer
 
+from gary import operations as ops
 from gary.cli.application_names import hint_if_service_name, is_application
 from gary.cli.client import Answer, Client, brief_status
 from gary.cli.exit_codes import BadInput, reports_errors
@@ -15,6 +16,7 @@ from gary.cli.options import AsJson, client, example, split_source
 from gary.cli.terminal import print_json, show
 from gary.core.commands.node_names import listed
 from gary.errors import CommandError, ErrorCode
+from gary.operations import Operation
 from gary.shell_commands import shell_command
 
 APPLICATIONS_AT_ONCE = 32
@@ -69,7 +71,7 @@ def _of_source(agent: Client, source: str) -> Callable[[], Answer]:
         raise CommandError(ErrorCode.NOT_FOUND, f"no such service {service!r}", hint)
 
     def measure() -> Answer:
-        answer = _call(agent, "stats", app=app)
+        answer = _call(agent, ops.STATS, app=app)
         replicas = [row for row in answer.get("replicas", ()) if service in (None, row.get("service"))]
         hosts = [row for row in answer.get("hosts", ()) if any(row.get("node") == one.get("node") for one in replicas)]
         application = {"name": app, "replicas": replicas, "unavailable": None}
@@ -79,10 +81,10 @@ def _of_source(agent: Client, source: str) -> Callable[[], Answer]:
 
 
 def _of_cluster(agent: Client) -> Answer:
-    listing = agent.call("ps")
+    listing = agent.call(ops.PS)
     names = [row["name"] for row in listing.get("deployments", ()) if is_application(row)]
     with ThreadPoolExecutor(1 + APPLICATIONS_AT_ONCE) as pool:
-        hosts = pool.submit(_call, agent, "host_stats")
+        hosts = pool.submit(_call, agent, ops.HOST_STATS)
         applications = list(pool.map(partial(_of_application, agent), names))
     hidden = {key: listing.get(key, []) for key in ("unanswered", "withheld")}
     return {"at": time.time(), "applications": applications, "hosts": hosts.result().get("hosts", []), **hidden}
@@ -90,12 +92,12 @@ def _of_cluster(agent: Client) -> Answer:
 
 def _of_application(agent: Client, name: str) -> Answer:
     try:
-        return {"name": name, "replicas": _call(agent, "stats", app=name).get("replicas", []), "unavailable": None}
+        return {"name": name, "replicas": _call(agent, ops.STATS, app=name).get("replicas", []), "unavailable": None}
     except CommandError as error:
         return {"name": name, "replicas": [], "unavailable": error.message}
 
 
-def _call(agent: Client, operation: str, **arguments: str) -> Answer:
+def _call(agent: Client, operation: Operation, **arguments: str) -> Answer:
     try:
         return agent.call(operation, **arguments)
     except CommandError as error:

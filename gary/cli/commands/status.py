@@ -4,6 +4,7 @@ from typing import Annotated
 
 import typer
 
+from gary import operations as ops
 from gary.cli.application_names import application, hint_if_service_name
 from gary.cli.client import Answer, brief_status
 from gary.cli.deploy_steps import warn_about_networks
@@ -58,7 +59,7 @@ def status(
 
     def fetch_status() -> Answer:
         with hint_if_service_name(agent, name, lambda found: shell_command("gary status {}", found)):
-            return agent.call("status", app=name) if as_json else brief_status(agent, name)
+            return agent.call(ops.STATUS, app=name) if as_json else brief_status(agent, name)
 
     if watch:
         from gary.cli.output import live, status_watch

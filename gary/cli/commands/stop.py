@@ -5,6 +5,7 @@ from typing import Annotated
 
 import typer
 
+from gary import operations as ops
 from gary.cli.application_names import hint_if_service_name
 from gary.cli.client import Answer, Client, brief_status
 from gary.cli.deploy_steps import (
@@ -19,6 +20,7 @@ from gary.cli.deploy_steps import (
 from gary.cli.exit_codes import BadInput, NotConverged, reports_errors
 from gary.cli.options import AsJson, client, example, split_source
 from gary.cli.terminal import print_stderr, print_stdout, progress_message
+from gary.operations import Operation
 from gary.shell_commands import shell_command
 
 POLL_INTERVAL_S = 0.2
@@ -47,7 +49,7 @@ def stop(
     The services stop in reverse depends_on order, and stay stopped until 'gary start', 'gary scale' or 'gary deploy'.
     """
     agent = client(context)
-    app, services, answer = _change(agent, "stop", targets, as_json)
+    app, services, answer = _change(agent, ops.STOP, targets, as_json)
     if detach:
         return
     with progress_message("waiting for the containers to stop"), explain_ctrl_c("interrupted; they still stop", app):
@@ -68,23 +70,25 @@ def start(
 ) -> None:
     """Start stopped services, and those that they depend on, with the replica counts that they had."""
     agent = client(context)
-    _, _, answer = _change(agent, "start", targets, as_json)
+    _, _, answer = _change(agent, ops.START, targets, as_json)
     if not detach:
         wait_and_report(agent, answer, timeout_s, as_json, "")
 
 
-def _change(agent: Client, operation: str, targets: list[str], as_json: bool) -> tuple[str, list[str], Answer]:
+def _change(agent: Client, operation: Operation, targets: list[str], as_json: bool) -> tuple[str, list[str], Answer]:
     parts = [split_source(target) for target in targets]
     app = parts[0][0].lower()
     if any(index is not None for _, _, index in parts):
-        raise BadInput(f"cannot {operation} a single replica", hint="name its service, or use 'gary scale'")
+        raise BadInput(f"cannot {operation.name} a single replica", hint="name its service, or use 'gary scale'")
     if any(other.lower() != app for other, _, _ in parts):
-        raise BadInput(f"cannot {operation} several applications at once", hint="write each service as APP/SERVICE")
+        raise BadInput(
+            f"cannot {operation.name} several applications at once", hint="write each service as APP/SERVICE"
+        )
     services = sorted({service for _, service, _ in parts if service}) if all(part[1] for part in parts) else []
     with (
         progress_message(f"changing {app}"),
         explain_ctrl_c(INTERRUPTED_CHANGE, app),
-        hint_if_service_name(agent, app, lambda found: shell_command("gary {} {}/{}", operation, found, app)),
+        hint_if_service_name(agent, app, lambda found: shell_command("gary {} {}/{}", operation.name, found, app)),
     ):
         answer = agent.call(operation, app=app, services=services or None)
     print_changes(answer, as_json, dry_run=False)

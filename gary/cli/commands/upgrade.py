@@ -4,6 +4,7 @@ from typing import Annotated
 
 import typer
 
+from gary import operations as ops
 from gary.cli.exit_codes import reports_errors
 from gary.cli.options import AsJson, client, example
 from gary.cli.terminal import print_json, print_stderr, progress_message, show
@@ -30,9 +31,9 @@ def upgrade(
     agent = client(context)
     if finish:
         with progress_message("finishing the upgrade"):
-            answer = agent.call("finish")
+            answer = agent.call(ops.FINISH)
     else:
-        answer = agent.call("upgrade")
+        answer = agent.call(ops.UPGRADE)
     if as_json:
         print_json(answer)
         return

@@ -2,6 +2,7 @@
 
 import typer
 
+from gary import operations as ops
 from gary.cli.exit_codes import AgentUnreachable, reports_errors
 from gary.cli.options import AsJson, client, example
 from gary.cli.terminal import print_json, print_stderr, print_stdout
@@ -17,7 +18,7 @@ def version(context: typer.Context, as_json: AsJson = False) -> None:
     from gary import __version__
 
     try:
-        answer = client(context).call("version")
+        answer = client(context).call(ops.VERSION)
     except AgentUnreachable as error:
         if as_json:
             print_json({"version": __version__})

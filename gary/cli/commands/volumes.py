@@ -4,6 +4,7 @@ from typing import Annotated
 
 import typer
 
+from gary import operations as ops
 from gary.cli.exit_codes import reports_errors
 from gary.cli.options import AsJson, client, example
 from gary.cli.terminal import print_json, print_stderr, print_stdout, progress_message, show
@@ -40,14 +41,14 @@ def volumes(
     The name of replicated data has the form APP@ID. Removing it also deletes its snapshots on this host.
     """
     if remove is not None:
-        answer = client(context).call("remove_volume", volume=remove)
+        answer = client(context).call(ops.REMOVE_VOLUME, volume=remove)
         if as_json:
             print_json(answer)
         else:
             print_stdout(f"removed {remove}")
         return
     with progress_message("listing volumes"):
-        answer = client(context).call("volumes", sizes=sizes)
+        answer = client(context).call(ops.VOLUMES, sizes=sizes)
     if as_json:
         print_json(answer)
         return

@@ -6,6 +6,7 @@ import time
 from collections.abc import Sequence
 from typing import Final
 
+from gary import operations as ops
 from gary.cli.client import Answer, Client
 from gary.cli.dashboard.elements import Command, Node, actions, badge, lines, link, meter, note, section, table, tag
 from gary.cli.dashboard.page_data import PageData
@@ -29,13 +30,13 @@ EVENTS_SHOWN: Final = 30
 
 def application_page(data: PageData, app: str, source: str) -> list[Node]:
     """``source``: the service or slot whose logs to show, or empty for all."""
-    status = data.call("status", app=app, brief=True)
+    status = data.call(ops.STATUS, app=app, brief=True)
     if status is None:
         return [data.placeholder("status", app, True)]
     copies = as_mapping(status.get("resilience"))
     problems = lines([*causes_with_fixes(status), *problem_lines(status)])
     events = data.fetch(
-        ("events", app), lambda agent: [each for each in agent.stream("events", app=app) if "at" in each]
+        ("events", app), lambda agent: [each for each in agent.stream(ops.EVENTS, app=app) if "at" in each]
     )
     slots = rows_of(status, "slots")
     return [
@@ -161,7 +162,7 @@ def _schedules(status: Answer) -> Node:
 
 
 def _endpoints(data: PageData, app: str, status: Answer) -> Node:
-    answer = data.call("endpoints", app=app) or {}
+    answer = data.call(ops.ENDPOINTS, app=app) or {}
     rows: list[list[Node]] = [
         [
             each["service"],
@@ -192,7 +193,7 @@ def _history(data: PageData, app: str) -> Node:
         action = tag("span.whole", f"{each['action'] or 'change'} on {each['host']}")
         return [str(each["generation"]), local_time(each["at"]), action, badge(each["outcome"]), changes, rollback]
 
-    if (answer := data.call("history", app=app)) is None:
+    if (answer := data.call(ops.HISTORY, app=app)) is None:
         return section("History", data.placeholder("history", app))
     headings = ("Generation", "When", "What", "Outcome", "Changes", "Go back")
     return section("History", table("History", headings, map(row, rows_of(answer, "generations"))))
@@ -208,7 +209,7 @@ def _logs(data: PageData, app: str, source: str, status: Answer) -> Node:
     def read(agent: Client) -> list[Answer]:
         arguments = {"app": app, "service": service or None, "index": index or None, "tail": LOG_LINES_MAX // 4}
         try:
-            items = [item for item in agent.stream("logs", **arguments, timestamps=True) if "line" in item]
+            items = [item for item in agent.stream(ops.LOGS, **arguments, timestamps=True) if "line" in item]
         except CommandError as error:
             if error.code is not ErrorCode.NOT_FOUND:  # No replica is running.
                 raise

@@ -8,6 +8,7 @@ from collections.abc import Callable, Hashable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
+from gary import operations as ops
 from gary.cli.client import Answer, Client
 from gary.cli.exit_codes import AgentUnreachable
 from gary.errors import CommandError, ErrorCode, GaryError
@@ -37,7 +38,7 @@ class Agents:
         """Ask for the nodes, which an agent answers alone. So only its own failure makes this fail."""
         agent = self.current
         try:
-            return agent.call("nodes")
+            return agent.call(ops.NODES)
         except (AgentUnreachable, CommandError) as error:
             if isinstance(error, AgentUnreachable) or error.code is ErrorCode.TIMEOUT:
                 self._index = (self._index + 1) % len(self._clients)

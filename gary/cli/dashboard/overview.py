@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from gary import operations as ops
 from gary.cli.application_names import is_application
 from gary.cli.client import Answer
 from gary.cli.dashboard.elements import Command, Node, actions, badge, link, meter, note, section, table, tag
@@ -17,7 +18,7 @@ _LIVE = ("alive", "suspect")
 
 
 def overview_page(data: PageData) -> list[Node]:
-    listing, stats = data.call("ps"), data.call("host_stats")
+    listing, stats = data.call(ops.PS), data.call(ops.HOST_STATS)
     if listing is None:
         return [data.placeholder("ps")]
     applications = sorted(filter(is_application, rows_of(listing, "deployments")), key=_application_rank)

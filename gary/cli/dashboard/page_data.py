@@ -8,6 +8,7 @@ from typing import Any, TypeVar
 from gary.cli.client import Answer, Client
 from gary.cli.dashboard.elements import Element, note
 from gary.cli.dashboard.feeds import Agents, Feeds, Reading
+from gary.operations import Operation
 
 T = TypeVar("T")
 
@@ -29,9 +30,9 @@ class PageData:
         value: T | None = reading.value
         return value
 
-    def call(self, operation: str, **arguments: Any) -> Answer | None:
+    def call(self, operation: Operation, **arguments: Any) -> Answer | None:
         """Return the last answer to an operation. Its key is the name of the operation and its arguments."""
-        return self.fetch((operation, *arguments.values()), lambda agent: agent.call(operation, **arguments))
+        return self.fetch((operation.name, *arguments.values()), lambda agent: agent.call(operation, **arguments))
 
     def placeholder(self, *key: Hashable) -> Element:
         """Return what to show in place of an answer that has not arrived."""

@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from gary import operations as ops
 from gary.cli.client import Client
 from gary.cli.demo.engines import Engine
 from gary.cli.exit_codes import AgentUnreachable, LongError
@@ -85,7 +86,7 @@ class DemoCluster:
                         f"agent {agent.name} did not start; the last lines of its log:", *_log_tail(agent.log)
                     )
                 try:
-                    agent.node = str(agent.client.call("version")["node"])
+                    agent.node = str(agent.client.call(ops.VERSION)["node"])
                 except AgentUnreachable:
                     time.sleep(POLL_INTERVAL_S)
 

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from gary import operations as ops
 from gary.cli.exit_codes import TRANSIENT_ERRORS, AgentUnreachable, BadInput, reports_errors
 from gary.cli.options import AsJson, example
 from gary.cli.terminal import print_json, print_stderr, print_stdout
@@ -112,9 +113,9 @@ def _form(cluster: DemoCluster, view: DemoView) -> Mapping[str, float]:
     first, *others = cluster.agents
     started = time.monotonic()
     view.tell(f"Joining {len(others)} nodes to {first.name} …")
-    invitation = first.client.call("invite", uses=len(others))
+    invitation = first.client.call(ops.INVITE, uses=len(others))
     for agent in others:
-        agent.client.call("join", token=invitation["token"])
+        agent.client.call(ops.JOIN, token=invitation["token"])
     for agent in cluster.agents:
         failure = f"{agent.name} did not discover all other nodes"
         _wait_until(lambda agent=agent: _alive(agent) == len(cluster.agents), failure)  # type: ignore[misc]
@@ -131,7 +132,7 @@ def _deploy(cluster: DemoCluster, engine: Engine, view: DemoView) -> Mapping[str
     deploy_node = cluster.agents[0]
     view.tell(f"Deploying {wanted} replicas through {deploy_node.name} …")
     started = time.monotonic()
-    deploy_node.client.call("deploy", spec=to_json(spec))
+    deploy_node.client.call(ops.DEPLOY, spec=to_json(spec))
     status = _watch(deploy_node, spec.name, view, started, lambda status: _healthy(status) == wanted)
     elapsed_s = time.monotonic() - started
     view.tell(f"  {wanted} replicas are healthy after {elapsed_s:.1f} s: {_holders(status)}.")
@@ -182,7 +183,7 @@ def _lose_a_node_on_request(cluster: DemoCluster, view: DemoView) -> Mapping[str
 def _remove(cluster: DemoCluster, view: DemoView) -> Mapping[str, float]:
     view.tell("Removing the deployment …")
     started = time.monotonic()
-    cluster.agents[1].client.call("remove", app="demo")
+    cluster.agents[1].client.call(ops.REMOVE, app="demo")
     _wait_until(lambda: cluster.containers_count() == 0, "the containers were not removed")
     return {"removed everywhere": time.monotonic() - started}
 
@@ -216,7 +217,7 @@ def _watch(agent: DemoAgent, app: str, view: DemoView, started: float, done: Cal
 
 def _status(agent: DemoAgent, app: str) -> Answer | None:
     try:
-        return agent.client.call("status", app=app)
+        return agent.client.call(ops.STATUS, app=app)
     except CommandError as error:
         if error.code in TRANSIENT_ERRORS:
             return None
@@ -235,7 +236,7 @@ def _wait_until(condition: Callable[[], bool], otherwise: str) -> None:
 
 def _alive(agent: DemoAgent) -> int:
     try:
-        return sum(node.get("status") == "alive" for node in agent.client.call("nodes")["nodes"])
+        return sum(node.get("status") == "alive" for node in agent.client.call(ops.NODES)["nodes"])
     except AgentUnreachable:
         return 0
 

@@ -6,6 +6,7 @@ from collections.abc import Container, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
+from gary import operations as ops
 from gary.cli.client import Client, brief_status
 from gary.cli.images import build_plans
 from gary.cli.images.docker import Docker
@@ -64,7 +65,7 @@ def _run_builds(due: Sequence[Build], spec: Spec, agent: Client, docker: Docker,
     with progress_message("checking the build contexts"):
         build_contexts.check(due)
     building.check_tool(due, docker)
-    nodes = agent.call("nodes").get("nodes", ())
+    nodes = agent.call(ops.NODES).get("nodes", ())
     wanted = {build: build_platforms.platforms(build, spec, nodes) for build in due}
     if not dry_run:
         return building.build_all(wanted, spec, docker)

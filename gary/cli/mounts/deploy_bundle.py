@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
+from gary import operations as ops
 from gary.cli.client import Answer, Client
 from gary.cli.exit_codes import BadInput
 from gary.cli.mounts.payload_spool import PayloadSpool
@@ -57,7 +58,7 @@ def create_bundle(
     notes = {"": sorted(set(_secret_notes(spec))) if arguments["dry_run"] else []}
     if not _relative_mounts(spec) and not application.creatable_paths:
         return DeployBundle(*artifacts.embed_small_files(spec), notes)
-    settled = agent.call("version").get("settled", FIRST)
+    settled = agent.call(ops.VERSION).get("settled", FIRST)
     if settled >= NEW_DIRECTORIES_SINCE:
         spec = replace(spec, new_directories=tuple(map(NewDirectory, application.creatable_paths)))
     elif application.creatable_paths:
@@ -73,7 +74,7 @@ def create_bundle(
         return DeployBundle(*artifacts.embed_small_files(with_host_paths(replace(application, spec=spec))), notes)
 
     def planned(draft: Spec) -> Answer:
-        return agent.call("deploy", **{**arguments, "spec": to_json(draft), "dry_run": True})
+        return agent.call(ops.DEPLOY, **{**arguments, "spec": to_json(draft), "dry_run": True})
 
     relative_mounts = RelativeMounts(spec, artifacts, upload_limit_bytes())
     with progress_message("scanning relative bind mounts"):

@@ -14,12 +14,11 @@ from gary.cli.remote.addresses import SshAddress
 from gary.cli.remote.diagnosis import no_agent_error
 from gary.cli.remote.tunnel import Tunnel
 from gary.cli.terminal import print_stderr
+from gary.operations import Operation, Trait
 
 TIMEOUT_S: Final = 3
 """How long a host's sshd, and then its agent, may take to answer before the next host is tried."""
 LAST_TIMEOUT_S: Final = 20
-_CHANGES_TO_OWN_NODE: Final = frozenset({"join", "leave", "remove_volume", "drain", "undrain"})
-"""The operations that change the node that receives them, unless their argument ``node`` names another."""
 
 
 class RemoteClient(Client):
@@ -61,8 +60,8 @@ class RemoteClient(Client):
         """Connect to the first host now, and let ``ssh`` prompt. ``is_last``: no other host is left to try."""
         self._connect(self._hosts[0], LAST_TIMEOUT_S if is_last else TIMEOUT_S, may_prompt=True)
 
-    def stream(self, operation: str, **arguments: Any) -> Iterator[Answer]:
-        if operation in _CHANGES_TO_OWN_NODE and not arguments.get("node") and len(self._hosts) > 1:
+    def stream(self, operation: Operation, **arguments: Any) -> Iterator[Answer]:
+        if Trait.CHANGES_OWN_NODE in operation.traits and not arguments.get("node") and len(self._hosts) > 1:
             message = f"this command changes the host that it connects to, but {len(self._hosts)} hosts are given"
             raise BadInput(message, hint="choose one with --host")
         return super().stream(operation, **arguments)

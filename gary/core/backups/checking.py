@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from gary.core.backup_requests import Access, CheckRepository
-from gary.core.backups.job import Job, Steps
+from gary.core.backups.job import Job
 from gary.core.deployments.data.backup_records import RepositoryCheck
 
 INTERVAL_S = 20 * 3600
@@ -17,16 +17,16 @@ def is_check_due(last: RepositoryCheck, now_s: float) -> bool:
     return bool(last.damage) or not last.number or abs(now_s - last.at_s) >= INTERVAL_S
 
 
-def check_repository(
+async def check_repository(
     job: Job, access: Access, last: RepositoryCheck, size_bytes: int, now_s: int
-) -> Steps[RepositoryCheck]:
+) -> RepositoryCheck:
     """Read the next subset of the data. After damage, read the same one again, and all data if that passes."""
     job.step = "checking the repository"
     damage, is_small = "", size_bytes <= SMALL_BYTES_MAX
     if not is_small:
-        damage = yield from job.ask(CheckRepository(access, last.passed % SUBSETS + 1, SUBSETS))
+        damage = await job.tasks.io(CheckRepository(access, last.passed % SUBSETS + 1, SUBSETS))
     if is_small or (last.damage and not damage):
-        damage = yield from job.ask(CheckRepository(access))
+        damage = await job.tasks.io(CheckRepository(access))
     return RepositoryCheck(last.number + 1, last.passed + (not damage), now_s, damage)
 
 

@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
+from gary import operations as ops
 from gary.core.backup_requests import (
     Access,
     ForgetSnapshots,
@@ -21,16 +22,15 @@ from gary.core.backups.checking import check_repository, damage_message, is_chec
 from gary.core.backups.coverage import left_out
 from gary.core.backups.creation import create_repository
 from gary.core.backups.history import last_record, repository_hash
-from gary.core.backups.job import JobFailed, Steps
-from gary.core.backups.job_steps import access_of, new_job, notify, request
+from gary.core.backups.job import Job
 from gary.core.backups.node_interface import POLL_S, BackupNode, Json
 from gary.core.backups.planning import coordinators, obstacle, slots_by_node
-from gary.core.backups.slot_backup import SAVE_SLOTS
 from gary.core.content.artifacts import artifacts_of, contents_in, key_of
 from gary.core.content.io_requests import Fetch
 from gary.core.content.peer_requests import PeerRequests
 from gary.core.deployments.data.backup_records import REASON_LENGTH_MAX, BackupRecord, RepositoryCheck
 from gary.core.deployments.deployment import Deployment
+from gary.core.tasks import Cancelled, Future, TaskFailed
 from gary.identity import NodeId, Slot
 from gary.spec import Backup, BackupPart, Origin, Spec, SpecError
 from gary.spec.codec import part_from_json
@@ -38,7 +38,6 @@ from gary.spec.readers import list_of
 from gary.spec.repositories import Backend
 from gary.transfer.base import Content, Source
 
-RUN_BACKUP = "run_backup"
 DURATION_S_MAX = 24 * 3600.0
 """A dump or a backend that hangs must not prevent all later backups."""
 _ONE_DIRECTORY = "a directory repository must be on storage that all hosts with data share; otherwise use SFTP or S3"
@@ -52,33 +51,21 @@ def saved_contents(spec: Spec) -> tuple[Content, ...]:
 class BackupRun:
     """One attempt to back up an application.
 
-    ``save_here`` and ``lock_here`` answer ``SAVE_SLOTS`` and ``LOCK_CREATION`` for this node.
     While ``only_opens`` is true, the run ends once the repository is open.
     ``is_manual``: an operator has asked for the backup, so the repository is checked even if that is not due.
     """
 
-    def __init__(
-        self,
-        here: BackupNode,
-        deployment: Deployment,
-        backup: Backup,
-        save_here: Callable[[Json], Json],
-        lock_here: Callable[[Json], Json],
-        *,
-        only_opens: bool,
-    ) -> None:
+    def __init__(self, here: BackupNode, deployment: Deployment, backup: Backup, *, only_opens: bool) -> None:
         last = last_record(deployment.state, backup)
         # Backups are ordered by this time, so it must grow even if this host's clock is behind.
         started_s = max(int(here.clock.wall_s()), 0 if last is None else last.good_at_s + 1)
         self.name = BackupName(here.random_hex(catalog.ID_SIZE_BYTES), deployment.name, deployment.id, started_s)
-        self.job = new_job(here)
+        self.job = Job(here)
         self.only_opens = only_opens
         self.is_manual = False
         self._node = here
         self._deployment = deployment
         self._backup = backup
-        self._save_here = save_here
-        self._lock_here = lock_here
         self._check = RepositoryCheck() if last is None else last.check
         self._state = deployment.state
         self._is_opened = last is not None and last.is_opened
@@ -105,7 +92,7 @@ class BackupRun:
         self.job.start(self._run(), record)
 
     def report(self) -> Json:
-        """Return the response to ``RUN_BACKUP``: the current ``step``, the ``failure``, or the ``result``."""
+        """Return the response to ``run_backup``: the current ``step``, the ``failure``, or the ``result``."""
         if self.job.is_running:
             return {"id": self.name.id, "step": self.job.progress()}
         if self._manifest is None or self.job.failure:
@@ -124,66 +111,63 @@ class BackupRun:
         }
         return {"id": self.name.id, "result": result}
 
-    def _run(self) -> Steps[None]:
+    async def _run(self) -> None:
         job, state = self.job, self._state
-        access = access_of(job, self._deployment, self._backup)
+        access = job.access(self._deployment, self._backup)
         job.step = "opening the repository"
         # Two hosts that create a repository at once corrupt it. All sides of a partition agree on the first node.
         may_create = not self._is_opened and coordinators(state)[:1] == [self._node.node]
         if not may_create:
-            yield from job.ask(ListSnapshots(access))
-        elif not (yield from job.ask(HasRepository(access))):
-            yield from create_repository(self._node, job, access, self._lock_here)
+            await job.tasks.io(ListSnapshots(access))
+        elif not await job.tasks.io(HasRepository(access)):
+            await create_repository(self._node, job, access)
         self._is_opened = True
         if self.only_opens:
             return
         self._state = state = self._deployment.state
         if state.spec is None or state.spec.backup is None or obstacle(state):
-            raise JobFailed(obstacle(state) or "the application has no backup settings any more")
+            raise TaskFailed(obstacle(state) or "the application has no backup settings any more")
         names, spec = self._node.cluster.display_name, replace(state.spec, restore=None)
         shares = slots_by_node(state, self._deployment.view(), names)
-        content = yield from self._save_content(access, saved_contents(spec))
-        parts = yield from self._save_slots(access, shares)
+        content = await self._save_content(access, saved_contents(spec))
+        parts = await self._save_slots(access, shares)
         hosts = tuple(sorted(names(node) for node in parts if parts[node]))
         saved = tuple(part for node in sorted(parts) for part in parts[node])
-        snapshots = yield from self._finish(access, Manifest(spec, saved, content, hosts, left_out(state)))
-        if (yield from self._verify(access, snapshots)):
-            yield from self._apply_retention(access, snapshots)
+        snapshots = await self._finish(access, Manifest(spec, saved, content, hosts, left_out(state)))
+        if await self._verify(access, snapshots):
+            await self._apply_retention(access, snapshots)
 
-    def _save_content(self, access: Access, contents: tuple[Content, ...]) -> Steps[str]:
+    async def _save_content(self, access: Access, contents: tuple[Content, ...]) -> str:
         if not contents:
             return ""
         self.job.step = "saving images and uploaded files"
         for content in contents:
-            yield from self._fetch(content)
-        saved = yield from self.job.ask(SaveContent(access, self.name.tags(Role.PART), contents))
+            await self._fetch(content)
+        saved = await self.job.tasks.io(SaveContent(access, self.name.tags(Role.PART), contents))
         self._size_bytes += saved.size_bytes
         return saved.snapshot
 
-    def _fetch(self, content: Content) -> Steps[None]:
+    async def _fetch(self, content: Content) -> None:
         """Get an image or file into this host's content store, from its engine or else from a member."""
-        peers = PeerRequests(self._node, self._deployment)
+        here, peers, reasons = self._node, PeerRequests(self._node, self._deployment), []
 
-        def fetch(node: NodeId) -> Steps[None]:
-            sources: list[Source] = []
-            if node != self._node.node:
-                source = yield lambda done, failed: peers.ask_for_ticket(
-                    node, key_of(content), lambda given, after: done(given), failed
-                )
-                sources.append(source)
-            yield from self.job.ask(Fetch(self._deployment.id, content, tuple(sources)))
+        async def source_on(node: NodeId) -> Source:
+            source = Future[Source]()
+            peers.ask_for_ticket(node, key_of(content), lambda given, after: source.set(given), source.fail)
+            return await source
 
-        reasons = []
-        for node in (self._node.node, *peers.to_ask()):
+        for node in (here.node, *peers.to_ask()):
             try:
-                return (yield from fetch(node))
-            except JobFailed as error:
+                sources = () if node == here.node else (await source_on(node),)
+                await here.tasks.io(Fetch(self._deployment.id, content, sources))
+                return
+            except TaskFailed as error:
                 reasons.append(str(error))
-        raise JobFailed(f"cannot get an image or uploaded file: {'; '.join(reasons)}")
+        raise TaskFailed(f"cannot get an image or uploaded file: {'; '.join(reasons)}")
 
-    def _save_slots(
+    async def _save_slots(
         self, access: Access, shares: Mapping[NodeId, Sequence[Slot]]
-    ) -> Steps[dict[NodeId, tuple[BackupPart, ...]]]:
+    ) -> dict[NodeId, tuple[BackupPart, ...]]:
         """Ask the nodes until each has saved its slots. If one fails, tell the others to stop."""
         here, names = self._node, self._node.cluster.display_name
         common = {"deployment": self._deployment.id, "id": self.name.id, "started_s": self.name.started_s}
@@ -194,21 +178,21 @@ class BackupRun:
                 for node in (node for node in shares if node not in parts):
                     beginning = {"slots": list(shares[node]), "generation": str(self._state.effective)}
                     arguments = {**common, **({} if node in steps else beginning)}
-                    response = yield from request(here, node, SAVE_SLOTS, arguments, self._save_here)
+                    response = await self.job.request(node, ops.BACKUP_SLOTS, arguments)
                     steps[node] = str(response.get("step", ""))
                     if "failure" in response:
                         is_remote = access.repository.backend is Backend.DIRECTORY and node != here.node
                         hint = f" ({_ONE_DIRECTORY})" if is_remote else ""
-                        raise JobFailed(f"{names(node)}: {response['failure']}{hint}")
+                        raise TaskFailed(f"{names(node)}: {response['failure']}{hint}")
                     if "parts" in response:
                         parts[node] = self._take(node, response)
                 if len(parts) == len(shares):
                     return parts
                 self.job.step = "; ".join(f"{names(node)}: {steps[node]}" for node in steps if node not in parts)
-                yield from self.job.sleep(POLL_S)
-        except JobFailed:
+                await self.job.tasks.sleep(POLL_S)
+        except (TaskFailed, Cancelled):
             for node in (node for node in steps if node not in parts and node in here.cluster.alive):
-                notify(here, node, SAVE_SLOTS, {**common, "cancel": True}, self._save_here)
+                self.job.notify(node, ops.BACKUP_SLOTS, {**common, "cancel": True})
             raise
 
     def _take(self, node: NodeId, response: Mapping[str, Any]) -> tuple[BackupPart, ...]:
@@ -218,47 +202,47 @@ class BackupRun:
                 try:
                     return list_of(part_from_json)(parts, "parts")
                 except SpecError as error:
-                    raise JobFailed(f"{self._node.cluster.display_name(node)}: invalid response: {error}") from error
-        raise JobFailed(f"{self._node.cluster.display_name(node)}: invalid response")
+                    raise TaskFailed(f"{self._node.cluster.display_name(node)}: invalid response: {error}") from error
+        raise TaskFailed(f"{self._node.cluster.display_name(node)}: invalid response")
 
-    def _finish(self, access: Access, manifest: Manifest) -> Steps[tuple[Snapshot, ...]]:
+    async def _finish(self, access: Access, manifest: Manifest) -> tuple[Snapshot, ...]:
         """Write the manifest, if the repository has all its parts. Return the snapshots from before that."""
         self.job.step = "writing the manifest"
         if self._deployment.state.effective != self._state.effective:
-            raise JobFailed("the application was changed during the backup")
-        snapshots = yield from self.job.ask(ListSnapshots(access))
+            raise TaskFailed("the application was changed during the backup")
+        snapshots = await self.job.tasks.io(ListSnapshots(access))
         ids = {short: catalog.full_id(snapshots, self.name, short) for short in manifest.snapshots}
         if not all(ids.values()):
             hint = f" ({_ONE_DIRECTORY})" if access.repository.backend is Backend.DIRECTORY else ""
-            raise JobFailed(f"the repository lacks a snapshot that was just saved{hint}")
+            raise TaskFailed(f"the repository lacks a snapshot that was just saved{hint}")
         parts = tuple(replace(part, snapshot=ids[part.snapshot]) for part in manifest.parts)
         manifest = replace(manifest, parts=parts, content=ids.get(manifest.content, ""))
         self._size_bytes += sum(part.size_bytes for part in parts)
         tags = self.name.manifest_tags(len(ids), self._size_bytes)
-        yield from self.job.ask(SaveManifest(access, tags, catalog.encode_manifest(self.name, manifest)))
+        await self.job.tasks.io(SaveManifest(access, tags, catalog.encode_manifest(self.name, manifest)))
         self._manifest = manifest
         return snapshots
 
-    def _verify(self, access: Access, snapshots: Sequence[Snapshot]) -> Steps[bool]:
-        """Check the repository if that is due. Return False if the check cannot run. Damage raises ``JobFailed``."""
+    async def _verify(self, access: Access, snapshots: Sequence[Snapshot]) -> bool:
+        """Check the repository if that is due. Return False if the check cannot run. Damage raises ``TaskFailed``."""
         now_s = int(self._node.clock.wall_s())
         if self.is_manual or is_check_due(self._check, now_s):
             size_bytes = self._size_bytes + sum(backup.size_bytes for backup in catalog.complete_backups(snapshots))
             try:
-                self._check = yield from check_repository(self.job, access, self._check, size_bytes, now_s)
-            except JobFailed as error:
+                self._check = await check_repository(self.job, access, self._check, size_bytes, now_s)
+            except (TaskFailed, Cancelled) as error:  # The backup is complete, even if the job is aborted now.
                 self._warning = f"cannot check the repository, so no old backup was removed: {error}"
         if self._check.damage:
-            raise JobFailed(damage_message(self._check.damage))
+            raise TaskFailed(damage_message(self._check.damage))
         return not self._warning
 
-    def _apply_retention(self, access: Access, snapshots: Sequence[Snapshot]) -> Steps[None]:
+    async def _apply_retention(self, access: Access, snapshots: Sequence[Snapshot]) -> None:
         if not (obsolete := catalog.obsolete_snapshots(snapshots, self.name, self._backup.keep)):
             return
         self.job.step = "removing old snapshots"
         try:
-            yield from self.job.ask(ForgetSnapshots(access, obsolete))
-        except JobFailed as error:
+            await self.job.tasks.io(ForgetSnapshots(access, obsolete))
+        except (TaskFailed, Cancelled) as error:
             self._warning = f"cannot remove old snapshots: {error}"
         else:
             self._removed = sum(backup.manifest in obsolete for backup in catalog.complete_backups(snapshots))

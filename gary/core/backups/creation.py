@@ -6,23 +6,23 @@ lowest IDs, in that order. There is one lock for all repositories, so those node
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from contextlib import suppress
 
+from gary import operations as ops
 from gary.core.backup_requests import Access, ListSnapshots
-from gary.core.backups.job import Job, JobFailed, Steps
-from gary.core.backups.job_steps import notify, request
+from gary.core.backups.job import Job
 from gary.core.backups.node_interface import POLL_S, BackupNode, Json
 from gary.core.moves.node_interface import REQUEST_TIMEOUT_S
+from gary.core.tasks import TaskFailed
 from gary.identity import NodeId
 
-LOCK_CREATION = "lock_repository_creation"
 GRANTORS = 3
 """A node forgets the lock when it restarts. One that remembers it is enough."""
 CREATE_S_MAX = 90.0
 LOCK_S = CREATE_S_MAX + (GRANTORS + 1) * REQUEST_TIMEOUT_S
 WAIT_S_MAX = 600.0
 _FORMAT = 7
-"""Nodes that read this format answer ``LOCK_CREATION``."""
+"""Nodes that read this format answer ``lock_repository_creation``."""
 
 
 class CreationLock:
@@ -41,35 +41,30 @@ class CreationLock:
         return {"granted": True}
 
 
-def create_repository(here: BackupNode, job: Job, access: Access, lock_here: Callable[[Json], Json]) -> Steps[None]:
-    """Create the repository, unless it exists by then. ``lock_here`` answers ``LOCK_CREATION`` for this node."""
+async def create_repository(here: BackupNode, job: Job, access: Access) -> None:
+    """Create the repository, unless it exists by then."""
     asked: set[NodeId] = set()
 
-    def lock() -> Steps[bool]:
+    async def is_granted() -> bool:
         able = (node for node in {here.node, *here.cluster.alive} if here.cluster.reads(node) >= _FORMAT)
         for node in sorted(able)[:GRANTORS]:
             asked.add(node)
-            response = yield from request(here, node, LOCK_CREATION, {"job": job.id}, lock_here, unanswered={})
-            if response.get("granted") is not True:
+            if (await job.request(node, ops.LOCK_REPOSITORY_CREATION, {"job": job.id})).get("granted") is not True:
                 return False
         return True
 
-    deadline = here.clock.after(WAIT_S_MAX, lambda now: job.abort("timed out waiting to create the repository"))
-
-    def release() -> None:
-        here.clock.forget(deadline)
-        for node in sorted(asked):
-            notify(here, node, LOCK_CREATION, {"job": job.id, "release": True}, lock_here)
+    async def lock() -> None:
+        while True:
+            with suppress(TaskFailed):  # A node that does not respond is asked again, until it counts as down.
+                if await is_granted():
+                    return
+            await here.tasks.sleep(POLL_S)
 
     try:
         job.step = "waiting for other nodes that create a repository"
-        while not (yield from lock()):
-            yield from job.sleep(POLL_S)
-        here.clock.forget(deadline)
-        deadline = here.clock.after(CREATE_S_MAX, lambda now: job.abort("timed out creating the repository"))
-        job.step = "creating the repository"
-        yield from job.ask(ListSnapshots(access, may_create=True))
-    except JobFailed:
-        release()
-        raise
-    release()
+        await here.tasks.timeout(lock(), WAIT_S_MAX, TaskFailed("timed out waiting to create the repository"))
+        job.step, creation = "creating the repository", here.tasks.io(ListSnapshots(access, may_create=True))
+        await here.tasks.timeout(creation, CREATE_S_MAX, TaskFailed("timed out creating the repository"))
+    finally:
+        for node in sorted(asked):
+            job.notify(node, ops.LOCK_REPOSITORY_CREATION, {"job": job.id, "release": True})

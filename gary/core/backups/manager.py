@@ -1,19 +1,17 @@
-"""Start the backups and restores of all deployments on this node, and answer other members' requests about them."""
+"""Start the backups and restores of all deployments on this node."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import cached_property, partial
+from functools import partial
 from typing import TYPE_CHECKING
 
 from gary.core.backups.history import age_s, backup_of, check_age_s, is_overdue, last_record
-from gary.core.backups.node_interface import EXITING, POLL_S, BackupNode, Json
+from gary.core.backups.node_interface import EXITING, POLL_S, BackupNode
 from gary.core.deployments.deployment import Deployment
-from gary.errors import CommandError, ErrorCode
 from gary.identity import DeploymentId, Slot
 
 if TYPE_CHECKING:
-    from gary.core.backups.creation import CreationLock
     from gary.core.backups.work import BackupWork
 
 
@@ -103,32 +101,11 @@ class BackupManager:
             if id in self._work and (backup is None or self._work[id].deployment is not deployment):
                 self._work.pop(id).drop()
             if deployment is not None and backup is not None:
-                self._work_for(deployment).advance(backup)
+                self.work_for(deployment).advance(backup)
 
-    def _work_for(self, deployment: Deployment) -> BackupWork:
+    def work_for(self, deployment: Deployment) -> BackupWork:
         if deployment.id not in self._work:
             from gary.core.backups.work import BackupWork  # An agent without backups never loads it.
 
-            self._work[deployment.id] = BackupWork(self._node, deployment, lambda: self._is_exiting, self.lock_creation)
+            self._work[deployment.id] = BackupWork(self._node, deployment, lambda: self._is_exiting)
         return self._work[deployment.id]
-
-    @cached_property
-    def _creation_lock(self) -> CreationLock:
-        from gary.core.backups.creation import CreationLock
-
-        return CreationLock()
-
-    def lock_creation(self, arguments: Json) -> Json:
-        """See ``CreationLock.answer``."""
-        return self._creation_lock.answer(arguments, self._node.clock.now)
-
-    def run_backup(self, deployment: Deployment, arguments: Json) -> Json:
-        """See ``BackupWork.run_backup``."""
-        backup = backup_of(deployment.state)
-        if backup is None:
-            raise CommandError(ErrorCode.CONFLICT, "the application has no backup settings")
-        return self._work_for(deployment).run_backup(backup, arguments)
-
-    def save_slots(self, deployment: Deployment, arguments: Json) -> Json:
-        """See ``BackupWork.save_slots``."""
-        return self._work_for(deployment).save_slots(arguments)

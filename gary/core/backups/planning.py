@@ -6,13 +6,13 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from gary.core.backup_requests import Reading
-from gary.core.backups.job import JobFailed
 from gary.core.deployments.data.data_mounts import data_mounts, uses_mount
 from gary.core.deployments.data.home_nodes import home_of
 from gary.core.deployments.data.restores import unfinished
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.assignment import assignment_of, live_members
 from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.core.tasks import TaskFailed
 from gary.data.base import DataKind, DataMount, FoundData
 from gary.data.snapshots import HeldSnapshot
 from gary.identity import NodeId, Slot, rendezvous, service_of
@@ -32,12 +32,12 @@ class PlannedPart:
 
 
 def repository_of(backup: Backup) -> Repository:
-    """Return the repository of an application's settings. Raises ``JobFailed`` if their secret is invalid."""
+    """Return the repository of an application's settings. Raises ``TaskFailed`` if their secret is invalid."""
     payload = backup.secret.payload
     try:
         return repository(backup.repository, b"" if payload is None else payload.data or b"")
     except ValueError as error:
-        raise JobFailed(str(error)) from error
+        raise TaskFailed(str(error)) from error
 
 
 def coordinators(state: State) -> list[NodeId]:
@@ -67,7 +67,7 @@ def obstacle(state: State) -> str:
 
 
 def slots_by_node(state: State, view: ClusterView, names: Callable[[NodeId], str]) -> dict[NodeId, list[Slot]]:
-    """Return the slots that each node must save. Raises ``JobFailed`` if the data of a slot is out of reach.
+    """Return the slots that each node must save. Raises ``TaskFailed`` if the data of a slot is out of reach.
 
     Only the engine knows whether a slot has anonymous volumes, so only a stateful slot that never ran is left out.
     """
@@ -77,9 +77,9 @@ def slots_by_node(state: State, view: ClusterView, names: Callable[[NodeId], str
         holder = assignment.holder
         if home and (holder is None or holder.node != home):
             why = "does not run it" if home in view.alive else "is down"
-            raise JobFailed(f"the data of {slot} is on {names(home)}, which {why}")
+            raise TaskFailed(f"the data of {slot} is on {names(home)}, which {why}")
         if holder is None and (assignment.lost or assignment.held):
-            raise JobFailed(f"{slot} was on {names(min(assignment.lost or assignment.places))}, which is down")
+            raise TaskFailed(f"{slot} was on {names(min(assignment.lost or assignment.places))}, which is down")
         if holder is not None and (home or not state.has_data(slot)):
             found.setdefault(holder.node, []).append(slot)
     return dict(sorted(found.items()))
@@ -130,14 +130,14 @@ def data_of(part: BackupPart) -> FoundData:
 def replaceable_data(state: State, node: NodeId, parts: Sequence[BackupPart]) -> frozenset[DataMount]:
     """Return the data that a restore of ``parts`` may set aside on ``node``, even if Gary has not created it.
 
-    Raises ``JobFailed`` for a part that its service does not write, so that the node's policy covers all parts. A
+    Raises ``TaskFailed`` for a part that its service does not write, so that the node's policy covers all parts. A
     volume that is not external must be new or already in use here, because it could belong to another application.
     """
     replaceable = set()
     for part in parts:
         mount, service = data_of(part).mount, state.service(part.slots[0])
         if service is None or not (mount.kind is DataKind.ANONYMOUS or mount in data_mounts(state, part.slots[:1])):
-            raise JobFailed(f"{part.slots[0]} does not write to {part} any more; deploy it with that mount")
+            raise TaskFailed(f"{part.slots[0]} does not write to {part} any more; deploy it with that mount")
         is_external = any(written.is_external and written.external_name == mount.name for written in service.mounts)
         if mount.kind is DataKind.PATH or is_external or mount.slot in state.data_at(node):
             replaceable.add(mount)

@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import TYPE_CHECKING
 
-from gary.core.backups.job import Job, JobFailed, Steps
+from gary.core.backups.job import Job
 from gary.core.backups.node_interface import STOP_POLL_S, BackupNode
 from gary.core.data_requests import DataOwner
 from gary.core.deployments.data.replicated_groups import is_replicating
 from gary.core.deployments.deployment import Deployment
 from gary.core.failover.records import Stage, name_of
 from gary.core.replication.operations import SnapshotHold
+from gary.core.tasks import TaskFailed
 from gary.data.base import DataMount
 from gary.data.snapshots import HeldSnapshot
 from gary.errors import CommandError
@@ -30,17 +31,17 @@ def groups_with(here: BackupNode, deployment: Deployment, slots: Collection[Slot
     ]
 
 
-def hold_snapshot(job: Job, group: Group, holds: list[SnapshotHold]) -> Steps[HeldSnapshot]:
+async def hold_snapshot(job: Job, group: Group, holds: list[SnapshotHold]) -> HeldSnapshot:
     """Take a snapshot of the group. Its hold is added to ``holds``, and the caller must end it."""
     store = group.local.saved.store
     try:
         holds.append(hold := group.hold_snapshot())
     except CommandError as error:
-        raise JobFailed(f"cannot take a snapshot of {store.name}: {error.message}") from error
+        raise TaskFailed(f"cannot take a snapshot of {store.name}: {error.message}") from error
     while hold.position is None:
         if hold.is_over:
-            raise JobFailed(f"cannot take a snapshot of {store.name}: {hold.error}")
-        yield from job.sleep(STOP_POLL_S)
+            raise TaskFailed(f"cannot take a snapshot of {store.name}: {hold.error}")
+        await job.tasks.sleep(STOP_POLL_S)
     return HeldSnapshot(store, name_of(hold.position))
 
 
@@ -54,21 +55,21 @@ def are_settled(here: BackupNode, deployment: Deployment, slots: Collection[Slot
     )
 
 
-def import_restored(job: Job, group: Group, owner: DataOwner, mounts: tuple[DataMount, ...]) -> Steps[None]:
+async def import_restored(job: Job, group: Group, owner: DataOwner, mounts: tuple[DataMount, ...]) -> None:
     """Replace the group's data with the ordinary volumes and paths that a restore has put in place."""
     try:
         operation = group.import_restored(owner, mounts)
     except CommandError as error:
-        raise JobFailed(error.message) from error
+        raise TaskFailed(error.message) from error
     try:
         while not operation.is_over:
-            yield from job.sleep(STOP_POLL_S)
+            await job.tasks.sleep(STOP_POLL_S)
     finally:
         if not operation.is_over:
             operation.end("the restore was cancelled")
             group.local.wake(group.local.now)
     if operation.error:
-        raise JobFailed(operation.error)
+        raise TaskFailed(operation.error)
 
 
 def _has_data(group: Group) -> bool:

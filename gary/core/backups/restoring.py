@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 
 from gary.core.backup_requests import LoadDump, RestoreData
 from gary.core.backups.catalog import path_of
-from gary.core.backups.job import Job, JobFailed, Steps
-from gary.core.backups.job_steps import access_of, new_job
+from gary.core.backups.job import Job
 from gary.core.backups.node_interface import STOP_POLL_S, BackupNode
 from gary.core.backups.planning import data_of, method_of, replaceable_data
 from gary.core.backups.replicated_data import are_settled, groups_with, import_restored
@@ -20,6 +19,7 @@ from gary.core.deployments.data.backup_records import REASON_LENGTH_MAX, Restore
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import PromiseState
 from gary.core.moves.node_interface import owner_of
+from gary.core.tasks import Cancelled, TaskFailed, wait_for
 from gary.core.write_queue import After
 from gary.identity import Slot
 from gary.runtime.base import ContainerState, Health
@@ -78,7 +78,7 @@ class Restorer:
             parts = {index: part for parts in due.values() for index, part in parts.items()}
             self._start(tuple(due), partial(self._place, backup, parts))
 
-    def _start(self, slots: Sequence[Slot], steps: Callable[[Job], Steps[None]]) -> None:
+    def _start(self, slots: Sequence[Slot], steps: Callable[[Job], Awaitable[None]]) -> None:
         here, id = self._node, self._deployment.id
 
         def ended() -> None:
@@ -86,7 +86,7 @@ class Restorer:
             here.moves.look_soon(id)  # This removes the staging area of a failed attempt.
             here.evaluate(id)
 
-        self.job, self._slots = new_job(here), tuple(slots)
+        self.job, self._slots = Job(here), tuple(slots)
         here.moves.look_soon(id)
         self.job.start(steps(self.job), ended)
 
@@ -116,12 +116,12 @@ class Restorer:
         if done and not self._deployment.slot_supervisor.stopped_for_now:
             self._write(replace(self._record(), done=(*self._record().done, *done)))
 
-    def _place(self, backup: Backup, parts: Mapping[int, BackupPart], job: Job) -> Steps[None]:
+    async def _place(self, backup: Backup, parts: Mapping[int, BackupPart], job: Job) -> None:
         here, supervisor = self._node, self._deployment.slot_supervisor
         began_at, self._has_switched = here.clock.now, False
         try:
-            set_aside = yield from self._download_and_switch(job, backup, list(parts.values()))
-        except JobFailed as error:
+            set_aside = await self._download_and_switch(job, backup, list(parts.values()))
+        except (TaskFailed, Cancelled) as error:
             self._retry_at = here.clock.now + self._retry_s
             if self._has_switched or here.clock.now > began_at + QUICK_S:
                 self._retry_s = min(RETRY_S_MAX, 2 * self._retry_s)
@@ -137,41 +137,41 @@ class Restorer:
         try:
             record = self._record()
             placed, names = (*record.placed, *parts), (*record.set_aside, *set_aside)
-            yield from self._write_durably(replace(record, placed=placed, failure="", set_aside=names))
+            await wait_for(self._write, replace(record, placed=placed, failure="", set_aside=names))
         finally:
             supervisor.stopped_for_now = {}
         kept = f"; the previous data is kept as {', '.join(set_aside)}" if set_aside else ""
         self._tell(f"restored the files of {', '.join(self._slots)}{kept}")
 
-    def _download_and_switch(self, job: Job, backup: Backup, parts: Sequence[BackupPart]) -> Steps[tuple[str, ...]]:
+    async def _download_and_switch(self, job: Job, backup: Backup, parts: Sequence[BackupPart]) -> tuple[str, ...]:
         deployment, parts = self._deployment, [part for part in parts if part.kind is not PartKind.DUMP]
-        access, data = access_of(job, deployment, backup), tuple(map(data_of, parts))
+        access, data = job.access(deployment, backup), tuple(map(data_of, parts))
         job.step = restores.RESTORING
         here, supervisor = self._node, deployment.slot_supervisor
         while not (supervisor.have_stopped(self._slots) and are_settled(here, deployment, self._slots)):
-            yield from job.sleep(STOP_POLL_S)
+            await job.tasks.sleep(STOP_POLL_S)
         if not parts:
             return ()
         owner = owner_of(self._node, deployment, sorted({*self._slots, *(part.slots[0] for part in parts)}))
-        yield from job.ask(PrepareCopy(job.id, owner, data, replaceable_data(deployment.state, self._node.node, parts)))
+        await job.tasks.io(PrepareCopy(job.id, owner, data, replaceable_data(deployment.state, self._node.node, parts)))
         job.step = "restoring its data from a backup"
-        yield from job.ask(RestoreData(access, {data_of(part).mount: (part.snapshot, path_of(part)) for part in parts}))
+        await job.tasks.io(RestoreData(access, {data_of(part).mount: (part.snapshot, path_of(part)) for part in parts}))
         self._has_switched = True
-        set_aside = yield from job.ask(SwitchToCopy(job.id))
+        set_aside = await job.tasks.io(SwitchToCopy(job.id))
         job.step = "moving its data into replicated storage"
         for group in groups_with(here, deployment, self._slots):
-            yield from import_restored(job, group, owner, tuple(found.mount for found in data))
+            await import_restored(job, group, owner, tuple(found.mount for found in data))
         return set_aside
 
-    def _load(self, backup: Backup, dump: BackupPart, container: str, job: Job) -> Steps[None]:
+    async def _load(self, backup: Backup, dump: BackupPart, container: str, job: Job) -> None:
         slot, job.step = dump.name, restores.LOADING
         try:
-            yield from self._write_durably(replace(self._record(), loading=slot))
+            await wait_for(self._write, replace(self._record(), loading=slot))
             if not (command := method_of(self._deployment.state, slot).load):
-                raise JobFailed("the service has no load command")
-            access = access_of(job, self._deployment, backup)
-            yield from job.ask(LoadDump(access, dump.snapshot, path_of(dump), container, command))
-        except JobFailed as error:
+                raise TaskFailed("the service has no load command")
+            access = job.access(self._deployment, backup)
+            await job.tasks.io(LoadDump(access, dump.snapshot, path_of(dump), container, command))
+        except (TaskFailed, Cancelled) as error:
             if self._is_current:
                 record = self._record()
                 self._write(replace(record, loading="", failed=(*record.failed, (slot, str(error)))))
@@ -188,7 +188,7 @@ class Restorer:
 
     def _record(self) -> RestoreRecord:
         if not self._is_current:
-            raise JobFailed("the restore was replaced or removed")
+            raise TaskFailed("the restore was replaced or removed")
         return restores.record_of(self._deployment.state, self._node.node)
 
     def _write(self, record: RestoreRecord, after: After | None = None) -> None:
@@ -196,9 +196,6 @@ class Restorer:
         draft.record_restore(record)
         self._deployment.write(draft, self._node.clock.now, after)
         self._node.evaluate(self._deployment.id)
-
-    def _write_durably(self, record: RestoreRecord) -> Steps[None]:
-        yield lambda done, failed: self._write(record, done)
 
     def _tell(self, message: str) -> None:
         self._node.events.tell("restore", message, deployment=self._deployment.name)

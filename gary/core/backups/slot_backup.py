@@ -10,11 +10,10 @@ import math
 from collections.abc import Sequence
 from dataclasses import replace
 
-from gary.core.backup_requests import Access, Reading, SaveData, SaveDump
+from gary.core.backup_requests import Access, Reading, Saved, SaveData, SaveDump
 from gary.core.backups.catalog import BackupName, Role, path_of
 from gary.core.backups.history import backup_of
-from gary.core.backups.job import JobFailed, Steps
-from gary.core.backups.job_steps import access_of, new_job
+from gary.core.backups.job import Job
 from gary.core.backups.node_interface import STOP_POLL_S, BackupNode, Json
 from gary.core.backups.planning import PlannedPart, method_of, obstacle, plan_parts
 from gary.core.backups.replicated_data import groups_with, hold_snapshot
@@ -24,13 +23,13 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import PromiseState
 from gary.core.moves.node_interface import owner_of
 from gary.core.replication.operations import SnapshotHold
+from gary.core.tasks import TaskFailed
 from gary.data.snapshots import HeldSnapshot
 from gary.identity import Slot
 from gary.runtime.base import ContainerState
 from gary.spec import Backup, BackupPart, PartKind
 from gary.spec.codec import part_to_json
 
-SAVE_SLOTS = "backup_slots"
 ONE_OFF_POLL_S = 1.0
 ABANDONED_S = 30.0
 """The work ends when the coordinator has not asked about it for this long."""
@@ -45,7 +44,7 @@ class SlotBackup:
     def __init__(self, here: BackupNode, deployment: Deployment, name: BackupName, slots: Sequence[Slot]) -> None:
         self.name = name
         self.slots = tuple(slots)
-        self.job = new_job(here)
+        self.job = Job(here)
         self._node = here
         self._deployment = deployment
         self._generation = deployment.state.effective
@@ -60,7 +59,7 @@ class SlotBackup:
         self._watch(here.clock.now)
 
     def report(self) -> Json:
-        """Return the response to ``SAVE_SLOTS``: the current ``step``, the ``failure``, or the saved ``parts``."""
+        """Return the response to ``backup_slots``: the current ``step``, the ``failure``, or the saved ``parts``."""
         self._asked_at = self._node.clock.now
         if self.job.is_running:
             return {"step": self.job.progress()}
@@ -93,87 +92,91 @@ class SlotBackup:
         elif self.job.is_running:
             self._node.clock.after(self._asked_at + ABANDONED_S - now, self._watch)
 
-    def _run(self) -> Steps[None]:
+    async def _run(self) -> None:
         backup = backup_of(self._deployment.state)
         if backup is None or self._obstacle():
-            raise JobFailed(self._obstacle() or "the application has no backup settings")
+            raise TaskFailed(self._obstacle() or "the application has no backup settings")
         while reason := self._deployment.slot_supervisor.one_offs.reason_to_wait(self.slots):
             self.job.step = f"waiting: {reason}"
-            yield from self.job.sleep(ONE_OFF_POLL_S)
+            await self.job.tasks.sleep(ONE_OFF_POLL_S)
         self._check_engines()
-        access = access_of(self.job, self._deployment, backup)
+        access = self.job.access(self._deployment, backup)
         try:
-            yield from self._save_all(access, backup)
+            await self._save_all(access, backup)
         finally:
             for hold in self._holds:
                 hold.end()
             self._node.replicator.look_soon(self._deployment.id)
 
-    def _save_all(self, access: Access, backup: Backup) -> Steps[None]:
+    async def _save_all(self, access: Access, backup: Backup) -> None:
         state, job = self._deployment.state, self.job
         job.step = "finding the data"
-        planned = yield from self._plan()
+        planned = await self._plan()
         for slot in self.slots:
             if command := method_of(state, slot).dump:
-                yield from self._dump(access, slot, command)
+                await self._dump(access, slot, command)
         final = [item for item in planned if item.stopped]
         job.step = "reading the files while the services run"
-        yield from self._save(access, [item for item in planned if not item.stopped])
-        yield from job.ask_all([self._request(access, item, Role.FIRST_PASS, Reading.FIRST) for item in final])
+        await self._save(access, [item for item in planned if not item.stopped])
+        await self._read(access, final, Role.FIRST_PASS, Reading.FIRST)
         if final:
-            yield from self._save_stopped(access, backup, final)
+            await self._save_stopped(access, backup, final)
 
-    def _plan(self) -> Steps[list[PlannedPart]]:
+    async def _plan(self) -> list[PlannedPart]:
         here, deployment, planned = self._node, self._deployment, []
         ordinary = [promise.slot for promise in deployment.state.promises_of(here.node)]
         for group in groups_with(here, deployment, self.slots):
-            snapshot = yield from hold_snapshot(self.job, group, self._holds)
-            planned += yield from self._find(group.local.slots, snapshot)
+            snapshot = await hold_snapshot(self.job, group, self._holds)
+            planned += await self._find(group.local.slots, snapshot)
             ordinary = [slot for slot in ordinary if slot not in group.local.slots]
         if any(_may_have_data(deployment, slot) for slot in self.slots if slot in ordinary):
-            planned += yield from self._find(ordinary, None)
+            planned += await self._find(ordinary, None)
         return planned
 
-    def _find(self, local: Sequence[Slot], snapshot: HeldSnapshot | None) -> Steps[list[PlannedPart]]:
+    async def _find(self, local: Sequence[Slot], snapshot: HeldSnapshot | None) -> list[PlannedPart]:
         deployment, slots = self._deployment, [slot for slot in self.slots if slot in local]
         owner, mounts = owner_of(self._node, deployment, local), data_mounts(deployment.state, slots)
-        data = yield from self.job.ask(FindData(owner, mounts, may_be_shared=True, snapshot=snapshot))
+        data = await self.job.tasks.io(FindData(owner, mounts, may_be_shared=True, snapshot=snapshot))
         return plan_parts(deployment.state, local, slots, data, snapshot)
 
-    def _dump(self, access: Access, slot: Slot, command: tuple[str, ...]) -> Steps[None]:
+    async def _dump(self, access: Access, slot: Slot, command: tuple[str, ...]) -> None:
         containers = self._deployment.slot_supervisor.containers().get(slot, ())
         running = next((container for container in containers if container.state is ContainerState.RUNNING), None)
         if running is None:
-            raise JobFailed(f"cannot dump {slot}: it is not running")
+            raise TaskFailed(f"cannot dump {slot}: it is not running")
         self.job.step = f"dumping {slot}"
         part = BackupPart(PartKind.DUMP, slot, (slot,))
         try:
-            saved = yield from self.job.ask(
+            saved = await self.job.tasks.io(
                 SaveDump(access, self.name.tags(Role.PART), path_of(part), running.id, command)
             )
-        except JobFailed as error:
-            raise JobFailed(f"cannot dump {slot}: {error}") from error
+        except TaskFailed as error:
+            raise TaskFailed(f"cannot dump {slot}: {error}") from error
         self._parts.append(replace(part, snapshot=saved.snapshot, size_bytes=saved.size_bytes))
 
-    def _request(self, access: Access, item: PlannedPart, role: Role, reading: Reading) -> SaveData:
-        return SaveData(
-            access, self.name.tags(role), path_of(item.part), self._owner(), item.data, reading, item.snapshot
+    async def _read(
+        self, access: Access, planned: Sequence[PlannedPart], role: Role, reading: Reading | None = None
+    ) -> list[Saved]:
+        """Save all parts at once. By default, each is read as its plan says."""
+        tasks, tags, owner = self.job.tasks, self.name.tags(role), self._owner()
+        requests = (
+            SaveData(access, tags, path_of(it.part), owner, it.data, reading or it.reading, it.snapshot)
+            for it in planned
         )
+        return list((await tasks.all_of(dict(enumerate(map(tasks.io, requests))))).values())
 
     def _owner(self) -> DataOwner:
         promises = self._deployment.state.promises_of(self._node.node)
         return owner_of(self._node, self._deployment, (promise.slot for promise in promises))
 
-    def _save(self, access: Access, planned: Sequence[PlannedPart]) -> Steps[None]:
-        results = yield from self.job.ask_all(
-            [self._request(access, item, Role.PART, item.reading) for item in planned]
-        )
+    async def _save(self, access: Access, planned: Sequence[PlannedPart]) -> None:
+        results = await self._read(access, planned, Role.PART)
         for item, saved in zip(planned, results, strict=True):
             # restic counts the holes of sparse files, but a restore needs no space for them.
             size_bytes = min(saved.size_bytes, item.data.size_bytes)
             self._parts.append(replace(item.part, snapshot=saved.snapshot, size_bytes=size_bytes))
 
-    def _save_stopped(self, access: Access, backup: Backup, planned: Sequence[PlannedPart]) -> Steps[None]:
+    async def _save_stopped(self, access: Access, backup: Backup, planned: Sequence[PlannedPart]) -> None:
         here, supervisor, job = self._node, self._deployment.slot_supervisor, self.job
         self._stopped = slots = sorted({slot for item in planned for slot in item.stopped})
         named, began = ", ".join(slots), here.clock.now
@@ -184,10 +187,10 @@ class SlotBackup:
         try:
             job.step = f"stopping {named}"
             while not supervisor.have_stopped(slots):
-                yield from job.sleep(STOP_POLL_S)
+                await job.tasks.sleep(STOP_POLL_S)
             self._check_engines()
             job.step = f"reading the files again while {named} {'are' if slots[1:] else 'is'} stopped"
-            yield from self._save(access, planned)
+            await self._save(access, planned)
         finally:
             self._stopped_s, self._resumed_at = here.clock.now - began, here.clock.now
             supervisor.stopped_for_now = {}
@@ -198,7 +201,7 @@ class SlotBackup:
         engines, state = self._node.engines, self._deployment.state
         services = filter(None, map(state.service, self.slots))
         if any(engines.away_since(engines.runtime_for(service)) is not None for service in services):
-            raise JobFailed("the container engine is down")
+            raise TaskFailed("the container engine is down")
 
 
 def _may_have_data(deployment: Deployment, slot: Slot) -> bool:

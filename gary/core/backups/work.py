@@ -23,16 +23,9 @@ from gary.spec.limits import BACKUP_ID
 class BackupWork:
     """This node's current or last work for one deployment. ``is_exiting`` tells whether the agent is being stopped."""
 
-    def __init__(
-        self,
-        here: BackupNode,
-        deployment: Deployment,
-        is_exiting: Callable[[], bool],
-        lock_here: Callable[[Json], Json],
-    ) -> None:
+    def __init__(self, here: BackupNode, deployment: Deployment, is_exiting: Callable[[], bool]) -> None:
         self._node = here
         self._is_exiting = is_exiting
-        self._lock_here = lock_here
         self.deployment = deployment
         self.run: BackupRun | None = None
         self.slots: SlotBackup | None = None
@@ -108,9 +101,7 @@ class BackupWork:
             self._node.evaluate(self.deployment.id)
 
         self._opened = backup
-        self.run = BackupRun(
-            self._node, self.deployment, backup, self.save_slots, self._lock_here, only_opens=only_opens
-        )
+        self.run = BackupRun(self._node, self.deployment, backup, only_opens=only_opens)
         self.run.start(ended)
         return self.run
 

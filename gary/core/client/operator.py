@@ -20,11 +20,13 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from gary import operations as ops
 from gary.core.client.missing_access import MissingAccess, MissingGrant
 from gary.core.stream_batches import BATCHES, unpacked
 from gary.errors import CommandError, ErrorCode, error_in
 from gary.formats import FIRST, PINS
 from gary.identity import NodeId, pseudonym
+from gary.operations import Caller, Operation, Trait
 from gary.shell_commands import shell_command
 
 if TYPE_CHECKING:
@@ -37,18 +39,12 @@ HELLO_WAIT_S = 3.0
 COMMAND_TIMEOUT_S = 30.0
 REMOVAL_WAIT_S = 60.0
 REMOVAL_POLL_S = 0.5
-DEPLOY = "deploy"
-RESOLVE = "resolve"
-"""``DEPLOY`` and ``RESOLVE`` are the only operations that work on a deployment that does not exist yet."""
-CLUSTER_COMMANDS = ("expel", "rotate", "admit", "drain", "undrain")
 TRY_NEXT_NODE_ON = (ErrorCode.UNAVAILABLE, ErrorCode.NOT_FOUND, ErrorCode.ELSEWHERE)
 """Errors after which the next node is tried. For example, a node may not have received a new CA key yet."""
-NETWORK_OPERATIONS = ("network", "summary", "status", "promises", "endpoints", "events", "grant", "remove")
-"""The operations that apply to a shared network. None of them sends an application's data."""
 
 T = TypeVar("T")
 AskAgent = Callable[[str, Mapping[str, Any]], Iterator[Mapping[str, Any]]]
-"""Sends an operation and its arguments to the local agent. Yields the response items, or raises ``CommandError``."""
+"""Sends an operation's name and arguments to the local agent. Yields the response items, or raises ``CommandError``."""
 SummaryOrError = dict[str, Any] | CommandError
 MapSummaries = Callable[
     [Callable[[Mapping[str, Any]], SummaryOrError], Sequence[Mapping[str, Any]]], Iterable[SummaryOrError]
@@ -90,9 +86,12 @@ class Operator:
         self._load = load
         self._entropy = entropy
         self._wall_s = wall_s
-        self._ask = ask
+        self._ask_agent = ask
         self._map_summaries = map_summaries
         self._sleep = sleep
+
+    def _ask(self, operation: Operation, arguments: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
+        return self._ask_agent(operation.name, arguments)
 
     @cached_property
     def key(self) -> KeyPair:
@@ -100,7 +99,7 @@ class Operator:
 
     @cached_property
     def _version(self) -> Mapping[str, Any]:
-        (answer,) = self._ask("version", {})
+        (answer,) = self._ask(ops.VERSION, {})
         return answer
 
     @cached_property
@@ -126,16 +125,16 @@ class Operator:
 
         return shared_credential(self.key, name, self.cluster)
 
-    def command(self, operation: str, arguments: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
+    def command(self, operation: Operation, arguments: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
         """Run a command on a node that can handle it, and yield the response items. Raises ``CommandError``."""
         name = _name_in(operation, arguments)
-        if operation == "ps":
+        if operation is ops.PS:
             (answer,) = self._ask(operation, arguments)
             yield self._list_deployments(answer)
-        elif operation == "doctor":
+        elif operation is ops.DOCTOR:
             (answer,) = self._ask(operation, arguments)
             yield {**answer, "other_deployments": self._list_deployments(answer)["deployments"]}
-        elif operation == "drain":
+        elif operation is ops.DRAIN:
             yield from map(self._with_withheld_slots, self._run_cluster_command(operation, arguments))
         elif name:
             with self._listing_missing_grants(name, arguments):
@@ -149,7 +148,7 @@ class Operator:
         The response lists the pinned ``images``. Raises ``CommandError``. To deploy a spec without resolving, use
         ``command``.
         """
-        name = _name_in(DEPLOY, arguments)
+        name = _name_in(ops.DEPLOY, arguments)
         with self._listing_missing_grants(name, arguments):
             return self._after_removal(lambda: self._deploy(name, arguments, cargo))
 
@@ -167,10 +166,10 @@ class Operator:
     def _deploy(self, name: str, arguments: Mapping[str, Any], cargo: LocalArtifacts) -> Mapping[str, Any]:
         spec = self._with_secrets(arguments["spec"])
         app = pseudonym(name, self.cluster)
-        (found,) = self._ask("holders", {"app": app})
+        (found,) = self._ask(ops.HOLDERS, {"app": app})
         resolved: Mapping[str, Any] = {}
         if self._supports_pins(found):
-            for resolved in self._run_deploy_step(found, RESOLVE, app, name, {**arguments, **cargo.arguments()}):
+            for resolved in self._run_deploy_step(found, ops.RESOLVE, app, name, {**arguments, **cargo.arguments()}):
                 if "progress" in resolved:
                     cargo.progress(str(resolved["progress"]))
             spec = _pinned(spec, resolved)
@@ -185,7 +184,7 @@ class Operator:
 
             spec, warnings = with_image_volumes(spec, resolved["volumes"], cargo.at_hand, is_dry_run=is_dry_run)
         spec, notes, present = self._with_networks(spec, is_planned=is_dry_run)
-        *_, answer = self._run_deploy_step(found, DEPLOY, app, name, {**arguments, "spec": spec})
+        *_, answer = self._run_deploy_step(found, ops.DEPLOY, app, name, {**arguments, "spec": spec})
         answer = _with_remarks(answer, warnings=warnings)
         pinned = {entry["image"]: entry["pin"]["origin"] for entry in spec["services"].values() if "pin" in entry}
         more = {
@@ -200,17 +199,17 @@ class Operator:
 
         Return the ``spec`` and ``node`` arguments for ``run``. Raises ``CommandError``.
         """
-        name, spec = _name_in(DEPLOY, {"spec": spec}), self._with_secrets(spec)
+        name, spec = _name_in(ops.DEPLOY, {"spec": spec}), self._with_secrets(spec)
         arguments = {"service": service, "spec": spec, **cargo.arguments()}
         resolved: Mapping[str, Any] = {}
-        for resolved in self._run_deployment_command(name, "resolve_run", arguments):
+        for resolved in self._run_deployment_command(name, ops.RESOLVE_RUN, arguments):
             if "progress" in resolved:
                 cargo.progress(str(resolved["progress"]))
         cargo.deliver(resolved)
         spec, _, _ = self._with_networks(_pinned(spec, resolved), is_planned=False)
         return {"spec": spec, "node": resolved.get("node")}
 
-    def use_backups(self, operation: str, name: str, arguments: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
+    def use_backups(self, operation: Operation, name: str, arguments: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
         """Run an operation that reads the backups of ``name``, and yield the response items.
 
         Like a deploy, it runs on a member, or on the local agent if the application does not exist.
@@ -220,7 +219,7 @@ class Operator:
             with self._listing_missing_grants(name, arguments):
                 spec, _, _ = self._with_networks(self._with_secrets(arguments["spec"]), is_planned=False)
             arguments = {**arguments, "spec": spec}
-        (found,) = self._ask("holders", {"app": app})
+        (found,) = self._ask(ops.HOLDERS, {"app": app})
         if found.get("here") is True or not found.get("holders"):
             try:
                 yield from self._ask(operation, {**arguments, "app": name, "operator": self.credential(name)})
@@ -242,17 +241,17 @@ class Operator:
         except MissingAccess as first:
             if first.grants[0].name == name:
                 raise
-            if own := self._refusal(name, "summary"):
+            if own := self._refusal(name, ops.SUMMARY):
                 raise own from first
             shared = (self._refusal(*used) for used in _shared_deployments(arguments["spec"]))
             grants = [grant for refusal in shared if refusal for grant in refusal.grants]
             raise MissingAccess(first.message, grants or first.grants) from first
 
-    def _refusal(self, name: str, operation: str) -> MissingAccess | None:
+    def _refusal(self, name: str, operation: Operation) -> MissingAccess | None:
         """Return the error of an ``operation`` that changes nothing, if it fails only for lack of a grant."""
         app = pseudonym(name, self.cluster)
         try:
-            (found,) = self._ask("holders", {"app": app})
+            (found,) = self._ask(ops.HOLDERS, {"app": app})
             if found.get("holders"):
                 list(self._send_to_any(found, operation, app, name, {}))
         except CommandError as error:
@@ -263,29 +262,29 @@ class Operator:
         """Whether the cluster supports pinned images: the upgrade from Gary 0.1 is finished on all candidate nodes."""
         return _format(self._version.get("settled")) >= PINS and all(holder.reads >= PINS for holder in _holders(found))
 
-    def _run_cluster_command(self, operation: str, arguments: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
+    def _run_cluster_command(self, operation: Operation, arguments: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
         """Run a cluster-wide command on the local agent, or, if it redirects, on a node that holds the CA key."""
         try:
             yield from self._ask(operation, arguments)
             return
         except CommandError as error:
-            if error.code is not ErrorCode.ELSEWHERE or operation not in CLUSTER_COMMANDS:
+            if error.code is not ErrorCode.ELSEWHERE or not operation.handler_for(Caller.CLUSTER_OPERATOR):
                 raise
             found = error.details
         yield from self._send_to_any(found, operation, "", "", arguments)
 
     def _run_deployment_command(
-        self, name: str, operation: str, arguments: Mapping[str, Any]
+        self, name: str, operation: Operation, arguments: Mapping[str, Any]
     ) -> Iterator[Mapping[str, Any]]:
         """Run a command for the deployment ``name`` on the local agent, or, if it redirects, on a member node."""
         app = pseudonym(name, self.cluster)
-        if operation == DEPLOY:
+        if operation is ops.DEPLOY:
             spec = self._with_secrets(arguments["spec"])
             spec, notes, present = self._with_networks(spec, is_planned=bool(arguments.get("dry_run")))
 
             def deploy() -> list[Mapping[str, Any]]:
-                (holders,) = self._ask("holders", {"app": app})
-                return list(self._run_deploy_step(holders, DEPLOY, app, name, {**arguments, "spec": spec}))
+                (holders,) = self._ask(ops.HOLDERS, {"app": app})
+                return list(self._run_deploy_step(holders, ops.DEPLOY, app, name, {**arguments, "spec": spec}))
 
             for item in self._after_removal(deploy):
                 yield _with_network_remarks(_with_remarks(item, notes=notes), spec, present)
@@ -298,13 +297,13 @@ class Operator:
                 raise
             found = error.details
         rest = {key: value for key, value in arguments.items() if key != "app"}
-        if operation == "logs" and (rest.get("since") or rest.get("until") is not None):
+        if operation is ops.LOGS and (rest.get("since") or rest.get("until") is not None):
             # A separate operation, because an older node would ignore the arguments and send all lines.
-            yield from unpacked(self._send_to_any(found, "filtered_logs", app, name, {**rest, BATCHES: True}))
-        elif operation == "logs" and rest.get("previous"):
+            yield from unpacked(self._send_to_any(found, ops.FILTERED_LOGS, app, name, {**rest, BATCHES: True}))
+        elif operation is ops.LOGS and rest.get("previous"):
             # A separate operation, because an older node would ignore the argument and send the current logs.
-            yield from self._send_to_any(found, "previous_logs", app, name, rest)
-        elif operation == "logs":
+            yield from self._send_to_any(found, ops.PREVIOUS_LOGS, app, name, rest)
+        elif operation is ops.LOGS:
             yield from unpacked(self._send_to_any(found, operation, app, name, {**rest, BATCHES: True}))
         else:
             yield from self._send_to_any(found, operation, app, name, rest)
@@ -332,7 +331,7 @@ class Operator:
 
         document = PREFIX + name
         try:
-            *_, answer = self._run_deployment_command(document, "secret", {})
+            *_, answer = self._run_deployment_command(document, ops.SECRET, {})
         except CommandError as error:
             if error.code is ErrorCode.NOT_FOUND:
                 return ""
@@ -372,7 +371,7 @@ class Operator:
     def _network(self, name: str) -> Mapping[str, Any]:
         """Return the access ``key`` and ``services`` of the shared network ``name``, or nothing if it is missing."""
         try:
-            *_, answer = self._run_deployment_command(name, "network", {})
+            *_, answer = self._run_deployment_command(name, ops.NETWORK, {})
         except CommandError as error:
             if error.code is not ErrorCode.NOT_FOUND:
                 raise
@@ -383,12 +382,12 @@ class Operator:
         from gary.spec import shared_network, to_json
 
         for _ in self._run_deployment_command(
-            name, DEPLOY, {"spec": to_json(shared_network(name, is_internal=is_internal))}
+            name, ops.DEPLOY, {"spec": to_json(shared_network(name, is_internal=is_internal))}
         ):
             pass
 
     def _run_deploy_step(
-        self, found: Mapping[str, Any], operation: str, app: str, name: str, arguments: Mapping[str, Any]
+        self, found: Mapping[str, Any], operation: Operation, app: str, name: str, arguments: Mapping[str, Any]
     ) -> Iterator[Mapping[str, Any]]:
         """Run a deploy step on the local agent if it is a member or the deployment is new, otherwise on a member.
 
@@ -437,7 +436,7 @@ class Operator:
         for place in item["withheld"]:
             id = str(place.get("deployment"))
             try:
-                *_, answer = self._send_to_any(place, "staying", id, "", {})
+                *_, answer = self._send_to_any(place, ops.STAYING, id, "", {})
                 staying += answer.get("staying", ())
             except CommandError:
                 withheld.append(id)
@@ -445,7 +444,7 @@ class Operator:
 
     def _summary(self, place: Mapping[str, Any]) -> SummaryOrError:
         try:
-            *_, last = self._send_to_any(place, "summary", str(place.get("deployment")), "", {})
+            *_, last = self._send_to_any(place, ops.SUMMARY, str(place.get("deployment")), "", {})
         except CommandError as error:
             return error
         return dict(last)
@@ -453,7 +452,7 @@ class Operator:
     # Signed commands
 
     def _send_to_any(
-        self, found: Mapping[str, Any], operation: str, deployment: str, name: str, arguments: Mapping[str, Any]
+        self, found: Mapping[str, Any], operation: Operation, deployment: str, name: str, arguments: Mapping[str, Any]
     ) -> Iterator[Mapping[str, Any]]:
         """Send a signed command to each node in ``found`` in turn, until one of them runs it.
 
@@ -479,14 +478,14 @@ class Operator:
             raise CommandError(ErrorCode.NOT_FOUND, message, "run 'gary ps' to list the deployments")
         raise failure
 
-    def _grant_command(self, name: str, operation: str) -> str:
+    def _grant_command(self, name: str, operation: Operation) -> str:
         """Return the command that gives this operator access to ``name``, after ``operation`` was refused."""
-        if operation == "network" or _is_secret(name):
+        if operation is ops.NETWORK or _is_secret(name):
             return shell_command("gary grant {} {}", name, self.credential(name))
         return shell_command("gary grant {} {} --with-shared", name, self.shared_credential(name))
 
     def _try_holder(
-        self, holder: Holder, operation: str, deployment: str, name: str, arguments: Mapping[str, Any]
+        self, holder: Holder, operation: Operation, deployment: str, name: str, arguments: Mapping[str, Any]
     ) -> Generator[Mapping[str, Any], None, CommandError | None]:
         """Send a signed command to ``holder`` and yield its response. Return an error worth retrying elsewhere; raise
         others.
@@ -515,7 +514,7 @@ class Operator:
         Raises ``CommandError`` otherwise. With ``may_be_shared``, the secret may also be one that ``gary grant
         --with-shared`` has derived.
         """
-        *_, answer = self._send(holder, "hello", deployment, {}, HELLO_WAIT_S)
+        *_, answer = self._send(holder, ops.HELLO, deployment, {}, HELLO_WAIT_S)
         reported_name = str(answer.get("name", ""))
         own = self.shared_credential(name or reported_name)
         watchwords = [own.application.watchword]
@@ -532,7 +531,7 @@ class Operator:
             raise CommandError(ErrorCode.UNAVAILABLE, message, hint)
 
     def _send(
-        self, holder: Holder, operation: str, deployment: str, arguments: Mapping[str, Any], wait_s: float
+        self, holder: Holder, operation: Operation, deployment: str, arguments: Mapping[str, Any], wait_s: float
     ) -> Iterator[Mapping[str, Any]]:
         from gary.core.trust.envelope import BadEnvelope, sign_command
 
@@ -544,7 +543,7 @@ class Operator:
                 node=holder.node,
                 boot_epoch=holder.boot_epoch,
                 at_s=self._wall_s(),
-                operation=operation,
+                operation=operation.name,
                 arguments=arguments,
                 entropy=self._entropy,
             )
@@ -553,14 +552,14 @@ class Operator:
                 "envelope": base64.b64encode(sent.envelope).decode(),
                 "timeout_s": wait_s,
             }
-            for answer in self._ask("relay", relayed):
+            for answer in self._ask(ops.RELAY, relayed):
                 if "sealed" not in answer:
                     continue  # The relay reports lost items, which the sequence numbers also show.
                 item = sent.open(_bytes(answer["sealed"]))
                 if item.lost:
                     yield {"lost": item.lost}
                 failure = error_in(item.content)
-                if failure is not None and operation == "hello" and failure.code is ErrorCode.REFUSED:
+                if failure is not None and operation is ops.HELLO and failure.code is ErrorCode.REFUSED:
                     raise _Unauthorized(failure.code, failure.message, failure.hint)
                 if failure is not None:
                     raise failure
@@ -576,9 +575,9 @@ class Operator:
             )
 
 
-def _name_in(operation: str, arguments: Mapping[str, Any]) -> str:
+def _name_in(operation: Operation, arguments: Mapping[str, Any]) -> str:
     """Return the name of the deployment that a command applies to, or an empty string if there is none."""
-    if operation != DEPLOY:
+    if operation is not ops.DEPLOY:
         return str(arguments.get("app") or "")
     spec = arguments.get("spec")
     return str(spec.get("name") or "") if isinstance(spec, Mapping) else ""
@@ -588,19 +587,19 @@ def _is_secret(name: str) -> bool:
     return "." in name  # Only the deployment name of an external secret has a dot.
 
 
-def _fits_shared(operation: str, name: str, arguments: Mapping[str, Any]) -> bool:
+def _fits_shared(operation: Operation, name: str, arguments: Mapping[str, Any]) -> bool:
     """Whether a command could be meant for a secret or a shared network, and reveals nothing of an application."""
-    creates_network = operation == DEPLOY and not arguments["spec"].get("services")
-    return _is_secret(name) or operation in NETWORK_OPERATIONS or creates_network
+    creates_network = operation is ops.DEPLOY and not arguments["spec"].get("services")
+    return _is_secret(name) or Trait.ON_NETWORKS in operation.traits or creates_network
 
 
-def _shared_deployments(spec: Mapping[str, Any]) -> list[tuple[str, str]]:
+def _shared_deployments(spec: Mapping[str, Any]) -> list[tuple[str, Operation]]:
     """Return the deployment name of each external secret and shared network, with the operation that reads it."""
     from gary.spec.external import PREFIX
 
     secrets = sorted({PREFIX + file["external"] for file in _external_files(spec)})
     networks = (network.get("external_name") for network in spec.get("networks", ()))
-    return [*((name, "secret") for name in secrets), *((name, "network") for name in networks if name)]
+    return [*((name, ops.SECRET) for name in secrets), *((name, ops.NETWORK) for name in networks if name)]
 
 
 def _with_remarks(answer: Mapping[str, Any], **remarks: list[str]) -> Mapping[str, Any]:

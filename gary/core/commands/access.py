@@ -84,9 +84,9 @@ class OperatorAccess:
 
 
 class RunningCommands:
-    """The unfinished commands, by their access. ``cancel(responder)`` must stop all work for a command."""
+    """The unfinished commands, by their access. ``cancel`` is ``Commands.cancel_responder``."""
 
-    def __init__(self, here: CommandedNode, cancel: Callable[[Responder], None]) -> None:
+    def __init__(self, here: CommandedNode, cancel: Callable[[Responder], bool]) -> None:
         self._node = here
         self._cancel = cancel
         self._responders: dict[Access, list[Responder]] = {}
@@ -97,22 +97,28 @@ class RunningCommands:
         if isinstance(responder, RemoteResponder):
             responder.denial = partial(self._remote_denial, responder, access)
 
-    def check(self) -> None:
-        """End the commands whose access is gone, and forget those that have finished."""
+    def check(self) -> bool:
+        """Forget the finished commands, and cancel those whose access or caller is gone. Return whether it did."""
+        has_ended = False
         for access, responders in list(self._responders.items()):
             denial = access.denial(self._node)
             for responder in list(responders):
                 if denial is not None and not responder.has_acted:
                     responder.fail(_final(denial, responder))
-                    self._cancel(responder)
-                if responder.is_cancelled or (isinstance(responder, RemoteResponder) and responder.is_ended):
+                if responder in responders and (responder.is_cancelled or _is_ended(responder)):
                     responders.remove(responder)
+                    has_ended |= self._cancel(responder)
             if not responders:
-                del self._responders[access]
+                self._responders.pop(access, None)
+        return has_ended
 
     def _remote_denial(self, responder: RemoteResponder, access: Access) -> CommandError | None:
         denial = None if responder.has_acted else access.denial(self._node)
         return None if denial is None else _final(denial, responder)
+
+
+def _is_ended(responder: Responder) -> bool:
+    return isinstance(responder, RemoteResponder) and responder.is_ended
 
 
 def _final(denial: CommandError, responder: Responder) -> CommandError:

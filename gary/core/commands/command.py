@@ -2,70 +2,69 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+import contextlib
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from gary.core.commands.node_interface import CommandedNode
+from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.documents.document import Draft
 from gary.core.effects import Reply
 from gary.core.rpc import Responder
+from gary.core.tasks import Future, TaskFailed
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
+from gary.operations import Operation
 
 Json = dict[str, Any]
-TEXT_SIZE_MAX = 512
-SECONDS_MAX = 86_400
-SIGNED_COMMAND = "order"
 
 
 @dataclass(frozen=True, slots=True)
 class Command:
-    """One request to the agent: an operation, its arguments, and the responder that sends the reply.
+    """One request to the agent. Its handler returns the reply, and may send items through ``responder`` before that.
 
+    ``command[NAME]`` is a validated field of the operation. ``arguments`` also has whatever else the caller has sent.
     ``asker`` is the requesting node, if another node sent or relayed the request. ``operator`` is the public key of
-    the operator who signed the command. A command from this node's own API socket has neither.
+    the operator who signed the command. A command from this node or its API socket has neither.
     """
 
-    operation: str
+    operation: Operation
     arguments: Mapping[str, Any]
     responder: Responder
     asker: NodeId = ""
     operator: bytes = b""
 
-    def text(self, key: str) -> str:
-        """Return the string argument ``key``. Raises ``CommandError`` if it is missing, empty, too long or not
-        printable.
-        """
-        value = self.arguments.get(key)
-        if not isinstance(value, str) or not _is_text(value):
-            raise CommandError(
-                ErrorCode.BAD_REQUEST, f"missing or invalid argument {key!r}: expected a string", "see 'gary --help'"
-            )
-        return value
+    def __getitem__(self, name: str) -> Any:
+        return self.arguments[name]
 
-    @property
-    def deployment(self) -> str:
-        """The name of the deployment that the command refers to, or an empty string if there is none."""
-        spec = self.arguments.get("spec")
-        name = spec.get("name") if isinstance(spec, dict) else self.arguments.get("app")
-        return name if isinstance(name, str) and _is_text(name) else ""
-
-    def seconds(self, key: str, default_s: float) -> float:
-        """Return the duration ``key``, or ``default_s`` if it is missing. Raises ``CommandError`` if it is invalid."""
-        value = self.arguments.get(key)
-        if value is None:
-            return default_s
-        if not isinstance(value, int | float) or not 0 <= value <= SECONDS_MAX:
-            message = f"invalid argument {key!r}: expected a number of seconds between 0 and {SECONDS_MAX}"
-            raise CommandError(ErrorCode.BAD_REQUEST, message, "see 'gary --help'")
-        return float(value)
-
-    def has_flag(self, key: str) -> bool:
-        """Whether the boolean argument ``key`` is true."""
-        return self.arguments.get(key) is True
+    def has_flag(self, name: str) -> bool:
+        """Whether the argument is true. It need not be a field of the operation."""
+        return self.arguments.get(name) is True
 
 
-def _is_text(value: str) -> bool:
-    return 0 < len(value) <= TEXT_SIZE_MAX and value.isprintable()
+def deployment_name(arguments: Mapping[str, Any]) -> str:
+    """Return the name of the deployment that a command refers to, or an empty string if there is no valid one."""
+    spec = arguments.get("spec")
+    name = spec.get("name") if isinstance(spec, dict) else arguments.get("app")
+    return name if isinstance(name, str) and name.isprintable() else ""
+
+
+def save(here: CommandedNode, command: Command, deployment: Deployment, draft: Draft) -> Future[float]:
+    """Write the change of ``command``, and wait until it is on disk. Cancelling the wait does not undo it."""
+    command.responder.has_acted, saved = True, Future[float]()
+    deployment.write(draft, here.clock.now, saved.set)
+    deployment.evaluate(here.clock.now)
+    return saved
+
+
+@contextlib.contextmanager
+def failing_as(code: ErrorCode, prefix: str, hint: str = "") -> Iterator[None]:
+    """Report a ``TaskFailed`` in the block with this code and hint, and with ``prefix`` before its reason."""
+    try:
+        yield
+    except TaskFailed as error:
+        raise CommandError(code, prefix + error.message, hint) from error
 
 
 class LocalResponder:

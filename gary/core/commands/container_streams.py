@@ -6,12 +6,13 @@ another member after an error without running a command twice.
 
 from __future__ import annotations
 
-from dataclasses import asdict, replace
+from dataclasses import asdict
 
-from gary.core.commands.command import Command
-from gary.core.commands.forwarding import forward
+from gary import operations as ops
+from gary.core.commands.command import Command, Json, failing_as
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
+from gary.core.commands.peers import forward
 from gary.core.commands.preconditions import check_is_application
 from gary.core.commands.slot_names import find_slot
 from gary.core.content.io_requests import OfferContainer
@@ -24,7 +25,7 @@ from gary.identity import Slot, service_of, slot_order
 from gary.runtime.base import Container, ContainerState
 from gary.shell_commands import shell_command
 from gary.spec import RuntimeName
-from gary.transfer.base import StreamKind, Ticket, check_has_streams
+from gary.transfer.base import StreamKind, check_has_streams
 
 _ACTIONS = {
     StreamKind.EXEC: "ran a command in",
@@ -33,23 +34,15 @@ _ACTIONS = {
 }
 
 
-def request_ticket(here: CommandedNode, command: Command, deployment: Deployment) -> None:
+async def request_ticket(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
     """Reply with a ticket for the replica ``slot``, or for the first one if ``slot`` is only a service."""
     check_is_application(deployment)
-    kind, promise = _kind(command), _find_replica(here, deployment, command.text("slot"))
+    kind, promise = _kind(command), _find_replica(here, deployment, command["slot"])
     if (profile := here.cluster.profile(promise.node)) is not None:
         check_has_streams(profile.version, f"{here.cluster.display_name(promise.node)}, which runs {promise.slot},")
-    arguments = {"slot": promise.slot, "kind": kind.value, "privileged": command.has_flag("privileged")}
-    request = replace(command, arguments={**arguments, "operator": command.operator, "relay": command.asker})
-    owner = TicketOwner(command.asker, command.operator)
-    forward(
-        here, deployment, promise.node, request, lambda *_: _offer(here, request, deployment, owner), _see(deployment)
-    )
-
-
-def offer_to_member(here: CommandedNode, command: Command, deployment: Deployment) -> None:
-    """Reply with a ticket for a local replica to a member, which asks for its own socket or for an ``operator``."""
-    _offer(here, command, deployment, forwarded_owner(command))
+    arguments: Json = {"slot": promise.slot, "kind": kind.value, "privileged": command.has_flag("privileged")}
+    arguments |= {"operator": command.operator, "relay": command.asker}
+    return await forward(here, deployment, promise.node, ops.CONTAINER_TICKET, arguments, _see(deployment))
 
 
 def forwarded_owner(command: Command) -> TicketOwner:
@@ -60,9 +53,9 @@ def forwarded_owner(command: Command) -> TicketOwner:
     return TicketOwner(command.asker, b"")
 
 
-def _offer(here: CommandedNode, command: Command, deployment: Deployment, owner: TicketOwner) -> None:
+async def offer(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
     """Reply with a ticket for one stream to a local container, and log who got it."""
-    slot, kind, is_privileged = command.text("slot"), _kind(command), command.has_flag("privileged")
+    slot, kind, is_privileged, owner = command["slot"], _kind(command), command["privileged"], forwarded_owner(command)
     name, container = here.settings.name, _running_container(here, deployment, slot)
     if here.engines.runtime_of(container.id) == RuntimeName.PROCESS:
         message = f"{slot} is a plain process on {name}, not a container"
@@ -73,19 +66,14 @@ def _offer(here: CommandedNode, command: Command, deployment: Deployment, owner:
     if owner.node and not here.supply.tickets.has_access(deployment.id, owner):
         message = f"{name}, which runs {slot}, does not know that you have access to {deployment.name!r}"
         raise CommandError(ErrorCode.REFUSED, message, "if it was granted just now, try again")
-
-    def issued(ticket: Ticket) -> None:
-        action = "ran a privileged command in" if is_privileged and kind is StreamKind.EXEC else _ACTIONS[kind]
-        here.events.tell(
-            kind.value, f"{describe_owner(here, owner)} {action} {slot}", deployment=deployment.name, slot=slot
-        )
-        command.responder.end({**asdict(ticket), "node": here.node, "node_name": name, "slot": slot})
-
-    def failed(reason: str) -> None:
-        command.responder.fail(CommandError(ErrorCode.CONFLICT, f"cannot reach {slot}: {reason}", _see(deployment)))
-
     owner_id = here.supply.tickets.register(deployment.id, owner)
-    here.questions.ask(OfferContainer(deployment.id, container.id, kind, is_privileged, owner_id), issued, failed)
+    with failing_as(ErrorCode.CONFLICT, f"cannot reach {slot}: ", _see(deployment)):
+        ticket = await here.tasks.io(OfferContainer(deployment.id, container.id, kind, is_privileged, owner_id))
+    action = "ran a privileged command in" if is_privileged and kind is StreamKind.EXEC else _ACTIONS[kind]
+    here.events.tell(
+        kind.value, f"{describe_owner(here, owner)} {action} {slot}", deployment=deployment.name, slot=slot
+    )
+    return {**asdict(ticket), "node": here.node, "node_name": name, "slot": slot}
 
 
 def _running_container(here: CommandedNode, deployment: Deployment, slot: Slot) -> Container:
@@ -115,7 +103,7 @@ def _find_replica(here: CommandedNode, deployment: Deployment, wanted: str) -> P
 
 
 def _kind(command: Command) -> StreamKind:
-    kind = command.text("kind")
+    kind = command["kind"]
     if kind not in _ACTIONS:
         raise CommandError(ErrorCode.BAD_REQUEST, f"invalid kind {kind!r}: expected one of {', '.join(_ACTIONS)}")
     return StreamKind(kind)

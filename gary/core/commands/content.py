@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import asdict
-from functools import partial
 
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
@@ -17,58 +16,52 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.assignment import resilience
 from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.core.tasks import Future, wait_for
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
 from gary.spec.pins import Origin
-from gary.transfer.base import Image, Ticket
+from gary.transfer.base import Image
 
 
-class ContentCommands:
-    """Handles peers' requests to list and download a deployment's images and files.
+async def holdings(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+    """Reply with the local state of each image or file in ``keys`` that the deployment's document refers to."""
+    content = here.supply.content_of(deployment.id)
+    if command["recount"]:
+        content.recount_copies()
+    items = {key: item for key, item in content.items.items() if key in command["keys"]}
+    await here.tasks.all_of({key: wait_for(item.look) for key, item in items.items()})
+    return {key: item.holding.value for key, item in items.items()}
 
-    ``operations`` are only for other members of the deployment, and cover only content that its document refers to.
-    """
 
-    def __init__(self, here: CommandedNode) -> None:
-        self._node = here
+async def ticket(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+    """Reply with a ticket that lets the requesting peer download one image or file from this node."""
+    item = here.supply.content_of(deployment.id).items.get(command["key"])
+    if item is None or not item.can_be_fetched:
+        raise CommandError(ErrorCode.NOT_FOUND, "this node does not have the requested image or file")
+    before, owner = (
+        item.enqueue(command.asker),
+        here.supply.tickets.register(deployment.id, TicketOwner(command.asker, b"")),
+    )
+    issued = await here.tasks.io(IssueTicket(deployment.id, (item.content,), owner=owner))
+    await wait_for(item.after_search)
+    return {**asdict(issued), "after": before}
 
-    def holdings(self, command: Command, deployment: Deployment) -> None:
-        """Reply with the local state of each image or file in ``keys``."""
-        keys = command.arguments.get("keys")
-        if not isinstance(keys, list):
-            raise CommandError(ErrorCode.BAD_REQUEST, "missing or invalid argument 'keys': expected a list")
-        content = self._node.supply.content_of(deployment.id)
-        if command.has_flag("recount"):
-            content.recount_copies()
-        items = {key: item for key, item in content.items.items() if key in keys}
-        answer: Json = {}
 
-        def seen(key: str) -> None:
-            answer[key] = items[key].holding.value
-            if len(answer) == len(items):
-                command.responder.end(answer)
-
-        for key, item in items.items():
-            item.look(partial(seen, key))
-        if not items:
-            command.responder.end(answer)
-
-    def ticket(self, command: Command, deployment: Deployment) -> None:
-        """Reply with a ticket that lets the requesting peer download one image or file from this node."""
-        item = self._node.supply.content_of(deployment.id).items.get(command.text("key"))
-        if item is None or not item.can_be_fetched:
-            raise CommandError(ErrorCode.NOT_FOUND, "this node does not have the requested image or file")
-        before = item.enqueue(command.asker)
-
-        def issued(ticket: Ticket) -> None:
-            item.after_search(lambda: command.responder.end({**asdict(ticket), "after": before}))
-
-        self._node.supply.tickets.issue(
-            IssueTicket(deployment.id, (item.content,)),
-            TicketOwner(command.asker, command.operator),
-            issued,
-            lambda reason: command.responder.fail(CommandError(ErrorCode.UNAVAILABLE, reason)),
-        )
+async def snapshot_ticket(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+    """Reply with a ticket that lets the requesting peer pull a snapshot of replicated data."""
+    group, offer = here.replicator.groups(deployment.id).get(command["group"]), Future[Json]()
+    if group is None:
+        raise CommandError(ErrorCode.NOT_FOUND, "it has no such replicated data")
+    owner = here.supply.tickets.register(deployment.id, TicketOwner(command.asker, b""))
+    group.transfers.offer(
+        command.asker,
+        command["name"],
+        command["held"],
+        owner,
+        lambda t, more: offer.set({**asdict(t), **more}),
+        offer.fail,
+    )
+    return await offer
 
 
 def report(content: DeploymentContent) -> Json:

@@ -7,17 +7,19 @@ that takes the address finds with its own probe.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator
 from typing import Final
 
+from gary import operations as ops
 from gary.core.address_requests import CheckAddress
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
-from gary.core.commands.scatter_gather import gather
+from gary.core.commands.peers import ask_all
 from gary.core.deployments.documents.state import State
+from gary.core.tasks import TaskFailed
 from gary.errors import CommandError, ErrorCode
 from gary.formats import FLOATING_ADDRESSES
-from gary.identity import DeploymentId, NodeId
+from gary.identity import DeploymentId
 from gary.spec import Spec
 from gary.spec.floating_addresses import ip_of, is_in_subnets
 
@@ -26,10 +28,8 @@ _SALT_SIZE_BYTES: Final = 16
 _OTHER_APPLICATION: Final = "another application uses it"
 
 
-def check_addresses(
-    here: CommandedNode, id: DeploymentId, spec: Spec, command: Command, go_on: Callable[[], None]
-) -> None:
-    """Call ``go_on`` if the addresses of ``spec`` are free. Otherwise raise ``CommandError``, or fail the command."""
+async def check_addresses(here: CommandedNode, id: DeploymentId, spec: Spec) -> None:
+    """Raise ``CommandError`` unless the new addresses of ``spec`` are free."""
     state = held.state if (held := here.deployments.get(id)) else State()
     known = {address for service in state.services.values() for address in service.floating_addresses}
     new = {
@@ -37,45 +37,29 @@ def check_addresses(
     }
     for address, is_on_lan in new.items():
         _check_known(here, id, address, is_on_lan=is_on_lan)
-    salt, unprobed = here.random_hex(_SALT_SIZE_BYTES), [address for address in new if ip_of(address)]
-
-    def gathered(replies: Mapping[NodeId, Json]) -> None:
-        used = [each for reply in replies.values() if isinstance(each := reply.get("used"), str)]
-        if address := next((each for each in new if _digest(salt, each) in used), ""):
-            command.responder.fail(_refusal(address, _OTHER_APPLICATION))
-        else:
-            probe_next()
-
-    def probe_next() -> None:
-        if unprobed:
-            here.questions.ask(CheckAddress(unprobed[0], new[unprobed[0]]), probed, probed)
-        elif not command.responder.is_cancelled:
-            try:
-                go_on()
-            except CommandError as error:
-                command.responder.fail(error)
-
-    def probed(reason: str) -> None:
-        address = unprobed.pop(0)
-        if reason:
-            command.responder.fail(_refusal(address, reason))
-        else:
-            probe_next()
-
+    salt = here.random_hex(_SALT_SIZE_BYTES)
     peers = [
         node for node in here.cluster.alive if node != here.node and here.cluster.reads(node) >= FLOATING_ADDRESSES
     ]
     question = {"except": id, "salt": salt, "digests": [_digest(salt, address) for address in new]}
-    gather(here, peers[:ASKED_MAX] if new else (), "check_addresses", question, gathered)
+    replies = await ask_all(here, peers[:ASKED_MAX] if new else (), ops.CHECK_ADDRESSES, question)
+    used = [reply.get("used") for reply in replies.values()]
+    if address := next((each for each in new if _digest(salt, each) in used), ""):
+        raise _refusal(address, _OTHER_APPLICATION)
+    for address in filter(ip_of, new):
+        try:
+            reason = await here.tasks.io(CheckAddress(address, new[address]))
+        except TaskFailed as error:
+            reason = error.message
+        if reason:
+            raise _refusal(address, reason)
 
 
-def answer_check(here: CommandedNode, command: Command) -> None:
+async def answer_check(here: CommandedNode, command: Command) -> Json:
     """Tell another node one of its hashes that belongs to an address of an application on this node, if any does."""
-    digests, salt = command.arguments.get("digests"), command.text("salt")
-    if not isinstance(digests, list | tuple):
-        raise CommandError(ErrorCode.BAD_REQUEST, "invalid argument 'digests': expected a list")
-    own = (_digest(salt, address) for address in _used_by_others(here, command.text("except")))
-    command.responder.end({"used": next((each for each in own if each in digests), "")})
+    digests, salt = command["digests"], command["salt"]
+    own = (_digest(salt, address) for address in _used_by_others(here, command["except"]))
+    return {"used": next((each for each in own if each in digests), "")}
 
 
 def _check_known(here: CommandedNode, id: DeploymentId, address: str, *, is_on_lan: bool) -> None:

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
-from functools import partial
-from typing import Any, Final
+from collections.abc import Sequence
+from typing import Final
 
 from gary import formats
+from gary import operations as ops
 from gary.core.commands.command import Command, Json
 from gary.core.commands.deploy_replication import newly_replicated
 from gary.core.commands.node_interface import CommandedNode
@@ -17,108 +17,57 @@ from gary.core.deployments.data.data_moves import services_of
 from gary.core.deployments.data.home_nodes import home_of
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
-from gary.data.base import FoundData
+from gary.core.tasks import TimedOut
 from gary.data.snapshots import FULL_AFTER_GROWTH, HEADROOM_BYTES, LIVE_HEADROOM_BYTES
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, Slot, service_of
 from gary.spec import Service, Spec
 
-MEASURE_DATA: Final = "measure_data"
 MEASURE_WAIT_S: Final = 10.0
 
 
-class DiskEstimate:
-    """Calls ``done`` with ``planned``, after adding a note for each place where ``spec`` begins to replicate data."""
+async def disk_notes(here: CommandedNode, deployment: Deployment | None, spec: Spec) -> list[str]:
+    """Return a note for each place where ``spec`` begins to replicate data."""
+    state = State() if deployment is None else deployment.state
 
-    def __init__(
-        self, here: CommandedNode, deployment: Deployment | None, planned: Json, done: Callable[[Json], None]
-    ) -> None:
-        self._node = here
-        self._deployment = deployment
-        self._done = done
-        self._planned = planned
-        self._notes: list[str] = []
+    async def note(group: Sequence[Service], node: NodeId, slots: Sequence[Slot]) -> str:
+        if deployment is None or not node:
+            return _note(group, "its host", 0)
+        return _note(group, here.cluster.display_name(node), await _size_on(here, deployment, node, slots))
 
-    def begin(self, spec: Spec) -> None:
-        here, state = self._node, State() if self._deployment is None else self._deployment.state
-        places = [
-            (group, node, slots)
-            for group in newly_replicated(state.spec, spec)
-            for node, slots in _slots_by_home(state, group).items() or (("", []),)
-        ]
-        self._notes = [""] * len(places)
-        if not places:
-            self._done(self._planned)
-        for index, (group, node, slots) in enumerate(places):
-            host = here.cluster.display_name(node) if node else "its host"
-            done = partial(self._add_note, index, group, host)
-            if node:
-                self._measure(node, slots, done)
-            else:
-                done(0)
-
-    def _measure(self, node: NodeId, slots: Sequence[Slot], done: Callable[[int | str], None]) -> None:
-        """Call ``done`` with the size of the data in bytes, or with the reason why it is unknown."""
-        here, deployment = self._node, self._deployment
-        assert deployment is not None
-
-        def answered(answer: Mapping[str, Any]) -> None:
-            size_bytes = answer.get("size_bytes")
-            done(size_bytes if isinstance(size_bytes, int) and size_bytes >= 0 else "its response is invalid")
-
-        if node == here.node:
-            here.clock.after(MEASURE_WAIT_S, lambda now: done("measuring it takes too long"))
-            _measure_locally(here, deployment, slots, done, done)
-        elif node not in here.cluster.alive:
-            done("the host is unreachable")
-        elif here.cluster.reads(node) < formats.REPLICATION:
-            done("the host runs an older Gary")
-        else:
-            here.requests.ask_once(
-                node,
-                MEASURE_DATA,
-                {"deployment": deployment.id, "slots": list(slots)},
-                here.clock.now,
-                timeout_s=MEASURE_WAIT_S,
-                answered=answered,
-                failed=lambda error: done(error.message),
-            )
-
-    def _add_note(self, index: int, group: Sequence[Service], host: str, size: int | str) -> None:
-        if self._notes[index]:
-            return
-        self._notes[index] = _note(group, host, size)
-        if all(self._notes):
-            self._done({**self._planned, "notes": [*self._planned["notes"], *self._notes]})
-
-
-def answer_measurement(here: CommandedNode, command: Command, deployment: Deployment) -> None:
-    """Tell a member how much data some slots have on this host."""
-    slots, state, responder = command.arguments.get("slots"), deployment.state, command.responder
-    if not isinstance(slots, list | tuple) or not all(slot in state.replicas for slot in map(str, slots)):
-        raise CommandError(ErrorCode.NOT_FOUND, "the host does not know these replicas")
-    _measure_locally(
-        here,
-        deployment,
-        slots,
-        lambda size_bytes: responder.end({"size_bytes": size_bytes}),
-        lambda reason: responder.fail(CommandError(ErrorCode.UNAVAILABLE, reason)),
+    notes = (
+        note(group, node, slots)
+        for group in newly_replicated(state.spec, spec)
+        for node, slots in _slots_by_home(state, group).items() or (("", []),)
     )
+    return list((await here.tasks.all_of(dict(enumerate(notes)))).values())
 
 
-def _measure_locally(
-    here: CommandedNode,
-    deployment: Deployment,
-    slots: Sequence[Slot],
-    measured: Callable[[int], None],
-    failed: Callable[[str], None],
-) -> None:
-    def found(data: tuple[FoundData, ...]) -> None:
-        measured(sum(each.size_bytes for each in data))
+async def _size_on(here: CommandedNode, deployment: Deployment, node: NodeId, slots: Sequence[Slot]) -> int | str:
+    """Return the size of the data in bytes, or the reason why it is unknown."""
+    if node not in here.cluster.alive:
+        return "the host is unreachable"
+    if here.cluster.reads(node) < formats.REPLICATION:
+        return "the host runs an older Gary"
+    request = here.tasks.call(
+        node, ops.MEASURE_DATA, {"deployment": deployment.id, "slots": list(slots)}, MEASURE_WAIT_S
+    )
+    try:
+        answer = await here.tasks.timeout(request, MEASURE_WAIT_S, TimedOut("measuring it takes too long"))
+    except CommandError as error:
+        return error.message
+    size_bytes = answer.get("size_bytes")
+    return size_bytes if isinstance(size_bytes, int) and size_bytes >= 0 else "its response is invalid"
 
-    owner = DataOwner(deployment.id, deployment.name, here.node, services_of(deployment.state, slots))
-    request = FindData(owner, data_mounts(deployment.state, slots), may_be_shared=True)
-    here.questions.ask(request, found, failed)
+
+async def measure(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+    """Tell a member how much data some slots have on this host."""
+    slots, state = command["slots"], deployment.state
+    if not all(slot in state.replicas for slot in slots):
+        raise CommandError(ErrorCode.NOT_FOUND, "the host does not know these replicas")
+    owner = DataOwner(deployment.id, deployment.name, here.node, services_of(state, slots))
+    data = await here.tasks.io(FindData(owner, data_mounts(state, slots), may_be_shared=True))
+    return {"size_bytes": sum(each.size_bytes for each in data)}
 
 
 def _slots_by_home(state: State, group: Sequence[Service]) -> dict[NodeId, list[Slot]]:

@@ -2,19 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Final
 
 from gary import formats
+from gary import operations as ops
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
-from gary.core.commands.scatter_gather import gather
+from gary.core.commands.peers import ask_all
 from gary.core.data_requests import CheckReplicationHost
 from gary.core.deployments.scheduling.placement import is_suitable
-from gary.core.replication.node_interface import CHECK_REPLICATION
-from gary.errors import CommandError
+from gary.core.rpc import TooManyRequests
 from gary.identity import DeploymentId, NodeId
 from gary.printable import printable
 from gary.spec import Spec
@@ -24,42 +23,20 @@ ASKED_MAX: Final = 64
 _PROBLEMS_MAX, _PROBLEM_LENGTH_MAX = 8, 200
 
 
-def add_host_warnings(here: CommandedNode, spec: Spec, answer: Json, done: Callable[[Json], None]) -> None:
-    """Call ``done`` with the deploy's ``answer``, plus a warning for each problem of a host that may get its data.
-
-    A host that does not reply within a second is not mentioned.
-    """
-    nodes = _candidates(here, spec, answer["id"])
-
-    def gathered(replies: Mapping[NodeId, Json]) -> None:
-        hosts: dict[str, list[str]] = {}
+async def host_warnings(here: CommandedNode, spec: Spec, id: DeploymentId) -> list[str]:
+    """Return a warning for each problem of a host that may get the data of ``spec``, and replies within a second."""
+    hosts: dict[str, list[str]] = {}
+    with suppress(TooManyRequests):  # The deploy has still succeeded.
+        replies = await ask_all(here, _candidates(here, spec, id), ops.CHECK_REPLICATION, {})
         for node in sorted(replies, key=here.cluster.display_name):
             for problem in _problems(replies[node]):
                 hosts.setdefault(problem, []).append(here.cluster.display_name(node))
-        warnings = [f"{listed(names)} cannot keep replicated data: {problem}" for problem, names in hosts.items()]
-        done({**answer, "warnings": [*answer["warnings"], *warnings]})
-
-    def ask_others(own: Mapping[NodeId, Json]) -> None:
-        others = [node for node in nodes if node != here.node]
-        # If too many requests are pending, the deploy has still succeeded, and ``gather`` ends after its timeout.
-        with suppress(CommandError):
-            gather(here, others, CHECK_REPLICATION, {}, lambda replies: gathered({**own, **replies}))
-
-    if not nodes:
-        done(answer)
-    elif here.node in nodes:
-        _check_locally(here, lambda reply: ask_others({here.node: reply}))
-    else:
-        ask_others({})
+    return [f"{listed(names)} cannot keep replicated data: {problem}" for problem, names in hosts.items()]
 
 
-def answer_check(here: CommandedNode, command: Command) -> None:
-    """Tell another node why this host cannot keep replicated data."""
-    _check_locally(here, command.responder.end)
-
-
-def _check_locally(here: CommandedNode, done: Callable[[Json], None]) -> None:
-    here.questions.ask(CheckReplicationHost(), lambda problems: done({"problems": list(problems)}))
+async def answer_check(here: CommandedNode, command: Command) -> Json:
+    """Tell a node why this host cannot keep replicated data."""
+    return {"problems": list(await here.tasks.io(CheckReplicationHost()))}
 
 
 def _candidates(here: CommandedNode, spec: Spec, id: DeploymentId) -> list[NodeId]:

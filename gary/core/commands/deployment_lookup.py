@@ -6,6 +6,7 @@ from collections.abc import Iterable
 
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
+from gary.core.commands.preconditions import not_held
 from gary.core.deployments.containers.removal import Removal
 from gary.core.deployments.deployment import Deployment
 from gary.errors import CommandError, ErrorCode
@@ -15,116 +16,120 @@ ADVERTISEMENT_WAIT_S = 5.0
 """How long a command waits for newly started nodes to advertise their deployments."""
 
 
-class DeploymentLookup:
-    """Finds deployments by name, by ID, or by the pseudonym that hides a name from relaying nodes."""
+def find_deployment(here: CommandedNode, app: str) -> Deployment:
+    """Return the deployment named ``app``. Raises ``CommandError`` if this node does not store it."""
+    id = here.enrolment.id_of(app)
+    found = held(here, id)
+    if found is None and id not in here.deployments:
+        raise _elsewhere(here, app, id)
+    if found is None:
+        raise no_such_deployment(app)
+    return found
 
-    def __init__(self, here: CommandedNode) -> None:
-        self._node = here
 
-    def id_of(self, app: str) -> DeploymentId:
-        return self._node.enrolment.id_of(app)
+def to_deploy(here: CommandedNode, name: str) -> Deployment | None:
+    """Return the deployment that a deploy of ``name`` would update, or None if the deploy would create it.
 
-    def deployment(self, app: str) -> Deployment:
-        """Return the deployment named ``app``. Raises ``CommandError`` if this node does not store it."""
-        id = self._node.enrolment.id_of(app)
-        found = self.held(id)
-        if found is None and id not in self._node.deployments:
-            raise self.elsewhere(app, id)
-        if found is None:
-            raise no_such_deployment(app)
-        return found
+    Raises ``CommandError`` if the deployment is being removed, or if only other nodes store it.
+    """
+    id = here.enrolment.id_of(name)
+    deployment = here.deployments.get(id)
+    if deployment is not None and deployment.state.is_removed:
+        message = f"cannot deploy {name!r}: it is being removed and its containers are still stopping"
+        raise CommandError(ErrorCode.CONFLICT, message, "try again in a moment", {"removed": True})
+    if deployment is None and (elsewhere := _elsewhere(here, name, id)).code is not ErrorCode.NOT_FOUND:
+        raise elsewhere
+    return deployment
 
-    def to_deploy(self, name: str) -> Deployment | None:
-        """Return the deployment that a deploy of ``name`` would update, or None if the deploy would create it.
 
-        Raises ``CommandError`` if the deployment is being removed, or if only other nodes store it.
-        """
-        id = self.id_of(name)
-        deployment = self._node.deployments.get(id)
-        if deployment is not None and deployment.state.is_removed:
-            message = f"cannot deploy {name!r}: it is being removed and its containers are still stopping"
-            raise CommandError(ErrorCode.CONFLICT, message, "try again in a moment", {"removed": True})
-        if deployment is None and (elsewhere := self.elsewhere(name, id)).code is not ErrorCode.NOT_FOUND:
+def still_to_deploy(here: CommandedNode, name: str, granted: Deployment | None) -> Deployment | None:
+    """Like ``to_deploy``, but an operator's command may only change the deployment for which its key is ``granted``."""
+    if granted is not None and held(here, granted.id) is not granted:
+        raise not_held()
+    return granted or to_deploy(here, name)
+
+
+def may_be_held(here: CommandedNode, id: DeploymentId) -> bool:
+    """Whether a live node might store the deployment without this node knowing yet.
+
+    That is possible when either node has just started, until the other node's advertisement arrives.
+    """
+    cluster = here.cluster
+    others = _others(here, id)
+    if id in here.deployments or any(node in cluster.alive for node in others):
+        return False
+    is_starting = cluster.is_expecting_others(here.clock.now, ADVERTISEMENT_WAIT_S)
+    return is_starting or any(cluster.profile(node) is None for node in cluster.alive)
+
+
+def held(here: CommandedNode, id: DeploymentId) -> Deployment | None:
+    """Return the deployment with this ID, or None if this node does not store it or it was removed."""
+    found = here.deployments.get(id)
+    return None if found is None or found.state.is_removed or found.state.spec is None else found
+
+
+async def holders(here: CommandedNode, command: Command) -> Json:
+    """Reply with the nodes that store a deployment: this node (``here``), other nodes (``holders``), or none.
+
+    Raises ``CommandError`` if all nodes that store it are down. Otherwise the operator would deploy it again here,
+    and reveal the spec to a node that is not a member. For a removed deployment, the reply includes the progress of
+    the removal.
+    """
+    app = command["app"]
+    id = here.enrolment.id_of(app)
+    if (deployment := here.deployments.get(id)) is not None:
+        progress = {"removal": _progress(deployment.removal())} if deployment.state.is_removed else {}
+        return {"deployment": id, "here": True, "holders": [], **progress}
+    elsewhere = _elsewhere(here, app, id)
+    match elsewhere.code:
+        case ErrorCode.ELSEWHERE:
+            return {"here": False, **elsewhere.details}
+        case ErrorCode.NOT_FOUND:
+            return {"deployment": id, "here": False, "holders": []}
+        case _:
             raise elsewhere
-        return deployment
 
-    def may_be_held(self, id: DeploymentId) -> bool:
-        """Whether a live node might store the deployment without this node knowing yet.
 
-        That is possible when either node has just started, until the other node's advertisement arrives.
-        """
-        cluster = self._node.cluster
-        others = self._others(id)
-        if id in self._node.deployments or any(node in cluster.alive for node in others):
-            return False
-        is_starting = cluster.is_expecting_others(self._node.clock.now, ADVERTISEMENT_WAIT_S)
-        return is_starting or any(cluster.profile(node) is None for node in cluster.alive)
-
-    def held(self, id: DeploymentId) -> Deployment | None:
-        """Return the deployment with this ID, or None if this node does not store it or it was removed."""
-        found = self._node.deployments.get(id)
-        return None if found is None or found.state.is_removed or found.state.spec is None else found
-
-    def holders(self, command: Command) -> None:
-        """Reply with the nodes that store a deployment: this node (``here``), other nodes (``holders``), or none.
-
-        Raises ``CommandError`` if all nodes that store it are down. Otherwise the operator would deploy it again here,
-        and reveal the spec to a node that is not a member. For a removed deployment, the reply includes the progress of
-        the removal.
-        """
-        app = command.text("app")
-        id = self._node.enrolment.id_of(app)
-        if (deployment := self._node.deployments.get(id)) is not None:
-            progress = {"removal": _progress(deployment.removal())} if deployment.state.is_removed else {}
-            command.responder.end({"deployment": id, "here": True, "holders": [], **progress})
-            return
-        elsewhere = self.elsewhere(app, id)
-        match elsewhere.code:
-            case ErrorCode.ELSEWHERE:
-                command.responder.end({"here": False, **elsewhere.details})
-            case ErrorCode.NOT_FOUND:
-                command.responder.end({"deployment": id, "here": False, "holders": []})
-            case _:
-                raise elsewhere
-
-    def elsewhere(self, app: str, id: DeploymentId) -> CommandError:
-        """Return the error for a deployment that is not on this node. It lists the nodes to ask, or says why there are
-        none.
-        """
-        here = self._node
-        others = self._others(id)
-        alive = [node for node in others if node in here.cluster.alive]
-        if not others or (not alive and here.tombstones.instances(id)):
-            return no_such_deployment(app)
-        if not alive:
-            names = ", ".join(here.cluster.display_name(node) for node in others)
-            message = f"{_named(app)} is stored only on unreachable nodes: {names}"
-            hint = (
-                "bring one of these nodes back online; if all are permanently lost, run 'gary expel NODE' for "
-                "each to free the name"
-            )
-            return CommandError(ErrorCode.UNAVAILABLE, message, hint)
-        message = f"{_named(app)} is not stored on this node, but on {', '.join(map(here.cluster.display_name, alive))}"
+def _elsewhere(here: CommandedNode, app: str, id: DeploymentId) -> CommandError:
+    """Return the error for a deployment that is not on this node. It lists the nodes to ask, or says why there are
+    none.
+    """
+    others = _others(here, id)
+    alive = [node for node in others if node in here.cluster.alive]
+    if not others or (not alive and here.tombstones.instances(id)):
+        return no_such_deployment(app)
+    if not alive:
+        names = ", ".join(here.cluster.display_name(node) for node in others)
+        message = f"{_named(app)} is stored only on unreachable nodes: {names}"
         hint = (
-            "the 'gary' CLI forwards commands automatically; other clients must send the command to one of those "
-            "nodes in an encrypted envelope, relayed by this node"
+            "bring one of these nodes back online; if all are permanently lost, run 'gary expel NODE' for "
+            "each to free the name"
         )
-        return CommandError(ErrorCode.ELSEWHERE, message, hint, self.locate(id))
+        return CommandError(ErrorCode.UNAVAILABLE, message, hint)
+    message = f"{_named(app)} is not stored on this node, but on {', '.join(map(here.cluster.display_name, alive))}"
+    hint = (
+        "the 'gary' CLI forwards commands automatically; other clients must send the command to one of those "
+        "nodes in an encrypted envelope, relayed by this node"
+    )
+    return CommandError(ErrorCode.ELSEWHERE, message, hint, locate(here, id))
 
-    def locate(self, id: DeploymentId) -> Json:
-        """Return the live nodes that advertise the deployment, in the format of ``command_recipients``.
 
-        ``removed`` is true if this node knows that the deployment was removed. Those nodes may not know it yet.
-        """
-        holders = command_recipients(self._node, self._others(id))
-        return {"deployment": id, "holders": holders, "removed": id in self._node.tombstones}
+def locate(here: CommandedNode, id: DeploymentId) -> Json:
+    """Return the live nodes that advertise the deployment, in the format of ``command_recipients``.
 
-    def locate_others(self) -> list[Json]:
-        """Locate each deployment that only other nodes store."""
-        return [self.locate(id) for id in self._node.swim.directory.names() if id not in self._node.deployments]
+    ``removed`` is true if this node knows that the deployment was removed. Those nodes may not know it yet.
+    """
+    holders = command_recipients(here, _others(here, id))
+    return {"deployment": id, "holders": holders, "removed": id in here.tombstones}
 
-    def _others(self, id: DeploymentId) -> list[NodeId]:
-        return [node for node in self._node.cluster.responsible(id) if node != self._node.node]
+
+def locate_others(here: CommandedNode) -> list[Json]:
+    """Locate each deployment that only other nodes store."""
+    return [locate(here, id) for id in here.swim.directory.names() if id not in here.deployments]
+
+
+def _others(here: CommandedNode, id: DeploymentId) -> list[NodeId]:
+    return [node for node in here.cluster.responsible(id) if node != here.node]
 
 
 def command_recipients(here: CommandedNode, nodes: Iterable[NodeId]) -> list[Json]:

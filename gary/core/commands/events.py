@@ -1,120 +1,100 @@
-"""Handles ``gary events``: collects past events from all nodes, and streams new ones."""
+"""Handles ``gary events``: collects past events from all nodes, and streams new ones.
+
+A deployment's events are shared only between its members. All other events are sent to any node.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Mapping
 from functools import partial
 from math import isfinite
 from typing import Any
 
+from gary import operations as ops
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
+from gary.core.commands.peers import ask_all, read_items
 from gary.core.commands.preconditions import is_peer
-from gary.core.commands.scatter_gather import gather
-from gary.core.commands.streams import Streams
 from gary.core.deployments.deployment import Deployment
 from gary.core.effects import Event
-from gary.core.rpc import Responder
+from gary.core.rpc import Responder, TooManyRequests
+from gary.core.tasks import Future
+from gary.errors import CommandError
 from gary.identity import NodeId
 
 
-@dataclass(frozen=True, slots=True)
-class _Follower:
-    """A client or node that subscribes to new events of the deployment ``app``, or to all events if that is empty."""
+async def events(here: CommandedNode, command: Command, deployment: Deployment | None = None) -> Json:
+    """Send the past events of all live nodes, or of a deployment, by time. With ``follow``, keep sending new ones."""
+    app, alive = "" if deployment is None else deployment.name, here.cluster.alive
+    nodes = sorted(alive) if deployment is None else deployment.state.holders
+    others, found = [node for node in nodes if node in alive and node != here.node], _past(here, "", app)
+    for node, answer in (await ask_all(here, others, ops.LOCAL_EVENTS, {"app": app})).items():
+        found += _events_in(node, answer)
+    for event in sorted(found, key=lambda event: float(event["at"])):
+        command.responder.item(event)
+    if command["follow"]:
+        remote = {node: _follow_node(here, command.responder, node, app) for node in others}
+        await here.tasks.all_of({here.node: _follow(here, command.responder, "", app), **remote})
+    return {}
 
-    responder: Responder
-    asker: NodeId
-    app: str
+
+async def local_events(here: CommandedNode, command: Command) -> Json:
+    """Send a peer this node's past events, or with ``follow`` its new ones, omitting those the peer may not see."""
+    if command["follow"]:
+        command.responder.item({})
+        await _follow(here, command.responder, command.asker, command["app"])
+    return {"events": _past(here, command.asker, command["app"])}
 
 
-class Events:
-    """Serves events to users (``events``, ``of_deployment``) and to the nodes that collect them (``local_events``).
+async def _follow(here: CommandedNode, responder: Responder, asker: NodeId, app: str) -> None:
+    """Send this node's new events until the command is cancelled."""
 
-    A deployment's events are shared only between its members. All other events are sent to any node.
-    """
+    def send(event: Event) -> None:
+        if _should_send(here, event, asker, app):
+            responder.item(_item(here, event))
 
-    def __init__(self, here: CommandedNode, streams: Streams) -> None:
-        self._node = here
-        self._streams = streams
-        self._followers: list[_Follower] = []
-        here.events.listen(self._on_event)
+    here.events.listeners.append(send)
+    await Future[None](partial(here.events.listeners.remove, send))
 
-    def events(self, command: Command) -> None:
-        """Send the past events of all live nodes, sorted by timestamp. With ``follow``, keep sending new events."""
-        self._gather(command, sorted(node for node in self._node.cluster.alive if node != self._node.node), "")
 
-    def of_deployment(self, command: Command, deployment: Deployment) -> None:
-        """Send the past events of one deployment from its members. With ``follow``, keep sending new events."""
-        here = self._node
-        peers = [node for node in deployment.state.holders if node in here.cluster.alive and node != here.node]
-        self._gather(command, peers, deployment.name)
+async def _follow_node(here: CommandedNode, responder: Responder, node: NodeId, app: str) -> None:
+    def send(item: Mapping[str, Any]) -> None:
+        if (event := _event_in(node, item)) is not None:
+            responder.item(event)
 
-    def _gather(self, command: Command, others: Sequence[NodeId], app: str) -> None:
-        own = self._past("", app)
+    try:
+        await read_items(here, node, ops.LOCAL_EVENTS, {"app": app, "follow": True}, send)
+    except CommandError as error:
+        if isinstance(error, TooManyRequests):  # Otherwise the node is gone, and this node logs an event about that.
+            raise
 
-        def past(answers: Mapping[NodeId, Json]) -> None:
-            if command.responder.is_cancelled:
-                return
-            found = own + [event for node, answer in answers.items() for event in _events_in(node, answer)]
-            for event in sorted(found, key=lambda event: float(event["at"])):
-                command.responder.item(event)
-            if not command.has_flag("follow"):
-                command.responder.end({})
-                return
-            stream = self._streams.begin(command.responder, sources=1)
-            self._follow(command.responder, "", app)
-            for node in others:
-                asked = {"app": app, "follow": True}
-                self._streams.feed(stream, node, "local_events", asked, partial(_event_in, node))
 
-        gather(self._node, others, "local_events", {"app": app}, past)
+def _past(here: CommandedNode, asker: NodeId, app: str) -> list[Json]:
+    return [_item(here, event) for event in here.events.past if _should_send(here, event, asker, app)]
 
-    def local_events(self, command: Command) -> None:
-        """Send a peer this node's past events, or with ``follow`` its new ones, omitting those the peer may not see."""
-        app = str(command.arguments.get("app") or "")
-        if command.has_flag("follow"):
-            self._follow(command.responder, command.asker, app)
-            command.responder.item({})
-        else:
-            command.responder.end({"events": self._past(command.asker, app)})
 
-    def _follow(self, responder: Responder, asker: NodeId, app: str) -> None:
-        listening = [follower for follower in self._followers if not follower.responder.is_cancelled]
-        self._followers = [*listening, _Follower(responder, asker, app)]
+def _should_send(here: CommandedNode, event: Event, asker: NodeId, app: str) -> bool:
+    """Whether ``event`` matches the ``app`` filter, and the requesting node ``asker``, if any, may see it."""
+    if app and event.deployment != app:
+        return False
+    if not asker or not event.deployment:
+        return True
+    deployment = here.deployments.get(here.enrolment.id_of(event.deployment))
+    return deployment is not None and is_peer(deployment, asker)
 
-    def cancel(self, responder: Responder) -> None:
-        self._followers = [follower for follower in self._followers if follower.responder is not responder]
 
-    def _on_event(self, event: Event) -> None:
-        for follower in list(self._followers):
-            if self._should_send(event, follower.asker, follower.app):
-                follower.responder.item(self._item(event))
-
-    def _past(self, asker: NodeId, app: str) -> list[Json]:
-        return [self._item(event) for event in self._node.events.past if self._should_send(event, asker, app)]
-
-    def _should_send(self, event: Event, asker: NodeId, app: str) -> bool:
-        """Whether ``event`` matches the ``app`` filter, and the requesting node ``asker``, if any, may see it."""
-        if app and event.deployment != app:
-            return False
-        if not asker or not event.deployment:
-            return True
-        deployment = self._node.deployments.get(self._node.enrolment.id_of(event.deployment))
-        return deployment is not None and is_peer(deployment, asker)
-
-    def _item(self, event: Event) -> Json:
-        return {
-            "at": event.at_s,
-            "node": self._node.node,
-            "node_name": self._node.settings.name,
-            "kind": event.kind,
-            "deployment": event.deployment,
-            "slot": event.slot,
-            "message": event.message,
-            **({"state": event.state} if event.state else {}),
-            **({"host": event.host, "slots": list(event.slots)} if event.host else {}),
-        }
+def _item(here: CommandedNode, event: Event) -> Json:
+    return {
+        "at": event.at_s,
+        "node": here.node,
+        "node_name": here.settings.name,
+        "kind": event.kind,
+        "deployment": event.deployment,
+        "slot": event.slot,
+        "message": event.message,
+        **({"state": event.state} if event.state else {}),
+        **({"host": event.host, "slots": list(event.slots)} if event.host else {}),
+    }
 
 
 def _events_in(node: NodeId, answer: Mapping[str, Any]) -> list[Json]:

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
-from math import inf, isfinite
+from math import inf
 
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
-from gary.core.commands.older_nodes import older_version
+from gary.core.commands.peers import older_version
 from gary.core.commands.slot_names import find_slot
 from gary.core.deployments.deployment import Deployment
 from gary.errors import CommandError, ErrorCode
@@ -15,10 +15,6 @@ from gary.identity import NodeId, Slot, index_of, service_of
 from gary.runtime.base import LogWindow, format_timestamp
 
 FILTERS_SINCE = (0, 14)
-LOCAL_FILTERED_LOGS, LOCAL_FILTERED_PREVIOUS_LOGS = "local_filtered_logs", "local_filtered_previous_logs"
-"""The requests for logs with ``since`` or ``until``. An older node refuses them. In the requests that it does know, it
-would ignore these arguments and send all lines.
-"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,11 +47,10 @@ class LogSelection:
 
 
 def selection_of(command: Command) -> LogSelection:
-    """Parse the arguments of ``command``. Raises ``CommandError``."""
-    service, index, tail = (command.arguments.get(key) for key in ("service", "index", "tail"))
-    window = LogWindow(_time_s(command, "since", 0.0), _time_s(command, "until", inf))
-    lines = tail if type(tail) is int else None
-    return LogSelection(str(service or ""), str(index or ""), lines, window, command.has_flag("timestamps"))
+    window = LogWindow(command["since"] or 0.0, inf if command["until"] is None else command["until"])
+    return LogSelection(
+        command["service"] or "", command["index"] or "", command["tail"], window, command["timestamps"]
+    )
 
 
 def resolved_selection(
@@ -82,12 +77,3 @@ def cannot_filter(here: CommandedNode, node: NodeId, selection: LogSelection, er
     """Return the reason to show if a request for logs failed because ``node`` is too old, or else an empty string."""
     version = older_version(here, node, error, FILTERS_SINCE) if selection.window.is_limited else ""
     return version and f"the node runs Gary {version}, which cannot filter logs by time"
-
-
-def _time_s(command: Command, key: str, default_s: float) -> float:
-    value = command.arguments.get(key)
-    if value is None:
-        return default_s
-    if isinstance(value, bool) or not isinstance(value, int | float) or not isfinite(value) or value < 0:
-        raise CommandError(ErrorCode.BAD_REQUEST, f"invalid argument {key!r}: expected a Unix time in seconds")
-    return float(value)

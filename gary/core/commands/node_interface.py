@@ -28,6 +28,7 @@ from gary.core.networking import Networking
 from gary.core.replication.manager import ReplicationManager
 from gary.core.retained_data import RetainedData
 from gary.core.rpc import Requests
+from gary.core.tasks import Future, Tasks
 from gary.core.tombstones import Tombstones
 from gary.core.trust.invitations import Invitations
 from gary.core.trust.keys import KeyPair
@@ -39,7 +40,16 @@ from gary.core.write_queue import After, WriteQueue
 from gary.errors import CommandError
 from gary.identity import DeploymentId, NodeId
 from gary.storage.base import Write
-from gossip import Swim
+from gossip import JoinFailed, Swim
+
+
+class LogReader(Protocol):
+    def logged(self, chunk: tuple[str, bytes] | None, at_ns: int) -> None:
+        """Take a chunk (stream name, bytes) of a container's output. None marks its end."""
+
+    @property
+    def is_held(self) -> bool:
+        """Whether reading should pause because the client cannot keep up."""
 
 
 class CommandedNode(Protocol):
@@ -54,6 +64,9 @@ class CommandedNode(Protocol):
     events: EventLog
     questions: IoRequests
     requests: Requests
+    tasks: Tasks
+    log_readers: dict[int, LogReader]
+    joining: Future[JoinFailed | None] | None
     write_queue: WriteQueue
     swim: Swim
     cluster: Cluster
@@ -108,7 +121,7 @@ class CommandedNode(Protocol):
         """Return the error that prevents this node from joining another cluster, or None if it can join."""
 
     def join(self, address: str) -> None:
-        """Start joining the node at ``address``. The result goes to ``JoinCommands.joined`` or ``join_failed``."""
+        """Start joining the node at ``address``. ``joining`` gets the failure, or else None."""
 
     def announce_offers(self) -> None:
         """Tell the cluster and this node's deployments that a reason to drain has begun or ended."""

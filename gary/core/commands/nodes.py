@@ -13,72 +13,68 @@ from gary.problem_codes import ProblemCode
 from gossip import Member
 
 
-class NodeCommands:
-    """Describes this node and the other nodes of the cluster."""
+async def version(here: CommandedNode, command: Command) -> Json:
+    settings = here.settings
+    node = {"node": here.node, "name": settings.name, "cluster": here.swim.cluster.hex()}
+    own = {} if command.asker else {"settled": here.upgrade.settled}
+    return {"version": settings.version, "protocol": PROTOCOL, **node, **own}
 
-    def __init__(self, here: CommandedNode) -> None:
-        self._node = here
 
-    def version(self, command: Command) -> None:
-        settings = self._node.settings
-        node = {"node": self._node.node, "name": settings.name, "cluster": self._node.swim.cluster.hex()}
-        own = {} if command.asker else {"settled": self._node.upgrade.settled}
-        command.responder.end({"version": settings.version, "protocol": PROTOCOL, **node, **own})
+async def nodes(here: CommandedNode, command: Command) -> Json:
+    names = here.cluster.display_name
+    members = sorted(here.swim.members(), key=lambda member: (names(member.node), member.node))
+    expelled = [
+        {"node": node, "name": statements[0].name, "status": "expelled"}
+        for node, statements in here.standing.ledger.expulsions.items()
+    ]
+    problems: dict[str, list[Json]] = {}
+    for row in host_problem_rows(here):
+        problems.setdefault(row["node"], []).append(row)
+    described = (_describe(here, member, problems.get(member.node, [])) for member in members)
+    return {"nodes": [*described, *expelled]}
 
-    def nodes(self, command: Command) -> None:
-        names = self._node.cluster.display_name
-        members = sorted(self._node.swim.members(), key=lambda member: (names(member.node), member.node))
-        expelled = [
-            {"node": node, "name": statements[0].name, "status": "expelled"}
-            for node, statements in self._node.standing.ledger.expulsions.items()
-        ]
-        problems: dict[str, list[Json]] = {}
-        for row in host_problem_rows(self._node):
-            problems.setdefault(row["node"], []).append(row)
-        described = (self._describe(member, problems.get(member.node, [])) for member in members)
-        command.responder.end({"nodes": [*described, *expelled]})
 
-    def _conditions(self, member: Member, problems: list[Json]) -> Json | None:
-        """Return whether each condition is met, or None if the node is down or too old to check them."""
-        cluster = self._node.cluster
-        if member.node not in cluster.alive or cluster.reads(member.node) < FAULTS_SINCE:
-            return None
-        failed = {fault.condition for fault in cluster.faults.get(member.node, ())}
-        failed |= {Condition.NETWORK for row in problems if row["code"] == ProblemCode.UNREACHABLE}
-        return {condition.value: condition not in failed for condition in Condition}
+def _conditions(here: CommandedNode, member: Member, problems: list[Json]) -> Json | None:
+    """Return whether each condition is met, or None if the node is down or too old to check them."""
+    cluster = here.cluster
+    if member.node not in cluster.alive or cluster.reads(member.node) < FAULTS_SINCE:
+        return None
+    failed = {fault.condition for fault in cluster.faults.get(member.node, ())}
+    failed |= {Condition.NETWORK for row in problems if row["code"] == ProblemCode.UNREACHABLE}
+    return {condition.value: condition not in failed for condition in Condition}
 
-    def _describe(self, member: Member, problems: list[Json]) -> Json:
-        here = self._node
-        profile = here.cluster.profile(member.node)
-        room = None if profile is None else profile.room
-        used = Amounts() if profile is None else profile.used()
-        advertisement = here.swim.advertisement(member.node)
-        evidence = here.swim.evidence(member.node)
-        missed_by = () if evidence is None else evidence.observers
-        return {
-            "node": member.node,
-            "name": here.cluster.display_name(member.node),
-            "address": member.address,
-            "status": member.status.value,
-            "missed_by": [here.cluster.display_name(node) for node in missed_by],
-            "conditions": self._conditions(member, problems),
-            "problems": problems,
-            "self": member.node == here.node,
-            "accepting": room is not None and room.accepting,
-            "drained": here.cluster.is_drained(member.node),
-            "labels": {} if room is None else dict(room.labels),
-            "runtimes": [] if room is None else list(room.runtimes),
-            "cpus": 0.0 if profile is None else profile.cpus,
-            "memory_bytes": 0 if profile is None else profile.memory_bytes,
-            "containers": used.containers,
-            "containers_max": 0 if profile is None else profile.containers_max,
-            "cpus_reserved": used.cpus,
-            "memory_reserved_bytes": used.memory_bytes,
-            "private_networks": profile is not None and profile.tunnel_port > 0,
-            "host_ports": [] if room is None else [f"{port}/{protocol}" for port, protocol in sorted(room.ports)],
-            "deployments": 0 if advertisement is None else len(advertisement.names),
-            **_capabilities(room or AvailableResources(member.node)),
-        }
+
+def _describe(here: CommandedNode, member: Member, problems: list[Json]) -> Json:
+    profile = here.cluster.profile(member.node)
+    room = None if profile is None else profile.room
+    used = Amounts() if profile is None else profile.used()
+    advertisement = here.swim.advertisement(member.node)
+    evidence = here.swim.evidence(member.node)
+    missed_by = () if evidence is None else evidence.observers
+    return {
+        "node": member.node,
+        "name": here.cluster.display_name(member.node),
+        "address": member.address,
+        "status": member.status.value,
+        "missed_by": [here.cluster.display_name(node) for node in missed_by],
+        "conditions": _conditions(here, member, problems),
+        "problems": problems,
+        "self": member.node == here.node,
+        "accepting": room is not None and room.accepting,
+        "drained": here.cluster.is_drained(member.node),
+        "labels": {} if room is None else dict(room.labels),
+        "runtimes": [] if room is None else list(room.runtimes),
+        "cpus": 0.0 if profile is None else profile.cpus,
+        "memory_bytes": 0 if profile is None else profile.memory_bytes,
+        "containers": used.containers,
+        "containers_max": 0 if profile is None else profile.containers_max,
+        "cpus_reserved": used.cpus,
+        "memory_reserved_bytes": used.memory_bytes,
+        "private_networks": profile is not None and profile.tunnel_port > 0,
+        "host_ports": [] if room is None else [f"{port}/{protocol}" for port, protocol in sorted(room.ports)],
+        "deployments": 0 if advertisement is None else len(advertisement.names),
+        **_capabilities(room or AvailableResources(member.node)),
+    }
 
 
 def _capabilities(room: AvailableResources) -> Json:

@@ -38,9 +38,9 @@ def read_request(here: CommandedNode, command: Command, deployment: Deployment) 
     """Raises ``CommandError``, with the code ``NOT_FOUND`` if the service is unknown."""
     check_is_application(deployment)
     check_not_expelled(here)
-    state, view, name = deployment.state, deployment.view(), command.text("service")
+    state, view, name = deployment.state, deployment.view(), command["service"]
     spec, networks = state.spec, tuple[Network, ...]()
-    if spec is not None and command.arguments.get("spec") is not None:
+    if spec is not None and command["spec"] is not None:
         given = with_versions_of([spec], parse_spec(command, deployment), partial(here.random_hex, VERSION_SIZE_BYTES))
         spec, networks = with_sources(given, former_sources(state, given), spec), given.networks
     if spec is None or (service := spec.service(name)) is None:
@@ -53,7 +53,7 @@ def read_request(here: CommandedNode, command: Command, deployment: Deployment) 
         raise CommandError(ErrorCode.CONFLICT, f"cannot run {name}: it is a plain process, not a container")
     slot = ""
     if command.arguments.get("index") is not None:
-        slot = find_slot(state, view, here.cluster.display_name, name, command.text("index"))
+        slot = find_slot(state, view, here.cluster.display_name, name, command["index"])
     try:
         place = place_of(state, view, service, slot)
         return OneOffRequest(service, networks, place, _choose_node(here, command, deployment, service, place))

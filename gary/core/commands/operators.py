@@ -5,13 +5,13 @@ Also handles the handshake in which a node proves to an operator that it stores 
 
 from __future__ import annotations
 
-from gary.core.commands.command import Command
+from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.preconditions import check_not_expelled
 from gary.core.deployments.deployment import Deployment
+from gary.core.tasks import Future
 from gary.core.trust.credentials import BadCredential, Credential, read_credential, read_key
 from gary.errors import CommandError, ErrorCode
-from gary.identity import NodeId
 
 OPERATORS_MAX = 64
 GRANTS_MAX = 256
@@ -20,67 +20,53 @@ SPREAD_S = 60.0
 """How long a revocation is sent again to members that have not confirmed it. The periodic sync continues after that."""
 
 
-class OperatorCommands:
-    """Grants and revokes access to a deployment. Any of its members or operators may do so."""
-
-    def __init__(self, here: CommandedNode) -> None:
-        self._node = here
-
-    def grant(self, command: Command, deployment: Deployment) -> None:
-        state = deployment.state
-        assert state.effective is not None
-        check_not_expelled(self._node)
-        now, draft, instance = self._node.clock.now, deployment.document.draft(), state.effective.instance
-        if command.has_flag("revoke"):
-            key = _key(command.text("operator"))
-            self._check_can_revoke(command, deployment, key)
-            for granted_in, operator in state.grants:
-                if operator == key and granted_in not in state.removed:
-                    draft.revoke(granted_in, key)
-        else:
-            credential = parse_credential(command)
-            key = credential.key
-            _check_grant_limits(deployment, key)
-            draft.grant(instance, key, credential.watchword)
-        answer = {"name": deployment.name, "operator": key.hex(), "granted": not command.has_flag("revoke")}
-        command.responder.has_acted = True
-        change = deployment.write(draft, now, lambda at: command.responder.end(answer))
-        self._node.events.tell("grant", f"{_past_tense(command)} the key {key.hex()}", deployment=deployment.name)
-        if command.has_flag("revoke"):
-            self._spread(deployment, change)
-        deployment.evaluate(now)
-
-    def _spread(self, deployment: Deployment, change: bytes) -> None:
-        """Sync every second until all live members have ``change``, since any of them may be serving the key."""
-        clock, replication = self._node.clock, deployment.replication
-
-        def done(nodes: tuple[NodeId, ...]) -> None:
-            clock.forget(deadline)
-
-        deadline = clock.after(SPREAD_S, lambda now: replication.cancel_wait(done))
-        replication.when_durable(change, lambda: 1 + len(replication.live_peers()), done)
-
-    def _check_can_revoke(self, command: Command, deployment: Deployment, key: bytes) -> None:
-        operators = deployment.state.operators
-        if key not in operators:
-            message = f"cannot revoke the key {key.hex()}: it is not authorized for {deployment.name!r}"
-            raise CommandError(ErrorCode.NOT_FOUND, message, "'gary status' lists the authorized keys")
-        if len(operators) == 1 and command.operator:
-            message = f"cannot revoke the key {key.hex()}: it is the only key authorized for {deployment.name!r}"
-            hint = "grant another key first, or run the command on a node that is a member of the deployment"
-            raise CommandError(ErrorCode.REFUSED, message, hint)
-
-    def hello(self, command: Command, deployment: Deployment) -> None:
-        """Prove to an operator that this node stores the deployment, by replying with their verification secret.
-
-        The operator sends further commands only after this handshake.
-        """
-        watchword = deployment.state.operators[command.operator].watchword
-        command.responder.end({"name": deployment.name, "watchword": watchword})
+async def grant(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+    state = deployment.state
+    assert state.effective is not None
+    check_not_expelled(here)
+    now, draft, instance = here.clock.now, deployment.document.draft(), state.effective.instance
+    if command.has_flag("revoke"):
+        key = _key(command["operator"])
+        _check_can_revoke(command, deployment, key)
+        for granted_in, operator in state.grants:
+            if operator == key and granted_in not in state.removed:
+                draft.revoke(granted_in, key)
+    else:
+        credential = parse_credential(command)
+        key = credential.key
+        _check_grant_limits(deployment, key)
+        draft.grant(instance, key, credential.watchword)
+    command.responder.has_acted, saved = True, Future[float]()
+    change, is_granted = deployment.write(draft, now, saved.set), not command["revoke"]
+    here.events.tell(
+        "grant", f"{'granted' if is_granted else 'revoked'} the key {key.hex()}", deployment=deployment.name
+    )
+    if not is_granted:  # Any member may be serving the key, so sync every second until all live ones have the change.
+        replication = deployment.replication
+        here.tasks.timeout(replication.durable(change, lambda: 1 + len(replication.live_peers())), SPREAD_S)
+    deployment.evaluate(now)
+    await saved
+    return {"name": deployment.name, "operator": key.hex(), "granted": is_granted}
 
 
-def _past_tense(command: Command) -> str:
-    return "revoked" if command.has_flag("revoke") else "granted"
+def _check_can_revoke(command: Command, deployment: Deployment, key: bytes) -> None:
+    operators = deployment.state.operators
+    if key not in operators:
+        message = f"cannot revoke the key {key.hex()}: it is not authorized for {deployment.name!r}"
+        raise CommandError(ErrorCode.NOT_FOUND, message, "'gary status' lists the authorized keys")
+    if len(operators) == 1 and command.operator:
+        message = f"cannot revoke the key {key.hex()}: it is the only key authorized for {deployment.name!r}"
+        hint = "grant another key first, or run the command on a node that is a member of the deployment"
+        raise CommandError(ErrorCode.REFUSED, message, hint)
+
+
+async def hello(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+    """Prove to an operator that this node stores the deployment, by replying with their verification secret.
+
+    The operator sends further commands only after this handshake.
+    """
+    watchword = deployment.state.operators[command.operator].watchword
+    return {"name": deployment.name, "watchword": watchword}
 
 
 def _check_grant_limits(deployment: Deployment, key: bytes) -> None:
@@ -101,7 +87,7 @@ def _check_grant_limits(deployment: Deployment, key: bytes) -> None:
 def parse_credential(command: Command) -> Credential:
     """Parse the operator's public key and verification secret in the command. Raises ``CommandError`` if invalid."""
     try:
-        return read_credential(command.text("operator"))
+        return read_credential(command["operator"])
     except BadCredential as error:
         hint = "ask the key's owner for the output of 'gary key APP'"
         raise CommandError(ErrorCode.BAD_REQUEST, str(error), hint) from error

@@ -7,7 +7,7 @@ on capacity, and the client places the replicas of all of them.
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from dataclasses import replace
 
 from gary.core.commands.address_json import could_use_address
@@ -15,7 +15,7 @@ from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.preconditions import check_is_application
 from gary.core.commands.replication.group_json import GroupJson
-from gary.core.commands.replication.survey import Survey, survey_for
+from gary.core.commands.replication.survey import Survey, survey_held
 from gary.core.deployments.data.data_mounts import data_left_behind
 from gary.core.deployments.data.home_nodes import group_of, network_owner
 from gary.core.deployments.deployment import Deployment
@@ -32,29 +32,22 @@ from gary.spec import Mode, Partition, Service, has_home, needs_network, sources
 from gary.spec.floating_addresses import needs_local_replica
 
 
-def placement_facts(here: CommandedNode, command: Command, deployment: Deployment) -> None:
+async def placement_facts(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
     check_is_application(deployment)
-
-    def answer(surveys: Sequence[Survey]) -> None:
-        state, view = deployment.state, deployment.view()
-        command.responder.end(
-            {
-                "name": state.name,
-                "members": list(live_members(state, view)),
-                "services": [_service(here, view, service) for service in state.services.values()],
-                "slots": list(_slots(state, view)),
-                "addresses": [_address(state, view, address) for address in state.address_users],
-                "host_addresses": {
-                    service.name: _publishing_nodes(state, view, service)
-                    for service in filter(could_use_address, state.services.values())
-                },
-                "groups": [
-                    _group(here, state, GroupJson(here, deployment), each) for each in surveys if each.is_active
-                ],
-            }
-        )
-
-    survey_for(here, command, deployment, answer)
+    surveys = await survey_held(here, deployment)
+    state, view = deployment.state, deployment.view()
+    return {
+        "name": state.name,
+        "members": list(live_members(state, view)),
+        "services": [_service(here, view, service) for service in state.services.values()],
+        "slots": list(_slots(state, view)),
+        "addresses": [_address(state, view, address) for address in state.address_users],
+        "host_addresses": {
+            service.name: _publishing_nodes(state, view, service)
+            for service in filter(could_use_address, state.services.values())
+        },
+        "groups": [_group(here, state, GroupJson(here, deployment), each) for each in surveys if each.is_active],
+    }
 
 
 def _service(here: CommandedNode, view: ClusterView, service: Service) -> Json:

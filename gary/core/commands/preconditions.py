@@ -2,19 +2,10 @@
 
 from __future__ import annotations
 
-from gary.core.commands.command import Command
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.deployments.deployment import Deployment
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
-
-
-def held_deployment(here: CommandedNode, command: Command) -> Deployment:
-    """Return the deployment whose ID is in the command. Raises ``CommandError`` if this node does not store it."""
-    deployment = here.deployments.get(command.text("deployment"))
-    if deployment is None:
-        raise not_held()
-    return deployment
 
 
 def is_peer(deployment: Deployment, node: NodeId) -> bool:

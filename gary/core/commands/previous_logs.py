@@ -3,19 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from functools import partial
+from contextlib import suppress
 from typing import Any
 
+from gary import operations as ops
 from gary.core.commands import status_json
 from gary.core.commands.command import Command, Json
 from gary.core.commands.log_selection import (
-    LOCAL_FILTERED_PREVIOUS_LOGS,
     LogSelection,
     resolved_selection,
     selection_of,
 )
 from gary.core.commands.node_interface import CommandedNode
-from gary.core.commands.streams import AnswerStream, Streams
+from gary.core.commands.peers import read_items
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import PromiseState, Role, State
 from gary.core.failure_logs import LINES_MAX, Failure
@@ -23,14 +23,12 @@ from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, Slot, service_of, slot_order
 from gary.reasons import ReasonCode
 
-LOCAL_PREVIOUS_LOGS = "local_previous_logs"
 FAILURES_SINCE = 3
 """The first data format version whose nodes save the output of failed containers."""
 REPORTED_MAX = 5
 """The maximum number of failures in one node's status report. The most recent ones are included."""
 _LINE: Json = {"stream": str, "line": str, "timestamp": str}
 _ITEM: Json = {**status_json.FAILURE, "node_name": str, "lines": [_LINE], "timestamp": str, "unavailable": str}
-_NOT_RESPONDING = "the node is not responding"
 
 
 def unresolved(here: CommandedNode, deployment: Deployment) -> list[Json]:
@@ -77,59 +75,44 @@ def _summary(state: State, slot: Slot, failure: Failure) -> Json:
     }
 
 
-class PreviousLogs:
-    """Handles ``gary logs --previous``.
+async def of_all(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+    """Send one item per failed container, and an ``unavailable`` item for each member that cannot report."""
+    if command["follow"]:
+        message = "cannot follow previous logs: they no longer change"
+        raise CommandError(ErrorCode.BAD_REQUEST, message, "omit -f when using --previous")
+    state, selection = deployment.state, resolved_selection(here, command, deployment, may_be_gone=True)
+    operation = ops.LOCAL_FILTERED_PREVIOUS_LOGS if selection.window.is_limited else ops.LOCAL_PREVIOUS_LOGS
 
-    The reply has one item per failed container, and an ``unavailable`` item for each member that cannot report.
-    """
+    def send(item: Mapping[str, Any]) -> None:
+        if valid := status_json.validate_report(item, {**_ITEM, "lost": int}):
+            command.responder.item(valid)
 
-    def __init__(self, here: CommandedNode, streams: Streams) -> None:
-        self._node = here
-        self._streams = streams
-
-    def of_all(self, command: Command, deployment: Deployment) -> None:
-        here, state = self._node, deployment.state
-        if command.has_flag("follow"):
-            raise CommandError(
-                ErrorCode.BAD_REQUEST,
-                "cannot follow previous logs: they no longer change",
-                "omit -f when using --previous",
-            )
-        selection = resolved_selection(here, command, deployment, may_be_gone=True)
-        stream = self._begin(command, deployment, selection)
-        operation = LOCAL_FILTERED_PREVIOUS_LOGS if selection.window.is_limited else LOCAL_PREVIOUS_LOGS
-        for node in sorted(node for node in state.holders if state.members[node].role is Role.MEMBER):
-            if node == here.node:
-                continue
-            if node not in here.cluster.alive:
-                self._report_unavailable(stream, node, _NOT_RESPONDING)
-            elif 0 < here.cluster.reads(node) < FAILURES_SINCE:
-                self._report_unavailable(
-                    stream,
-                    node,
-                    "the node runs a Gary older than 0.14.0, which does not save the output of failed containers",
+    async def read(node: NodeId) -> None:
+        reason = "the node is not responding"
+        if node in here.cluster.alive and 0 < here.cluster.reads(node) < FAILURES_SINCE:
+            reason = "the node runs a Gary older than 0.14.0, which does not save the output of failed containers"
+        elif node in here.cluster.alive:
+            with suppress(CommandError):
+                return await read_items(
+                    here, node, operation, {**selection.arguments(), "deployment": deployment.id}, send
                 )
-            else:
-                body = {**selection.arguments(), "deployment": deployment.id}
-                missed = partial(self._report_failure, stream, node)
-                self._streams.feed(stream, node, operation, body, _item_from, missed)
-        self._streams.close(stream)
+        return send({"node_name": here.cluster.display_name(node), "unavailable": reason})
 
-    def of_this_node(self, command: Command, deployment: Deployment) -> None:
-        self._streams.close(self._begin(command, deployment, selection_of(command)))
+    _send_own(here, command, deployment, selection)
+    members = sorted(node for node in state.holders if state.members[node].role is Role.MEMBER and node != here.node)
+    await here.tasks.all_of({node: read(node) for node in members})
+    return {}
 
-    def _begin(self, command: Command, deployment: Deployment, selection: LogSelection) -> AnswerStream:
-        stream = self._streams.begin(command.responder, sources=1)
-        for slot, failure in sorted(_saved_failures(self._node, deployment), key=lambda entry: slot_order(entry[0])):
-            if selection.includes(slot) and (item := _selected(deployment.state, slot, failure, selection)):
-                self._streams.put(stream, {**item, "node_name": self._node.settings.name})
-        return stream
 
-    def _report_failure(self, stream: AnswerStream, node: NodeId, error: CommandError) -> None:
-        self._report_unavailable(stream, node, _NOT_RESPONDING)
+async def own(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+    _send_own(here, command, deployment, selection_of(command))
+    return {}
 
-    def _report_unavailable(self, stream: AnswerStream, node: NodeId, reason: str) -> None:
-        self._streams.put(stream, {"node_name": self._node.cluster.display_name(node), "unavailable": reason})
+
+def _send_own(here: CommandedNode, command: Command, deployment: Deployment, selection: LogSelection) -> None:
+    for slot, failure in sorted(_saved_failures(here, deployment), key=lambda entry: slot_order(entry[0])):
+        if selection.includes(slot) and (item := _selected(deployment.state, slot, failure, selection)):
+            command.responder.item({**item, "node_name": here.settings.name})
 
 
 def _selected(state: State, slot: Slot, failure: Failure, selection: LogSelection) -> Json | None:
@@ -151,8 +134,3 @@ def _selected(state: State, slot: Slot, failure: Failure, selection: LogSelectio
     last = timed[-count:] if count > 0 else []
     lines = [{"stream": name, "line": text, **selection.timestamp(at_ns)} for (name, text), at_ns in last]
     return {**item, "lines": lines}
-
-
-def _item_from(item: Mapping[str, Any]) -> Json | None:
-    """Validate a failed container's log that another node sent. Return None if it is malformed."""
-    return status_json.validate_report(item, {**_ITEM, "lost": int}) or None

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection
 
 from gary import formats
 from gary import spec as specs
-from gary.core.commands.command import Command, Json
+from gary.core.commands.command import Command, Json, save
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import find_node, listed
 from gary.core.commands.preconditions import check_not_expelled
-from gary.core.commands.replication.survey import Survey, survey_for
+from gary.core.commands.replication.survey import Survey, survey_held
 from gary.core.commands.slot_names import find_slot
 from gary.core.deployments.data.data_mounts import data_without_writer
 from gary.core.deployments.data.home_nodes import HOMES_SINCE, home_of
@@ -27,105 +27,99 @@ from gary.spec import Mount, Spec
 from gary.spec.host_data import UNKNOWN, has_initial_contents
 
 
-class DataCommands:
-    def __init__(self, here: CommandedNode) -> None:
-        self._node = here
+async def unbind(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+    """Let a replica start on any node without its data, or move it to the node ``to`` and use the data there."""
+    service, _, replica = command["slot"].partition("/")
+    slot = find_slot(deployment.state, deployment.view(), here.cluster.display_name, service, replica)
+    for survey in await survey_held(here, deployment):
+        if survey.is_active and slot in survey.slots:
+            _check_no_copy(here, deployment, survey)
+    return await _release(here, command, deployment, slot)
 
-    def release(self, command: Command, deployment: Deployment) -> None:
-        """Let a replica start on any node without its data, or move it to the node ``to`` and use the data there."""
-        service, _, replica = command.text("slot").partition("/")
-        slot = find_slot(deployment.state, deployment.view(), self._node.cluster.display_name, service, replica)
 
-        def surveyed(surveys: Sequence[Survey]) -> None:
-            for survey in surveys:
-                if survey.is_active and slot in survey.slots:
-                    self._check_no_copy(deployment, survey)
-            self._release(command, deployment, slot)
+def _check_no_copy(here: CommandedNode, deployment: Deployment, survey: Survey) -> None:
+    """Raise ``CommandError`` if a node that is up has a copy of the group's data, or may have one."""
+    cluster = here.cluster
+    silent = (node for node in survey.record.holders if node in cluster.alive and node not in survey.reports)
+    if hosts := sorted(map(cluster.display_name, (*dict(survey.copies()), *silent))):
+        verb = "move" if survey.home is not None and survey.home.is_serving else "promote"
+        message = f"cannot release {survey.name}: there is a copy of its data on {listed(hosts)}"
+        command = shell_command("gary {} {}/{}", verb, deployment.name, survey.name)
+        hint = f"to start it elsewhere with its data, run: {command}"
+        raise CommandError(ErrorCode.REFUSED, message, hint)
 
-        survey_for(self._node, command, deployment, surveyed)
 
-    def _check_no_copy(self, deployment: Deployment, survey: Survey) -> None:
-        """Raise ``CommandError`` if a node that is up has a copy of the group's data, or may have one."""
-        cluster = self._node.cluster
-        silent = (node for node in survey.record.holders if node in cluster.alive and node not in survey.reports)
-        if hosts := sorted(map(cluster.display_name, (*dict(survey.copies()), *silent))):
-            verb = "move" if survey.home is not None and survey.home.is_serving else "promote"
-            message = f"cannot release {survey.name}: there is a copy of its data on {listed(hosts)}"
-            command = shell_command("gary {} {}/{}", verb, deployment.name, survey.name)
-            hint = f"to start it elsewhere with its data, run: {command}"
-            raise CommandError(ErrorCode.REFUSED, message, hint)
+async def _release(here: CommandedNode, command: Command, deployment: Deployment, slot: Slot) -> Json:
+    state = deployment.state
+    situation = deployment.situation()
+    if slot not in situation and slot not in state.home_by_slot and slot not in state.stopped_on:
+        raise CommandError(ErrorCode.NOT_FOUND, f"no such slot {slot!r}", "'gary status' lists the slots")
+    to = ""
+    if command["to"]:
+        to = find_node(command["to"], {node: here.cluster.display_name(node) for node in here.cluster.alive})
+        _check_movable(here, state, slot, to)
+    elif slot in situation:
+        _check_releasable(here, deployment, situation[slot])
+    check_not_expelled(here)
+    answer: Json = {
+        "released": slot,
+        "to": here.cluster.display_name(to) if to else None,
+        "left": _data_left_behind(state, slot),
+    }
+    if beginnings := _initial_contents_notes(state, slot):
+        answer["notes"] = beginnings
+    draft = deployment.document.draft()
+    release(draft, state, slot, to)
+    await save(here, command, deployment, draft)
+    return answer
 
-    def _release(self, command: Command, deployment: Deployment, slot: Slot) -> None:
-        here, state = self._node, deployment.state
-        situation = deployment.situation()
-        if slot not in situation and slot not in state.home_by_slot and slot not in state.stopped_on:
-            raise CommandError(ErrorCode.NOT_FOUND, f"no such slot {slot!r}", "'gary status' lists the slots")
-        to = ""
-        if command.arguments.get("to"):
-            to = find_node(command.text("to"), {node: here.cluster.display_name(node) for node in here.cluster.alive})
-            self._check_movable(state, slot, to)
-        elif slot in situation:
-            self._check_releasable(deployment, situation[slot])
-        check_not_expelled(here)
-        answer: Json = {
-            "released": slot,
-            "to": here.cluster.display_name(to) if to else None,
-            "left": self._data_left_behind(state, slot),
-        }
-        if beginnings := _initial_contents_notes(state, slot):
-            answer["notes"] = beginnings
-        draft = deployment.document.draft()
-        release(draft, state, slot, to)
-        command.responder.has_acted = True
-        deployment.write(draft, here.clock.now, lambda at: command.responder.end(answer))
-        deployment.evaluate(here.clock.now)
 
-    def _check_movable(self, state: State, slot: Slot, to: NodeId) -> None:
-        here, service = self._node, state.service(slot)
-        name = here.cluster.display_name(to)
-        if service is None or not state.has_data(slot):
-            message = f"cannot move {slot}: it has no data that binds it to a node"
-            raise CommandError(
-                ErrorCode.REFUSED, message, "use a placement constraint in the Compose file to choose the node"
-            )
-        if state.format < HOMES_SINCE:
-            older = formats.last_version_without(HOMES_SINCE)
-            message = f"cannot use --to: {state.name} must stay compatible with Gary {older}, which does not support it"
-            raise CommandError(ErrorCode.REFUSED, message, "'gary upgrade' shows how to finish the upgrade")
-        if home_of(state, slot) == to:
-            raise CommandError(
-                ErrorCode.CONFLICT, f"the data of {slot} is already on {name}", "'gary status' shows where the data is"
-            )
-        room = here.advertising.room() if to == here.node else here.cluster.advertised(to)
-        reason = "the node has not reported its resources yet" if room is None else refusal(requirement(service), room)
-        if reason:
-            raise CommandError(
-                ErrorCode.REFUSED, f"cannot move {slot} to {name}: {reason}", "the replica was not moved"
-            )
+def _check_movable(here: CommandedNode, state: State, slot: Slot, to: NodeId) -> None:
+    service = state.service(slot)
+    name = here.cluster.display_name(to)
+    if service is None or not state.has_data(slot):
+        message = f"cannot move {slot}: it has no data that binds it to a node"
+        raise CommandError(
+            ErrorCode.REFUSED, message, "use a placement constraint in the Compose file to choose the node"
+        )
+    if state.format < HOMES_SINCE:
+        older = formats.last_version_without(HOMES_SINCE)
+        message = f"cannot use --to: {state.name} must stay compatible with Gary {older}, which does not support it"
+        raise CommandError(ErrorCode.REFUSED, message, "'gary upgrade' shows how to finish the upgrade")
+    if home_of(state, slot) == to:
+        raise CommandError(
+            ErrorCode.CONFLICT, f"the data of {slot} is already on {name}", "'gary status' shows where the data is"
+        )
+    room = here.advertising.room() if to == here.node else here.cluster.advertised(to)
+    reason = "the node has not reported its resources yet" if room is None else refusal(requirement(service), room)
+    if reason:
+        raise CommandError(ErrorCode.REFUSED, f"cannot move {slot} to {name}: {reason}", "the replica was not moved")
 
-    def _check_releasable(self, deployment: Deployment, situation: SlotAssignment) -> None:
-        here, slot, holder = self._node, situation.slot, situation.holder
-        # A failing slot may be waiting for anonymous volumes, which only its host knows about.
-        fails = holder is not None and holder.state is PromiseState.FAILING
-        if not (situation.places or situation.held or fails):
-            message = f"cannot release {slot}: it is not bound to a node"
-            raise CommandError(ErrorCode.CONFLICT, message, "'gary status' shows which node runs the replica")
-        if holder is not None and is_believed_healthy(holder, deployment.view()):
-            message = (
-                f"cannot release {slot}: it is healthy on {here.cluster.display_name(holder.node)}, which has its data"
-            )
-            raise CommandError(
-                ErrorCode.CONFLICT,
-                message,
-                "--to HOST restarts the replica on that host, EMPTY unless you have copied its data first",
-            )
 
-    def _data_left_behind(self, state: State, slot: Slot) -> list[Json]:
-        """Return the volumes and paths that a released replica leaves behind, and the host that has them."""
-        home = state.home_by_slot.get(slot)
-        if home is None:
-            return []
-        return [{"node": home.node, "node_name": home.host, "sources": list(home.sources)}]
+def _check_releasable(here: CommandedNode, deployment: Deployment, situation: SlotAssignment) -> None:
+    slot, holder = situation.slot, situation.holder
+    # A failing slot may be waiting for anonymous volumes, which only its host knows about.
+    fails = holder is not None and holder.state is PromiseState.FAILING
+    if not (situation.places or situation.held or fails):
+        message = f"cannot release {slot}: it is not bound to a node"
+        raise CommandError(ErrorCode.CONFLICT, message, "'gary status' shows which node runs the replica")
+    if holder is not None and is_believed_healthy(holder, deployment.view()):
+        message = (
+            f"cannot release {slot}: it is healthy on {here.cluster.display_name(holder.node)}, which has its data"
+        )
+        raise CommandError(
+            ErrorCode.CONFLICT,
+            message,
+            "--to HOST restarts the replica on that host, EMPTY unless you have copied its data first",
+        )
+
+
+def _data_left_behind(state: State, slot: Slot) -> list[Json]:
+    """Return the volumes and paths that a released replica leaves behind, and the host that has them."""
+    home = state.home_by_slot.get(slot)
+    if home is None:
+        return []
+    return [{"node": home.node, "node_name": home.host, "sources": list(home.sources)}]
 
 
 def _initial_contents_notes(state: State, slot: Slot) -> list[str]:

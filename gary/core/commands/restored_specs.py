@@ -16,8 +16,6 @@ from gary.identity import NodeId, Slot
 from gary.spec import Spec, has_home
 from gary.spec.repositories import Backend, backend_of, repository
 
-RESTORE = "restore"
-
 
 def check_backup_secret(spec: Spec, command: Command) -> None:
     """Raise ``CommandError`` unless the secret of the spec's backup settings has what their repository needs."""

@@ -5,26 +5,29 @@ The nodes that relay such a command can read neither the command nor its reply.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any
+from typing import Protocol
 
-from gary.core.commands.access import OperatorAccess, RunningCommands
-from gary.core.commands.command import Command
-from gary.core.commands.deployment_lookup import DeploymentLookup
-from gary.core.commands.handlers import ClusterOperation, Handlers
+from gary.core.commands.access import OperatorAccess
+from gary.core.commands.command import Command, Json
+from gary.core.commands.deployment_lookup import held
+from gary.core.commands.dispatch import Commands
 from gary.core.commands.node_interface import CommandedNode
-from gary.core.commands.operations import SIGNED_ON_CLUSTER, SIGNED_ON_DEPLOYMENTS
 from gary.core.commands.preconditions import not_held
 from gary.core.deployments.deployment import Deployment
 from gary.core.rpc import RemoteResponder
 from gary.core.trust.envelope import AnswerSealer, BadEnvelope, SignedCommand, open_command
 from gary.core.trust.replay_guard import ReplayGuard
 from gary.errors import CommandError, ErrorCode
-from gary.identity import PSEUDONYM_MARK, NodeId
+from gary.identity import PSEUDONYM_MARK
+from gary.operations import OPERATIONS, Caller
 from gary.shell_commands import shell_command
 
 EVENT_PAUSE_S = 10.0
 """The minimum time between events about refused commands, so that an unauthorized operator cannot flood the log."""
+
+
+class DispatchingNode(CommandedNode, Protocol):
+    commands: Commands
 
 
 class SignedCommands:
@@ -33,69 +36,56 @@ class SignedCommands:
     A deployment's document lists the operators of that deployment. The trust ledger lists the cluster's operators.
     """
 
-    def __init__(
-        self, here: CommandedNode, lookup: DeploymentLookup, handlers: Handlers, running: RunningCommands
-    ) -> None:
-        self._node = here
-        self._lookup = lookup
-        self._handlers = handlers
-        self._running = running
-        self._replay_guard = ReplayGuard(here.node)
+    def __init__(self) -> None:
+        self._replay_guard: ReplayGuard | None = None
         self._last_event_at = float("-inf")
 
-    def carry_out(self, envelope: object, relay: NodeId, responder: RemoteResponder) -> None:
-        """Decrypt ``envelope``, verify the signed command in it, and run the command while it is permitted.
+    async def carry_out(self, here: DispatchingNode, request: Command) -> Json:
+        """Decrypt the ``envelope``, verify the signed command in it, and run the command while it is permitted.
 
         Replies and the command's errors are encrypted. If the envelope has no currently valid command for this node,
-        this raises ``CommandError``, which is sent back unencrypted.
+        the error is sent back unencrypted.
         """
-        here = self._node
+        envelope, responder = request.arguments.get("envelope"), request.responder
+        assert isinstance(responder, RemoteResponder)
         try:
             order = open_command(envelope if isinstance(envelope, bytes) else b"", here.key)
             answers = AnswerSealer(order, here.key, here.random_bytes)
         except BadEnvelope as error:
             raise CommandError(ErrorCode.BAD_REQUEST, f"invalid signed command: {error}") from error
+        self._replay_guard = self._replay_guard or ReplayGuard(here.node)
         self._replay_guard.check(order, here.boot_epoch, here.clock.wall_s())
+        responder.seal = lambda item, last: {"sealed": answers.seal(item, last=last)}
+        deployment = self._granted(here, order)
+        operation, caller = OPERATIONS.get(order.operation), Caller.OPERATOR if deployment else Caller.CLUSTER_OPERATOR
+        if operation is None or not operation.handler_for(caller):
+            message = f"unknown operation {order.operation!r} in a signed command"
+            hint = "the agent that received the command may be older than the client"
+            raise CommandError(ErrorCode.BAD_REQUEST, message, hint)
+        self._replay_guard.take(order)
+        here.commands.running.add(responder, OperatorAccess(request.asker, order.operator, deployment))
+        here.counters["orders_taken"] += 1
+        command = Command(operation, order.arguments, responder, request.asker, order.operator)
+        if command.has_flag("follow"):
+            responder.item({})
+        return await here.commands.run(command, caller, deployment)
 
-        def seal(item: Mapping[str, Any], last: bool) -> Mapping[str, Any]:
-            return {"sealed": answers.seal(item, last=last)}
-
-        responder.seal = seal
-        try:
-            run, deployment = self._permitted(order)
-            self._replay_guard.take(order)
-            self._running.add(responder, OperatorAccess(relay, order.operator, deployment))
-            here.counters["orders_taken"] += 1
-            if order.arguments.get("follow") is True:
-                responder.item({})
-            run(Command(order.operation, order.arguments, responder, relay, order.operator))
-        except CommandError as error:
-            responder.fail(error)
-
-    def _permitted(self, order: SignedCommand) -> tuple[ClusterOperation, Deployment | None]:
-        """Return the command's handler and deployment. Raises ``CommandError`` if the operator is not authorized."""
+    def _granted(self, here: CommandedNode, order: SignedCommand) -> Deployment | None:
+        """Return the command's deployment, if it has one. Raises ``CommandError`` if the operator is not authorized."""
         if not order.deployment:
-            return self._permitted_on_cluster(order), None
+            if order.operator not in here.standing.ledger.operators:
+                raise self._refusal(here, order, "the cluster", "")
+            return None
         is_pseudonym = order.deployment.startswith(PSEUDONYM_MARK)
-        deployment = self._lookup.held(self._lookup.id_of(order.deployment) if is_pseudonym else order.deployment)
+        deployment = held(here, here.enrolment.id_of(order.deployment) if is_pseudonym else order.deployment)
         if deployment is None:
             raise not_held()
         if order.operator not in deployment.state.operators:
-            raise self._refusal(order, f"deployment {deployment.name!r}", deployment.name)
-        if order.operation not in SIGNED_ON_DEPLOYMENTS:
-            raise _unknown_operation(order.operation)
-        operation = SIGNED_ON_DEPLOYMENTS[order.operation](self._handlers)
-        return (lambda command: operation(command, deployment)), deployment
+            raise self._refusal(here, order, f"deployment {deployment.name!r}", deployment.name)
+        return deployment
 
-    def _permitted_on_cluster(self, order: SignedCommand) -> ClusterOperation:
-        if order.operator not in self._node.standing.ledger.operators:
-            raise self._refusal(order, "the cluster", "")
-        if order.operation not in SIGNED_ON_CLUSTER:
-            raise _unknown_operation(order.operation)
-        return SIGNED_ON_CLUSTER[order.operation](self._handlers)
-
-    def _refusal(self, order: SignedCommand, what: str, deployment: str) -> CommandError:
-        here, key = self._node, order.operator.hex()
+    def _refusal(self, here: CommandedNode, order: SignedCommand, what: str, deployment: str) -> CommandError:
+        key = order.operator.hex()
         here.counters["orders_refused"] += 1
         if here.clock.now - self._last_event_at >= EVENT_PAUSE_S:
             self._last_event_at = here.clock.now
@@ -108,11 +98,3 @@ class SignedCommands:
         if not deployment:
             hint = f"run '{shell_command('gary grant --cluster {}', key)}' on a node that holds the CA key"
         return CommandError(ErrorCode.REFUSED, f"the key {key} is not authorized for {what}", hint)
-
-
-def _unknown_operation(operation: str) -> CommandError:
-    return CommandError(
-        ErrorCode.BAD_REQUEST,
-        f"unknown operation {operation!r} in a signed command",
-        "the agent that received the command may be older than the client",
-    )

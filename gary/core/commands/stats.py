@@ -7,21 +7,22 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import asdict
-from functools import partial
 from math import isfinite
 from typing import Any
 
+from gary import operations as ops
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
-from gary.core.commands.older_nodes import older_version
+from gary.core.commands.peers import older_version
 from gary.core.commands.status_json import validate_report, with_last_known_names
 from gary.core.deployments.deployment import Deployment
 from gary.core.io_requests import MeasureUsage, UsageSeen
+from gary.core.tasks import Future
 from gary.errors import CommandError
-from gary.identity import DeploymentId, NodeId, Slot, service_of, slot_order
+from gary.identity import NodeId, Slot, service_of, slot_order
+from gary.operations import Operation
 from gary.runtime.base import Container, ContainerState
 
-LOCAL_STATS, LOCAL_HOST_STATS = "local_stats", "local_host_stats"
 STATS_SINCE = (0, 14)
 ANSWER_WAIT_S = 8.0
 """Longer than a measurement can take, so that a slow engine is not mistaken for an unreachable node."""
@@ -35,109 +36,71 @@ _REPORT: Json = {
 }
 
 
-class StatsCommands:
+async def host_stats(here: CommandedNode, command: Command) -> Json:
+    reports = await _reports(here, (*here.cluster.alive, *here.cluster.away()), ops.LOCAL_HOST_STATS, {})
+    return {"hosts": _host_rows(reports, here.cluster.display_name)}
+
+
+async def stats(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+    state, cluster = deployment.state, here.cluster
+    names = with_last_known_names(state, cluster.display_name)
+    promised: dict[NodeId, list[Slot]] = {}
+    for slot, promises in state.active_promises.items():
+        # A dead node's promise stays in the document after another node has taken over.
+        present = [promise for promise in promises if promise.node in cluster.alive]
+        for promise in present or [promise for promise in promises if promise.node not in cluster.left]:
+            promised.setdefault(promise.node, []).append(slot)
+    reports = await _reports(here, promised, ops.LOCAL_STATS, {"deployment": deployment.id})
+    rows = [
+        {**row, "service": service_of(row["slot"]), "node": node, "node_name": names(node)}
+        for node, report in reports.items()
+        for row in _replica_rows(report, promised[node])
+    ]
+    rows.sort(key=lambda row: (slot_order(row["slot"]), row["node_name"]))
+    return {"name": state.name, "replicas": rows, "hosts": _host_rows(reports, names)}
+
+
+async def _reports(
+    here: CommandedNode, nodes: Iterable[NodeId], operation: Operation, arguments: Json
+) -> dict[NodeId, Json]:
+    """Return a report for each node. That of a node which gave none has only ``unavailable``."""
+
+    async def ask(node: NodeId) -> Json:
+        if node not in here.cluster.alive:
+            return {"unavailable": "the node is down"}
+        try:
+            return _checked(await here.tasks.call(node, operation, arguments, ANSWER_WAIT_S))
+        except CommandError as error:
+            version = older_version(here, node, error, STATS_SINCE)
+        reason = f"the node runs Gary {version}, which has no stats" if version else "the node is not responding"
+        return {"unavailable": reason}
+
+    return await here.tasks.all_of({node: ask(node) for node in sorted(set(nodes))})
+
+
+class Measurements:
     """A measurement takes about a second. Requests that arrive meanwhile share it, which bounds the work."""
 
-    def __init__(self, here: CommandedNode) -> None:
-        self._node = here
-        self._waiting: dict[DeploymentId, list[Callable[[Json], None]]] = {}
-        """The callbacks of each measurement in progress. The key is empty for the host alone."""
+    def __init__(self) -> None:
+        self._running: dict[Deployment | None, Future[Json]] = {}
 
-    def local_host_stats(self, command: Command) -> None:
-        self._measure("", command.responder.end)
+    async def report(self, here: CommandedNode, command: Command, deployment: Deployment | None = None) -> Json:
+        """Reply with the load of this host, and of the running containers of ``deployment``."""
+        if deployment not in self._running:
+            self._running[deployment] = here.tasks.start(self._measure(here, deployment))
+        return await here.tasks.shield(self._running[deployment])
 
-    def local_stats(self, command: Command, deployment: Deployment) -> None:
-        self._measure(deployment.id, command.responder.end)
-
-    def host_stats(self, command: Command) -> None:
-        cluster = self._node.cluster
-
-        def answer(reports: Mapping[NodeId, Json]) -> None:
-            command.responder.end({"hosts": _host_rows(reports, cluster.display_name)})
-
-        self._gather((*cluster.alive, *cluster.away()), "", answer)
-
-    def stats(self, command: Command, deployment: Deployment) -> None:
-        state, cluster = deployment.state, self._node.cluster
-        names = with_last_known_names(state, cluster.display_name)
-        promised: dict[NodeId, list[Slot]] = {}
-        for slot, promises in state.active_promises.items():
-            # A dead node's promise stays in the document after another node has taken over.
-            present = [promise for promise in promises if promise.node in cluster.alive]
-            for promise in present or [promise for promise in promises if promise.node not in cluster.left]:
-                promised.setdefault(promise.node, []).append(slot)
-
-        def answer(reports: Mapping[NodeId, Json]) -> None:
-            rows = [
-                {**row, "service": service_of(row["slot"]), "node": node, "node_name": names(node)}
-                for node, report in reports.items()
-                for row in _replica_rows(report, promised[node])
-            ]
-            rows.sort(key=lambda row: (slot_order(row["slot"]), row["node_name"]))
-            command.responder.end({"name": state.name, "replicas": rows, "hosts": _host_rows(reports, names)})
-
-        self._gather(promised, deployment.id, answer)
-
-    def _gather(
-        self, nodes: Iterable[NodeId], deployment: DeploymentId, done: Callable[[Mapping[NodeId, Json]], None]
-    ) -> None:
-        """Call ``done`` with a report for each node. That of a node which gave none has only ``unavailable``."""
-        here, asked = self._node, sorted(set(nodes))
-        reports: dict[NodeId, Json] = {}
-
-        def settle(node: NodeId, report: Json) -> None:
-            reports[node] = report
-            if len(reports) == len(asked):
-                done(reports)
-
-        def failed(node: NodeId, error: CommandError) -> None:
-            version = older_version(here, node, error, STATS_SINCE)
-            reason = f"the node runs Gary {version}, which has no stats" if version else "the node is not responding"
-            settle(node, {"unavailable": reason})
-
-        def answered(node: NodeId, reply: Mapping[str, Any]) -> None:
-            settle(node, _checked(reply))
-
-        if not asked:
-            done(reports)
-        for node in asked:
-            if node == here.node:
-                self._measure(deployment, partial(settle, node))
-            elif node not in here.cluster.alive:
-                settle(node, {"unavailable": "the node is down"})
-            else:
-                here.requests.ask_once(
-                    node,
-                    LOCAL_STATS if deployment else LOCAL_HOST_STATS,
-                    {"deployment": deployment} if deployment else {},
-                    here.clock.now,
-                    timeout_s=ANSWER_WAIT_S,
-                    answered=partial(answered, node),
-                    failed=partial(failed, node),
-                )
-
-    def _measure(self, deployment: DeploymentId, done: Callable[[Json], None]) -> None:
-        """Call ``done`` with this node's report: its host, and the running containers of ``deployment``, if given."""
-        waiting = self._waiting.setdefault(deployment, [])
-        waiting.append(done)
-        if len(waiting) > 1:
-            return
-        engines = self._node.engines
-        containers = engines.containers(deployment) if deployment else []
+    async def _measure(self, here: CommandedNode, deployment: Deployment | None) -> Json:
+        engines = here.engines
+        containers = engines.containers(deployment.id) if deployment else []
         running = [container for container in containers if container.state is ContainerState.RUNNING]
-        trouble = self._engine_trouble(deployment)
-
-        def measured(seen: UsageSeen) -> None:
-            report = {**_report(seen, running), "engine_trouble": trouble}
-            for callback in self._waiting.pop(deployment):
-                callback(report)
-
-        self._node.questions.ask(MeasureUsage(engines.ids_by_runtime(running)), measured)
-
-    def _engine_trouble(self, deployment: DeploymentId) -> str:
-        engines, held = self._node.engines, self._node.deployments.get(deployment)
-        used = set() if held is None else {engines.runtime_for(service) for service in held.state.services.values()}
-        return next((f"the {name} engine is not responding" for name in engines.away() if name in used), "")
+        used = set(map(engines.runtime_for, deployment.state.services.values() if deployment else ()))
+        trouble = next((f"the {name} engine is not responding" for name in engines.away() if name in used), "")
+        try:
+            seen = await here.tasks.io(MeasureUsage(engines.ids_by_runtime(running)))
+        finally:
+            del self._running[deployment]
+        return {**_report(seen, running), "engine_trouble": trouble}
 
 
 def _report(seen: UsageSeen, running: Iterable[Container]) -> Json:
@@ -153,7 +116,7 @@ def _report(seen: UsageSeen, running: Iterable[Container]) -> Json:
 
 
 def _checked(reply: Mapping[str, Any]) -> Json:
-    """Validate the report of another node."""
+    """Validate the report of a node."""
     report = validate_report(reply, _REPORT)
     replicas = report.get("replicas", ())
     if (

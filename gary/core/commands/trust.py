@@ -1,13 +1,17 @@
-"""Handles the cluster trust commands: invite and expel nodes, rotate the root CA, and admit operators."""
+"""Handles the cluster trust commands: invite and expel nodes, rotate the root CA, and admit operators.
+
+Those that change the cluster must be signed, so they need a node with the CA key.
+"""
 
 from __future__ import annotations
 
 from gary.core.certificate_requests import YEARS
-from gary.core.commands.command import Command, Json
+from gary.core.commands.command import Command, Json, failing_as
 from gary.core.commands.deployment_lookup import command_recipients
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import find_node, listed
 from gary.core.commands.replication.node_removal import expulsion_warnings
+from gary.core.tasks import Future, wait_for
 from gary.core.trust import tokens
 from gary.core.trust.credentials import BadCredential, read_key
 from gary.core.trust.invitations import USES_MAX, ClusterInvitation, TooManyInvitations
@@ -17,181 +21,172 @@ from gary.identity import NodeId
 from gary.shell_commands import shell_command
 
 EXPIRES_S_MAX = 365 * 24 * 3600
-OVERLAP_S = 7 * 24 * 3600.0
 OVERLAP_S_MIN, OVERLAP_S_MAX = 60.0, YEARS * 365.25 * 86_400.0
 
 
-class TrustCommands:
-    """Handles trust commands. Those that change the cluster must be signed, so they need a node with the CA key."""
+async def trust(here: CommandedNode, command: Command) -> Json:
+    """Reply with public trust data: this node's certificate status, the root CAs, expelled nodes and operators."""
+    standing = here.standing
+    wall_s, ledger = here.clock.wall_s(), standing.ledger
+    issuer = next((root for root in ledger.trusted(0.0) if root.public == standing.tls.issuer), None)
+    return {
+        "cluster": ledger.cluster.hex(),
+        "vouches": standing.vouches,
+        "certificate": {"root": "" if issuer is None else issuer.name, "present": standing.is_certified},
+        "roots": [root.name for root in ledger.trusted(wall_s)],
+        "trusted_until": [int(until_s) for until_s in ledger.until_s() if until_s > wall_s],
+        "expelled": [_describe_expulsion(here, node) for node in ledger.expulsions],
+        "operators": sorted(key.hex() for key in ledger.operators),
+    }
 
-    def __init__(self, here: CommandedNode) -> None:
-        self._node = here
 
-    def trust(self, command: Command) -> None:
-        """Reply with public trust data: this node's certificate status, the root CAs, expelled nodes and operators."""
-        here, standing = self._node, self._node.standing
-        wall_s, ledger = here.clock.wall_s(), standing.ledger
-        issuer = next((root for root in ledger.trusted(0.0) if root.public == standing.tls.issuer), None)
-        command.responder.end(
-            {
-                "cluster": ledger.cluster.hex(),
-                "vouches": standing.vouches,
-                "certificate": {"root": "" if issuer is None else issuer.name, "present": standing.is_certified},
-                "roots": [root.name for root in ledger.trusted(wall_s)],
-                "trusted_until": [int(until_s) for until_s in ledger.until_s() if until_s > wall_s],
-                "expelled": [self._describe_expulsion(node) for node in ledger.expulsions],
-                "operators": sorted(key.hex() for key in ledger.operators),
-            }
+def _describe_expulsion(here: CommandedNode, node: NodeId) -> Json:
+    ledger, names = here.standing.ledger, here.cluster.display_name
+    statements = ledger.expulsions[node]
+    return {
+        "node": node,
+        "name": statements[0].name,
+        "by": sorted({names(statement.by) for statement in statements}),
+        "at": min(statement.at_s for statement in statements),
+        "opponents": [ledger.expulsions[other][0].name for other in ledger.opponents(node)],
+    }
+
+
+# Invitations
+
+
+async def invite(here: CommandedNode, command: Command) -> Json:
+    require_ca_key(here)
+    uses, lasts_s, issued = command["uses"], command["expires_s"], Future[Token]()
+    for key, most in (("uses", USES_MAX), ("expires_s", EXPIRES_S_MAX)):
+        if not 1 <= command[key] <= most:
+            raise CommandError(ErrorCode.BAD_REQUEST, f"invalid argument {key!r}: expected an integer from 1 to {most}")
+    try:
+        here.trust.invite(uses, int(here.clock.wall_s()) + lasts_s, issued.set, issued.fail, vouches=command["vouch"])
+    except TooManyInvitations as error:
+        hint = "'gary invite --list' shows the invitations, and --revoke revokes one"
+        raise CommandError(ErrorCode.CONFLICT, str(error), hint) from error
+    with failing_as(ErrorCode.INTERNAL, "", "see the agent's log"):
+        token = await issued
+    here.events.tell("invitation", f"issued invitation {token.invitation[:8]} (uses: {uses}, valid for {lasts_s} s)")
+    return {
+        "token": tokens.write(token),
+        "id": token.invitation,
+        "uses": uses,
+        "expires_at": token.expires_s,
+        "address": token.addresses[0],
+    }
+
+
+async def invitations(here: CommandedNode, command: Command) -> Json:
+    return {"invitations": [_describe(here, invitation) for invitation in here.invitations]}
+
+
+def _describe(here: CommandedNode, invitation: ClusterInvitation) -> Json:
+    state = "open" if invitation.is_open(here.clock.wall_s()) else "ended"
+    return {
+        "id": invitation.id,
+        "state": "revoked" if invitation.is_revoked else state,
+        "uses": invitation.uses_max,
+        "admitted": [here.cluster.display_name(node) for node in invitation.admitted],
+        "expires_at": invitation.expires_s,
+    }
+
+
+async def revoke(here: CommandedNode, command: Command) -> Json:
+    wanted = command["invitation"]
+    found = [candidate for candidate in here.invitations if candidate.id.startswith(wanted)]
+    if len(found) != 1:
+        what = "no invitation" if not found else f"more than one invitation ({len(found)})"
+        hint = (
+            "'gary invite --list' shows this node's invitations; only the node that issued an invitation can revoke it"
         )
+        raise CommandError(ErrorCode.NOT_FOUND, f"{what} on this node has an ID that starts with {wanted!r}", hint)
+    [invitation] = found
+    await wait_for(here.trust.revoke, invitation.id)
+    return {"revoked": invitation.id}
 
-    def _describe_expulsion(self, node: NodeId) -> Json:
-        ledger, names = self._node.standing.ledger, self._node.cluster.display_name
-        statements = ledger.expulsions[node]
-        return {
-            "node": node,
-            "name": statements[0].name,
-            "by": sorted({names(statement.by) for statement in statements}),
-            "at": min(statement.at_s for statement in statements),
-            "opponents": [ledger.expulsions[other][0].name for other in ledger.opponents(node)],
-        }
 
-    # Invitations
+# Expulsion
 
-    def invite(self, command: Command) -> None:
-        require_ca_key(self._node)
-        here, responder = self._node, command.responder
-        uses = _integer_argument(command, "uses", 1, USES_MAX, 1)
-        lasts_s = _integer_argument(command, "expires_s", 1, EXPIRES_S_MAX, 3600)
-        vouches = command.arguments.get("vouch") is not False
 
-        def done(token: Token) -> None:
-            here.events.tell(
-                "invitation", f"issued invitation {token.invitation[:8]} (uses: {uses}, valid for {lasts_s} s)"
-            )
-            responder.end(
-                {
-                    "token": tokens.write(token),
-                    "id": token.invitation,
-                    "uses": uses,
-                    "expires_at": token.expires_s,
-                    "address": token.addresses[0],
-                }
-            )
+async def expel(here: CommandedNode, command: Command) -> Json:
+    node = _find_node(here, command["node"])
+    if node == here.node:
+        message = "a node cannot expel itself"
+        raise CommandError(
+            ErrorCode.REFUSED,
+            message,
+            "run 'gary leave' to remove this node from the cluster, or expel it from another node",
+        )
+    require_ca_key(here, but_not=node)
+    known = here.standing.ledger.expulsions.get(node)
+    if known:
+        return {"expelled": node, "name": known[0].name}
+    done: dict[str, object] = {"expelled": node, "name": here.cluster.display_name(node)}
+    if warnings := expulsion_warnings(here, node, command.operator, "gary ps"):
+        done["warnings"] = warnings
+    await wait_for(here.trust.expel, node, command.operator)
+    return done
 
-        def failed(reason: str) -> None:
-            responder.fail(CommandError(ErrorCode.INTERNAL, reason, "see the agent's log"))
 
-        try:
-            here.trust.invite(uses, int(here.clock.wall_s()) + lasts_s, done, failed, vouches=vouches)
-        except TooManyInvitations as error:
-            hint = "'gary invite --list' shows the invitations, and --revoke revokes one"
-            raise CommandError(ErrorCode.CONFLICT, str(error), hint) from error
+async def plan(here: CommandedNode, command: Command) -> Json:
+    """Reply with the warnings of ``expel``. This is not an argument of it, which an older node would ignore."""
+    node = _find_node(here, command["node"])
+    name = here.cluster.display_name(node)
+    warnings = expulsion_warnings(here, node, command.operator, shell_command("gary what-if {}", name))
+    return {"node": node, "name": name, "warnings": warnings}
 
-    def invitations(self, command: Command) -> None:
-        here = self._node
-        command.responder.end({"invitations": [self._describe(invitation) for invitation in here.invitations]})
 
-    def _describe(self, invitation: ClusterInvitation) -> Json:
-        state = "open" if invitation.is_open(self._node.clock.wall_s()) else "ended"
-        return {
-            "id": invitation.id,
-            "state": "revoked" if invitation.is_revoked else state,
-            "uses": invitation.uses_max,
-            "admitted": [self._node.cluster.display_name(node) for node in invitation.admitted],
-            "expires_at": invitation.expires_s,
-        }
+def _find_node(here: CommandedNode, wanted: str) -> NodeId:
+    """Return the known node, alive or not, whose name, ID or ID prefix is ``wanted``."""
+    names = {node: here.enrolment.name_of(node) for node in here.enrolment.peers}
+    names |= {member.node: here.cluster.display_name(member.node) for member in here.swim.members()}
+    names |= {node: statements[0].name for node, statements in here.standing.ledger.expulsions.items()}
+    return find_node(wanted, names)
 
-    def revoke(self, command: Command) -> None:
-        here, wanted = self._node, command.text("invitation")
-        found = [candidate for candidate in here.invitations if candidate.id.startswith(wanted)]
-        if len(found) != 1:
-            what = "no invitation" if not found else f"more than one invitation ({len(found)})"
-            hint = (
-                "'gary invite --list' shows this node's invitations; only the node that issued an invitation can "
-                "revoke it"
-            )
-            raise CommandError(ErrorCode.NOT_FOUND, f"{what} on this node has an ID that starts with {wanted!r}", hint)
-        [invitation] = found
-        self._node.trust.revoke(invitation.id, lambda: command.responder.end({"revoked": invitation.id}))
 
-    # Expulsion
+# Root CA rotation
 
-    def expel(self, command: Command) -> None:
-        node = self._find_node(command.text("node"))
-        if node == self._node.node:
-            message = "a node cannot expel itself"
-            raise CommandError(
-                ErrorCode.REFUSED,
-                message,
-                "run 'gary leave' to remove this node from the cluster, or expel it from another node",
-            )
-        require_ca_key(self._node, but_not=node)
-        known = self._node.standing.ledger.expulsions.get(node)
-        if known:
-            command.responder.end({"expelled": node, "name": known[0].name})
-            return
-        done: dict[str, object] = {"expelled": node, "name": self._node.cluster.display_name(node)}
-        if warnings := expulsion_warnings(self._node, node, command.operator, "gary ps"):
-            done["warnings"] = warnings
-        self._node.trust.expel(node, command.operator, lambda: command.responder.end(done))
 
-    def plan_expulsion(self, command: Command) -> None:
-        """Reply with the warnings of ``expel``. This is not an argument of it, which an older node would ignore."""
-        here, node = self._node, self._find_node(command.text("node"))
-        name = here.cluster.display_name(node)
-        warnings = expulsion_warnings(here, node, command.operator, shell_command("gary what-if {}", name))
-        command.responder.end({"node": node, "name": name, "warnings": warnings})
+async def rotate(here: CommandedNode, command: Command) -> Json:
+    require_ca_key(here)
+    overlap_s, is_urgent = command["overlap_s"], command["urgent"]
+    if not (is_urgent or OVERLAP_S_MIN <= overlap_s <= OVERLAP_S_MAX):
+        message = (
+            f"invalid overlap of {overlap_s:g} s: must be between {OVERLAP_S_MIN:g} s (the time that nodes need "
+            f"to get new certificates) and {YEARS} years (the lifetime of a certificate)"
+        )
+        raise CommandError(
+            ErrorCode.BAD_REQUEST,
+            message,
+            "use a value such as --overlap 1h, or --no-overlap if the CA key was stolen",
+        )
+    away = [m.node for m in here.swim.members() if not m.status.live and m.node not in here.cluster.left]
+    hint = (
+        "nothing was changed; try again when another node with the CA key is reachable, or run 'gary expel' for "
+        "those that are permanently lost"
+    )
+    rotated = Future[None]()
 
-    def _find_node(self, wanted: str) -> NodeId:
-        """Return the known node, alive or not, whose name, ID or ID prefix is ``wanted``."""
-        here = self._node
-        names = {node: here.enrolment.name_of(node) for node in here.enrolment.peers}
-        names |= {member.node: here.cluster.display_name(member.node) for member in here.swim.members()}
-        names |= {node: statements[0].name for node, statements in here.standing.ledger.expulsions.items()}
-        return find_node(wanted, names)
+    def unkept(reason: str) -> None:
+        rotated.fail(CommandError(ErrorCode.UNAVAILABLE, reason, hint))
 
-    # Root CA rotation
+    here.trust.ca_rotation.rotate(overlap_s, rotated.set, rotated.fail, unkept, is_urgent=is_urgent)
+    with failing_as(ErrorCode.INTERNAL, "", "see the agent's log"):
+        await rotated
+    ledger, names = here.standing.ledger, [here.cluster.display_name(node) for node in away]
+    return {"root": ledger.present.name, "until": int(max(ledger.until_s(), default=0.0)), "away": names}
 
-    def rotate(self, command: Command) -> None:
-        require_ca_key(self._node)
-        here, responder, is_urgent = self._node, command.responder, command.has_flag("urgent")
-        given = command.arguments.get("overlap_s", OVERLAP_S)
-        overlap_s = float(given) if isinstance(given, int | float) else OVERLAP_S
-        if not (is_urgent or OVERLAP_S_MIN <= overlap_s <= OVERLAP_S_MAX):
-            message = (
-                f"invalid overlap of {overlap_s:g} s: must be between {OVERLAP_S_MIN:g} s (the time that nodes need "
-                f"to get new certificates) and {YEARS} years (the lifetime of a certificate)"
-            )
-            raise CommandError(
-                ErrorCode.BAD_REQUEST,
-                message,
-                "use a value such as --overlap 1h, or --no-overlap if the CA key was stolen",
-            )
-        away = [m.node for m in here.swim.members() if not m.status.live and m.node not in here.cluster.left]
 
-        def done() -> None:
-            names = [here.cluster.display_name(node) for node in away]
-            until_s = max(here.standing.ledger.until_s(), default=0.0)
-            responder.end({"root": here.standing.ledger.present.name, "until": int(until_s), "away": names})
+# Operators
 
-        def failed(reason: str) -> None:
-            responder.fail(CommandError(ErrorCode.INTERNAL, reason, "see the agent's log"))
 
-        def unkept(reason: str) -> None:
-            hint = (
-                "nothing was changed; try again when another node with the CA key is reachable, or run 'gary "
-                "expel' for those that are permanently lost"
-            )
-            responder.fail(CommandError(ErrorCode.UNAVAILABLE, reason, hint))
-
-        here.trust.ca_rotation.rotate(overlap_s, done, failed, unkept, is_urgent=is_urgent)
-
-    # Operators
-
-    def admit(self, command: Command) -> None:
-        require_ca_key(self._node)
-        key = _key(command)
-        self._node.trust.admit(key, lambda: command.responder.end({"admitted": key.hex()}))
+async def admit(here: CommandedNode, command: Command) -> Json:
+    require_ca_key(here)
+    key = _key(command)
+    await wait_for(here.trust.admit, key)
+    return {"admitted": key.hex()}
 
 
 def require_ca_key(here: CommandedNode, but_not: NodeId = "") -> None:
@@ -217,18 +212,9 @@ def require_ca_key(here: CommandedNode, but_not: NodeId = "") -> None:
     raise CommandError(ErrorCode.ELSEWHERE, message, hint, {"holders": command_recipients(here, ca_key_holders)})
 
 
-def _integer_argument(command: Command, key: str, least: int, most: int, default: int) -> int:
-    value = command.arguments.get(key, default)
-    if not isinstance(value, int) or isinstance(value, bool) or not least <= value <= most:
-        raise CommandError(
-            ErrorCode.BAD_REQUEST, f"invalid argument {key!r}: expected an integer from {least} to {most}"
-        )
-    return value
-
-
 def _key(command: Command) -> bytes:
     """Parse the operator's public key in the command's arguments. Raises ``CommandError`` if it is invalid."""
     try:
-        return read_key(command.text("key"))
+        return read_key(command["key"])
     except BadCredential as error:
         raise CommandError(ErrorCode.BAD_REQUEST, str(error), "the key's owner can print it with 'gary key'") from error

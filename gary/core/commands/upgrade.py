@@ -8,6 +8,7 @@ from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.commands.preconditions import check_not_expelled
+from gary.core.tasks import wait_for
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
 from gossip import Member, Status, Swim
@@ -15,59 +16,52 @@ from gossip import Member, Status, Swim
 OLDER_LISTED_MAX = 8
 
 
-class UpgradeCommands:
-    """Reports and finishes an upgrade of Gary. The user installs the new version on each node.
+async def upgrade(here: CommandedNode, command: Command) -> Json:
+    return _progress(here)
 
-    After ``finish``, no node can be downgraded.
-    """
 
-    def __init__(self, here: CommandedNode) -> None:
-        self._node = here
+async def finish(here: CommandedNode, command: Command) -> Json:
+    """Finish the upgrade, after which no node can be downgraded. Refused while any node runs an older version."""
+    check_not_expelled(here)
+    progress = _progress(here)
+    older = [node for node in progress["nodes"] if not node["is_upgraded"]]
+    if older:
+        message = f"not all nodes are upgraded: {listed([*map(_describe_version, older)], OLDER_LISTED_MAX)}"
+        hint = "upgrade these nodes first; use 'gary expel' for nodes that are permanently lost"
+        raise CommandError(ErrorCode.REFUSED, message, hint)
+    here.settle(formats.READS)
+    await wait_for(here.persist, ())
+    return _progress(here)
 
-    def upgrade(self, command: Command) -> None:
-        command.responder.end(self._progress())
 
-    def finish(self, command: Command) -> None:
-        """Finish the cluster's upgrade. Refused while any node runs an older or unknown version of Gary."""
-        here = self._node
-        check_not_expelled(here)
-        progress = self._progress()
-        older = [node for node in progress["nodes"] if not node["is_upgraded"]]
-        if older:
-            message = f"not all nodes are upgraded: {listed([*map(_describe_version, older)], OLDER_LISTED_MAX)}"
-            hint = "upgrade these nodes first; use 'gary expel' for nodes that are permanently lost"
-            raise CommandError(ErrorCode.REFUSED, message, hint)
-        here.settle(formats.READS)
-        here.persist([], lambda at: command.responder.end(self._progress()))
+def _progress(here: CommandedNode) -> Json:
+    reads = formats_by_node(here.swim, here.cluster)
+    latest = max(reads.values())
+    nodes = [_describe(here, member, reads[member.node]) for member in here.swim.members() if member.node in reads]
+    # Several versions may read the same format.
+    newest = max(_parse_version(node["version"]) for node in nodes)
+    for node in nodes:
+        node["is_upgraded"] = node["format"] == latest and _parse_version(node["version"]) in ((), newest)
+    nodes.sort(key=lambda node: (node["name"], node["node"]))
+    return {
+        "settled": here.upgrade.settled,
+        "format": latest,
+        "has_ended": here.upgrade.settled >= latest,
+        "nodes": nodes,
+    }
 
-    def _progress(self) -> Json:
-        here = self._node
-        reads = formats_by_node(here.swim, here.cluster)
-        latest = max(reads.values())
-        nodes = [self._describe(member, reads[member.node]) for member in here.swim.members() if member.node in reads]
-        # Several versions may read the same format.
-        newest = max(_parse_version(node["version"]) for node in nodes)
-        for node in nodes:
-            node["is_upgraded"] = node["format"] == latest and _parse_version(node["version"]) in ((), newest)
-        nodes.sort(key=lambda node: (node["name"], node["node"]))
-        return {
-            "settled": here.upgrade.settled,
-            "format": latest,
-            "has_ended": here.upgrade.settled >= latest,
-            "nodes": nodes,
-        }
 
-    def _describe(self, member: Member, format: int) -> Json:
-        cluster = self._node.cluster
-        profile = cluster.profile(member.node)
-        return {
-            "node": member.node,
-            "name": cluster.display_name(member.node),
-            "status": member.status.value,
-            "version": "" if profile is None else profile.version,
-            "format": format,
-            "self": member.node == self._node.node,
-        }
+def _describe(here: CommandedNode, member: Member, format: int) -> Json:
+    cluster = here.cluster
+    profile = cluster.profile(member.node)
+    return {
+        "node": member.node,
+        "name": cluster.display_name(member.node),
+        "status": member.status.value,
+        "version": "" if profile is None else profile.version,
+        "format": format,
+        "self": member.node == here.node,
+    }
 
 
 def formats_by_node(swim: Swim, cluster: Cluster) -> dict[NodeId, int]:

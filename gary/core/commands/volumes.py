@@ -4,97 +4,87 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from gary.core.commands.command import Command, Json
+from gary.core.commands.command import Command, Json, failing_as
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.replication.stores import is_store_name, list_stores, remove_store
 from gary.core.commands.volume_names import names_of
 from gary.core.deployments.data.home_nodes import home_of
 from gary.core.deployments.documents.state import State
-from gary.core.io_requests import VolumesSeen
+from gary.core.io_requests import RemoveVolume, VolumesSeen
 from gary.errors import CommandError, ErrorCode
 from gary.identity import DeploymentId, NodeId, Slot
 from gary.runtime.base import Volume
 from gary.shell_commands import shell_command
 
 
-class VolumeCommands:
-    def __init__(self, here: CommandedNode) -> None:
-        self._node = here
+async def volumes(here: CommandedNode, command: Command) -> Json:
+    seen = await here.volumes.look(with_sizes=command["sizes"])
+    return {
+        "volumes": [row for _, row in _rows(here, seen)],
+        "failures": dict(seen.failures),
+        **await list_stores(here),
+    }
 
-    def volumes(self, command: Command) -> None:
-        def answer(seen: VolumesSeen) -> None:
-            rows = [row for _, row in self._rows(seen)]
-            volumes = {"volumes": rows, "failures": dict(seen.failures)}
-            list_stores(self._node, lambda stores: command.responder.end(volumes | stores))
 
-        self._node.volumes.look(answer, with_sizes=command.has_flag("sizes"))
+async def remove(here: CommandedNode, command: Command) -> Json:
+    name = command["volume"]
+    await (remove_store if is_store_name(name) else _remove_volume)(here, name)
+    return {"removed": name}
 
-    def remove(self, command: Command) -> None:
-        name = command.text("volume")
-        if is_store_name(name):
-            remove_store(self._node, command, name)
-            return
 
-        def seen(seen: VolumesSeen) -> None:
-            found = next(((volume, row) for volume, row in self._rows(seen) if volume.name == name), None)
-            if found is None:
-                away = "".join(f"; the {runtime} engine is not responding" for runtime in seen.failures)
-                hint = "'gary volumes' lists the volumes that Gary manages"
-                command.responder.fail(CommandError(ErrorCode.NOT_FOUND, f"no such volume {name!r}{away}", hint))
-                return
-            volume, row = found
-            if row["needed_by"]:
-                slot = f"{row['deployment']}/{row['needed_by'][0]}"
-                message = f"cannot remove volume {name}: it has the data of replica {slot}"
-                remove = shell_command("gary remove {}", row["deployment"])
-                hint = f"if the data is no longer needed, remove the application first: '{remove}'"
-                command.responder.fail(CommandError(ErrorCode.CONFLICT, message, hint))
-                return
-            self._node.volumes.remove(row["runtime"], name, lambda reason: self._removed(command, volume, reason))
+async def _remove_volume(here: CommandedNode, name: str) -> None:
+    seen = await here.volumes.look()
+    found = next(((volume, row) for volume, row in _rows(here, seen) if volume.name == name), None)
+    if found is None:
+        away = "".join(f"; the {runtime} engine is not responding" for runtime in seen.failures)
+        hint = "'gary volumes' lists the volumes that Gary manages"
+        raise CommandError(ErrorCode.NOT_FOUND, f"no such volume {name!r}{away}", hint)
+    volume, row = found
+    if row["needed_by"]:
+        message = f"cannot remove volume {name}: it has the data of replica {row['deployment']}/{row['needed_by'][0]}"
+        remove = shell_command("gary remove {}", row["deployment"])
+        hint = f"if the data is no longer needed, remove the application first: '{remove}'"
+        raise CommandError(ErrorCode.CONFLICT, message, hint)
+    with failing_as(ErrorCode.CONFLICT, f"cannot remove volume {name}: "):
+        await here.tasks.io(RemoveVolume(row["runtime"], name))
+    here.volume_is_gone(_deployment_of(here, volume), volume.application, name)
 
-        self._node.volumes.look(seen)
 
-    def _removed(self, command: Command, volume: Volume, reason: str) -> None:
-        if reason:
-            command.responder.fail(CommandError(ErrorCode.CONFLICT, f"cannot remove volume {volume.name}: {reason}"))
-            return
-        self._node.volume_is_gone(self._deployment_of(volume), volume.application, volume.name)
-        command.responder.end({"removed": volume.name})
+def _rows(here: CommandedNode, seen: VolumesSeen) -> Iterable[tuple[Volume, Json]]:
+    """Yield each volume that Gary created, with its table row. Other volumes on the same engine are skipped."""
+    for runtime, volumes in sorted(seen.found.items()):
+        for volume in volumes:
+            if volume.is_garys and (volume.labels is not None or _is_known(here, volume)):
+                yield volume, _row(here, runtime, volume)
 
-    def _rows(self, seen: VolumesSeen) -> Iterable[tuple[Volume, Json]]:
-        """Yield each volume that Gary created, with its table row. Other volumes on the same engine are skipped."""
-        for runtime, volumes in sorted(seen.found.items()):
-            for volume in volumes:
-                if volume.is_garys and (volume.labels is not None or self._is_known(volume)):
-                    yield volume, self._row(runtime, volume)
 
-    def _is_known(self, volume: Volume) -> bool:
-        """Whether a deployment has used this unlabelled volume on this host. A matching name is not enough."""
-        id = self._deployment_of(volume)
-        deployment = self._node.deployments.get(id)
-        homes = self._node.retained_data.of(id) if deployment is None else deployment.state.homes
-        mounts = (
-            () if deployment is None else (m for service in deployment.state.services.values() for m in service.mounts)
-        )
-        sources = {source for home in homes for source in home.sources} | {mount.source for mount in mounts}
-        return volume.name in names_of(sources, volume.application)
+def _is_known(here: CommandedNode, volume: Volume) -> bool:
+    """Whether a deployment has used this unlabelled volume on this host. A matching name is not enough."""
+    id = _deployment_of(here, volume)
+    deployment = here.deployments.get(id)
+    homes = here.retained_data.of(id) if deployment is None else deployment.state.homes
+    mounts = () if deployment is None else (m for service in deployment.state.services.values() for m in service.mounts)
+    sources = {source for home in homes for source in home.sources} | {mount.source for mount in mounts}
+    return volume.name in names_of(sources, volume.application)
 
-    def _row(self, runtime: str, volume: Volume) -> Json:
-        deployment = self._node.deployments.get(self._deployment_of(volume))
-        return {
-            "name": volume.name,
-            "runtime": runtime,
-            "size_bytes": volume.size_bytes,
-            "deployment": volume.application or ("" if deployment is None else deployment.name),
-            "slot": "" if volume.labels is None else volume.labels.slot,
-            "target": volume.target,
-            "anonymous": volume.is_anonymous,
-            "in_use": volume.in_use,
-            "needed_by": [] if deployment is None else slots_needing(deployment.state, self._node.node, volume),
-        }
 
-    def _deployment_of(self, volume: Volume) -> DeploymentId:
-        return self._node.enrolment.id_of(volume.application) if volume.labels is None else volume.labels.deployment
+def _row(here: CommandedNode, runtime: str, volume: Volume) -> Json:
+    deployment = here.deployments.get(_deployment_of(here, volume))
+    return {
+        "name": volume.name,
+        "runtime": runtime,
+        "size_bytes": volume.size_bytes,
+        "deployment": volume.application or ("" if deployment is None else deployment.name),
+        "slot": "" if volume.labels is None else volume.labels.slot,
+        "target": volume.target,
+        "anonymous": volume.is_anonymous,
+        "in_use": volume.in_use,
+        "needed_by": [] if deployment is None else slots_needing(deployment.state, here.node, volume),
+    }
+
+
+def _deployment_of(here: CommandedNode, volume: Volume) -> DeploymentId:
+    return here.enrolment.id_of(volume.application) if volume.labels is None else volume.labels.deployment
 
 
 def slots_needing(state: State, node: NodeId, volume: Volume) -> list[Slot]:

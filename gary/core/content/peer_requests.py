@@ -10,15 +10,15 @@ from enum import StrEnum
 from functools import partial
 from typing import Any
 
+from gary import operations as ops
 from gary.core.content.artifacts import copy_candidates
 from gary.core.content.node_interface import ContentNode
 from gary.core.deployments.deployment import Deployment
 from gary.identity import NodeId
+from gary.operations import Operation
 from gary.transfer.base import Source, Ticket
 from gossip import Member
 
-HOLDINGS = "content_holdings"
-TICKET = "content_ticket"
 HOLDINGS_WAIT_S = 2.5
 TICKET_WAIT_S = 6.0
 """This includes time for the peer to start its transfer worker."""
@@ -74,7 +74,9 @@ class PeerRequests:
             answered(node, {})
 
         for node in nodes:
-            self._ask(node, HOLDINGS, asked, HOLDINGS_WAIT_S, partial(answered, node), partial(failed, node))
+            self._ask(
+                node, ops.CONTENT_HOLDINGS, asked, HOLDINGS_WAIT_S, partial(answered, node), partial(failed, node)
+            )
         if not nodes:
             heard(answers, True)
 
@@ -96,12 +98,14 @@ class PeerRequests:
             else:
                 given(source, after if after != self._node.node and after in self._deployment.state.holders else "")
 
-        self._ask(node, TICKET, {"key": key}, TICKET_WAIT_S, answered, lambda reason: failed(f"{name}: {reason}"))
+        self._ask(
+            node, ops.CONTENT_TICKET, {"key": key}, TICKET_WAIT_S, answered, lambda reason: failed(f"{name}: {reason}")
+        )
 
     def _ask(
         self,
         node: NodeId,
-        operation: str,
+        operation: Operation,
         arguments: Mapping[str, Any],
         wait_s: float,
         answered: Callable[[Mapping[str, Any]], None],

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
-from dataclasses import replace
+from collections.abc import Iterable
 from typing import NamedTuple
 
-from gary.core.content.io_requests import IssueTicket, RevokeTickets
+from gary.core.content.io_requests import RevokeTickets
 from gary.core.content.node_interface import ContentNode
 from gary.identity import DeploymentId, NodeId
-from gary.transfer.base import Ticket
 
 
 class TicketOwner(NamedTuple):
@@ -33,11 +31,6 @@ class Tickets:
     def __init__(self, here: ContentNode) -> None:
         self._node = here
         self._owners: dict[DeploymentId, set[TicketOwner]] = {}
-
-    def issue(
-        self, request: IssueTicket, owner: TicketOwner, issued: Callable[[Ticket], None], failed: Callable[[str], None]
-    ) -> None:
-        self._node.questions.ask(replace(request, owner=self.register(request.deployment, owner)), issued, failed)
 
     def register(self, deployment: DeploymentId, owner: TicketOwner) -> str:
         """Remember that ``owner`` is about to get a ticket, and return the name under which to issue it."""

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
-from typing import Any
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from functools import partial
 
 from gary import formats
+from gary import operations as ops
 from gary.core.data_requests import FindData
 from gary.core.deployments.data.data_mounts import data_group, data_mounts, data_without_writer, omitted_mounts
 from gary.core.deployments.data.data_moves import digest_of, obstacle, refusal_to_receive, services_of
@@ -18,11 +19,11 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.data_affinity import are_counterparts
 from gary.core.moves.node_interface import REQUEST_TIMEOUT_S, MovingNode, owner_of
-from gary.data.base import DataKind, FoundData
+from gary.core.tasks import Future, TaskFailed, TimedOut
+from gary.data.base import DataKind
 from gary.errors import CommandError, ErrorCode
 from gary.identity import DeploymentId, NodeId, Slot, rendezvous
 
-DATA_CAPACITY = "data_capacity"
 REPLY_S = 5.0
 """After this long, the client is told that planning continues, and asks again."""
 PLAN_S = 30.0
@@ -33,14 +34,7 @@ REASONS_SHOWN_MAX = 5
 MOUNTS_MAX = 256
 _STATUS_HINT = "nothing was moved; 'gary status' shows the state of each replica"
 
-Outcome = DataMove | CommandError
 _Key = tuple[DeploymentId, Slot, NodeId]
-
-
-@dataclass(eq=False)
-class _Plan:
-    outcome: Outcome | None = None
-    waiting: list[Callable[[Outcome | None], None]] = field(default_factory=list)
 
 
 class Planner:
@@ -48,102 +42,69 @@ class Planner:
 
     def __init__(self, here: MovingNode) -> None:
         self._node = here
-        self._plans: dict[_Key, _Plan] = {}
+        self._plans: dict[_Key, Future[DataMove]] = {}
 
-    def plan(self, deployment: Deployment, slot: Slot, to: NodeId, done: Callable[[Outcome | None], None]) -> None:
-        """Pass the plan for moving ``slot`` to ``done``, or None if it is not ready yet. An empty ``to`` is any node.
+    async def plan(self, deployment: Deployment, slot: Slot, to: NodeId) -> DataMove | None:
+        """Return the plan for moving ``slot``, or None if it is not ready yet. An empty ``to`` is any node.
 
         The planned move has no ID. Raises ``CommandError``.
         """
-        key, move = (deployment.id, slot, to), _checked_move(deployment, self._node.node, slot)
-        if key not in self._plans and len(self._plans) >= PLANS_MAX:
-            raise CommandError(ErrorCode.UNAVAILABLE, "too many moves are being planned", "try again in a minute")
-        is_new = key not in self._plans
-        plan = self._plans.setdefault(key, _Plan())
-        plan.waiting.append(done)
+        tasks, key, move = self._node.tasks, (deployment.id, slot, to), _checked_move(deployment, self._node.node, slot)
+        if (plan := self._plans.get(key)) is None:
+            if len(self._plans) >= PLANS_MAX:
+                raise CommandError(ErrorCode.UNAVAILABLE, "too many moves are being planned", "try again in a minute")
+            plan = self._plans[key] = tasks.start(self._measure(deployment, move, to))
+            plan.listen(lambda: tasks.sleep(PLAN_S).listen(partial(self._forget, key, plan)))
+        try:
+            return await tasks.timeout(tasks.shield(plan), REPLY_S)
+        except TimedOut:
+            return None
+        finally:
+            self._forget(key, plan)
 
-        def reply_for_now(now: float) -> None:
-            if done in plan.waiting:
-                plan.waiting.remove(done)
-                done(None)
+    def _forget(self, key: _Key, plan: Future[DataMove]) -> None:
+        if plan.is_done and self._plans.get(key) is plan:
+            del self._plans[key]
 
-        self._node.clock.after(REPLY_S, reply_for_now)
-        if is_new:
-            self._measure(deployment, move, to, lambda outcome: self._finish(key, plan, outcome))
-        elif plan.outcome is not None:
-            self._finish(key, plan, plan.outcome)
+    async def _measure(self, deployment: Deployment, move: DataMove, to: NodeId) -> DataMove:
+        request = FindData(owner_of(self._node, deployment, move.slots), data_mounts(deployment.state, move.slots))
+        try:
+            data = await self._node.tasks.io(request)
+        except TaskFailed as error:
+            raise _refused(move, error.message) from error
+        if not data:
+            hint = "a placement constraint in the Compose file chooses the nodes of a stateless service"
+            raise CommandError(ErrorCode.REFUSED, f"cannot move {move.slots[0]}: it has no data", hint)
+        if len(data) > MOUNTS_MAX:
+            raise _refused(move, f"it has more than {MOUNTS_MAX} volumes and writable paths")
+        return await self._choose(deployment, replace(move, data=data), to)
 
-    def _finish(self, key: _Key, plan: _Plan, outcome: Outcome) -> None:
-        def forget(now: float = 0.0) -> None:
-            if self._plans.get(key) is plan:
-                del self._plans[key]
-
-        plan.outcome, waiting, plan.waiting = outcome, plan.waiting, []
-        if waiting:
-            forget()
-        else:
-            self._node.clock.after(PLAN_S, forget)
-        for done in waiting:
-            done(outcome)
-
-    def _measure(self, deployment: Deployment, move: DataMove, to: NodeId, done: Callable[[Outcome], None]) -> None:
-        here, state = self._node, deployment.state
-
-        def measured(data: tuple[FoundData, ...]) -> None:
-            if not data:
-                hint = "a placement constraint in the Compose file chooses the nodes of a stateless service"
-                done(CommandError(ErrorCode.REFUSED, f"cannot move {move.slots[0]}: it has no data", hint))
-            elif len(data) > MOUNTS_MAX:
-                done(_refused(move, f"it has more than {MOUNTS_MAX} volumes and writable paths"))
-            else:
-                self._choose(deployment, replace(move, data=data), to, done)
-
-        request = FindData(owner_of(here, deployment, move.slots), data_mounts(state, move.slots))
-        here.questions.ask(request, measured, lambda reason: done(_refused(move, reason)))
-
-    def _choose(self, deployment: Deployment, move: DataMove, to: NodeId, done: Callable[[Outcome], None]) -> None:
+    async def _choose(self, deployment: Deployment, move: DataMove, to: NodeId) -> DataMove:
         """Ask the suitable nodes, the best first, until one has the programs and the space for the copy."""
         here, state = self._node, deployment.state
         refusals = {node: self._refusal(state, move, node) for node in sorted(here.cluster.alive) if to in ("", node)}
         refusals.pop(here.node, None)
         suitable = [node for node, reason in refusals.items() if not reason]
         free = {node: room.free_containers for node in suitable if (room := here.cluster.advertised(node))}
-        pending = ranked_targets(state, move.slots, free)[:TARGETS_ASKED_MAX]
         size_bytes = sum(found.size_bytes for found in move.data if found.mount.kind is not DataKind.PATH)
+        for node in ranked_targets(state, move.slots, free)[:TARGETS_ASKED_MAX]:
+            refusals[node] = await self._lack_of_space(node, size_bytes)
+            if not refusals[node]:
+                return replace(move, target=node)
+        raise self._no_target(move, refusals)
 
-        def ask_next() -> None:
-            if not pending:
-                done(self._no_target(move, refusals))
-                return
-            here.requests.ask_once(
-                pending[0],
-                DATA_CAPACITY,
-                {},
-                here.clock.now,
-                timeout_s=REQUEST_TIMEOUT_S,
-                answered=heard,
-                failed=failed,
-            )
-
-        def heard(response: Mapping[str, Any]) -> None:
-            match response:
-                case {"free_bytes": int(free_bytes)} if free_bytes >= size_bytes:
-                    done(replace(move, target=pending[0]))
-                case {"free_bytes": int(free_bytes)}:
-                    skip(f"the volumes need {size_bytes / 1e6:,.0f} MB, but {max(0, free_bytes) / 1e6:,.0f} MB is free")
-                case _:
-                    skip("it sent an invalid reply")
-
-        def failed(error: CommandError) -> None:
-            skip(
+    async def _lack_of_space(self, node: NodeId, size_bytes: int) -> str:
+        try:
+            free = (await self._node.tasks.call(node, ops.DATA_CAPACITY, {}, REQUEST_TIMEOUT_S)).get("free_bytes")
+        except CommandError as error:
+            return (
                 "its Gary version cannot receive data; upgrade it" if error.code is ErrorCode.REFUSED else error.message
             )
-
-        def skip(reason: str) -> None:
-            refusals[pending.pop(0)] = reason
-            ask_next()
-
-        ask_next()
+        if not isinstance(free, int):
+            return "it sent an invalid reply"
+        if free < size_bytes:
+            return f"the volumes need {size_bytes / 1e6:,.0f} MB, but {max(0, free) / 1e6:,.0f} MB is free"
+        return ""
 
     def _refusal(self, state: State, move: DataMove, node: NodeId) -> str:
         room = self._node.cluster.advertised(node)

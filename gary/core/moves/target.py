@@ -7,6 +7,7 @@ from dataclasses import replace
 from enum import Enum, auto
 from typing import Any
 
+from gary import operations as ops
 from gary.core.content.peer_requests import source_in
 from gary.core.data_requests import CopyData, PrepareCopy, SwitchToCopy
 from gary.core.deployments.containers.final_exits import inherit_completion
@@ -30,7 +31,6 @@ from gary.core.deployments.networks.attachments import reason_to_decline
 from gary.core.moves.node_interface import REQUEST_TIMEOUT_S, MovingNode, owner_of
 from gary.spec import Service
 
-DATA_TICKET = "data_ticket"
 RETRIES_S = (1.0, 2.0, 4.0, 8.0, 15.0)
 """The pauses between the attempts of a step while the slots still run."""
 FINAL_RETRIES_S = (1.0, 2.0)
@@ -184,7 +184,7 @@ class Receiver:
         self._is_busy = True
         here.requests.ask_once(
             move.source,
-            DATA_TICKET,
+            ops.DATA_TICKET,
             {"deployment": self.deployment.id, "move": move.id, "final": is_final},
             here.clock.now,
             timeout_s=REQUEST_TIMEOUT_S,

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from gary.core.replication.node_interface import CHECK_REPLICATION
+from gary import operations as ops
 from gary.core.replication.participant import Participant
 from gary.identity import NodeId
 from gossip.backoff import Backoff
@@ -69,7 +69,7 @@ class DeclinedNodes:
             answered = partial(self._answered, self._failures[node])
             # Without an answer, the pause runs its course.
             here.requests.ask_once(
-                node, CHECK_REPLICATION, {}, group.now, timeout_s=POLL_S, answered=answered, failed=lambda _: None
+                node, ops.CHECK_REPLICATION, {}, group.now, timeout_s=POLL_S, answered=answered, failed=lambda _: None
             )
 
     def _answered(self, failure: _Failure, answer: Mapping[str, Any]) -> None:

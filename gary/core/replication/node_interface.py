@@ -10,9 +10,6 @@ from gary.core.moves.node_interface import MovingNode
 from gary.core.write_queue import After, WriteQueue
 from gary.storage.base import Write
 
-CHECK_REPLICATION = "check_replication"
-SNAPSHOT_TICKET = "snapshot_ticket"
-
 
 class ReplicatingNode(MovingNode, Protocol):
     host_checks: EngineChecks

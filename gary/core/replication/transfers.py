@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
+from gary import operations as ops
 from gary.core.content.peer_requests import source_in
 from gary.core.failover.protocol import Position
 from gary.core.failover.records import Kind, name_of
 from gary.core.moves.node_interface import REQUEST_TIMEOUT_S
-from gary.core.replication.node_interface import SNAPSHOT_TICKET
 from gary.core.replication.participant import Participant
 from gary.core.snapshot_requests import OfferSnapshot, PullSnapshot
 from gary.data.snapshots import PulledSnapshot
@@ -80,7 +80,7 @@ class Transfers:
         store.running = PullSnapshot
         here.requests.ask_once(
             source,
-            SNAPSHOT_TICKET,
+            ops.SNAPSHOT_TICKET,
             {"deployment": group.deployment.id, "group": group.id, "name": name_of(position), "held": held},
             group.now,
             timeout_s=REQUEST_TIMEOUT_S,

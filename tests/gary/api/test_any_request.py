@@ -18,11 +18,11 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from gary.api.connections import Limits
-from gary.api.routes import ROUTES
 from gary.api.server import STATUS
 from tests.examples import examples
 from tests.gary.agent_double import AgentDouble, PreparedCommands
 from tests.gary.api.raw_client import RawClient
+from tests.routes import ROUTES
 
 CORPUS = sorted((Path(__file__).parent / "corpus").glob("*.http"))
 STATUSES = {200, 403, 408, 413, 417, 431, *STATUS.values()} - {STATUS[code] for code in STATUS if code == "internal"}
@@ -123,9 +123,11 @@ def _structured(draw: Any) -> bytes:
     path = route.path
     for part in ("{app}", "{node}", "{invitation}"):
         path = path.replace(part, draw(_SEGMENT)) if part in path else path
-    names = [field.name for field in (*route.query, *route.body)] or ["x"]
+    names = [field.name for field in (*route.fields_in("query"), *route.fields_in("body"))] or ["x"]
     query = "&".join(f"{name}={draw(_SEGMENT)}" for name in draw(st.lists(st.sampled_from(names), max_size=2)))
-    value = draw(st.dictionaries(st.sampled_from(names), _JSON, max_size=3) | _JSON) if route.body else None
+    value = (
+        draw(st.dictionaries(st.sampled_from(names), _JSON, max_size=3) | _JSON) if route.fields_in("body") else None
+    )
     body = b"" if value is None else json.dumps(value).encode()
     length = len(body) + draw(st.sampled_from([0, 0, 0, 0, -1, 1]))
     framing = draw(st.sampled_from([b"Content-Length: %d" % length, b"Transfer-Encoding: chunked", b""]))
@@ -141,4 +143,4 @@ def _structured(draw: Any) -> bytes:
 def test_any_request_for_a_route_gets_a_result_or_an_error(agents: dict[bool, AgentDouble], sent: bytes) -> None:
     status, operations = _send_and_check(agents[True], sent)
     assert status in STATUSES
-    assert set(operations) <= {route.op for route in ROUTES}
+    assert set(operations) <= {route.name for route in ROUTES}

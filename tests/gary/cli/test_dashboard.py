@@ -18,6 +18,7 @@ from urllib.parse import urlsplit
 import pytest
 from selenium.webdriver import ActionChains, Keys
 
+from gary import operations as ops
 from gary.cli.client import Client
 from gary.cli.demo.cluster import DemoCluster
 from gary.cli.demo.engines import choose
@@ -122,7 +123,9 @@ def single():
         )
         for number in "12":
             spec = to_json(Spec("shop", (web,)))
-            agent.client.call("deploy", spec=json.loads(json.dumps(spec).replace(f"{CANARY}-1", f"{CANARY}-{number}")))
+            agent.client.call(
+                ops.DEPLOY, spec=json.loads(json.dumps(spec).replace(f"{CANARY}-1", f"{CANARY}-{number}"))
+            )
         socket = str(agent.client.socket_path)
         with gary("--socket", socket, "dashboard", "--json", GARY_OPERATOR_KEY=str(agent.key_file)) as dashboard:
             yield Single(agent, json.loads(read_until(dashboard, r"\{.*"))["url"])
@@ -202,7 +205,7 @@ def test_data_is_marked_stale_while_the_agent_is_down_and_its_events_survive(sin
     agent: Client = single.agent.client
     browser.driver.get(f"{single.url}#/app/shop")
     browser.wait_for("healthy", "[aria-label=Events]")
-    before = list(agent.stream("events", app="shop"))
+    before = list(agent.stream(ops.EVENTS, app="shop"))
     single.agent.process.send_signal(signal.SIGTERM)
     single.agent.process.wait(30)
     browser.wait_for("Stale: this page has data from", "[role=alert]")
@@ -210,4 +213,4 @@ def test_data_is_marked_stale_while_the_agent_is_down_and_its_events_survive(sin
     with single.agent.log.open("ab") as log:
         single.agent.process = subprocess.Popen(single.agent.process.args, stdout=log, stderr=log)
     browser.wait_until(lambda: not browser.text("[role=alert]"))
-    assert list(agent.stream("events", app="shop"))[: len(before)] == before
+    assert list(agent.stream(ops.EVENTS, app="shop"))[: len(before)] == before

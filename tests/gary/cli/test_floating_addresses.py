@@ -8,6 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from gary import operations as ops
 from gary.cli.client import Client
 from gary.cli.dashboard import losses
 from gary.cli.dashboard.application import application_page
@@ -62,14 +63,14 @@ class Shop(Client):
             return iter(list(self.cluster.operator(self.cluster.live()[-1]).command(operation, given)))
 
     def plan(self, *services, dry_run=True):
-        return self.call("deploy", spec=to_json(Spec("shop", services)), dry_run=dry_run)
+        return self.call(ops.DEPLOY, spec=to_json(Spec("shop", services)), dry_run=dry_run)
 
     def deploy_and_wait(self, *services):
         generation, cluster = self.plan(*services, dry_run=False)["generation"], self.cluster
         return wait_until_converged(self, "shop", generation, 120.0, clock=lambda: cluster.clock.now, sleep=cluster.run)
 
     def status(self):
-        return self.call("status", app="shop")
+        return self.call(ops.STATUS, app="shop")
 
     def holder(self):
         return self.cluster.lan.reached(IP)
@@ -96,7 +97,7 @@ def text(renderable):
 
 def test_status_endpoints_and_the_dashboard_name_the_host_that_clients_reach():
     shop = Shop(replace(WEB, replicas=2))
-    status, endpoints, holder = shop.status(), shop.call("endpoints", app="shop"), shop.holder()
+    status, endpoints, holder = shop.status(), shop.call(ops.ENDPOINTS, app="shop"), shop.holder()
     row = {"address": IP, "services": ["web"], "ports": [{"service": "web", "port": 8080, "protocol": "tcp"}]}
     row |= {"node": holder.node, "node_name": holder.name, "claim": None, "problem": None}
     assert status["addresses"] == endpoints["addresses"] == [row]
@@ -110,7 +111,7 @@ def test_a_deploy_ends_with_the_floating_address_in_place_of_the_hosts_own():
     admin = Port(81, host=8081, host_ip="127.0.0.1")
     shop = Shop(replace(WEB, ports=(HTTP, admin)), replace(INGRESS, name="dns", ingress=(Port(53, "udp", 53),)))
     status, holder = shop.status(), shop.holder().name
-    assert sorted(address_lines(status, shop.call("endpoints", app="shop"))) == [
+    assert sorted(address_lines(status, shop.call(ops.ENDPOINTS, app="shop"))) == [
         f"dns at {IP}:53/udp, held by {holder}",
         f"web at {IP}:8080, held by {holder}",
         f"web/1 on {holder} at 127.0.0.1:8081",
@@ -126,9 +127,9 @@ def test_a_claim_command_is_not_shown_as_a_service_without_replicas():
     assert any(line.startswith("dns claim command - nsupdate") for line in lines)
     assert f"{NAME} {shop.cluster.provider.records[NAME].name} web 8080/tcp dns" in lines
     assert "dns claim command nsupdate" in shop.page(application_page, "shop", "")
-    shop.call("stop", app="shop", services=["web"])
+    shop.call(ops.STOP, app="shop", services=["web"])
     shop.cluster.run(15.0)
-    assert text(ps_table(shop.call("ps")))[-1].startswith("shop stopped 0/0 1 ")
+    assert text(ps_table(shop.call(ops.PS)))[-1].startswith("shop stopped 0/0 1 ")
 
 
 def test_a_deploy_waits_for_a_slow_claim_command(capsys):
@@ -151,7 +152,7 @@ def test_a_deploy_fails_with_the_output_of_a_failing_claim_command_and_doctor_re
     (row,) = shop.status()["addresses"]
     assert (row["node"], row["claim"]) == (None, "dns")
     assert row["problem"].endswith("exited with code 1")
-    assert {each.verdict for each in application_findings(shop.call("ps")["deployments"])} == {Severity.PROBLEM}
+    assert {each.verdict for each in application_findings(shop.call(ops.PS)["deployments"])} == {Severity.PROBLEM}
 
 
 def test_a_deploy_fails_if_every_node_declines_the_address_of_ingress_ports():
@@ -159,7 +160,7 @@ def test_a_deploy_fails_if_every_node_declines_the_address_of_ingress_ports():
     with pytest.raises(NotConverged, match=f"no node can hold {IP}: the node declines addresses"):
         shop.deploy_and_wait(INGRESS)
     assert f"{IP} none web 8080/tcp" in text(status_page(shop.status()))
-    assert "n0, n1, n2: declines addresses" in text(nodes_table(shop.call("nodes")))
+    assert "n0, n1, n2: declines addresses" in text(nodes_table(shop.call(ops.NODES)))
 
 
 def test_a_deploy_advises_an_address_only_where_one_would_keep_clients_served():

@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 from typer.main import get_command
 
+from gary import operations as ops
 from gary.cli.app import app
 from gary.cli.client import Client
 from gary.cli.exit_codes import AgentUnreachable
@@ -176,7 +177,7 @@ def test_values_enter_suggested_commands_only_through_shell_command() -> None:
 
 def _hint_without_agent(socket: Path) -> str:
     with pytest.raises(AgentUnreachable) as raised:
-        Client(socket, socket.with_name("key")).call("nodes")
+        Client(socket, socket.with_name("key")).call(ops.NODES)
     return raised.value.hint
 
 

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from gary import operations as ops
 from gary.cli.client import Client, UnixConnection
 from gary.cli.exit_codes import AgentUnreachable
 from gary.config import nearest_socket
@@ -142,7 +143,7 @@ def test_an_agent_socket_without_permission_is_found_and_named_in_the_error(
     monkeypatch.setattr(UnixConnection, "connect", refuse)
     assert nearest_socket(tmp_path / "own" / "agent.sock", forbidden) == forbidden
     with pytest.raises(AgentUnreachable, match=r"permission denied for .* which belongs to") as caught:
-        Client(forbidden, tmp_path / "key").call("ps")
+        Client(forbidden, tmp_path / "key").call(ops.PS)
     assert "sudo" in caught.value.hint
 
 

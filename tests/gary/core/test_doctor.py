@@ -6,17 +6,18 @@ import json
 import re
 import socket
 import subprocess
-from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from pathlib import Path
-from typing import Any, cast
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from typer.testing import CliRunner, Result
 
+from gary import operations as ops
 from gary.cli.app import app
 from gary.cli.demo.cluster import free_ports
 from gary.core.commands.command import Command
@@ -33,7 +34,7 @@ from gary.core.commands.doctor.facts import (
 )
 from gary.core.commands.doctor.findings import Finding, Severity, finding_from, worst
 from gary.core.commands.doctor.host import FREE_BYTES_LOW, FREE_BYTES_MIN, FREE_FILES_LOW, FREE_FILES_MIN, privacy
-from gary.core.commands.doctor.requests import DIALS_MAX, DoctorRequests
+from gary.core.commands.doctor.requests import DIALS_MAX, Dials
 from gary.core.engines import EngineFacts
 from gary.core.io_requests import Dial, DiskFacts
 from gary.daemon.host_diagnostics import dial, inspect_disk, resolved
@@ -42,6 +43,7 @@ from gary.host_faults import Condition
 from gossip import Member, Status
 from gossip.member import Incarnation
 from tests.gary.agent_double import AgentDouble, PreparedCommands
+from tests.gary.core.task_host import TaskHost
 
 OK, WARNING, PROBLEM = Severity
 YEAR_S = 365.25 * 86_400.0
@@ -255,84 +257,48 @@ async def test_an_advertised_host_name_is_resolved_to_an_address() -> None:
 # Requests to peers
 
 
-@dataclass
-class _Host:
-    """A fake node with only the parts that ``dial_back`` uses."""
+class _Host(TaskHost):
+    """A node that knows ``members``."""
 
-    members: dict[str, Member]
-    dialling: list[tuple[str, Callable[[Sequence[str]], None]]] = field(default_factory=list)
+    def __init__(self, members):
+        super().__init__()
+        self.swim, self._dials = SimpleNamespace(member=members.get), Dials()
 
-    @property
-    def swim(self) -> _Host:
-        return self
-
-    def member(self, node: str) -> Member | None:
-        return self.members.get(node)
-
-    @property
-    def questions(self) -> _Host:
-        return self
-
-    def ask(self, question: Dial, dialled: Callable[[Sequence[str]], None]) -> None:
-        self.dialling.append((question.address, dialled))
-
-
-@dataclass
-class _Responder:
-    """Records the replies to a command."""
-
-    answers: list[object]
-    is_cancelled: bool = False
-
-    def item(self, item: Mapping[str, Any]) -> None:
-        raise AssertionError("an answer has no items")
-
-    def end(self, item: Mapping[str, Any]) -> None:
-        self.answers.append(item)
-
-    def fail(self, error: CommandError) -> None:
-        self.answers.append(error)
+    def dial_back(self, asker):
+        arguments = {"address": "192.0.2.1:22", "peer": "192.0.2.1:22"}
+        return self.tasks.start(self._dials.dial_back(self, Command(ops.DIAL_BACK, arguments, None, asker)))
 
 
 def _member(node: str, status: Status) -> Member:
     return Member(node, f"10.0.0.{ord(node)}:7946", Incarnation(1, 0), status)
 
 
-def _ask(peer: DoctorRequests, asker: str, answers: list[object]) -> None:
-    arguments = {"address": "192.0.2.1:22", "peer": "192.0.2.1:22"}
-    peer.dial_back(Command("dial_back", arguments, _Responder(answers), asker))
-
-
 def test_a_peer_dials_the_address_from_membership_and_never_one_from_the_request() -> None:
-    host, answers = _Host({"a": _member("a", Status.ALIVE)}), list[object]()
-    _ask(DoctorRequests(cast(Any, host)), "a", answers)
-    [(address, dialled)] = host.dialling
-    assert address == "10.0.0.97:7946"
-    dialled(["it failed"])
-    assert answers == [{"failures": ["it failed"]}]
+    host = _Host({"a": _member("a", Status.ALIVE)})
+    reply = host.dial_back("a")
+    [dial] = host.asked
+    assert dial.question == Dial("10.0.0.97:7946")
+    host.questions.answered(dial.number, ["it failed"])
+    assert reply.result() == {"failures": ["it failed"]}
 
 
 @pytest.mark.parametrize("asker", ["", "stranger", "suspect", "dead", "left"])
 def test_a_dial_back_is_refused_unless_a_live_member_requests_it(asker: str) -> None:
-    host, answers = (
-        _Host({status.value: replace(_member("b", status), node=status.value) for status in Status}),
-        list[object](),
-    )
+    host = _Host({status.value: replace(_member("b", status), node=status.value) for status in Status})
     with pytest.raises(CommandError, match="not a live cluster member"):
-        _ask(DoctorRequests(cast(Any, host)), asker, answers)
-    assert (host.dialling, answers) == ([], [])
+        host.dial_back(asker).result()
+    assert host.asked == []
 
 
 def test_concurrent_dial_backs_are_limited() -> None:
-    host, answers = _Host({"a": _member("a", Status.ALIVE)}), list[object]()
-    peer = DoctorRequests(cast(Any, host))
+    host = _Host({"a": _member("a", Status.ALIVE)})
     for _ in range(DIALS_MAX):
-        _ask(peer, "a", answers)
+        host.dial_back("a")
     with pytest.raises(CommandError, match="too many tests are in progress"):
-        _ask(peer, "a", answers)
-    host.dialling[0][1]([])
-    _ask(peer, "a", answers)
-    assert len(host.dialling) == DIALS_MAX + 1
+        host.dial_back("a").result()
+    host.questions.answered(host.asked[0].number, [])
+    host.dial_back("a")
+    assert len(host.asked) == DIALS_MAX + 1
 
 
 # Output

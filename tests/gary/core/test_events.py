@@ -24,7 +24,7 @@ def test_every_reader_of_an_event_gets_stored_reasons_in_their_displayed_wording
     effects: list[Notify] = []
     received: list[Event] = []
     log = EventLog(Clock(lambda alarms: None, count().__next__), effects.extend)
-    log.listen(received.append)
+    log.listeners.append(received.append)
 
     log.tell("container", message, deployment="shop", slot="web/1")
 

@@ -5,19 +5,19 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from types import SimpleNamespace
-from typing import Any
 
-from gary.core.clock import DEADLINE, Clock
+from gary import operations as ops
 from gary.core.commands.command import Command
-from gary.core.commands.volumes import VolumeCommands, slots_needing
+from gary.core.commands.volumes import remove, slots_needing, volumes
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import Home, Move
-from gary.core.effects import RequestIo, SetAlarm
-from gary.core.io_requests import IoRequests, ListVolumes, RemoveVolume, VolumesSeen
+from gary.core.effects import RequestIo
+from gary.core.io_requests import ListVolumes, RemoveVolume, VolumesSeen
 from gary.core.volumes import COUNT_AGAIN_S, SIZES_TIMEOUT_S, Volumes
-from gary.errors import CommandError, ErrorCode
+from gary.errors import ErrorCode
 from gary.runtime.base import Volume, VolumeLabels
 from gary.spec import Mount, MountType, Partition
+from tests.gary.core.task_host import TaskHost
 from tests.gary.facts import G1, A, B, promise, service, spec, state
 
 DATA = Mount(MountType.VOLUME, "data", "/data")
@@ -43,77 +43,51 @@ def test_an_anonymous_volume_is_needed_while_its_slot_runs_here() -> None:
     assert slots_needing(known, A, replace(volume, labels=VolumeLabels("id", "web/2", A))) == []
 
 
-class Host:
+class Host(TaskHost):
     """A fake host whose engine reports volume sizes when the test triggers it."""
 
     def __init__(self) -> None:
-        self.asked: list[RequestIo] = []
+        super().__init__()
         self.reported: list[Mapping[str, int]] = []
-        self._numbers = 0
-        self._alarms: list[SetAlarm] = []
-        self.clock = Clock(self._alarms.extend, self.number)
-        self.questions = IoRequests(self.number, self.asked.extend)
-        self.volumes = Volumes(self.clock, self.questions)
-
-    def number(self) -> int:
-        self._numbers += 1
-        return self._numbers
+        self.volumes = Volumes(self.clock, self.tasks)
 
     def ask(self) -> None:
-        self.volumes.sizes(lambda sizes: self.reported.append(dict(sizes)))
+        sizes = self.tasks.start(self.volumes.sizes())
+        sizes.listen(lambda: self.reported.append(dict(sizes.result())))
 
     def count(self, volumes: Sequence[Volume]) -> None:
         self.questions.answered(self.asked[-1].number, VolumesSeen({"docker": volumes}))
 
-    def wait(self, seconds: float) -> None:
-        self.clock.now += seconds
-        for alarm in self._alarms:
-            assert alarm.alarm.kind == DEADLINE
-            self.clock.passed(alarm.alarm.token)
-
 
 class NodeWithData(Host):
-    """A fake node that has retained data of ``shop`` and records the replies to commands."""
+    """A fake node that has retained data of ``shop``."""
 
     node = A
 
     def __init__(self) -> None:
         super().__init__()
         self.deployments: dict[str, Deployment] = {}
-        self.answers: list[Mapping[str, Any]] = []
-        self.failures: list[CommandError] = []
-        self.is_cancelled = False
         self.enrolment = SimpleNamespace(id_of=lambda app: f"id of {app}")
         self.retained_data = SimpleNamespace(of=lambda id: [HOME] if id == "id of shop" else [])
 
     def volume_is_gone(self, deployment: str, application: str, name: str) -> None:
         raise AssertionError
 
-    def item(self, item: Mapping[str, Any]) -> None:
-        raise AssertionError
-
-    def end(self, item: Mapping[str, Any]) -> None:
-        self.answers.append(item)
-
-    def fail(self, error: CommandError) -> None:
-        self.failures.append(error)
-
 
 def test_unlabelled_volumes_are_listed_or_removed_only_if_an_application_used_them_here() -> None:
     host = NodeWithData()
-    commands = VolumeCommands(host)
     present = [
         Volume("my_backup", application="my"),
         Volume("shop_data", application="shop"),
         Volume("shop_old", application="shop"),
     ]
-    commands.volumes(Command("volumes", {}, host))
+    listing = host.tasks.start(volumes(host, Command(ops.VOLUMES, {"sizes": False}, None)))
     host.count(present)
     host.questions.answered(host.asked[-1].number, ())
-    assert [row["name"] for row in host.answers[0]["volumes"]] == ["shop_data"]
-    commands.remove(Command("remove_volume", {"volume": "my_backup"}, host))
+    assert [row["name"] for row in listing.result()["volumes"]] == ["shop_data"]
+    removal = host.tasks.start(remove(host, Command(ops.REMOVE_VOLUME, {"volume": "my_backup"}, None)))
     host.count(present)
-    assert host.failures[0].code is ErrorCode.NOT_FOUND
+    assert removal.error.code is ErrorCode.NOT_FOUND
     assert not any(isinstance(asked.question, RemoveVolume) for asked in host.asked)
 
 
@@ -135,7 +109,7 @@ def test_sizes_measured_for_a_volume_list_update_the_cache() -> None:
     host = Host()
     host.ask()
     host.count([Volume("shop_data", size_bytes=0)])
-    host.volumes.look(lambda seen: None, with_sizes=True)
+    host.tasks.start(host.volumes.look(with_sizes=True))
     host.count([Volume("shop_data", size_bytes=6)])
     host.ask()
     assert host.reported == [{"shop_data": 0}, {"shop_data": 6}]

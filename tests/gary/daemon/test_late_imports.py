@@ -11,11 +11,6 @@ import sys
 import textwrap
 from pathlib import Path
 from typing import Any
-from unittest.mock import Mock
-
-from gary.api.routes import ROUTES
-from gary.core.commands import operations
-from gary.core.commands.handlers import Handlers
 
 REPOSITORY = Path(__file__).parents[3]
 UNUSED_COMMANDS = (
@@ -62,14 +57,3 @@ def test_a_plain_deploy_and_its_status_load_no_other_feature() -> None:
     """)
     assert "gary.core.commands.status" in loaded
     assert UNUSED & set(loaded) == set()
-
-
-def test_the_handler_of_every_operation_can_be_loaded() -> None:
-    handlers = Handlers(Mock())
-    tables = [table for name, table in vars(operations).items() if name.isupper()]
-    assert tables
-    assert all(callable(load(handlers)) for table in tables for load in table.values())
-
-
-def test_every_route_has_an_operation() -> None:
-    assert {route.op for route in ROUTES} == {*operations.FOR_SOCKET, *operations.ON_DEPLOYMENTS, "relay"}

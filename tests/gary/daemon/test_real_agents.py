@@ -18,12 +18,13 @@ from pathlib import Path
 
 import pytest
 
-from gary.api.routes import ROUTES
+from gary import operations as ops
 from gary.cli.client import UnixConnection
 from gary.core.trust import tokens
 from gary.core.trust.state import RootSecret
 from tests.gary import secrets
 from tests.gary.real_agents import RealAgent
+from tests.routes import ROUTES
 
 pytestmark = pytest.mark.long
 
@@ -109,7 +110,7 @@ def _run_scenario(directory: Path) -> Observations:
             observed.expected[agent.directory.name] = {f"127.0.0.1:{agent.port + lane}" for lane in (0, 1)}
         one.until(lambda: _saw_check_file(observed, (one, two)), "no health check has written its output")
         _run(observed, two, "remove", "shop", "--json")
-        one.until(lambda: not one.client.call("ps")["deployments"], "the application was not removed")
+        one.until(lambda: not one.client.call(ops.PS)["deployments"], "the application was not removed")
     del observed.places["gary invite --json on one"]  # This command is meant to print the token.
     observed.places |= processes
     for agent in (one, two):
@@ -141,7 +142,7 @@ def _findings(output: str) -> dict[str, str]:
 
 def _runs_service(agent: RealAgent, service: str) -> bool:
     """Whether ``agent`` runs the service's only slot."""
-    slots = agent.client.call("status", app="shop")["slots"]
+    slots = agent.client.call(ops.STATUS, app="shop")["slots"]
     return any(slot["slot"] == f"{service}/1" and slot["node_name"] == agent.directory.name for slot in slots)
 
 

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from gary import operations as ops
 from tests.engines.agents import fake_time_library
 from tests.engines.requirement import require_other_clocks
 from tests.gary.real_agents import RealAgent
@@ -42,12 +43,12 @@ def directory() -> Iterator[Path]:
 
 
 def finding(agent: RealAgent, check: str) -> Any:
-    findings: Any = agent.client.call("doctor")["findings"]
+    findings: Any = agent.client.call(ops.DOCTOR)["findings"]
     return next(found for found in findings if found["check"] == check)
 
 
 def join(one: RealAgent, other: RealAgent) -> None:
-    other.client.call("join", token=one.client.call("invite")["token"])
+    other.client.call(ops.JOIN, token=one.client.call(ops.INVITE)["token"])
 
 
 def sees_its_peer(agent: RealAgent) -> bool:

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from gary import operations as ops
 from gary.cli.client import Client
 from tests.gary.real_agents import RealAgent
 
@@ -30,12 +31,12 @@ services:
 def test_a_reader_on_another_node_can_pause_without_losing_lines(tmp_path: Path) -> None:
     with RealAgent(tmp_path / "runner") as runner, RealAgent(tmp_path / "other") as other:
         try:
-            other.client.call("join", token=runner.client.call("invite")["token"])
+            other.client.call(ops.JOIN, token=runner.client.call(ops.INVITE)["token"])
             assert runner.gary("deploy", "-", "--detach", given=APPLICATION).returncode == 0
             runner.until(lambda: f"{LINES}\n" in runner.gary("logs", "shop", "--tail", "1").stdout, "no last line")
-            other.until(lambda: bool(other.client.call("holders", app="shop")["holders"]), "no holder is known")
+            other.until(lambda: bool(other.client.call(ops.HOLDERS, app="shop")["holders"]), "no holder is known")
             operator = Client(other.client.socket_path, runner.directory / "home/.config/gary/operator.key")
-            paused = operator.stream("logs", app="shop")
+            paused = operator.stream(ops.LOGS, app="shop")
             first = next(paused)
             time.sleep(PAUSE_S)
             assert [int(item["line"]) for item in (first, *paused)] == list(range(1, LINES + 1))

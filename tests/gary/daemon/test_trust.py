@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from gary import operations as ops
 from gary.cli.client import UnixConnection
 from gary.core.trust.tokens import read
 from gary.errors import CommandError
@@ -36,7 +37,7 @@ def name(agent: RealAgent) -> str:
 
 
 def alive(agent: RealAgent) -> set[str]:
-    return {str(node["name"]) for node in agent.client.call("nodes")["nodes"] if node["status"] == "alive"}
+    return {str(node["name"]) for node in agent.client.call(ops.NODES)["nodes"] if node["status"] == "alive"}
 
 
 def is_notified(expelled: RealAgent) -> bool:
@@ -49,7 +50,7 @@ def is_notified(expelled: RealAgent) -> bool:
 
 
 def events(agent: RealAgent, kind: str) -> list[str]:
-    return [str(event["message"]) for event in agent.client.stream("events") if event["kind"] == kind]
+    return [str(event["message"]) for event in agent.client.stream(ops.EVENTS) if event["kind"] == kind]
 
 
 def metrics(agent: RealAgent) -> dict[str, float]:
@@ -132,7 +133,7 @@ def test_an_expelled_node_is_disconnected_quickly_and_notified(agents: list[Real
     agents[0].until(lambda: alive(expelled) == {name(expelled)}, "the expelled node still sees the others")
     again = expelled.gary("join", "--token", invite(agents[0]))
     assert again.returncode == 5
-    shown = {node["name"]: node["status"] for node in agents[2].client.call("nodes")["nodes"]}
+    shown = {node["name"]: node["status"] for node in agents[2].client.call(ops.NODES)["nodes"]}
     assert shown[name(expelled)] == "expelled"
 
     left = expelled.gary("leave")
@@ -167,7 +168,7 @@ def test_a_new_root_ca_reaches_every_node_and_no_node_is_declared_dead(agents: l
     root = json.loads(done.stdout)["root"]
 
     def is_done() -> bool:
-        return all(agent.client.call("trust")["certificate"]["root"] == root for agent in agents)
+        return all(agent.client.call(ops.TRUST)["certificate"]["root"] == root for agent in agents)
 
     agents[0].until(is_done, "a node has no certificate from the new root CA")
     names = {name(agent) for agent in agents}
@@ -178,4 +179,4 @@ def test_a_new_root_ca_reaches_every_node_and_no_node_is_declared_dead(agents: l
         deaths = "gary_gossip_deaths_declared_total"
         assert metrics(agent).get(deaths, 0) == earlier.get(deaths, 0), events(agent, "member")
     newcomer = invite(agents[3])
-    assert read(newcomer).issuer == agents[3].client.call("version")["node"]
+    assert read(newcomer).issuer == agents[3].client.call(ops.VERSION)["node"]

@@ -17,6 +17,7 @@ import time
 from contextlib import ExitStack
 from pathlib import Path
 
+from gary import operations as ops
 from gary.cli.demo.engines import ProcessEngine
 from gary.storage.sqlite import FILE_NAME
 from simulations.releases.archive import read
@@ -70,7 +71,7 @@ class Agent(RealAgent):
         self.do("deploy", "--detach", str(file))
 
     def wait_for(self, name: str, state: str = "whole") -> None:
-        self.until(lambda: self.client.call("status", app=name)["state"] == state, f"{name} is not {state}")
+        self.until(lambda: self.client.call(ops.STATUS, app=name)["state"] == state, f"{name} is not {state}")
 
     def die(self) -> None:
         """Kill the agent without letting it clean up. Its containers keep running."""

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from dataclasses import replace
 from ipaddress import IPv4Network
 from math import isfinite
 from typing import Any
 
 from gary import formats
+from gary import operations as ops
 from gary.core.backups import history
 from gary.core.certificate_requests import YEARS
-from gary.core.commands.deployment_lookup import DeploymentLookup
+from gary.core.commands.command import Command, Json
+from gary.core.commands.deployment_lookup import locate_others
 from gary.core.commands.doctor.checks import examine
 from gary.core.commands.doctor.facts import (
     BackupFacts,
@@ -35,15 +38,17 @@ from gary.core.commands.doctor.facts import (
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.problem_json import host_problem_rows, problem_rows
 from gary.core.commands.replication.group_json import GroupJson, needs_operator
-from gary.core.commands.replication.survey import Survey, survey_all
+from gary.core.commands.replication.survey import survey_all
 from gary.core.commands.status_json import with_last_known_names
 from gary.core.commands.upgrade import formats_by_node
-from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.health.problems import of_fault
 from gary.core.io_requests import DiskFacts, InspectDisk, ListRoutes, MeasureLogs, ProbePort, ProbeTunnel
 from gary.core.node_profile import PROTOCOL
+from gary.core.tasks import TaskFailed, TimedOut
+from gary.errors import CommandError
 from gary.identity import NodeId, service_of
-from gary.network.base import Taken, Wanted
+from gary.network.base import Wanted
+from gary.operations import Operation
 from gossip import Status
 
 CLOCKS_MAX = 5
@@ -60,12 +65,14 @@ FAILURES_MAX = 4
 FAILURE_LENGTH_MAX = 200
 
 
-class Examination:
-    """One run of ``gary doctor``. Calls ``done`` with the findings once all facts are collected, or on timeout."""
+async def doctor(here: CommandedNode, command: Command) -> Json:
+    findings = [finding.to_json() for finding in examine(await _Examination(here).collect())]
+    return {"findings": findings, "elsewhere": [place for place in locate_others(here) if place["holders"]]}
 
-    def __init__(self, here: CommandedNode, done: Callable[[Mapping[str, Any]], None]) -> None:
+
+class _Examination:
+    def __init__(self, here: CommandedNode) -> None:
         self._node = here
-        self._done = done
         self._others = sorted(node for node in here.cluster.alive if node != here.node)
         self._disk = DiskFacts("the state directory", failure=f"reading timed out after {EXAMINATION_WAIT_S:g} s")
         self._logs: tuple[LogFacts, ...] = ()
@@ -77,99 +84,65 @@ class Examination:
         self._replication: list[ReplicationFacts] = []
         self._applications: list[Mapping[str, Any]] = []
         self._promotable: set[str] = set()
-        self._pending_steps = 0
-        self._is_finished = False
 
-    def begin(self) -> None:
+    async def collect(self) -> HostFacts:
+        """Return the facts once all are collected, or those that are known at the timeout."""
         here = self._node
-        self._deadline = here.clock.after(EXAMINATION_WAIT_S, lambda now: self._finish())
         asked = here.rng.sample(self._others, min(CLOCKS_MAX, len(self._others)))
-        self._pending_steps = 3 + len(asked) + len(asked[:DIALS_ASKED_MAX])
-        survey_all(here, self._on_surveys)
-        here.questions.ask(InspectDisk(), self._on_disk_facts)
-        self._measure_logs()
-        for node in asked:
-            self._ask(node, "clock", CLOCK_WAIT_S, self._on_clock_reply)
-        for node in asked[:DIALS_ASKED_MAX]:
-            self._ask(node, "dial_back", DIAL_WAIT_S, self._on_dial_reply)
+        steps = [self._survey(), self._inspect_disk(), self._measure_logs(), *map(self._compare_clock, asked)]
+        steps += map(self._ask_to_dial, asked[:DIALS_ASKED_MAX])
         if here.networks.are_on:
-            self._pending_steps += 2
-            self._probe_tunnel()
-            self._list_routes()
+            steps += self._probe_tunnel(), self._list_routes()
+        with suppress(TimedOut):
+            await here.tasks.timeout(here.tasks.all_of(dict(enumerate(steps))), EXAMINATION_WAIT_S)
+        return self._facts()
 
-    def _measure_logs(self) -> None:
+    async def _inspect_disk(self) -> None:
+        self._disk = await self._node.tasks.io(InspectDisk())
+
+    async def _measure_logs(self) -> None:
         here = self._node
         owners = {
             container: deployment.name
             for id, deployment in here.deployments.items()
             for container in here.engines.containers(id)
         }
-
-        def settle(sizes: Mapping[str, int | None]) -> None:
+        with suppress(TaskFailed):  # The check of the engines reports one that fails here.
+            sizes = await here.tasks.io(MeasureLogs(here.engines.ids_by_runtime(owners)))
             measured = (container for container in owners if container.id in sizes)
             self._logs = tuple(LogFacts(owners[c], service_of(c.labels.slot), sizes[c.id]) for c in measured)
-            self._complete_step()
 
-        # An engine that fails here is reported by the check of the engines.
-        here.questions.ask(MeasureLogs(here.engines.ids_by_runtime(owners)), settle, lambda failure: settle({}))
-
-    def _probe_tunnel(self) -> None:
+    async def _probe_tunnel(self) -> None:
         here, peers = self._node, self._node.networks.peers()
         live = [node for node in peers if node in here.cluster.alive]
         tried = {node: peers[node] for node in here.rng.sample(live, min(PATHS_MAX, len(live)))}
         facts = TunnelFacts(here.settings.tunnel_port, here.networks.mtu)
         self._tunnel = replace(facts, failure=f"timed out after {EXAMINATION_WAIT_S:g} s")
+        try:
+            sizes = await here.tasks.io(ProbeTunnel(Wanted(here.networks.networks(), tuple(tried.values()))))
+        except TaskFailed as error:
+            self._tunnel = replace(facts, failure=error.message)
+            return
+        paths = (
+            PathFacts(here.cluster.display_name(node), peer.endpoint.rpartition(":")[2], sizes[peer.key])
+            for node, peer in tried.items()
+            if peer.key in sizes
+        )
+        self._tunnel = replace(facts, paths=tuple(sorted(paths, key=lambda path: path.peer)))
 
-        def settle(sizes: Mapping[bytes, int], failure: str = "") -> None:
-            paths = (
-                PathFacts(here.cluster.display_name(node), peer.endpoint.rpartition(":")[2], sizes[peer.key])
-                for node, peer in tried.items()
-                if peer.key in sizes
-            )
-            self._tunnel = replace(facts, paths=tuple(sorted(paths, key=lambda path: path.peer)), failure=failure)
-            self._complete_step()
-
-        question = ProbeTunnel(Wanted(here.networks.networks(), tuple(tried.values())))
-        here.questions.ask(question, settle, lambda failure: settle({}, failure))
-
-    def _list_routes(self) -> None:
+    async def _list_routes(self) -> None:
         networks = self._node.networks
         self._ranges = RangeFacts(networks.space, failure=f"timed out after {EXAMINATION_WAIT_S:g} s")
+        try:
+            taken, failure = await self._node.tasks.io(ListRoutes()), ""
+        except TaskFailed as error:
+            taken, failure = (), error.message
+        used = tuple(IPv4Network(network.addresses) for network in networks.networks())
+        routes = tuple(route.addresses for route in taken if not route.network)
+        self._ranges = RangeFacts(networks.space, used, routes, failure)
 
-        def settle(taken: Sequence[Taken], failure: str = "") -> None:
-            used = tuple(IPv4Network(network.addresses) for network in networks.networks())
-            routes = tuple(route.addresses for route in taken if not route.network)
-            self._ranges = RangeFacts(networks.space, used, routes, failure)
-            self._complete_step()
-
-        self._node.questions.ask(ListRoutes(), settle, lambda failure: settle((), failure))
-
-    def _ask(
-        self, node: NodeId, operation: str, wait_s: float, heard: Callable[[NodeId, float, Mapping[str, Any]], None]
-    ) -> None:
-        """Send a request to one peer, and call ``heard`` with the peer, the time of the request and the reply."""
-        asked_at = self._node.clock.now
-
-        def settle(item: Mapping[str, Any]) -> None:
-            heard(node, asked_at, item)
-            self._complete_step()
-
-        self._node.requests.ask(
-            node,
-            operation,
-            {},
-            asked_at,
-            timeout_s=wait_s,
-            heard=lambda item, last: settle(item),
-            failed=lambda error: self._complete_step(),
-        )
-
-    def _on_disk_facts(self, disk: DiskFacts) -> None:
-        self._disk = disk
-        self._complete_step()
-
-    def _on_surveys(self, surveys: Mapping[Deployment, Sequence[Survey]]) -> None:
-        for deployment, found in surveys.items():
+    async def _survey(self) -> None:
+        for deployment, found in (await survey_all(self._node)).items():
             if deployment.state.effective is not None:
                 self._applications.append(
                     {"name": deployment.name, "problems": problem_rows(self._node, deployment, found)}
@@ -185,47 +158,32 @@ class Examination:
                 )
                 self._replication.append(facts)
                 self._promotable.update(f"{deployment.name}/{slot}" for slot in row["slots"] if current or late)
-        self._complete_step()
 
-    def _on_clock_reply(self, node: NodeId, asked_at: float, item: Mapping[str, Any]) -> None:
-        clock, at_s = self._node.clock, item.get("at")
+    async def _compare_clock(self, node: NodeId) -> None:
+        """Read a peer's clock, and then test the connection to its file transfer port, if that is a fixed one."""
+        here, name, asked_at = self._node, self._node.cluster.display_name(node), self._node.clock.now
+        reply = await self._ask(node, ops.CLOCK, CLOCK_WAIT_S)
+        at_s, port, member = reply.get("at"), reply.get("content_port"), here.swim.member(node)
         if isinstance(at_s, int | float) and isfinite(at_s):
-            one_way_s = (clock.now - asked_at) / 2
-            ahead_s = at_s + one_way_s - clock.wall_s()
-            self._clocks.append(ClockFacts(self._node.cluster.display_name(node), ahead_s, one_way_s))
-        self._probe_transfer_port(node, item.get("content_port"))
+            one_way_s = (here.clock.now - asked_at) / 2
+            self._clocks.append(ClockFacts(name, at_s + one_way_s - here.clock.wall_s(), one_way_s))
+        if member is not None and type(port) is int and 0 < port < 2**16:
+            try:
+                self._transfer_ports[node] = name, await here.tasks.io(ProbePort(member.address, port))
+            except TaskFailed as error:
+                self._transfer_ports[node] = name, error.message
 
-    def _probe_transfer_port(self, node: NodeId, port: object) -> None:
-        """Test the connection to a peer's file transfer ``port``, at the peer's address in cluster membership."""
-        member = self._node.swim.member(node)
-        if member is None or type(port) is not int or not 0 < port < 2**16:
-            return
-
-        def tried(failure: str) -> None:
-            self._transfer_ports[node] = (self._node.cluster.display_name(node), failure)
-            self._complete_step()
-
-        self._pending_steps += 1
-        self._node.questions.ask(ProbePort(member.address, port), tried, tried)
-
-    def _on_dial_reply(self, node: NodeId, asked_at: float, item: Mapping[str, Any]) -> None:
-        failures = item.get("failures")
-        if isinstance(failures, list):
+    async def _ask_to_dial(self, node: NodeId) -> None:
+        if isinstance(failures := (await self._ask(node, ops.DIAL_BACK, DIAL_WAIT_S)).get("failures"), list):
             texts = tuple(str(failure)[:FAILURE_LENGTH_MAX] for failure in failures[:FAILURES_MAX])
             self._dials.append(DialFacts(self._node.cluster.display_name(node), texts))
 
-    def _complete_step(self) -> None:
-        self._pending_steps -= 1
-        if not self._pending_steps:
-            self._finish()
-
-    def _finish(self) -> None:
-        if not self._is_finished:
-            self._is_finished = True
-            self._node.clock.forget(self._deadline)
-            findings = [finding.to_json() for finding in examine(self._facts())]
-            elsewhere = [place for place in DeploymentLookup(self._node).locate_others() if place["holders"]]
-            self._done({"findings": findings, "elsewhere": elsewhere})
+    async def _ask(self, node: NodeId, operation: Operation, wait_s: float) -> Json:
+        """Return the reply of a peer, or nothing. The checks report a fact that no peer has confirmed."""
+        try:
+            return await self._node.tasks.call(node, operation, {}, wait_s)
+        except CommandError:
+            return {}
 
     def _host_problems(self) -> Iterator[Mapping[str, Any]]:
         here = self._node

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Final
 
 from gary.core.commands.images.lookup import LookupContext
-from gary.core.commands.images.member_engines import Answer, ImageIoRequest
+from gary.core.commands.images.member_engines import ImageIoRequest
 from gary.core.content.io_requests import InspectImage, Pull
 from gary.core.deployments.documents.state import State
-from gary.errors import CommandError
 from gary.identity import NodeId, service_of
 from gary.spec import Pin, Service
 from gary.spec.pinning import is_same_image
@@ -30,33 +28,18 @@ def needs_volumes(state: State, service: Service, pin: Pin | None) -> bool:
     return not has_run or {mount.target for mount in before.mounts} != {mount.target for mount in service.mounts}
 
 
-def find_volumes(
-    context: LookupContext,
-    image: Image,
-    login: RegistryCredentials | None,
-    done: Callable[[tuple[str, ...] | None], None],
-) -> None:
-    """Call ``done`` with the image's volumes, or with None if no member can tell. A dry run pulls nothing."""
+async def find_volumes(context: LookupContext, image: Image, login: RegistryCredentials | None) -> list[str] | None:
+    """Return the image's volumes, or None if no member can tell. A dry run pulls nothing."""
+    if image.pin.volumes is not None:
+        return list(image.pin.volumes)
     members = context.members[:_MEMBERS_MAX]
-    pending: list[tuple[NodeId, ImageIoRequest]] = [(node, InspectImage(image.name)) for node in members]
+    questions: list[tuple[NodeId, ImageIoRequest, str]] = [(node, InspectImage(image.name), "") for node in members]
     if members and image.pin.digest and not context.is_dry_run:
-        pending.append((members[0], Pull(context.deployment, image, login)))
-
-    def answered(answer: Answer) -> None:
-        if context.responder.is_cancelled:
-            return
+        questions.append(
+            (members[0], Pull(context.deployment, image, login), f"pulling {image.name} to look for volumes")
+        )
+    for question in questions:
+        answer = await context.ask(*question)
         if isinstance(answer, Pin) and answer.volumes is not None and is_same_image(answer, image.pin):
-            done(answer.volumes)
-        elif not pending:
-            done(None)
-        else:
-            node, question = pending.pop(0)
-            if isinstance(question, Pull):
-                context.responder.item({"progress": f"pulling {image.name} to look for volumes"})
-            try:
-                context.ask(node, context.deployment, question, answered)
-            except CommandError as error:
-                context.responder.fail(error)
-                context.responder.is_cancelled = True
-
-    answered(image.pin)
+            return list(answer.volumes)
+    return None

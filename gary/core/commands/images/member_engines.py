@@ -1,25 +1,30 @@
-"""Inspects images, queries registries and pulls images through the Docker engine of this node or another member."""
+"""Inspects images, queries registries and pulls images through the Docker engine of this node or another member.
+
+Other nodes are never queried, because image names are part of the spec, which only members may see.
+"""
 
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import Any
 
+from gary import operations as ops
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.content.io_requests import InspectImage, Pull, QueryRegistry
 from gary.core.deployments.deployment import Deployment
 from gary.core.host_policy import HostUse
 from gary.core.io_requests import IoFailure
+from gary.core.rpc import TooManyRequests
+from gary.core.tasks import TaskFailed
 from gary.errors import CommandError, ErrorCode
 from gary.identity import DeploymentId, NodeId
 from gary.spec import Pin, RuntimeName, SpecError, limits, pin_from_json, pin_to_json
 from gary.spec.readers import list_of, text
 from gary.transfer.base import Image, RegistryCredentials
 
-ASK_ENGINE = "ask_engine"
 LOOK_WAIT_S = 5.0
 REGISTRY_WAIT_S = 3600.0
 """The timeout for a pull or registry query on another node. The request fails earlier if that node dies."""
@@ -28,70 +33,51 @@ ImageIoRequest = InspectImage | QueryRegistry | Pull
 Answer = Pin | IoFailure | None
 
 
-class MemberEngines:
-    """Sends image requests to the Docker engines of a deployment's members.
+def members_with_engine(here: CommandedNode, deployment: Deployment | None) -> list[NodeId]:
+    """Return the live members of the deployment that have a working Docker engine, this node first.
 
-    Other nodes are never queried, because image names are part of the spec, which only members may see.
+    For a new deployment (None), only this node is considered.
     """
+    cluster = here.cluster
+    holders = () if deployment is None else deployment.state.holders
+    peers = (node for node in sorted(holders) if node != here.node and node in cluster.alive)
+    rooms = ((node, cluster.room(node)) for node in (here.node, *peers))
+    return [node for node, room in rooms if room is not None and RuntimeName.DOCKER in room.runtimes]
 
-    def __init__(self, here: CommandedNode) -> None:
-        self._node = here
 
-    def of(self, deployment: Deployment | None) -> list[NodeId]:
-        """Return the live members of the deployment that have a working Docker engine, this node first.
+async def ask_engine(here: CommandedNode, node: NodeId, id: DeploymentId, question: ImageIoRequest) -> Answer:
+    """Run an image request on the engine of ``node``. Raises ``CommandError`` if too many requests are open."""
+    try:
+        if node != here.node:
+            timeout_s = LOOK_WAIT_S if isinstance(question, InspectImage) else REGISTRY_WAIT_S
+            arguments = {"deployment": id, **_arguments(question)}
+            return _answer_in(await here.tasks.call(node, ops.ASK_ENGINE, arguments, timeout_s))
+        if isinstance(question, Pull):
+            here.supply.stage(id, [question.image])
+        found = await here.tasks.io(question)
+    except TooManyRequests:
+        raise
+    except CommandError as error:
+        return IoFailure(error.message)
+    return None if _is_hidden(here, question) else found
 
-        For a new deployment (None), only this node is considered.
-        """
-        here, cluster = self._node, self._node.cluster
-        holders = () if deployment is None else deployment.state.holders
-        peers = (node for node in sorted(holders) if node != here.node and node in cluster.alive)
-        rooms = ((node, cluster.room(node)) for node in (here.node, *peers))
-        return [node for node, room in rooms if room is not None and RuntimeName.DOCKER in room.runtimes]
 
-    def ask(self, node: NodeId, id: DeploymentId, question: ImageIoRequest, done: Callable[[Answer], None]) -> None:
-        """Run an image request on the engine of ``node``, and call ``done`` once, later, with the result.
+def _is_hidden(here: CommandedNode, question: ImageIoRequest) -> bool:
+    """Whether the policy hides the image that this engine has under a name. It may be another application's."""
+    if not isinstance(question, InspectImage):
+        return False
+    return here.settings.policy.objection(HostUse(resources=(f"image:{question.name}",))) is not None
 
-        Raises ``CommandError`` if too many requests are open.
-        """
-        here = self._node
-        if node == here.node:
-            if isinstance(question, Pull):
-                here.supply.stage(id, [question.image])
-            heard = (lambda _: done(None)) if self._is_hidden(question) else done
-            here.questions.ask(question, heard, lambda reason: done(IoFailure(reason)))
-            return
-        here.requests.ask(
-            node,
-            ASK_ENGINE,
-            {"deployment": id, **_arguments(question)},
-            here.clock.now,
-            timeout_s=LOOK_WAIT_S if isinstance(question, InspectImage) else REGISTRY_WAIT_S,
-            heard=lambda item, last: done(_answer_in(item)) if last else None,
-            failed=lambda error: done(IoFailure(error.message)),
-        )
 
-    def _is_hidden(self, question: ImageIoRequest) -> bool:
-        """Whether the policy hides the image that this engine has under a name. It may be another application's."""
-        if not isinstance(question, InspectImage):
-            return False
-        return self._node.settings.policy.objection(HostUse(resources=(f"image:{question.name}",))) is not None
-
-    def answer(self, command: Command, deployment: Deployment) -> None:
-        """Run another member's image request on this node's engine, and reply with the result."""
-        responder = command.responder
-
-        def done(answer: Answer) -> None:
-            if isinstance(answer, IoFailure):
-                responder.fail(CommandError(ErrorCode.UNAVAILABLE, answer.reason))
-            elif answer is None:
-                responder.end({"pin": None})
-            else:
-                volumes = None if answer.volumes is None else list(answer.volumes)
-                responder.end({"pin": pin_to_json(answer), "volumes": volumes})
-
-        with rejecting_invalid_arguments():
-            question = _question_in(command, deployment.id)
-        self.ask(self._node.node, deployment.id, question, done)
+async def answer(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+    """Run another member's image request on this node's engine, and reply with the result."""
+    with rejecting_invalid_arguments():
+        question = _question_in(command, deployment.id)
+    if isinstance(pin := await ask_engine(here, here.node, deployment.id, question), IoFailure):
+        raise TaskFailed(pin.reason)
+    if pin is None:
+        return {"pin": None}
+    return {"pin": pin_to_json(pin), "volumes": None if pin.volumes is None else list(pin.volumes)}
 
 
 @contextlib.contextmanager
@@ -121,10 +107,10 @@ def _arguments(question: ImageIoRequest) -> Json:
 
 
 def _question_in(command: Command, id: DeploymentId) -> ImageIoRequest:
-    name, given = command.text("name"), command.arguments
+    name, given = command["name"], command.arguments
     login = None if given.get("login") is None else parse_registry_credentials(given["login"])
     if "pin" in given:
-        return Pull(id, Image(name, pin_from_json(given["pin"]), command.text("platform")), login)
+        return Pull(id, Image(name, pin_from_json(given["pin"]), command["platform"]), login)
     return QueryRegistry(name, login) if command.has_flag("of_registry") else InspectImage(name)
 
 

@@ -2,25 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
-from functools import partial
 from itertools import compress
-from typing import Any
 
+from gary import operations as ops
 from gary.core.commands.command import Command, Json
 from gary.core.commands.images.member_engines import rejecting_invalid_arguments
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.deployments.documents.state import Home
 from gary.core.host_policy import normalised
 from gary.core.path_search import HIDDEN, HashedPath, Search, SearchShared, salted_hash, trail
-from gary.errors import CommandError, ErrorCode
+from gary.core.tasks import TimedOut
+from gary.errors import CommandError
 from gary.identity import DeploymentId, NodeId, service_of
 from gary.spec import Mount, Spec, SpecError, limits
 from gary.spec.host_data import FILE, relative_path_suffix
 from gary.spec.readers import Record, flag, instance_of, integer, list_of, text
 
-SEARCH_PATHS = "search_paths"
 ANSWER_WAIT_S = 10.0
 ASKED_AT_ONCE_MAX = 128
 SALT_SIZE_BYTES = 16
@@ -53,108 +52,66 @@ class PathSearchResult:
     shared: dict[str, set[str]] = field(default_factory=dict)
 
 
-class PathSearch:
-    """Searches hosts for the source paths of ``mounts``, then calls ``done`` with the result."""
+async def search_paths(
+    here: CommandedNode,
+    id: DeploymentId,
+    spec: Spec,
+    mounts: Sequence[Mount],
+    others: Sequence[NodeId],
+    *,
+    asks_shared: bool,
+) -> PathSearchResult:
+    """Search this host and those of ``others`` for the source paths of ``mounts``."""
+    salt, paths = here.random_hex(SALT_SIZE_BYTES), [mount.beside or mount.source for mount in mounts]
+    tails = {
+        salted_hash(salt, service.name + relative_path_suffix(mount)): mount
+        for service in spec.services
+        for mount in service.mounts
+        if mount.beside in paths
+    }
+    sought = [
+        {"trail": list(trail(salt, normalised(searched.source))), "size_bytes_max": _read_bytes_max(searched)}
+        for searched in mounts
+    ]
+    arguments = {"deployment": id, "salt": salt, "sought": sought, "tails": list(tails), "shared": asks_shared}
+    found, unasked = PathSearchResult(), [*others, here.node]
 
-    def __init__(
-        self,
-        here: CommandedNode,
-        id: DeploymentId,
-        spec: Spec,
-        mounts: Sequence[Mount],
-        done: Callable[[PathSearchResult], None],
-        *,
-        asks_shared: bool = False,
-    ) -> None:
-        salt = here.random_hex(SALT_SIZE_BYTES)
-        self._node = here
-        self._done = done
-        self._paths = [mount.beside or mount.source for mount in mounts]
-        self._tails = {
-            salted_hash(salt, service.name + relative_path_suffix(mount)): mount
-            for service in spec.services
-            for mount in service.mounts
-            if mount.beside in self._paths
-        }
-        sought = [
-            {"trail": list(trail(salt, normalised(searched.source))), "size_bytes_max": _read_bytes_max(searched)}
-            for searched in mounts
-        ]
-        self._arguments = {
-            "deployment": id,
-            "salt": salt,
-            "sought": sought,
-            "tails": list(self._tails),
-            "shared": asks_shared,
-        }
-        self._found = PathSearchResult()
-        self._unasked: list[NodeId] = []
-        self._waiting: set[NodeId] = set()
+    async def ask_in_turn() -> None:
+        while unasked:
+            node = unasked.pop()
+            request = here.tasks.call(node, ops.SEARCH_PATHS, arguments, ANSWER_WAIT_S)
+            if node == here.node:
+                request = here.tasks.timeout(request, ANSWER_WAIT_S, TimedOut("timed out reading the disk"))
+            try:
+                _add_reply(found, node, await request, paths, tails.values())
+            except SpecError as error:
+                found.silent[node] = f"invalid reply: {error}"
+            except CommandError as error:
+                found.silent[node] = error.message
 
-    def begin(self, others: Sequence[NodeId]) -> None:
-        """Start the search on this node and on the nodes in ``others``. May raise ``CommandError``."""
-        here = self._node
-        self._unasked, self._waiting = list(others), {here.node, *others}
-        _search_locally(
-            here,
-            self._arguments,
-            lambda reply: self._on_reply(here.node, reply),
-            lambda why: self._finish_node(here.node, why),
-        )
-        here.clock.after(ANSWER_WAIT_S, lambda now: self._finish_node(here.node, "timed out reading the disk"))
-        for _ in range(ASKED_AT_ONCE_MAX):
-            self._ask_next()
+    await here.tasks.all_of({turn: ask_in_turn() for turn in range(min(len(unasked), ASKED_AT_ONCE_MAX))})
+    return found
 
-    def _ask_next(self) -> None:
-        if not self._unasked:
-            return
-        here, node = self._node, self._unasked.pop()
-        try:
-            here.requests.ask(
-                node,
-                SEARCH_PATHS,
-                self._arguments,
-                here.clock.now,
-                timeout_s=ANSWER_WAIT_S,
-                heard=lambda item, last: self._on_reply(node, item),
-                failed=lambda error: self._finish_node(node, error.message),
-            )
-        except CommandError as error:
-            reason = error.message
-            here.clock.after(0.0, lambda now: self._finish_node(node, reason))
 
-    def _on_reply(self, node: NodeId, reply: Mapping[str, Any]) -> None:
-        try:
-            imprints, former = _STRINGS(reply.get("imprints"), "imprints"), _STRINGS(reply.get("former"), "former")
-            # Gary 0.2 sends neither field.
-            lacking, used = _FLAGS(reply.get("lacking", []), "lacking"), _FLAGS(reply.get("used", []), "used")
-            shared = _STRINGS(reply.get("shared", []), "shared")
-        except SpecError as error:
-            self._finish_node(node, f"invalid reply: {error}")
-            return
-        for path, imprint in zip(self._paths, imprints, strict=False):
-            if imprint:
-                self._found.imprints.setdefault(path, {})[node] = imprint
-        for path in compress(self._paths, lacking):
-            self._found.lacking.setdefault(path, set()).add(node)
-        for path, sign in zip(self._paths, shared, strict=False):
-            self._found.shared.setdefault(path, set()).add(sign)
-        self._found.used.update(compress(self._paths, used))
-        for mount, source in zip(self._tails.values(), former, strict=False):
-            if source.startswith("/") and source.endswith(relative_path_suffix(mount)):
-                self._found.former.setdefault(mount.beside, set()).add(source)
-        self._finish_node(node, "")
-
-    def _finish_node(self, node: NodeId, failure: str) -> None:
-        if node not in self._waiting:
-            return
-        self._waiting.remove(node)
-        if failure:
-            self._found.silent[node] = failure
-        if self._waiting:
-            self._ask_next()
-        else:
-            self._done(self._found)
+def _add_reply(
+    found: PathSearchResult, node: NodeId, reply: Json, paths: Sequence[str], mounts: Iterable[Mount]
+) -> None:
+    """Add the reply of one node to ``found``. Raises ``SpecError``."""
+    imprints, former = _STRINGS(reply.get("imprints"), "imprints"), _STRINGS(reply.get("former"), "former")
+    # Gary 0.2 sends neither field.
+    lacking, used = _FLAGS(reply.get("lacking", []), "lacking"), _FLAGS(reply.get("used", []), "used")
+    shared = _STRINGS(reply.get("shared", []), "shared")
+    for path, imprint in zip(paths, imprints, strict=False):
+        if imprint:
+            found.imprints.setdefault(path, {})[node] = imprint
+    for path in compress(paths, lacking):
+        found.lacking.setdefault(path, set()).add(node)
+    for path, sign in zip(paths, shared, strict=False):
+        found.shared.setdefault(path, set()).add(sign)
+    found.used.update(compress(paths, used))
+    for mount, source in zip(mounts, former, strict=False):
+        if source.startswith("/") and source.endswith(relative_path_suffix(mount)):
+            found.former.setdefault(mount.beside, set()).add(source)
 
 
 def _read_bytes_max(mount: Mount) -> int:
@@ -168,20 +125,12 @@ def _read_bytes_max(mount: Mount) -> int:
     return 0 if mount.payload is None else min(limits.BYTES_MAX, 1 << mount.payload.size_bytes.bit_length())
 
 
-def answer_search(here: CommandedNode, command: Command) -> None:
-    """Handle another node's search for bind mount paths on this host.
+async def answer_search(here: CommandedNode, command: Command) -> Json:
+    """Handle a node's search for bind mount paths on this host.
 
     Any node may search, since it could learn the same by deploying a service that mounts those paths.
     """
-    responder = command.responder
-    _search_locally(
-        here, command.arguments, responder.end, lambda why: responder.fail(CommandError(ErrorCode.UNAVAILABLE, why))
-    )
-
-
-def _search_locally(
-    here: CommandedNode, given: Mapping[str, Any], answered: Callable[[Json], None], failed: Callable[[str], None]
-) -> None:
+    given, policy = command.arguments, here.advertising.room().policy
     with rejecting_invalid_arguments():
         id, salt = _STRINGS([given.get("deployment"), given.get("salt")], "deployment and salt")
         sought, tails = _SOUGHT(given.get("sought"), "sought"), _STRINGS(given.get("tails"), "tails")
@@ -190,26 +139,15 @@ def _search_locally(
     with_data = {
         step for home in homes for source in home.sources if source.startswith("/") for step in trail(salt, source)
     }
-
-    def seen(shared: Sequence[str], imprints: Sequence[str]) -> None:
-        answered(
-            {
-                "imprints": ["" if imprint == HIDDEN else imprint for imprint in imprints],
-                "lacking": [not imprint for imprint in imprints],
-                "former": [remembered.get(tail, "") for tail in tails],
-                "used": [not with_data.isdisjoint(target.trail[-1:]) for target in sought],
-                "shared": list(shared),
-            }
-        )
-
-    def search(shared: Sequence[str]) -> None:
-        here.questions.ask(Search(salt, sought, policy), partial(seen, shared), failed)
-
-    policy = here.advertising.room().policy
-    if given.get("shared") is True:
-        here.questions.ask(SearchShared(salt, sought, policy), search, failed)
-    else:
-        search(())
+    shared = await here.tasks.io(SearchShared(salt, sought, policy)) if command.has_flag("shared") else ()
+    imprints = await here.tasks.io(Search(salt, sought, policy))
+    return {
+        "imprints": ["" if imprint == HIDDEN else imprint for imprint in imprints],
+        "lacking": [not imprint for imprint in imprints],
+        "former": [remembered.get(tail, "") for tail in tails],
+        "used": [not with_data.isdisjoint(target.trail[-1:]) for target in sought],
+        "shared": list(shared),
+    }
 
 
 def _homes_of_removed(here: CommandedNode, id: DeploymentId) -> Sequence[Home]:

@@ -1,14 +1,17 @@
-"""Handles ``gary promote``, and reports the state of a deployment's replicated groups."""
+"""Handles ``gary promote``, and reports the state of a deployment's replicated groups.
+
+Any member plans a promotion, and forwards it to the node that is to become the home.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from dataclasses import replace
 
+from gary import operations as ops
 from gary.core.commands.command import Command, Json
-from gary.core.commands.forwarding import forward
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import find_node, listed
+from gary.core.commands.peers import forward
 from gary.core.commands.preconditions import check_not_expelled
 from gary.core.commands.replication.group_json import GroupJson
 from gary.core.commands.replication.member_reports import PROMOTION, operation_id, own_report
@@ -19,7 +22,7 @@ from gary.core.commands.replication.survey import (
     active_survey,
     ending_survey,
     local_group,
-    survey_for,
+    survey_held,
 )
 from gary.core.deployments.data.data_mounts import data_left_behind
 from gary.core.deployments.data.data_moves import services_of
@@ -29,90 +32,79 @@ from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
 from gary.shell_commands import shell_command
 
-_BEGIN = "begin_promotion"
+
+async def replication(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+    surveys = await survey_held(here, deployment)
+    return {"groups": GroupJson(here, deployment).groups(surveys)}
 
 
-class PromoteCommands:
-    """Any member plans a promotion, and forwards it to the node that is to become the home."""
+async def promote(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+    """Reply with the plan. Without ``dry_run``, begin it, and add the ``id`` of the operation."""
+    name = command["slot"]
+    check_not_expelled(here)
+    surveys = await survey_held(here, deployment)
+    survey = ending_survey(deployment.state, surveys, name) or active_survey(surveys, deployment.name, name)
+    json = GroupJson(here, deployment)
+    plan = _plan(here, command, deployment, survey, json)
+    row = _plan_row(survey, plan, json)
+    if command.has_flag("dry_run"):
+        return row
+    if plan.risk and not command.has_flag("force"):
+        hint = "make sure that the service does not run there, then add --force"
+        if plan.snapshot is not None and plan.snapshot.is_damaged:
+            hint = "bring back a host with intact data; if all are lost, add --force to use the damaged copy"
+        raise CommandError(ErrorCode.REFUSED, f"cannot promote {survey.name}: {plan.risk}", hint)
+    arguments = {"group": survey.id, "force": plan.is_forced, "term": survey.record.term, "plan": row}
+    return await forward(here, deployment, plan.target, ops.BEGIN_PROMOTION, arguments, STATUS_HINT)
 
-    def __init__(self, here: CommandedNode) -> None:
-        self._node = here
 
-    def replication(self, command: Command, deployment: Deployment) -> None:
-        def answer(surveys: Sequence[Survey]) -> None:
-            command.responder.end({"groups": GroupJson(self._node, deployment).groups(surveys)})
+def _plan(
+    here: CommandedNode, command: Command, deployment: Deployment, survey: Survey, json: GroupJson
+) -> PromotionPlan:
+    cluster, home, is_forced = here.cluster, survey.record.home, command.has_flag("force")
+    if survey.home is not None and survey.home.is_serving:
+        message = f"cannot promote {survey.name}: {json.names(home)} is up and serves its data"
+        move = shell_command("gary move {}/{}", deployment.name, survey.name)
+        raise CommandError(ErrorCode.CONFLICT, message, f"to move it without losing a write, run: {move}")
+    if home in cluster.alive and home not in survey.reports and not is_forced:
+        message = f"cannot promote {survey.name}: {json.names(home)} seems to be up, but has not answered"
+        raise CommandError(ErrorCode.TIMEOUT, message, "try again in a few seconds")
+    grades = {node: survey.fitness(here, deployment.state, node).grade for node in survey.reports}
+    to = ""
+    if command["to"]:
+        to = find_node(command["to"], {node: json.names(node) for node in (*cluster.alive, *cluster.away())})
+        if reason := _refusal(here, deployment, survey, to):
+            hosts = listed([json.names(node) for node, _ in survey.copies()]) or "none"
+            message = f"cannot promote {survey.name} on {json.names(to)}: {reason}"
+            raise CommandError(ErrorCode.REFUSED, message, f"the reachable nodes with a copy are: {hosts}")
+    left = cluster.left - cluster.expelled
+    plan = plan_promotion(survey, to, is_forced=is_forced, left=left, grades=grades, names=json.names)
+    if plan.target != home and (uncopied := data_left_behind(deployment.state, survey.slots)):
+        loss = f"{uncopied}, so it may be EMPTY on {json.names(plan.target)}"
+        return replace(plan, risk="; ".join(filter(None, (loss, plan.risk))))
+    return plan
 
-        survey_for(self._node, command, deployment, answer)
 
-    def promote(self, command: Command, deployment: Deployment) -> None:
-        """Reply with the plan. Without ``dry_run``, begin it, and add the ``id`` of the operation."""
-        here, name = self._node, command.text("slot")
-        check_not_expelled(here)
+def _refusal(here: CommandedNode, deployment: Deployment, survey: Survey, node: NodeId) -> str:
+    """Return why ``node`` should not run the group's services, or an empty string."""
+    state = deployment.state
+    if node not in survey.reports:
+        return "it is down, or does not store the application"
+    room = here.advertising.room() if node == here.node else here.cluster.advertised(node)
+    if room is None or node == survey.record.home:
+        return ""
+    reasons = (refusal(requirement(service), room) for service in services_of(state, survey.slots).values())
+    return next(filter(None, reasons), "")
 
-        def surveyed(surveys: Sequence[Survey]) -> None:
-            survey = ending_survey(deployment.state, surveys, name) or active_survey(surveys, deployment.name, name)
-            json = GroupJson(here, deployment)
-            plan = self._plan(command, deployment, survey, json)
-            row = _plan_row(survey, plan, json)
-            if command.has_flag("dry_run"):
-                command.responder.end(row)
-            elif plan.risk and not command.has_flag("force"):
-                hint = "make sure that the service does not run there, then add --force"
-                if plan.snapshot is not None and plan.snapshot.is_damaged:
-                    hint = "bring back a host with intact data; if all are lost, add --force to use the damaged copy"
-                raise CommandError(ErrorCode.REFUSED, f"cannot promote {survey.name}: {plan.risk}", hint)
-            else:
-                arguments = {"group": survey.id, "force": plan.is_forced, "term": survey.record.term, "plan": row}
-                request = Command(_BEGIN, arguments, command.responder)
-                forward(here, deployment, plan.target, request, self.begin, STATUS_HINT)
 
-        survey_for(here, command, deployment, surveyed)
-
-    def _plan(self, command: Command, deployment: Deployment, survey: Survey, json: GroupJson) -> PromotionPlan:
-        cluster, home, is_forced = self._node.cluster, survey.record.home, command.has_flag("force")
-        if survey.home is not None and survey.home.is_serving:
-            message = f"cannot promote {survey.name}: {json.names(home)} is up and serves its data"
-            move = shell_command("gary move {}/{}", deployment.name, survey.name)
-            raise CommandError(ErrorCode.CONFLICT, message, f"to move it without losing a write, run: {move}")
-        if home in cluster.alive and home not in survey.reports and not is_forced:
-            message = f"cannot promote {survey.name}: {json.names(home)} seems to be up, but has not answered"
-            raise CommandError(ErrorCode.TIMEOUT, message, "try again in a few seconds")
-        grades = {node: survey.fitness(self._node, deployment.state, node).grade for node in survey.reports}
-        to = ""
-        if command.arguments.get("to"):
-            to = find_node(command.text("to"), {node: json.names(node) for node in (*cluster.alive, *cluster.away())})
-            if reason := self._refusal(deployment, survey, to):
-                hosts = listed([json.names(node) for node, _ in survey.copies()]) or "none"
-                message = f"cannot promote {survey.name} on {json.names(to)}: {reason}"
-                raise CommandError(ErrorCode.REFUSED, message, f"the reachable nodes with a copy are: {hosts}")
-        left = cluster.left - cluster.expelled
-        plan = plan_promotion(survey, to, is_forced=is_forced, left=left, grades=grades, names=json.names)
-        if plan.target != home and (uncopied := data_left_behind(deployment.state, survey.slots)):
-            loss = f"{uncopied}, so it may be EMPTY on {json.names(plan.target)}"
-            return replace(plan, risk="; ".join(filter(None, (loss, plan.risk))))
-        return plan
-
-    def _refusal(self, deployment: Deployment, survey: Survey, node: NodeId) -> str:
-        """Return why ``node`` should not run the group's services, or an empty string."""
-        here, state = self._node, deployment.state
-        if node not in survey.reports:
-            return "it is down, or does not store the application"
-        room = here.advertising.room() if node == here.node else here.cluster.advertised(node)
-        if room is None or node == survey.record.home:
-            return ""
-        reasons = (refusal(requirement(service), room) for service in services_of(state, survey.slots).values())
-        return next(filter(None, reasons), "")
-
-    def begin(self, command: Command, deployment: Deployment) -> None:
-        group = local_group(self._node, command, deployment)
-        term, plan = command.arguments.get("term"), command.arguments.get("plan")
-        if not isinstance(term, list | tuple) or not isinstance(plan, dict):
-            raise CommandError(ErrorCode.BAD_REQUEST, "invalid promotion: expected a term and a plan")
-        if own_report(group).is_serving or tuple(term) != group.local.record.term:
-            raise CommandError(ErrorCode.CONFLICT, "the home of the data has just changed", STATUS_HINT)
-        promotion = group.promote(is_forced=command.has_flag("force"))
-        group.local.tell(f"an operator has asked {group.local.name(self._node.node)} to take over")
-        command.responder.end({**plan, "id": operation_id(group, PROMOTION, promotion), "step": "running"})
+async def begin(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+    group = local_group(here, command, deployment)
+    term, plan = command["term"], command["plan"]
+    if own_report(group).is_serving or tuple(term) != group.local.record.term:
+        raise CommandError(ErrorCode.CONFLICT, "the home of the data has just changed", STATUS_HINT)
+    promotion = group.promote(is_forced=command.has_flag("force"))
+    group.local.tell(f"an operator has asked {group.local.name(here.node)} to take over")
+    return {**plan, "id": operation_id(group, PROMOTION, promotion), "step": "running"}
 
 
 def _plan_row(survey: Survey, plan: PromotionPlan, json: GroupJson) -> Json:

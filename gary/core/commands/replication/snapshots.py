@@ -1,13 +1,17 @@
-"""Handles ``gary snapshots`` and ``gary restore --snapshot``."""
+"""Handles ``gary snapshots`` and ``gary restore --snapshot``.
+
+Any member finds a snapshot by its ID, and forwards the command to the node that must act, with the ``reply`` to give.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from gary.core.commands.command import Command
-from gary.core.commands.forwarding import forward
+from gary import operations as ops
+from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
+from gary.core.commands.peers import forward
 from gary.core.commands.preconditions import check_not_expelled
 from gary.core.commands.replication.group_json import GroupJson
 from gary.core.commands.replication.member_reports import RESTORE, ListedSnapshot, operation_id
@@ -16,7 +20,7 @@ from gary.core.commands.replication.survey import (
     Survey,
     active_survey,
     local_group,
-    survey_for,
+    survey_held,
     surveys_named,
 )
 from gary.core.deployments.data.restores import unfinished
@@ -32,118 +36,92 @@ from gary.shell_commands import shell_command
 if TYPE_CHECKING:
     from gary.core.replication.group import Group
 
-_RESTORE = "begin_snapshot_restore"
-_DELETE = "delete_snapshot"
 DELETE_S = 10.0
 """How long a deletion waits for the store, which may be receiving or sending a snapshot."""
 POLL_S = 0.25
 
 
-class SnapshotCommands:
-    """Any member finds a snapshot by its ID, and forwards the command to the node that must act."""
+# Operators
 
-    def __init__(self, here: CommandedNode) -> None:
-        self._node = here
 
-    # Operators
+async def snapshots(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+    """Reply with the history on the home, or else on the host of the newest copy, and with all kept snapshots."""
+    name = command["slot"]
+    surveys = await survey_held(here, deployment)
+    found, json = surveys_named(surveys, deployment.name, name), GroupJson(here, deployment)
+    rows = [row for survey in found for row in json.snapshots(survey, _history_host(survey))]
+    absent = (node for survey in found if survey.is_active for node in survey.record.nodes - set(survey.reports))
+    unreachable = sorted({json.names(node) for node in absent})
+    return {"slots": list(found[0].slots), "snapshots": rows, "unreachable": unreachable}
 
-    def snapshots(self, command: Command, deployment: Deployment) -> None:
-        """Reply with the history on the home, or else on the host of the newest copy, and with all kept snapshots."""
-        here, name = self._node, command.text("slot")
 
-        def answer(surveys: Sequence[Survey]) -> None:
-            found, json = surveys_named(surveys, deployment.name, name), GroupJson(here, deployment)
-            rows = [row for survey in found for row in json.snapshots(survey, _history_host(survey))]
-            absent = (
-                node for survey in found if survey.is_active for node in survey.record.nodes - set(survey.reports)
-            )
-            unreachable = sorted({json.names(node) for node in absent})
-            command.responder.end({"slots": list(found[0].slots), "snapshots": rows, "unreachable": unreachable})
+async def restore(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+    """Reply with the snapshot. Without ``dry_run``, begin to go back to it, and add the operation's ``id``."""
+    name, id = command["slot"], command["id"]
+    check_not_expelled(here)
+    surveys = await survey_held(here, deployment)
+    survey, json = active_survey(surveys, deployment.name, name), GroupJson(here, deployment)
+    home, hosts = survey.record.home, _hosts_of(deployment, [survey], id)[1]
+    if survey.home is None:
+        promote = shell_command("gary promote {}/{}", deployment.name, survey.name)
+        message = f"cannot restore {survey.name}: its home {json.names(home)} is unreachable"
+        raise CommandError(ErrorCode.CONFLICT, message, f"if that host is lost, first run: {promote}")
+    source = home if home in hosts else next(iter(hosts))
+    snapshot = {**json.snapshot(hosts[source]), "node_name": json.names(source)}
+    row = {"kind": RESTORE, "slots": list(survey.slots), "to": json.names(home), "snapshot": snapshot}
+    if command.has_flag("dry_run"):
+        return {**row, "step": "planned"}
+    arguments = {"group": survey.id, "position": hosts[source].position, "source": source, "reply": row}
+    return await forward(here, deployment, home, ops.BEGIN_SNAPSHOT_RESTORE, arguments, STATUS_HINT)
 
-        survey_for(here, command, deployment, answer)
 
-    def restore(self, command: Command, deployment: Deployment) -> None:
-        """Reply with the snapshot. Without ``dry_run``, begin to go back to it, and add the operation's ``id``."""
-        here, name, id = self._node, command.text("slot"), command.text("id")
-        check_not_expelled(here)
+async def remove(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+    """Delete a kept snapshot on one host, and name in ``remaining`` the other hosts that keep it."""
+    name, id = command["slot"], command["id"]
+    check_not_expelled(here)
+    surveys = await survey_held(here, deployment)
+    survey, hosts = _hosts_of(deployment, surveys_named(surveys, deployment.name, name), id)
+    keepers, json = [node for node in hosts if hosts[node].kept_for], GroupJson(here, deployment)
+    if not keepers:
+        message = f"cannot remove snapshot {id}: it is part of the history"
+        raise CommandError(ErrorCode.REFUSED, message, "Gary deletes old snapshots of the history by itself")
+    snapshot = hosts[keepers[0]]
+    copies = survey.copies() or survey.damaged_copies()
+    if survey.is_active and copies and copies[0][1].position == snapshot.position:
+        raise _not_removable("it is the newest reachable copy of the data")
+    names = [json.names(node) for node in keepers]
+    row = {**json.snapshot(snapshot), "kept_for": snapshot.kept_for}
+    if command.has_flag("dry_run"):
+        return {**row, "hosts": [], "remaining": names}
+    reply = {**row, "hosts": names[:1], "remaining": names[1:]}
+    arguments = {"group": survey.id, "position": snapshot.position, "reply": reply}
+    return await forward(here, deployment, keepers[0], ops.DELETE_SNAPSHOT, arguments, STATUS_HINT)
 
-        def surveyed(surveys: Sequence[Survey]) -> None:
-            survey, json = active_survey(surveys, deployment.name, name), GroupJson(here, deployment)
-            home, hosts = survey.record.home, _hosts_of(deployment, [survey], id)[1]
-            if survey.home is None:
-                promote = shell_command("gary promote {}/{}", deployment.name, survey.name)
-                message = f"cannot restore {survey.name}: its home {json.names(home)} is unreachable"
-                raise CommandError(ErrorCode.CONFLICT, message, f"if that host is lost, first run: {promote}")
-            source = home if home in hosts else next(iter(hosts))
-            snapshot = {**json.snapshot(hosts[source]), "node_name": json.names(source)}
-            row = {"kind": RESTORE, "slots": list(survey.slots), "to": json.names(home), "snapshot": snapshot}
-            if command.has_flag("dry_run"):
-                command.responder.end({**row, "step": "planned"})
-                return
-            arguments = {"group": survey.id, "position": hosts[source].position, "source": source, "reply": row}
-            request = Command(_RESTORE, arguments, command.responder)
-            forward(here, deployment, home, request, self.begin_restore, STATUS_HINT)
 
-        survey_for(here, command, deployment, surveyed)
+# Members
 
-    def remove(self, command: Command, deployment: Deployment) -> None:
-        """Delete a kept snapshot on one host, and name in ``remaining`` the other hosts that keep it."""
-        here, name, id = self._node, command.text("slot"), command.text("id")
-        check_not_expelled(here)
 
-        def surveyed(surveys: Sequence[Survey]) -> None:
-            survey, hosts = _hosts_of(deployment, surveys_named(surveys, deployment.name, name), id)
-            keepers, json = [node for node in hosts if hosts[node].kept_for], GroupJson(here, deployment)
-            if not keepers:
-                message = f"cannot remove snapshot {id}: it is part of the history"
-                raise CommandError(ErrorCode.REFUSED, message, "Gary deletes old snapshots of the history by itself")
-            snapshot = hosts[keepers[0]]
-            copies = survey.copies() or survey.damaged_copies()
-            if survey.is_active and copies and copies[0][1].position == snapshot.position:
-                raise _not_removable("it is the newest reachable copy of the data")
-            names = [json.names(node) for node in keepers]
-            row = {**json.snapshot(snapshot), "kept_for": snapshot.kept_for}
-            if command.has_flag("dry_run"):
-                command.responder.end({**row, "hosts": [], "remaining": names})
-                return
-            reply = {**row, "hosts": names[:1], "remaining": names[1:]}
-            arguments = {"group": survey.id, "position": snapshot.position, "reply": reply}
-            request = Command(_DELETE, arguments, command.responder)
-            forward(here, deployment, keepers[0], request, self.delete, STATUS_HINT)
+async def go_back(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+    group, position = local_group(here, command, deployment), _position(command)
+    if unfinished(deployment.state) or here.backups.is_saving(deployment.id):
+        message = "a backup of the application is being made or restored"
+        raise CommandError(ErrorCode.CONFLICT, message, "try again when that has ended")
+    restoration = group.restore(position, command["source"])
+    group.local.tell("an operator has asked to go back to a snapshot")
+    return {**command["reply"], "id": operation_id(group, RESTORE, restoration), "step": "running"}
 
-        survey_for(here, command, deployment, surveyed)
 
-    # Members
-
-    def begin_restore(self, command: Command, deployment: Deployment) -> None:
-        group, (position, reply) = local_group(self._node, command, deployment), _request(command)
-        if unfinished(deployment.state) or self._node.backups.is_saving(deployment.id):
-            message = "a backup of the application is being made or restored"
-            raise CommandError(ErrorCode.CONFLICT, message, "try again when that has ended")
-        restoration = group.restore(position, command.text("source"))
-        group.local.tell("an operator has asked to go back to a snapshot")
-        command.responder.end({**reply, "id": operation_id(group, RESTORE, restoration), "step": "running"})
-
-    def delete(self, command: Command, deployment: Deployment) -> None:
-        clock, (position, reply) = self._node.clock, _request(command)
-        group, until = local_group(self._node, command, deployment), clock.now + DELETE_S
-        store = group.local.store
-        store.forget_failure(DeleteSnapshots)
-
-        def attempt(now: float) -> None:
-            try:
-                if (snapshot := store.find(position)) is None:
-                    group.local.tell("an operator has removed a kept snapshot")
-                    command.responder.end(reply)
-                elif DeleteSnapshots in store.errors or now >= until or group.local.is_dropped:
-                    raise _not_removable(store.errors.get(DeleteSnapshots, "its store is busy"))
-                elif not command.responder.is_cancelled:
-                    store.change(DeleteSnapshots(group.local.saved.store, _doomed(group, snapshot)))
-                    clock.after(POLL_S, attempt)
-            except CommandError as error:
-                command.responder.fail(error)
-
-        attempt(clock.now)
+async def delete(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+    group, position = local_group(here, command, deployment), _position(command)
+    store, until = group.local.store, here.clock.now + DELETE_S
+    store.forget_failure(DeleteSnapshots)
+    while (snapshot := store.find(position)) is not None:
+        if DeleteSnapshots in store.errors or here.clock.now >= until or group.local.is_dropped:
+            raise _not_removable(store.errors.get(DeleteSnapshots, "its store is busy"))
+        store.change(DeleteSnapshots(group.local.saved.store, _doomed(group, snapshot)))
+        await here.tasks.sleep(POLL_S)
+    group.local.tell("an operator has removed a kept snapshot")
+    return dict(command["reply"])
 
 
 def _history_host(survey: Survey) -> NodeId:
@@ -165,11 +143,9 @@ def _hosts_of(
     raise CommandError(ErrorCode.NOT_FOUND, f"no such snapshot {id!r}", f"'{listing}' lists the snapshots")
 
 
-def _request(command: Command) -> tuple[Position, dict[str, object]]:
-    """Return the snapshot that a member's request names, and the reply that it has prepared for the operator."""
-    reply = command.arguments.get("reply")
+def _position(command: Command) -> Position:
     try:
-        return decode_position(command.arguments.get("position")), reply if isinstance(reply, dict) else {}
+        return decode_position(command.arguments.get("position"))
     except ValueError as error:
         raise CommandError(ErrorCode.BAD_REQUEST, str(error)) from error
 

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 
-from gary.core.commands.command import Command, Json
+from gary.core.commands.command import Json, failing_as
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.volume_names import store_name
 from gary.core.snapshot_requests import ListStores, RemoveStore
+from gary.core.tasks import Future, TaskFailed
 from gary.data.snapshots import ListedStore, Store
 from gary.errors import CommandError, ErrorCode
 from gary.shell_commands import shell_command
@@ -21,39 +22,33 @@ def is_store_name(name: str) -> bool:
     return _NAME.fullmatch(name) is not None
 
 
-def list_stores(here: CommandedNode, done: Callable[[Json], None]) -> None:
-    """Call ``done`` with the fields that describe the stores in the response to ``gary volumes``."""
+async def list_stores(here: CommandedNode) -> Json:
+    """Return the fields that describe the stores in the response to ``gary volumes``."""
+    try:
+        return {"stores": [_row(here, each) for each in await here.tasks.io(ListStores())]}
+    except TaskFailed as error:
+        return {"stores": [], "stores_failure": error.message}
 
-    def listed(found: Sequence[ListedStore]) -> None:
-        done({"stores": [_row(here, each) for each in found]})
 
-    here.questions.ask(ListStores(), listed, lambda reason: done({"stores": [], "stores_failure": reason}))
-
-
-def remove_store(here: CommandedNode, command: Command, name: str) -> None:
-    def fail(code: ErrorCode, reason: str, hint: str = "") -> None:
-        command.responder.fail(CommandError(code, f"cannot remove {name}: {reason}", hint))
-
-    def removed(reason: str) -> None:
-        if reason:
-            fail(ErrorCode.CONFLICT, reason)
-        else:
-            command.responder.end({"removed": name})
-
-    def listed(found: Sequence[ListedStore]) -> None:
+async def remove_store(here: CommandedNode, name: str) -> None:
+    prefix = f"cannot remove {name}: "
+    with failing_as(ErrorCode.CONFLICT, prefix):
+        found = await here.tasks.io(ListStores())
         store = next((each.store for each in found if _name(each.store) == name), None)
         if store is None:
-            fail(ErrorCode.NOT_FOUND, "this host has no such replicated data", "'gary volumes' lists what it has")
-        elif any(each.store == store and each.is_set_aside for each in found):
-            here.questions.ask(RemoveStore(store), lambda _: removed(""), removed)
-        elif _is_needed(here, store):
+            message = f"{prefix}this host has no such replicated data"
+            raise CommandError(ErrorCode.NOT_FOUND, message, "'gary volumes' lists what it has")
+        if any(each.store == store and each.is_set_aside for each in found):
+            await here.tasks.io(RemoveStore(store))
+            return
+        if _is_needed(here, store):
             remove = shell_command("gary remove {}", store.application)
             hint = f"if the data is no longer needed, remove the application first: '{remove}'"
-            fail(ErrorCode.CONFLICT, f"it has the data of {store.application}/{store.name}", hint)
-        else:
-            _forget_home(here, store, here.replicator.remove_store(store, removed))
-
-    here.questions.ask(ListStores(), listed, removed)
+            raise CommandError(ErrorCode.CONFLICT, f"{prefix}it has the data of {store.application}/{store.name}", hint)
+        removed = Future[str]()
+        _forget_home(here, store, here.replicator.remove_store(store, removed.set))
+        if reason := await removed:
+            raise TaskFailed(reason)
 
 
 def _forget_home(here: CommandedNode, store: Store, slots: Sequence[str]) -> None:

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from gary import operations as ops
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
+from gary.core.commands.peers import ask_all
 from gary.core.commands.replication.member_reports import ListedSnapshot, MemberReport, decode, encode, own_report
-from gary.core.commands.scatter_gather import gather
 from gary.core.deployments.data.replicated_groups import (
     GroupSpec,
     is_replicating,
@@ -32,7 +33,6 @@ from gary.spec import sources
 if TYPE_CHECKING:
     from gary.core.replication.group import Group
 
-GROUP_REPORTS = "group_reports"
 STATUS_HINT = "'gary status' shows the state of the copies"
 
 
@@ -81,70 +81,39 @@ class Survey:
         return sorted(found, key=lambda copy: copy[1].position, reverse=True)
 
 
-OnSurveys = Callable[[Sequence[Survey]], None]
+async def report_groups(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+    return {"groups": {id: encode(own_report(group)) for id, group in here.replicator.groups(deployment.id).items()}}
 
 
-def report_groups(here: CommandedNode, command: Command, deployment: Deployment) -> None:
-    groups = here.replicator.groups(deployment.id)
-    command.responder.end({"groups": {id: encode(own_report(group)) for id, group in groups.items()}})
-
-
-def survey(here: CommandedNode, deployment: Deployment, done: OnSurveys) -> None:
-    """Call ``done`` with a survey of each present and former group: at once if there is none, else within a second."""
+async def survey(here: CommandedNode, deployment: Deployment) -> list[Survey]:
+    """Return a survey of each present and former group: at once if there is none, else within a second."""
     if not _slots_by_group(deployment.state):
-        done(())
-        return
-
-    def heard(answers: Mapping[NodeId, Json]) -> None:
-        state, own = deployment.state, here.replicator.groups(deployment.id)
-        surveys = []
-        for id, slots in _slots_by_group(state).items():
-            reports = _reports_about(here, id, answers) | ({here.node: own_report(own[id])} if id in own else {})
-            records = [report.record for report in reports.values()]
-            records += [state.group_entries[id].record] if id in state.group_entries else []
-            record = max(records, key=lambda record: record.rank, default=Record())
-            spec = replicated_groups(state).get(id)
-            # After a removal and a new deploy, the document has no entry until the home has returned.
-            is_resumed = id not in state.group_entries and bool(record.voters) and not record.is_ended
-            surveys.append(Survey(id, slots, spec, is_replicating(state, id) or is_resumed, record, reports))
-        done(surveys)
-
+        return []
     others = [node for node in live_members(deployment.state, deployment.view()) if node != here.node]
-    gather(here, others, GROUP_REPORTS, {"deployment": deployment.id}, heard)
+    answers = await ask_all(here, others, ops.GROUP_REPORTS, {"deployment": deployment.id})
+    state, own, surveys = deployment.state, here.replicator.groups(deployment.id), []
+    for id, slots in _slots_by_group(state).items():
+        reports = _reports_about(here, id, answers) | ({here.node: own_report(own[id])} if id in own else {})
+        records = [report.record for report in reports.values()]
+        records += [state.group_entries[id].record] if id in state.group_entries else []
+        record = max(records, key=lambda record: record.rank, default=Record())
+        spec = replicated_groups(state).get(id)
+        # After a removal and a new deploy, the document has no entry until the home has returned.
+        is_resumed = id not in state.group_entries and bool(record.voters) and not record.is_ended
+        surveys.append(Survey(id, slots, spec, is_replicating(state, id) or is_resumed, record, reports))
+    return surveys
 
 
-def survey_for(here: CommandedNode, command: Command, deployment: Deployment, done: OnSurveys) -> None:
-    """Like ``survey``, but ``done`` may fail ``command`` by raising ``CommandError``. It is skipped after a cancel."""
-
-    def surveyed(surveys: Sequence[Survey]) -> None:
-        try:
-            if here.deployments.get(deployment.id) is not deployment or deployment.state.effective is None:
-                raise CommandError(ErrorCode.NOT_FOUND, "the deployment is no longer on this node")
-            if not command.responder.is_cancelled:
-                done(surveys)
-        except CommandError as error:
-            command.responder.fail(error)
-
-    survey(here, deployment, surveyed)
+async def survey_held(here: CommandedNode, deployment: Deployment) -> list[Survey]:
+    """Like ``survey``, but raises ``CommandError`` if this node no longer has the deployment by then."""
+    surveys = await survey(here, deployment)
+    if here.deployments.get(deployment.id) is not deployment or deployment.state.effective is None:
+        raise CommandError(ErrorCode.NOT_FOUND, "the deployment is no longer on this node")
+    return surveys
 
 
-def survey_all(here: CommandedNode, done: Callable[[Mapping[Deployment, Sequence[Survey]]], None]) -> None:
-    """Survey all of this node's deployments at the same time."""
-    deployments = list(here.deployments.values())
-    found: dict[Deployment, Sequence[Survey]] = {}
-
-    def begin(deployment: Deployment) -> None:
-        def surveyed(surveys: Sequence[Survey]) -> None:
-            found[deployment] = surveys
-            if len(found) == len(deployments):
-                done(found)
-
-        survey(here, deployment, surveyed)
-
-    for deployment in deployments:
-        begin(deployment)
-    if not deployments:
-        done(found)
+async def survey_all(here: CommandedNode) -> dict[Deployment, list[Survey]]:
+    return await here.tasks.all_of({deployment: survey(here, deployment) for deployment in here.deployments.values()})
 
 
 def _slots_by_group(state: State) -> dict[str, tuple[Slot, ...]]:
@@ -205,7 +174,7 @@ def ending_survey(state: State, surveys: Sequence[Survey], name: str) -> Survey 
 
 def local_group(here: CommandedNode, command: Command, deployment: Deployment) -> Group:
     """Return this node's part in the group that a member's request names. Raises ``CommandError``."""
-    group = here.replicator.groups(deployment.id).get(command.text("group"))
+    group = here.replicator.groups(deployment.id).get(command["group"])
     if group is None:
         raise CommandError(ErrorCode.CONFLICT, "it does not know the replicated data yet")
     return group

@@ -28,6 +28,7 @@ from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.effects import Alarm, SetAlarm
 from gary.core.messages import Acceptance, Acquaintance, Behind, Dismissed, Snapshot, Sync, TooOld
+from gary.core.tasks import Future
 from gary.core.write_queue import After, WriteQueue
 from gary.identity import DeploymentId, NodeId, Slot
 from gary.storage.base import AppendChanges, PutSnapshot, Write
@@ -291,6 +292,12 @@ class Replication:
     def cancel_wait(self, done: Callable[[tuple[NodeId, ...]], None]) -> None:
         """Cancel the callback ``done`` that was registered with ``when_durable``."""
         self._waits = [wait for wait in self._waits if wait.done != done]
+
+    def durable(self, change: bytes, enough: Callable[[], int]) -> Future[tuple[NodeId, ...]]:
+        """Like ``when_durable``, for a task."""
+        future: Future[tuple[NodeId, ...]] = Future(lambda: self.cancel_wait(future.set))
+        self.when_durable(change, enough, future.set)
+        return future
 
     @property
     def is_awaited(self) -> bool:

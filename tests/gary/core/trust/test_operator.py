@@ -12,6 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from gary import operations as ops
 from gary.core.client.operator import Operator
 from gary.core.trust.credentials import BadCredential, Credential, credential, read_credential, read_key
 from gary.core.trust.envelope import AnswerSealer, open_command
@@ -92,7 +93,7 @@ def operator(agent: LocalAgent, key: KeyPair = KEY) -> Operator:
 
 
 def status(agent: LocalAgent, key: KeyPair = KEY) -> list[Answer]:
-    return list(operator(agent, key).command("status", {"app": "shop", "detail": "canary"}))
+    return list(operator(agent, key).command(ops.STATUS, {"app": "shop", "detail": "canary"}))
 
 
 def test_the_local_agent_sees_neither_names_nor_the_contents_of_relayed_commands() -> None:
@@ -115,8 +116,8 @@ def test_a_command_that_the_local_agent_can_answer_needs_no_relay_and_no_key() -
         raise AssertionError("the key was loaded")
 
     alone = Operator(no_key, os.urandom, lambda: NOW, ask)
-    assert list(alone.command("status", {"app": "shop"})) == [{"state": "whole"}]
-    assert list(alone.command("nodes", {})) == [{"state": "whole"}]
+    assert list(alone.command(ops.STATUS, {"app": "shop"})) == [{"state": "whole"}]
+    assert list(alone.command(ops.NODES, {})) == [{"state": "whole"}]
 
 
 def test_no_command_is_sent_to_a_node_without_the_verification_secret() -> None:
@@ -132,7 +133,7 @@ def test_no_command_is_sent_to_a_node_without_the_verification_secret() -> None:
 @pytest.mark.parametrize("code", [ErrorCode.UNAVAILABLE, ErrorCode.NOT_FOUND, ErrorCode.ELSEWHERE])
 def test_the_next_holder_is_tried_when_one_is_unavailable(code: ErrorCode) -> None:
     assert status(LocalAgent(Node(1, fails=CommandError(code, "no")), Node(2))) == ITEMS
-    rotation = operator(LocalAgent(Node(1, fails=CommandError(code, "no")), Node(2))).command("rotate", {})
+    rotation = operator(LocalAgent(Node(1, fails=CommandError(code, "no")), Node(2))).command(ops.ROTATE, {})
     assert list(rotation) == ITEMS
 
 
@@ -150,7 +151,7 @@ def test_a_removed_deployment_is_not_found_even_if_a_stale_holder_is_unreachable
     with pytest.raises(CommandError) as failed:
         status(LocalAgent(away, removed=True))
     assert failed.value.code is ErrorCode.NOT_FOUND
-    (seen,) = operator(LocalAgent(away, removed=True)).command("ps", {})
+    (seen,) = operator(LocalAgent(away, removed=True)).command(ops.PS, {})
     assert seen == {"deployments": [], "unanswered": [], "withheld": []}
     with pytest.raises(CommandError) as failed:
         status(LocalAgent(away))
@@ -160,7 +161,7 @@ def test_a_removed_deployment_is_not_found_even_if_a_stale_holder_is_unreachable
 def test_a_deploy_of_a_deployment_held_elsewhere_reveals_its_spec_only_to_a_member() -> None:
     node = Node(1)
     agent = LocalAgent(node)
-    assert list(operator(agent).command("deploy", {"spec": {"name": "shop", "image": "canary"}})) == ITEMS
+    assert list(operator(agent).command(ops.DEPLOY, {"spec": {"name": "shop", "image": "canary"}})) == ITEMS
     assert "canary" not in repr(agent.asked)
     assert node.done[-1] == ("deploy", {"spec": {"name": "shop", "image": "canary"}})
 
@@ -172,17 +173,17 @@ def test_a_deploy_of_a_new_name_includes_the_operator_credential() -> None:
         else:
             yield {"here": False, "holders": []} if operation == "holders" else arguments
 
-    (given,) = Operator(lambda: KEY, os.urandom, lambda: NOW, ask).command("deploy", {"spec": {"name": "shop"}})
+    (given,) = Operator(lambda: KEY, os.urandom, lambda: NOW, ask).command(ops.DEPLOY, {"spec": {"name": "shop"}})
     assert given["operator"] == str(credential(KEY, "shop", CLUSTER))
 
 
 def test_ps_lists_withheld_and_unanswered_deployments() -> None:
-    (seen,) = operator(LocalAgent(Node(1))).command("ps", {})
+    (seen,) = operator(LocalAgent(Node(1))).command(ops.PS, {})
     assert seen == {"deployments": [ITEMS[-1]], "unanswered": [], "withheld": []}
     refusing = Node(1, fails=CommandError(ErrorCode.REFUSED, "no"))
-    (seen,) = operator(LocalAgent(refusing)).command("ps", {})
+    (seen,) = operator(LocalAgent(refusing)).command(ops.PS, {})
     assert seen == {"deployments": [], "unanswered": [], "withheld": ["d" * 32]}
-    (seen,) = operator(LocalAgent(Node(1, None))).command("ps", {})
+    (seen,) = operator(LocalAgent(Node(1, None))).command(ops.PS, {})
     assert seen == {"deployments": [], "unanswered": ["d" * 32], "withheld": []}
 
 
@@ -196,7 +197,7 @@ def test_invalid_holders_from_the_agent_are_never_contacted(holders: list[Any]) 
         raise CommandError(ErrorCode.ELSEWHERE, "", "", {"deployment": "d" * 32, "holders": holders})
 
     with pytest.raises(CommandError) as failed:
-        list(Operator(lambda: KEY, os.urandom, lambda: NOW, ask).command("status", {"app": "shop"}))
+        list(Operator(lambda: KEY, os.urandom, lambda: NOW, ask).command(ops.STATUS, {"app": "shop"}))
     assert failed.value.code is ErrorCode.UNAVAILABLE
 
 
@@ -225,7 +226,7 @@ def until_it_fails(answers: Iterator[Answer]) -> tuple[list[Answer], ErrorCode |
 def test_dropped_stream_items_are_counted_and_a_dropped_end_is_an_error(rng: random.Random, loss: float) -> None:
     kept = [index for index in range(len(ITEMS)) if rng.random() >= loss]
     agent = LocalAgent(Node(1), tamper=lambda answers: [answers[index] for index in kept])
-    items, failure = until_it_fails(operator(agent).command("status", {"app": "shop"}))
+    items, failure = until_it_fails(operator(agent).command(ops.STATUS, {"app": "shop"}))
     assert failure is (None if len(ITEMS) - 1 in kept else ErrorCode.UNAVAILABLE)
     received = [item for item in items if "lost" not in item]
     assert received == [ITEMS[index] for index in kept]

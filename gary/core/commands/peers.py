@@ -1,0 +1,82 @@
+"""The requests that handlers send to other nodes: to several at once, on behalf of a client, or for a stream."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any
+
+from gary.core.commands.command import Json
+from gary.core.commands.node_interface import CommandedNode
+from gary.core.deployments.deployment import Deployment
+from gary.core.moves.node_interface import REQUEST_TIMEOUT_S
+from gary.core.rpc import TooManyRequests
+from gary.core.stream_batches import Unpacker
+from gary.errors import CommandError, ErrorCode
+from gary.identity import NodeId
+from gary.operations import Operation
+
+REPLY_WAIT_S = 1.0
+FIRST_ITEM_WAIT_S = 3.0
+
+
+async def ask_all(
+    here: CommandedNode, nodes: Iterable[NodeId], operation: Operation, arguments: Json
+) -> dict[NodeId, Json]:
+    """Request ``operation`` from all ``nodes``. Return this node's reply, and those that arrive within a second."""
+
+    async def ask(node: NodeId) -> Json | None:
+        try:
+            return await here.tasks.call(node, operation, arguments, REPLY_WAIT_S)
+        except CommandError as error:
+            if node == here.node or isinstance(error, TooManyRequests):
+                raise
+            return None
+
+    replies = await here.tasks.all_of({node: ask(node) for node in nodes})
+    return {node: reply for node, reply in replies.items() if reply is not None}
+
+
+async def forward(
+    here: CommandedNode, deployment: Deployment, node: NodeId, operation: Operation, arguments: Json, hint: str
+) -> Json:
+    """Let the member ``node``, which may be this one, carry out a command. ``hint`` is for errors that have none."""
+    try:
+        return await here.tasks.call(node, operation, {**arguments, "deployment": deployment.id}, REQUEST_TIMEOUT_S)
+    except CommandError as error:
+        if node == here.node:
+            raise
+        # Clients retry some error codes on other members, which would all forward the command to the same node.
+        code = error.code if error.code in (ErrorCode.REFUSED, ErrorCode.TIMEOUT) else ErrorCode.CONFLICT
+        message = error.message if error.hint else f"{here.cluster.display_name(node)}: {error.message}"
+        raise CommandError(code, message, error.hint or hint) from error
+
+
+async def read_items(
+    here: CommandedNode,
+    node: NodeId,
+    operation: Operation,
+    arguments: Json,
+    each: Callable[[Mapping[str, Any]], None],
+    room: Callable[[], int] | None = None,
+) -> None:
+    """Pass each item of a streamed response to ``each``, also if it comes in batches. Raises ``CommandError``."""
+    unpacker = Unpacker()
+
+    def unpack(received: Json) -> None:
+        for item in filter(None, unpacker.items_in(received)):
+            each(item)
+
+    unpack(await here.tasks.stream(node, operation, arguments, FIRST_ITEM_WAIT_S, unpack, room))
+
+
+def older_version(here: CommandedNode, node: NodeId, error: CommandError, since: tuple[int, int]) -> str:
+    """Return the Gary version of ``node`` if that explains ``error``, or else an empty string.
+
+    ``since`` is the first version with the operation. Every release refuses an operation that it does not know.
+    """
+    profile = here.cluster.profile(node)
+    found = None if profile is None else re.fullmatch(r"([0-9]{1,9})\.([0-9]{1,9})\b.*", profile.version)
+    if error.code is not ErrorCode.REFUSED or found is None:
+        return ""
+    return found[0] if (int(found[1]), int(found[2])) < since else ""

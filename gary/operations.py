@@ -1,0 +1,331 @@
+"""The table of operations: each one's name, who may call it, its handler, its HTTP route and its arguments.
+
+The HTTP server, the CLI and the agent's dispatcher read this table. So it imports nothing that would slow their start.
+Names, routes and arguments are part of released protocols: add to them, but never change them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from enum import Flag, auto
+
+from gary.arguments import (
+    Field,
+    address,
+    array,
+    count,
+    flag,
+    lines,
+    mapping,
+    replica_counts,
+    seconds,
+    strings,
+    text,
+    timestamp,
+)
+
+LEAVE_TIMEOUT_S = 120.0
+DRAIN_TIMEOUT_S = 120.0
+REBALANCE_TIMEOUT_S = 600.0
+
+
+class Caller(Flag):
+    """Who sends a command. An operation refuses the callers that it does not list."""
+
+    SOCKET = auto()
+    """A client of this node's API socket."""
+    OPERATOR = auto()
+    """The holder of a key that is granted for the deployment, in a signed command."""
+    CLUSTER_OPERATOR = auto()
+    """The holder of a key that is granted for the cluster, in a signed command."""
+    MEMBER = auto()
+    """Another member of the deployment whose ID is in the argument ``deployment``."""
+    NODE = auto()
+    """Any other node of the cluster."""
+
+
+class Trait(Flag):
+    NONE = 0
+    STREAMS = auto()
+    """The HTTP response is JSON lines."""
+    ON_FULL_DISK = auto()
+    """It needs neither the disk nor a peer, so it works while the agent cannot record its start."""
+    REPORTS_HEALTH = auto()
+    """It waits while the agent is starting, since it would report every replica as unhealthy."""
+    WITHOUT_DEPLOYMENT = auto()
+    """From the socket, it also works if this node does not store the deployment. Its handler then gets none."""
+    ON_NETWORKS = auto()
+    """It applies to a shared network, and sends no data of an application."""
+    CHANGES_OWN_NODE = auto()
+    """It changes the node that receives it, unless its argument ``node`` names another."""
+    ENDS_ON_EXPULSION = auto()
+    """From the socket, it ends when this node is expelled, as all commands about a deployment do."""
+    UNINTERRUPTIBLE = auto()
+    """Its handler runs to the end even if the caller leaves."""
+
+
+APP = Field("app", text(255))
+"""The name of a deployment in a route. It selects the deployment that the handler gets."""
+OPERATIONS: dict[str, Operation] = {}
+
+
+class Operation:
+    """One row of the table.
+
+    ``handlers``: for each kind of caller, ``MODULE:FUNCTION`` in ``gary.core.commands``. A handler that shares state
+    between commands is ``MODULE:CLASS.METHOD``. ``route``: the HTTP method and path, for the socket. A field is in the
+    path if that has ``{NAME}``, and otherwise in the query of a ``GET`` or in the body.
+    """
+
+    __slots__ = ("fields", "handlers", "method", "name", "path", "traits")
+
+    def __init__(
+        self, name: str, handlers: Mapping[Caller, str], route: str = "", *fields: Field, traits: Trait = Trait.NONE
+    ) -> None:
+        self.name, self.handlers, self.fields, self.traits = name, handlers, fields, traits
+        self.method, _, self.path = route.partition(" ")
+        OPERATIONS[name] = self
+
+    def __repr__(self) -> str:
+        return f"Operation({self.name!r})"
+
+    def handler_for(self, caller: Caller) -> str | None:
+        return next((handler for callers, handler in self.handlers.items() if caller in callers), None)
+
+    def fields_in(self, part: str) -> tuple[Field, ...]:
+        """Return the fields in the ``path``, ``query`` or ``body`` of an HTTP request."""
+        if part == "path":
+            return tuple(field for field in (APP, *self.fields) if f"{{{field.name}}}" in self.path)
+        others = tuple(field for field in self.fields if f"{{{field.name}}}" not in self.path)
+        return others if (part == "query") == (self.method == "GET") else ()
+
+
+_SOCKET, _OPERATOR, _MEMBER, _NODE = Caller.SOCKET, Caller.OPERATOR, Caller.MEMBER, Caller.NODE
+_USER, _ADMIN = _SOCKET | _OPERATOR, _SOCKET | Caller.CLUSTER_OPERATOR
+_STREAMS, _ON_FULL_DISK, _ON_NETWORKS = Trait.STREAMS, Trait.ON_FULL_DISK, Trait.ON_NETWORKS
+_OWN_NODE, _UNINTERRUPTIBLE = Trait.CHANGES_OWN_NODE, Trait.UNINTERRUPTIBLE
+_HEALTH = Trait.REPORTS_HEALTH | _ON_FULL_DISK | _ON_NETWORKS
+_MAY_BE_NEW = Trait.WITHOUT_DEPLOYMENT
+
+_GET, _POST = "GET /v1/deployments/{app}", "POST /v1/deployments/{app}"
+_DRY_RUN, _FORCE, _REPLACE = Field("dry_run", flag, False), Field("force", flag, False), Field("replace", flag, False)
+_SLOT, _TO, _ID = Field("slot", text(512)), Field("to", text(64), None), Field("id", text(64))
+_SPEC, _CREDENTIAL = Field("spec", mapping), Field("operator", text(255), None)
+_NODE_ID, _NODE_NAME = Field("node", text(64)), Field("node", text(255))
+_ANY_SERVICE, _ANY_INDEX = Field("service", text(255), None), Field("index", text(255), None)
+_SERVICE, _SERVICES, _SLOTS = Field("service", text(255)), Field("services", strings, None), Field("slots", strings)
+_FOLLOW, _BRIEF, _SIZES = Field("follow", flag, False), Field("brief", flag, False), Field("sizes", flag, False)
+
+# The cluster and its nodes
+
+VERSION = Operation("version", {_SOCKET | _NODE: "nodes:version"}, "GET /v1/version", traits=_ON_FULL_DISK)
+NODES = Operation("nodes", {_SOCKET: "nodes:nodes"}, "GET /v1/nodes")
+UPGRADE = Operation("upgrade", {_SOCKET: "upgrade:upgrade"}, "GET /v1/upgrade")
+FINISH = Operation("finish", {_SOCKET: "upgrade:finish"}, "POST /v1/upgrade")
+DOCTOR = Operation("doctor", {_SOCKET: "doctor.examination:doctor"}, "GET /v1/doctor", traits=_ON_FULL_DISK)
+CLOCK = Operation("clock", {_NODE: "doctor.requests:clock"})
+DIAL_BACK = Operation("dial_back", {_NODE: "doctor.requests:Dials.dial_back"}, traits=_UNINTERRUPTIBLE)
+
+_JOIN = (Field("peer", address, None), Field("token", text(8192), None))
+JOIN = Operation("join", {_SOCKET: "join:join"}, "POST /v1/join", *_JOIN, traits=_OWN_NODE | _UNINTERRUPTIBLE)
+_LEAVE = (Field("timeout_s", seconds(), LEAVE_TIMEOUT_S), Field("abandon_data", flag, False))
+LEAVE = Operation("leave", {_SOCKET: "leave:leave"}, "POST /v1/leave", *_LEAVE, traits=_STREAMS | _OWN_NODE)
+_DRAIN = (Field("node", text(255), None), Field("timeout_s", seconds(), DRAIN_TIMEOUT_S))
+DRAIN = Operation("drain", {_ADMIN: "drain:drain"}, "POST /v1/drain", *_DRAIN, traits=_STREAMS | _OWN_NODE)
+UNDRAIN = Operation("undrain", {_ADMIN: "drain:drain"}, "POST /v1/undrain", _DRAIN[0], traits=_OWN_NODE)
+_DRAINED = (Field("drained", flag, None), Field("explain", flag, False))
+DRAIN_NODE = Operation("drain_node", {_NODE: "drain:Draining.serve"}, "", *_DRAINED, traits=_UNINTERRUPTIBLE)
+STAYING = Operation("staying", {_OPERATOR: "drain:staying"})
+
+VOLUMES = Operation("volumes", {_SOCKET: "volumes:volumes"}, "GET /v1/volumes", _SIZES, traits=_ON_FULL_DISK)
+REMOVE_VOLUME = Operation(
+    "remove_volume",
+    {_SOCKET: "volumes:remove"},
+    "DELETE /v1/volumes/{volume}",
+    Field("volume", text(255)),
+    traits=_ON_FULL_DISK | _OWN_NODE | _UNINTERRUPTIBLE,
+)
+
+# Trust and access
+
+TRUST = Operation("trust", {_SOCKET: "trust:trust"}, "GET /v1/trust", traits=_ON_FULL_DISK)
+_INVITE = (Field("uses", count, 1), Field("expires_s", count, 3600), Field("vouch", flag, True))
+INVITE = Operation("invite", {_SOCKET: "trust:invite"}, "POST /v1/invitations", *_INVITE, traits=_UNINTERRUPTIBLE)
+INVITATIONS = Operation("invitations", {_SOCKET: "trust:invitations"}, "GET /v1/invitations", traits=_ON_FULL_DISK)
+_INVITATION = Field("invitation", text(64))
+REVOKE = Operation("revoke", {_SOCKET: "trust:revoke"}, "DELETE /v1/invitations/{invitation}", _INVITATION)
+PLAN_EXPULSION = Operation("plan_expulsion", {_SOCKET: "trust:plan"}, "GET /v1/nodes/{node}/expel", _NODE_NAME)
+EXPEL = Operation("expel", {_ADMIN: "trust:expel"}, "POST /v1/nodes/{node}/expel", _NODE_NAME)
+_ROTATE = (Field("overlap_s", seconds(days_max=366), 7 * 86_400.0), Field("urgent", flag, False))
+ROTATE = Operation("rotate", {_ADMIN: "trust:rotate"}, "POST /v1/rotate", *_ROTATE)
+ADMIT = Operation("admit", {_ADMIN: "trust:admit"}, "POST /v1/operators", Field("key", text(64)))
+_GRANT = (Field("operator", text(255)), Field("revoke", flag, False))
+GRANT = Operation("grant", {_USER: "operators:grant"}, f"{_POST}/grant", *_GRANT, traits=_ON_NETWORKS)
+HELLO = Operation("hello", {_OPERATOR: "operators:hello"})
+_RELAY = (_NODE_ID, Field("envelope", text(3 * 1024 * 1024)), Field("timeout_s", seconds(), 30.0))
+RELAY = Operation(
+    "relay", {_SOCKET: "relays:relay"}, "POST /v1/relay", *_RELAY, traits=_STREAMS | Trait.ENDS_ON_EXPULSION
+)
+SIGNED_COMMAND = Operation("order", {_NODE: "signed_commands:SignedCommands.carry_out"})
+
+# The state of deployments
+
+PS = Operation("ps", {_SOCKET: "status:ps"}, "GET /v1/deployments", traits=Trait.REPORTS_HEALTH | _ON_FULL_DISK)
+SUMMARY = Operation("summary", {_OPERATOR: "status:summary"}, traits=_ON_NETWORKS)
+STATUS = Operation("status", {_USER: "status:status"}, _GET, _BRIEF, traits=_HEALTH)
+PROMISES = Operation("promises", {_USER: "status:promises"}, f"{_GET}/promises", traits=_HEALTH)
+ENDPOINTS = Operation("endpoints", {_USER: "status:endpoints"}, f"{_GET}/endpoints", traits=_HEALTH)
+REPORT = Operation("report", {_MEMBER: "status:report"}, "", _SIZES, _BRIEF, Field("replicas", flag, False))
+HOLDERS = Operation(
+    "holders", {_SOCKET: "deployment_lookup:holders"}, f"{_GET}/holders", traits=_MAY_BE_NEW | _ON_FULL_DISK
+)
+PLACEMENT = Operation("placement", {_USER: "placement_facts:placement_facts"}, f"{_GET}/placement")
+HISTORY = Operation("history", {_USER: "history:generations"}, f"{_GET}/history")
+NETWORK = Operation("network", {_USER: "deployments:network"}, f"{_GET}/network", traits=_ON_FULL_DISK | _ON_NETWORKS)
+SECRET = Operation("secret", {_USER: "secrets:secret"}, f"{_GET}/secret", traits=_ON_FULL_DISK)
+
+STATS = Operation("stats", {_USER: "stats:stats"}, f"{_GET}/stats")
+HOST_STATS = Operation("host_stats", {_SOCKET: "stats:host_stats"}, "GET /v1/stats")
+LOCAL_STATS = Operation("local_stats", {_MEMBER: "stats:Measurements.report"})
+LOCAL_HOST_STATS = Operation("local_host_stats", {_NODE: "stats:Measurements.report"})
+
+_EVENTS = (Field("app", text(255), None), _FOLLOW)
+_EVENTS_TRAITS = _STREAMS | _ON_FULL_DISK | _ON_NETWORKS | Trait.ENDS_ON_EXPULSION
+EVENTS = Operation("events", {_USER: "events:events"}, "GET /v1/events", *_EVENTS, traits=_EVENTS_TRAITS)
+LOCAL_EVENTS = Operation("local_events", {_NODE: "events:local_events"}, "", *_EVENTS)
+
+_LOGS: tuple[Field, ...] = (
+    _ANY_SERVICE,
+    _ANY_INDEX,
+    _FOLLOW,
+    Field("tail", count, None),
+    Field("previous", flag, False),
+)
+_LOGS += (Field("since", timestamp, None), Field("until", timestamp, None), Field("timestamps", flag, False))
+LOGS = Operation("logs", {_USER: "logs:logs"}, f"{_GET}/logs", *_LOGS, traits=_STREAMS | _ON_FULL_DISK)
+LOCAL_LOGS = Operation("local_logs", {_MEMBER: "logs:local_logs"}, "", *_LOGS)
+# An older node refuses these. In the two above, it would ignore ``previous``, ``since`` and ``until``.
+FILTERED_LOGS = Operation("filtered_logs", {_OPERATOR: "logs:logs"}, "", *_LOGS)
+PREVIOUS_LOGS = Operation("previous_logs", {_OPERATOR: "previous_logs:of_all"}, "", *_LOGS)
+LOCAL_FILTERED_LOGS = Operation("local_filtered_logs", {_MEMBER: "logs:local_logs"}, "", *_LOGS)
+LOCAL_PREVIOUS_LOGS = Operation("local_previous_logs", {_MEMBER: "previous_logs:own"}, "", *_LOGS)
+LOCAL_FILTERED_PREVIOUS_LOGS = Operation("local_filtered_previous_logs", {_MEMBER: "previous_logs:own"}, "", *_LOGS)
+
+# Changes to deployments
+
+_DEPLOY = (_SPEC, _DRY_RUN, _REPLACE, Field("no_way_back", flag, False), _CREDENTIAL)
+DEPLOY = Operation("deploy", {_USER: "deployments:deploy"}, "POST /v1/deployments", *_DEPLOY, traits=_MAY_BE_NEW)
+REMOVE = Operation("remove", {_USER: "deployments:remove"}, "DELETE /v1/deployments/{app}", traits=_ON_NETWORKS)
+SCALE = Operation("scale", {_USER: "deployments:scale"}, f"{_POST}/scale", Field("services", replica_counts))
+RESTART = Operation("restart", {_USER: "deployments:restart"}, f"{_POST}/restart", _ANY_SERVICE)
+STOP = Operation("stop", {_USER: "stops:stop_or_start"}, f"{_POST}/stop", _SERVICES)
+START = Operation("start", {_USER: "stops:stop_or_start"}, f"{_POST}/start", _SERVICES)
+_ROLLBACK = (Field("generation", count, None), Field("expected", text(128), None), _DRY_RUN)
+ROLLBACK = Operation("rollback", {_USER: "history:rollback"}, f"{_POST}/rollback", *_ROLLBACK)
+_REBALANCE = (_DRY_RUN, Field("timeout_s", seconds(), REBALANCE_TIMEOUT_S))
+REBALANCE = Operation("rebalance", {_USER: "rebalance:rebalance"}, f"{_POST}/rebalance", *_REBALANCE, traits=_STREAMS)
+OFFER_SLOTS = Operation("offer_slots", {_MEMBER: "rebalance:offer_slots"}, "", _SLOTS)
+
+_SALTED = (Field("salt", text(512)), Field("except", text(512)), Field("digests", array))
+CHECK_ADDRESSES = Operation("check_addresses", {_NODE: "deploy_address_check:answer_check"}, "", *_SALTED)
+CHECK_REPLICATION = Operation("check_replication", {_NODE: "deploy_host_check:answer_check"})
+MEASURE_DATA = Operation("measure_data", {_MEMBER: "deploy_disk_estimate:measure"}, "", _SLOTS)
+SEARCH_PATHS = Operation("search_paths", {_NODE: "mounts.path_search:answer_search"})
+
+# Images and files
+
+_ARTIFACTS: tuple[Field, ...] = (Field("logins", mapping, None), Field("at_hand", mapping, None))
+_ARTIFACTS += (Field("built", array, None), Field("blobs", array, None))
+_RESOLVE = (_SPEC, _DRY_RUN, _REPLACE, *_ARTIFACTS)
+RESOLVE = Operation(
+    "resolve", {_USER: "images.resolve:resolve"}, "POST /v1/resolve", *_RESOLVE, traits=_STREAMS | _MAY_BE_NEW
+)
+_IMAGE = (Field("name", text(512)), Field("platform", text(512), ""), Field("of_registry", flag, False))
+ASK_ENGINE = Operation("ask_engine", {_MEMBER: "images.member_engines:answer"}, "", *_IMAGE)
+_HOLDINGS = (Field("keys", array), Field("recount", flag, False))
+CONTENT_HOLDINGS = Operation("content_holdings", {_MEMBER: "content:holdings"}, "", *_HOLDINGS)
+CONTENT_TICKET = Operation("content_ticket", {_MEMBER: "content:ticket"}, "", Field("key", text(512)))
+
+# Streams to containers, and one-off containers
+
+_TICKET = (_SLOT, Field("kind", text(64)), Field("privileged", flag, False))
+_TICKET_HANDLERS = {_USER: "container_streams:request_ticket", _MEMBER: "container_streams:offer"}
+CONTAINER_TICKET = Operation("container_ticket", _TICKET_HANDLERS, f"{_POST}/streams", *_TICKET)
+RUN = Operation(
+    "run",
+    {_USER: "one_offs:OneOffs.route", _MEMBER: "one_offs:OneOffs.run"},
+    f"{_POST}/run",
+    *(_SERVICE, _ANY_INDEX, Field("command", array, None), Field("entrypoint", array, None)),
+    *(Field("environment", mapping, None), Field("user", text(4096), None), Field("working_dir", text(4096), None)),
+    *(
+        Field("tty", flag, False),
+        Field("stdin", flag, False),
+        Field("spec", mapping, None),
+        Field("node", text(64), None),
+    ),
+    traits=_STREAMS,
+)
+RESOLVE_RUN = Operation(
+    "resolve_run",
+    {_USER: "one_offs:OneOffs.route", _MEMBER: "one_offs:pin"},
+    f"{_POST}/run/resolve",
+    *(_SERVICE, _SPEC, *_ARTIFACTS),
+    traits=_STREAMS,
+)
+_START_HANDLERS = {_USER: "one_offs:start", _MEMBER: "one_offs:OneOffs.start"}
+START_RUN = Operation("start_run", _START_HANDLERS, f"{_POST}/run/start", _NODE_ID, _ID)
+
+# Moves of data
+
+RELEASE = Operation("release", {_USER: "release_data:unbind"}, f"{_POST}/release", _SLOT, Field("to", text(64), ""))
+MOVES = Operation("moves", {_USER: "moves:moves"}, f"{_GET}/moves")
+MOVE = Operation("move", {_USER: "moves:move"}, f"{_POST}/moves", _SLOT, _TO, _DRY_RUN)
+CANCEL_MOVE = Operation("cancel_move", {_USER: "moves:cancel"}, f"{_POST}/moves/cancel", _SLOT, _FORCE)
+BEGIN_MOVE = Operation("begin_move", {_MEMBER: "moves:begin"}, "", _SLOT, _TO, _DRY_RUN)
+END_MOVE = Operation("end_move", {_MEMBER: "moves:end"}, "", _SLOT, _FORCE)
+MOVE_PROGRESS = Operation("move_progress", {_MEMBER: "moves:progress"})
+DATA_CAPACITY = Operation("data_capacity", {_NODE: "moves:capacity"})
+DATA_TICKET = Operation(
+    "data_ticket", {_MEMBER: "moves:ticket"}, "", Field("move", text(512)), Field("final", flag, False)
+)
+
+# Replicated data
+
+_GROUP, _SNAPSHOT, _PREPARED = Field("group", text(512)), (_SLOT, _ID, _DRY_RUN), Field("reply", mapping, {})
+REPLICATION = Operation("replication", {_USER: "replication.promote:replication"}, f"{_GET}/replication")
+GROUP_REPORTS = Operation("group_reports", {_MEMBER: "replication.survey:report_groups"})
+PROMOTE = Operation("promote", {_USER: "replication.promote:promote"}, f"{_POST}/promote", _SLOT, _TO, _FORCE, _DRY_RUN)
+_PROMOTION = (_GROUP, _FORCE, Field("term", array), Field("plan", mapping))
+BEGIN_PROMOTION = Operation("begin_promotion", {_MEMBER: "replication.promote:begin"}, "", *_PROMOTION)
+SNAPSHOTS = Operation("snapshots", {_USER: "replication.snapshots:snapshots"}, f"{_GET}/snapshots", _SLOT)
+RESTORE_SNAPSHOT = Operation(
+    "restore_snapshot", {_USER: "replication.snapshots:restore"}, f"{_POST}/snapshots/restore", *_SNAPSHOT
+)
+REMOVE_SNAPSHOT = Operation(
+    "remove_snapshot", {_USER: "replication.snapshots:remove"}, f"{_POST}/snapshots/remove", *_SNAPSHOT
+)
+_SOURCE = (_GROUP, _PREPARED, Field("source", text(512)))
+BEGIN_SNAPSHOT_RESTORE = Operation("begin_snapshot_restore", {_MEMBER: "replication.snapshots:go_back"}, "", *_SOURCE)
+DELETE_SNAPSHOT = Operation("delete_snapshot", {_MEMBER: "replication.snapshots:delete"}, "", _GROUP, _PREPARED)
+_WANTED = (_GROUP, Field("name", text(512)), Field("held", array))
+SNAPSHOT_TICKET = Operation("snapshot_ticket", {_MEMBER: "content:snapshot_ticket"}, "", *_WANTED)
+
+# Backups
+
+_REPOSITORY, _READS = (
+    (Field("repository", text(4096), None), Field("secret", lines(65_536), None)),
+    _STREAMS | _MAY_BE_NEW,
+)
+BACKUP = Operation("backup", {_USER: "backups:backup"}, f"{_POST}/backup", traits=_STREAMS)
+BACKUPS = Operation(
+    "backups", {_USER: "backups:Repositories.backups"}, f"{_POST}/backups/list", *_REPOSITORY, traits=_READS
+)
+_CHOICE = (*_REPOSITORY, Field("id", text(64), None))
+READ_BACKUP = Operation(
+    "read_backup", {_USER: "backups:Repositories.read"}, f"{_POST}/backups/read", *_CHOICE, traits=_READS
+)
+_RESTORE = (_SPEC, Field("content", text(64), None), _REPLACE, _CREDENTIAL)
+RESTORE = Operation("restore", {_USER: "backups:Repositories.restore"}, "POST /v1/restore", *_RESTORE, traits=_READS)
+RUN_BACKUP = Operation("run_backup", {_MEMBER: "backup_members:run_backup"})
+BACKUP_SLOTS = Operation("backup_slots", {_MEMBER: "backup_members:save_slots"})
+LOCK_REPOSITORY_CREATION = Operation("lock_repository_creation", {_NODE: "backup_members:Locks.lock_creation"})

@@ -1,0 +1,61 @@
+"""Tests of the table of operations, and of the form of its handlers."""
+
+from __future__ import annotations
+
+import ast
+import inspect
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from gary import operations
+from gary.core.commands.dispatch import Commands
+from gary.operations import OPERATIONS, Caller, Operation, Trait
+
+CORE = Path(operations.__file__).parent / "core"
+CALLBACK_WAITS = (
+    "requests.ask",
+    "requests.ask_once",
+    "questions.ask",
+    "clock.after",
+    "responder.end",
+    "responder.fail",
+)
+
+
+@pytest.mark.parametrize("operation", OPERATIONS.values(), ids=list(OPERATIONS))
+def test_a_handler_is_a_coroutine_that_takes_what_each_of_its_callers_gives(operation):
+    assert operation.handlers
+    assert bool(operation.path) == bool(operation.handler_for(Caller.SOCKET))
+    has_app = "{app}" in operation.path and Trait.WITHOUT_DEPLOYMENT not in operation.traits
+    for caller in filter(operation.handler_for, Caller):
+        handler = Commands(Mock()).load(operation.handler_for(caller))
+        gets_deployment = has_app if caller is Caller.SOCKET else caller in Caller.OPERATOR | Caller.MEMBER
+        assert inspect.iscoroutinefunction(handler)
+        inspect.signature(handler).bind("here", "command", *["deployment"] * gets_deployment)
+
+
+def test_names_and_routes_are_unique():
+    rows = [value for value in vars(operations).values() if isinstance(value, Operation)]
+    routes = [(row.method, row.path) for row in rows if row.path]
+    assert (len(rows), len(routes)) == (len(OPERATIONS), len(set(routes)))
+
+
+def test_only_the_dispatcher_replies_and_no_handler_waits_through_a_callback():
+    files = {*(CORE / "commands").rglob("*.py"), CORE / "moves" / "planning.py"}
+    files -= {CORE / "commands" / "dispatch.py", CORE / "commands" / "access.py"}
+    found = [
+        f"{file.name}:{node.lineno}"
+        for file in files
+        for node in ast.walk(ast.parse(file.read_text()))
+        if isinstance(node, ast.Attribute) and ast.unparse(node).endswith(CALLBACK_WAITS)
+    ]
+    assert found == []
+
+
+def test_no_cleanup_in_the_core_waits():
+    blocks = (node for file in CORE.rglob("*.py") for node in ast.walk(ast.parse(file.read_text())))
+    cleanups = [line for block in blocks if isinstance(block, ast.Try) for line in block.finalbody]
+    assert cleanups
+    assert not [node.lineno for line in cleanups for node in ast.walk(line) if isinstance(node, ast.Await)]

@@ -1,0 +1,121 @@
+"""Who may run which operation. The lists repeat the table on purpose, so that a change of a permission is noticed."""
+
+from __future__ import annotations
+
+import re
+from base64 import b64decode, b64encode
+
+import pytest
+
+from gary.core.trust.envelope import sign_command
+from gary.core.trust.keys import KeyPair
+from gary.errors import CommandError, error_in
+from gary.operations import OPERATIONS
+from tests.simulations.support import app, asked, cluster_of, replace_with_release, settled
+
+_USERS = """
+    backup backups cancel_move container_ticket deploy endpoints events grant history logs move moves network placement
+    promises promote read_backup rebalance release remove remove_snapshot replication resolve resolve_run restart restore
+    restore_snapshot rollback run scale secret snapshots start start_run stats status stop
+"""
+_CLUSTER = "admit drain expel rotate undrain"
+_NODES = """
+    check_addresses check_replication clock data_capacity dial_back drain_node local_events local_host_stats
+    lock_repository_creation order search_paths version
+"""
+PERMITTED = {
+    "socket": f"""
+        {_USERS} {_CLUSTER} doctor finish holders host_stats invitations invite join leave nodes plan_expulsion ps relay
+        remove_volume revoke trust upgrade version volumes
+    """,
+    "operator": f"{_USERS} filtered_logs hello previous_logs staying summary",
+    "cluster operator": _CLUSTER,
+    "unknown key": "",
+    "unknown key for the cluster": "",
+    "other node": _NODES,
+    "member": f"""
+        {_NODES} ask_engine backup_slots begin_move begin_promotion begin_snapshot_restore container_ticket
+        content_holdings content_ticket data_ticket delete_snapshot end_move group_reports local_filtered_logs
+        local_filtered_previous_logs local_logs local_previous_logs local_stats measure_data move_progress offer_slots
+        report resolve_run run run_backup snapshot_ticket start_run
+    """,
+}
+AFTER_0_14 = {"check_addresses", "lock_repository_creation", "plan_expulsion"}
+_REFUSAL = re.compile("unknown operation|may not request|only members of the deployment|is not authorized for")
+
+
+class Scene:
+    """``target`` and ``member`` run ``shop``. ``other`` has joined later, and relays the signed commands."""
+
+    def __init__(self, release):
+        self.cluster = cluster = cluster_of(3, 1, upgraded_from=release)
+        self.target, self.member, self.other = cluster.hosts
+        cluster.answer(self.other, "drain", {})
+        settled(cluster, app(2, resilience=2))
+        self.admin, self.unknown = KeyPair(b"a" * 32), KeyPair(b"u" * 32)
+        cluster.answer(self.target, "admit", {"key": self.admin.public.hex()})
+        assert not self.other.agent.deployments
+        (self.id,) = self.member.agent.deployments
+        if release:
+            replace_with_release(cluster, self.target, release)
+            cluster.run(10.0)
+
+    def error(self, caller, name):
+        """Send the operation with none of its own arguments, and return its error or None."""
+        try:
+            match caller:
+                case "socket":
+                    list(asked(self.cluster, self.target, name, {"app": "shop", "timeout_s": 1}))
+                case "member" | "other node":
+                    return self._request(self.member if caller == "member" else self.other, name)
+                case "operator" | "unknown key":
+                    return self._sign(
+                        self.cluster.operator_key if caller == "operator" else self.unknown, self.id, name
+                    )
+                case _:
+                    return self._sign(self.admin if caller == "cluster operator" else self.unknown, "", name)
+        except CommandError as error:
+            return error
+        return None
+
+    def _request(self, host, name):
+        results = []
+
+        def ask(agent, now):
+            heard, arguments = lambda item, last: results.append(None), {"deployment": self.id}
+            agent.here.requests.ask(
+                self.target.node, name, arguments, now, timeout_s=20.0, heard=heard, failed=results.append
+            )
+            return agent.here.take_effects()
+
+        self.cluster.act(host, ask)
+        assert self.cluster.run_until(lambda: bool(results), 15.0), f"{name} was not answered"
+        return results[0]
+
+    def _sign(self, key, deployment, name):
+        node, known = self.target.node, self.other.agent.here.cluster
+        command = sign_command(
+            key,
+            known.profile(node).key,
+            deployment=deployment,
+            node=node,
+            boot_epoch=known.alive[node],
+            at_s=self.target.wall_offset_s + self.cluster.clock.now,
+            operation=name,
+            arguments={"timeout_s": 1},
+            entropy=self.cluster.rng.randbytes,
+        )
+        relayed = {"node": node, "envelope": b64encode(command.envelope).decode(), "timeout_s": 25.0}
+        items = [command.open(b64decode(each["sealed"])) for each in asked(self.cluster, self.other, "relay", relayed)]
+        return error_in(items[-1].content)
+
+
+@pytest.mark.parametrize("release", ["", "0.14.0"])
+@pytest.mark.parametrize("caller", PERMITTED)
+def test_a_caller_may_run_exactly_its_operations(caller, release):
+    scene, accepted, last = Scene(release), set(), "leave" if caller == "socket" else "remove"
+    for name in sorted([*OPERATIONS, "none"], key=lambda name: (name == last, name)):
+        error = scene.error(caller, name)
+        if error is None or not _REFUSAL.search(error.message):
+            accepted.add(name)
+    assert accepted == set(PERMITTED[caller].split()) - (AFTER_0_14 if release else set())
