@@ -77,7 +77,12 @@ def index_of(slot: Slot) -> str:
 
 def is_one_off(slot: Slot) -> bool:
     """Whether ``slot`` is that of a container of ``gary run``, such as ``web-run1/0``."""
-    return index_of(slot) == ONE_OFF_INDEX and service_of(slot).rstrip("0123456789").endswith(ONE_OFF_SUFFIX)
+    return index_of(slot) == ONE_OFF_INDEX and is_one_off_name(service_of(slot))
+
+
+def is_one_off_name(name: str) -> bool:
+    """Whether ``name`` has the form that Gary gives to one-off containers. A service may have such a name too."""
+    return name.rstrip("0123456789").endswith(ONE_OFF_SUFFIX)
 
 
 def slot_order(slot: Slot) -> tuple[str, int, str]:

@@ -260,6 +260,7 @@ RUN = Operation(
     *(
         Field("tty", flag, False),
         Field("stdin", flag, False),
+        Field("detach", flag, False),
         Field("spec", mapping, None),
         Field("node", text(64), None),
     ),
@@ -274,6 +275,8 @@ RESOLVE_RUN = Operation(
 )
 _START_HANDLERS = {_USER: "one_offs:start", _MEMBER: "one_offs:OneOffs.start"}
 START_RUN = Operation("start_run", _START_HANDLERS, f"{_POST}/run/start", _NODE_ID, _ID)
+_END_HANDLERS = {_USER: "one_offs:end", _MEMBER: "one_offs:OneOffs.end"}
+END_RUN = Operation("end_run", _END_HANDLERS, f"{_POST}/run/end", Field("name", text(255)))
 
 # Moves of data
 

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 from gary import operations as ops
 from gary.cli.exit_codes import AgentUnreachable
 from gary.errors import CommandError, ErrorCode
+from gary.identity import is_one_off
 from gary.printable import printable
 from gary.reasons import describe
 from gary.shell_commands import shell_command
@@ -35,7 +36,8 @@ def heading(failure: Answer) -> str:
     at = failure.get("at")
     when = f" at {datetime.fromtimestamp(at):%Y-%m-%d %H:%M:%S}" if isinstance(at, float) and 0 < at < 2**35 else ""
     reason = describe(str(failure.get("reason")))
-    return f"{failure.get('slot')}{generation} failed on {failure.get('node_name')}{when}: {reason}"
+    verb = "ended" if is_one_off(str(failure.get("slot"))) else "failed"
+    return f"{failure.get('slot')}{generation} {verb} on {failure.get('node_name')}{when}: {reason}"
 
 
 def lines(failure: Answer) -> Iterator[Answer]:

@@ -7,14 +7,17 @@ import queue
 import threading
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from gary import operations as ops
 from gary.cli.client import Answer, Client
 from gary.cli.exit_codes import BadInput
 from gary.cli.process_streams import Stdio, attach
-from gary.cli.terminal import print_stderr, progress_message
+from gary.cli.terminal import print_stderr, print_stdout, progress_message
 from gary.errors import CommandError, ErrorCode, GaryError
+from gary.identity import service_of
+from gary.shell_commands import shell_command
 from gary.transfer.base import check_has_streams
 from gary.transfer.containers.client import Target
 
@@ -66,15 +69,8 @@ class _Status:
 
 def run_one_off(agent: Client, arguments: Mapping[str, Any], choice: ComposeSelection, stdio: Stdio) -> int:
     """Run the container, and return its exit code. ``arguments`` are those of the ``run`` operation."""
-    app = arguments["app"]
     status, created = _create_any(agent, arguments, choice)
-    for warning in created.get("warnings", ()):
-        print_stderr(f"warning: {warning}")
-
-    def start() -> None:
-        agent.call(ops.START_RUN, app=app, node=created["node"], id=created["id"])
-        status.wait(lambda item: item["stage"] in ("running", "exited"))
-
+    start = partial(_start, agent, arguments["app"], status, created)
     exit_code = attach(Target.from_answer(agent.socket_path, {**created, **created["ticket"]}), stdio, start)
     try:
         # A container that its node has stopped may exit with 0, although the command was interrupted.
@@ -84,6 +80,23 @@ def run_one_off(agent: Client, arguments: Mapping[str, Any], choice: ComposeSele
     if exited.get("reason"):
         print_stderr(f"warning: {exited['reason']}")
     return exit_code
+
+
+def run_detached(agent: Client, arguments: Mapping[str, Any], choice: ComposeSelection) -> None:
+    """Start the container, leave it running, and print its name."""
+    app, (status, created) = arguments["app"], _create_any(agent, {**arguments, "detach": True}, choice)
+    if not created.get("detached"):
+        message = f"cannot detach the container: Gary is too old on {created.get('node_name')}"
+        raise CommandError(ErrorCode.REFUSED, message, "nothing has run; upgrade that node, or omit --detach")
+    _start(agent, app, status, created)
+    name = f"{app}/{service_of(created['slot'])}"
+    print_stderr(f"started on {created.get('node_name')}; to see its output: {shell_command('gary logs {} -f', name)}")
+    print_stdout(name)
+
+
+def _start(agent: Client, app: str, status: _Status, created: Answer) -> None:
+    agent.call(ops.START_RUN, app=app, node=created["node"], id=created["id"])
+    status.wait(lambda item: item["stage"] in ("running", "exited"))
 
 
 def _create_any(agent: Client, arguments: Mapping[str, Any], choice: ComposeSelection) -> tuple[_Status, Answer]:
@@ -104,7 +117,10 @@ def _create_any(agent: Client, arguments: Mapping[str, Any], choice: ComposeSele
 def _create(agent: Client, arguments: Mapping[str, Any]) -> tuple[_Status, Answer]:
     status = _Status(agent.stream(ops.RUN, **arguments))
     with progress_message(f"creating a container of {arguments['service']}"):
-        return status, status.wait(lambda item: "ticket" in item)
+        created = status.wait(lambda item: "ticket" in item)
+    for warning in created.get("warnings", ()):
+        print_stderr(f"warning: {warning}")
+    return status, created
 
 
 def _upload_service(agent: Client, choice: ComposeSelection, missing: CommandError | None) -> Answer:

@@ -85,8 +85,20 @@ def test_a_command_runs_once_with_the_services_data_and_leaves_nothing_behind(
         assert b"db-run" in user.run("move", "shop/db/1", "--to", member.name).stderr
     wait_until_clean()
 
+    endless, short = (
+        user.output("run", "-d", "shop/db", "--", "sh", "-c", script).decode().strip()
+        for script in ("trap exit TERM; echo on; sleep 1000 & wait", "sleep 1; echo done; exit 7")
+    )
+    hosts.eventually(
+        lambda: b"code 7" in user.run("logs", short, "--previous").stderr, TIMEOUT_S, "the exit is reported"
+    )
+    assert user.output("logs", short, "--previous").endswith(b" done\n")
+    assert user.output("logs", endless).endswith(b" on\n")
+    assert user.output("stop", endless) == f"stopped {endless}\n".encode()
+    wait_until_clean()
+
     events = user.output("events", "shop").decode()
-    assert (events.count("started a one-off container"), "/data/runs" in events) == (5, False)
+    assert (events.count("started a one-off container"), "/data/runs" in events) == (7, False)
 
 
 @pytest.mark.soak

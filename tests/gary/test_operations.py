@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ast
 import inspect
+import re
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -12,6 +13,7 @@ import pytest
 from gary import operations
 from gary.core.commands.dispatch import Commands
 from gary.operations import OPERATIONS, Caller, Operation, Trait
+from simulations.releases import archive
 
 CORE = Path(operations.__file__).parent / "core"
 CALLBACK_WAITS = (
@@ -59,3 +61,19 @@ def test_no_cleanup_in_the_core_waits():
     cleanups = [line for block in blocks if isinstance(block, ast.Try) for line in block.finalbody]
     assert cleanups
     assert not [node.lineno for line in cleanups for node in ast.walk(line) if isinstance(node, ast.Await)]
+
+
+def test_the_guide_to_adding_a_command_quotes_the_code():
+    root = CORE.parents[1]
+    guide = (root / "docs/internals/changing.md").read_text().partition("## Add a command")[2].partition("\n##")[0]
+    steps = re.findall(r"`(gary/[\w/]+\.py)`.*?```python\n(.*?)```", guide, re.DOTALL)
+    assert len(steps) == 4
+    for path, code in steps:
+        assert " ".join(code.split()) in " ".join((root / path).read_text().split()), path
+
+
+def test_the_archive_of_a_release_would_have_every_handler():
+    root = CORE.parents[1]
+    sources = {str(file.relative_to(root)): file.read_text() for file in (root / "gary").rglob("*.py")}
+    modules = {name.partition(":")[0] for operation in OPERATIONS.values() for name in operation.handlers.values()}
+    assert {archive.path_of(f"gary.core.commands.{module}", sources) for module in modules} <= archive._needed(sources)

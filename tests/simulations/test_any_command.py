@@ -16,60 +16,30 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from gary import operations as ops
 from gary.core.agent import Agent
 from gary.core.effects import Effect
 from gary.core.gossip import PEERS_S
 from gary.core.trust.envelope import sign_command
 from gary.errors import CommandError, ErrorCode, error_in
+from gary.operations import Caller
 from gary.storage.base import Stored
 from simulations.cluster import Cluster
 from tests.examples import examples
-from tests.routes import ROUTES
 from tests.simulations.support import app, asked, cluster_of, settled
 
 ANSWER_WAIT_S = 45.0
-STREAMS = ("logs", "events", "local_logs", "local_events")
-NODE_OPERATIONS = (
-    "version",
-    "clock",
-    "dial_back",
-    "local_events",
-    "report",
-    "local_logs",
-    "order",
-    "summary",
-    "hello",
-    "ask_engine",
-    "drain_node",
-    "offer_slots",
-    "staying",
-)
-NODE_OPERATION_KEYS = {
-    "report": ("deployment",),
-    "local_logs": ("deployment", "service", "index", "follow", "tail"),
-    "local_events": ("app", "follow"),
-    "ask_engine": ("deployment", "name", "of_registry", "login", "pin", "platform"),
-    "order": ("envelope",),
-    "drain_node": ("drained", "signature", "operator", "explain"),
-    "offer_slots": ("deployment", "slots"),
+STREAMS = ("logs", "events", "local_logs", "local_events", "filtered_logs", "local_filtered_logs", "run")
+NODE_OPERATIONS = {
+    name for name, row in ops.OPERATIONS.items() if any(map(row.handler_for, Caller.NODE | Caller.MEMBER))
 }
-PATH_KEYS = ("app", "node", "invitation")
 
 
-def _keys(operation: str) -> tuple[str, ...]:
-    """Return the names of the arguments that the operation accepts."""
-    fields = [
-        field.name
-        for route in ROUTES
-        if route.name == operation
-        for field in (*route.fields_in("query"), *route.fields_in("body"))
-    ]
-    return (*fields, *NODE_OPERATION_KEYS.get(operation, ()), *PATH_KEYS, "watchword")
-
-
+UNDECLARED = ("app", "deployment", "envelope", "signature", "operator", "login", "pin", "position", "id", "sought")
 OPERATIONS = {
-    operation: _keys(operation) for operation in sorted({*(route.name for route in ROUTES), *NODE_OPERATIONS, "none"})
+    name: (*(field.name for field in row.fields), *UNDECLARED) for name, row in sorted(ops.OPERATIONS.items())
 }
+OPERATIONS["none"] = UNDECLARED
 
 _cluster: list[Cluster] = []
 _entropy = Random(1).randbytes

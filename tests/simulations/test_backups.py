@@ -15,6 +15,7 @@ from gary.core.backups.planning import coordinator
 from gary.core.backups.slot_backup import ABANDONED_S
 from gary.core.deployments.documents.state import PromiseState, State
 from gary.errors import CommandError, ErrorCode
+from gary.operations import OPERATIONS
 from gary.runtime.base import StartRequest
 from gary.spec import (
     Backup,
@@ -116,7 +117,9 @@ class Site:
 
     def ask(self, operation: str, at: Host | None = None, **arguments: Any) -> Any:
         items: Iterator[Mapping[str, Any]]
-        items = self.cluster.operator(at or self.cluster.live()[0]).use_backups(operation, "shop", arguments)
+        items = self.cluster.operator(at or self.cluster.live()[0]).use_backups(
+            OPERATIONS[operation], "shop", arguments
+        )
         return list(items)[-1]
 
     def ids(self, **arguments: Any) -> list[str]:

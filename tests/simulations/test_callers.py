@@ -14,9 +14,9 @@ from gary.operations import OPERATIONS
 from tests.simulations.support import app, asked, cluster_of, replace_with_release, settled
 
 _USERS = """
-    backup backups cancel_move container_ticket deploy endpoints events grant history logs move moves network placement
-    promises promote read_backup rebalance release remove remove_snapshot replication resolve resolve_run restart restore
-    restore_snapshot rollback run scale secret snapshots start start_run stats status stop
+    backup backups cancel_move container_ticket deploy end_run endpoints events grant history logs move moves network
+    placement promises promote read_backup rebalance release remove remove_snapshot replication resolve resolve_run
+    restart restore restore_snapshot rollback run scale secret snapshots start start_run stats status stop
 """
 _CLUSTER = "admit drain expel rotate undrain"
 _NODES = """
@@ -35,12 +35,12 @@ PERMITTED = {
     "other node": _NODES,
     "member": f"""
         {_NODES} ask_engine backup_slots begin_move begin_promotion begin_snapshot_restore container_ticket
-        content_holdings content_ticket data_ticket delete_snapshot end_move group_reports local_filtered_logs
+        content_holdings content_ticket data_ticket delete_snapshot end_move end_run group_reports local_filtered_logs
         local_filtered_previous_logs local_logs local_previous_logs local_stats measure_data move_progress offer_slots
         report resolve_run run run_backup snapshot_ticket start_run
     """,
 }
-AFTER_0_14 = {"check_addresses", "lock_repository_creation", "plan_expulsion"}
+AFTER_0_14 = {"check_addresses", "end_run", "lock_repository_creation", "plan_expulsion"}
 _REFUSAL = re.compile("unknown operation|may not request|only members of the deployment|is not authorized for")
 
 

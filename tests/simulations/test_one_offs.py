@@ -6,8 +6,9 @@ from dataclasses import replace
 
 import pytest
 
+from gary import operations as ops
 from gary.core.effects import ReadLogs
-from gary.identity import is_one_off
+from gary.identity import is_one_off, service_of
 from gary.runtime.base import ContainerState
 from gary.spec import Mount, MountType, Partition, Port, Service, Spec, to_json
 from tests.simulations.replicated import VOLUME, database
@@ -125,6 +126,39 @@ def test_the_container_is_removed_and_runs_nowhere_again(fault):
     assert not cluster.run_until(lambda: bool(one_offs(cluster)), 60.0)
     assert bool(run.error) is (fault == "removed")
     assert bool(cluster.running()) is (fault != "removed")
+
+
+@pytest.mark.parametrize("ending", ["exits", "is stopped", "agent restarts"])
+def test_a_detached_container_outlasts_its_client_and_its_end_is_reported(ending):
+    cluster = deployed(database(Partition.HOLD, None))
+    home, other = home_and_other(cluster)
+    run = Run(cluster, other, detach=True).start()
+    name = service_of(run.status["slot"])
+    run.cancel()
+    cluster.run(60.0)
+    ((_, container),) = one_offs(cluster)
+    assert container.state is ContainerState.RUNNING
+    assert cluster.command(other, "logs", {"app": "shop", "service": name}).error is None
+    if ending == "exits":
+        home.engine.crash(container.id, cluster.clock.now, 3)
+    elif ending == "is stopped":
+        cluster.answer(other, "end_run", {"app": "shop", "name": name})
+    else:
+        cluster.restart(home)
+    assert cluster.run_until(lambda: not one_offs(cluster), 30.0)
+    said = {"exits": "exited with code 3", "is stopped": "stopped by an operator"}.get(ending, "agent was restarted")
+    assert [event.slot for event in home.agent.events if said in event.message] == [run.status["slot"]]
+    kept = cluster.operator(other).command(ops.LOGS, {"app": "shop", "service": name, "previous": True})
+    assert any(said in item.get("reason", "") for item in kept) is (ending != "agent restarts")
+    assert "--previous" in str(cluster.command(other, "logs", {"app": "shop", "service": name}).error)
+    assert cluster.answer(other, "status", {"app": "shop"})["state"] == "whole"
+    assert not home.agent.here.tasks.running
+
+
+def test_a_detached_container_that_was_never_started_ends_with_its_client():
+    cluster = deployed(app(1))
+    Run(cluster, cluster.hosts[0], detach=True).cancel()
+    assert cluster.run_until(lambda: not one_offs(cluster), 30.0)
 
 
 def test_many_runs_do_not_grow_the_document():

@@ -70,7 +70,7 @@ class Scene:
         self.cluster.run(2.0)
         return result
 
-    def refusal(self, operation: str, **arguments: Any) -> CommandError:
+    def refusal(self, operation: Operation, **arguments: Any) -> CommandError:
         with pytest.raises(CommandError) as caught:
             self.newcomer.call(operation, **arguments)
         assert caught.value.code is ErrorCode.REFUSED
@@ -93,8 +93,8 @@ def scene(monkeypatch: pytest.MonkeyPatch) -> Scene:
 
 
 def test_the_one_printed_command_gives_access_to_an_application_and_all_that_it_uses(scene: Scene) -> None:
-    hint = scene.refusal("status", app="shop").hint
-    assert scene.refusal("deploy", spec=to_json(SHOP)).hint == hint
+    hint = scene.refusal(ops.STATUS, app="shop").hint
+    assert scene.refusal(ops.DEPLOY, spec=to_json(SHOP)).hint == hint
     assert scene.follow(hint).splitlines() == [
         f"{KEY} now has access to shop",
         f"  granted: the secret {NAME}, also used by blog",
@@ -107,7 +107,7 @@ def test_the_one_printed_command_gives_access_to_an_application_and_all_that_it_
 
 def test_a_new_application_gets_the_commands_for_all_its_secrets_and_networks_at_once(scene: Scene) -> None:
     spec = to_json(using_both("wiki"))
-    refusal = scene.refusal("deploy", spec=spec)
+    refusal = scene.refusal(ops.DEPLOY, spec=spec)
     assert [grant["name"] for grant in refusal.details["grants"]] == [DOCUMENT, "proxy"]  # type: ignore[attr-defined]
     scene.follow(refusal.hint)
     assert scene.newcomer.call(ops.DEPLOY, spec=spec)["created"]
@@ -115,7 +115,7 @@ def test_a_new_application_gets_the_commands_for_all_its_secrets_and_networks_at
 
 def test_a_revocation_keeps_what_another_application_of_the_key_uses(scene: Scene) -> None:
     for name in ("shop", "blog"):
-        scene.follow(scene.refusal("status", app=name).hint)
+        scene.follow(scene.refusal(ops.STATUS, app=name).hint)
     result = scene.gary(f"gary grant shop {KEY} --revoke --with-shared")
     assert "kept: the network proxy, because the key has access to blog" in result.stdout
     assert scene.access() == {"blog", DOCUMENT, "proxy"}
@@ -143,7 +143,7 @@ def test_a_user_cannot_grant_what_they_lack_and_is_told_who_can_finish(scene: Sc
 
 
 def test_a_derived_verification_secret_is_not_accepted_for_the_deploy_of_an_application(scene: Scene) -> None:
-    scene.follow(scene.refusal("status", app="shop").hint)
+    scene.follow(scene.refusal(ops.STATUS, app="shop").hint)
     own = scene.cluster.operator(scene.outside, NEWCOMER).shared_credential("shop")
     scene.gary(f"gary grant blog {own.derived('blog')}")
     with pytest.raises(CommandError, match="does not know the verification secret"):

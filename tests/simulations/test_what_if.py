@@ -27,8 +27,10 @@ def caller(cluster, host):
 def facts_of(cluster):
     """Collect the facts one request at a time, because the simulator is not thread-safe."""
     call = caller(cluster, cluster.live()[-1])
-    answers = {("ps", None): call(ops.PS), ("nodes", None): call(ops.NODES)}
-    answers |= {("placement", row["name"]): call(ops.PLACEMENT, app=row["name"]) for row in call(ops.PS)["deployments"]}
+    answers = {(ops.PS, None): call(ops.PS), (ops.NODES, None): call(ops.NODES)}
+    answers |= {
+        (ops.PLACEMENT, row["name"]): call(ops.PLACEMENT, app=row["name"]) for row in call(ops.PS)["deployments"]
+    }
     return cluster_facts(lambda operation, app=None: answers[operation, app])
 
 

@@ -16,6 +16,7 @@ def add_to(app: typer.Typer) -> None:
     examples = example(
         "gary run shop/web -- ./manage.py migrate",
         "gary run shop/db -- psql -h db -U postgres",
+        "gary run -d shop/web -- ./manage.py reindex",
         "gary run shop/seed -f compose.yaml",
     )
     app.command(cls=TakesCommand, epilog=examples)(run)
@@ -32,6 +33,9 @@ def run(
         list[str] | None,
         typer.Argument(metavar="[--] [COMMAND]...", help="Command and its arguments. Default: the service's."),
     ] = None,
+    detach: Annotated[
+        bool, typer.Option("--detach", "-d", help="Leave the container running, and print its name.")
+    ] = False,
     interactive: Annotated[
         bool, typer.Option("--interactive/--no-interactive", "-i", help="Pass standard input on.")
     ] = True,
@@ -69,20 +73,21 @@ def run(
     """Run a command once in a new container of a service, and exit with its exit code.
 
     The container has the service's image, networks, secrets and volumes, and runs on the node that has their data. It
-    publishes no ports. It is removed when the command ends, or when this client does.
+    publishes no ports. It is removed when the command ends, or without --detach when this client does.
 
     A service that is not deployed, such as one behind a profile, is read from the Compose file in this directory.
     """
     from gary.cli.compose_files import ComposeSelection
-    from gary.cli.one_offs import run_one_off
+    from gary.cli.one_offs import run_detached, run_one_off
     from gary.cli.process_streams import Stdio
 
     app, service, index = split_source(target)
     if service is None:
         raise BadInput(f"invalid name {target!r}: expected APP/SERVICE or APP/SERVICE/INDEX, such as shop/web")
     check_text("argument", [*(command or ()), user or "", workdir or "", entrypoint or ""])
-    stdio = Stdio(interactive, os.isatty(0) and os.isatty(1) if tty is None else tty)
-    stdio.check()
+    stdio = Stdio(interactive and not detach, not detach and os.isatty(0) and os.isatty(1) if tty is None else tty)
+    if not detach:
+        stdio.check()
     arguments: dict[str, Any] = {
         "app": app.lower(),
         "service": service,
@@ -96,7 +101,10 @@ def run(
         "stdin": stdio.has_input,
     }
     choice = ComposeSelection(files or (), env_file or (), (), app.lower(), service)
-    raise typer.Exit(run_one_off(client(context), arguments, choice, stdio))
+    if detach:
+        run_detached(client(context), arguments, choice)
+    else:
+        raise typer.Exit(run_one_off(client(context), arguments, choice, stdio))
 
 
 def _words(text: str) -> list[str]:

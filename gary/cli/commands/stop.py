@@ -19,7 +19,8 @@ from gary.cli.deploy_steps import (
 )
 from gary.cli.exit_codes import BadInput, NotConverged, reports_errors
 from gary.cli.options import AsJson, client, example, split_source
-from gary.cli.terminal import print_stderr, print_stdout, progress_message
+from gary.cli.terminal import print_json, print_stderr, print_stdout, progress_message
+from gary.identity import is_one_off_name
 from gary.operations import Operation
 from gary.shell_commands import shell_command
 
@@ -47,8 +48,11 @@ def stop(
     """Stop services and remove their containers. Volumes and replica counts are kept.
 
     The services stop in reverse depends_on order, and stay stopped until 'gary start', 'gary scale' or 'gary deploy'.
+    The name that 'gary run --detach' has printed stops that container.
     """
     agent = client(context)
+    if _stop_one_off(agent, targets, 0.0 if detach else timeout_s, as_json):
+        return
     app, services, answer = _change(agent, ops.STOP, targets, as_json)
     if detach:
         return
@@ -73,6 +77,27 @@ def start(
     _, _, answer = _change(agent, ops.START, targets, as_json)
     if not detach:
         wait_and_report(agent, answer, timeout_s, as_json, "")
+
+
+def _stop_one_off(agent: Client, targets: list[str], timeout_s: float, as_json: bool) -> bool:
+    """Stop the container of ``gary run --detach`` that is the only target. Return False if the target is none."""
+    app, name, index = split_source(targets[0])
+    if targets[1:] or index or not name or not is_one_off_name(name):
+        return False
+    app = app.lower()
+    if any(row.get("name") == name for row in brief_status(agent, app).get("services", ())):
+        return False
+    answer, deadline = agent.call(ops.END_RUN, app=app, name=name), time.monotonic() + timeout_s
+    with progress_message("waiting for the container to stop"):
+        while timeout_s and any(row.get("name") == name for row in brief_status(agent, app).get("one_offs", ())):
+            if time.monotonic() >= deadline:
+                raise NotConverged(f"{app}: {name} did not stop within {timeout_s:g} s.", "See: gary status")
+            time.sleep(POLL_INTERVAL_S)
+    if as_json:
+        print_json(answer)
+    else:
+        print_stdout(f"{'stopped' if timeout_s else 'stopping'} {app}/{name}")
+    return True
 
 
 def _change(agent: Client, operation: Operation, targets: list[str], as_json: bool) -> tuple[str, list[str], Answer]:

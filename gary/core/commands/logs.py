@@ -16,6 +16,7 @@ from gary.core.commands.log_selection import (
     selection_of,
 )
 from gary.core.commands.node_interface import CommandedNode
+from gary.core.commands.one_off_names import nodes_with
 from gary.core.commands.peers import read_items
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import Role, State
@@ -24,7 +25,7 @@ from gary.core.rpc import WINDOW, RemoteResponder, TooManyRequests
 from gary.core.stream_batches import BATCHES, Packer
 from gary.core.tasks import Future
 from gary.errors import CommandError, ErrorCode
-from gary.identity import DeploymentId, NodeId, Slot, is_one_off
+from gary.identity import DeploymentId, NodeId, Slot, is_one_off, is_one_off_name
 from gary.runtime.base import Container, ContainerState
 from gary.shell_commands import shell_command
 
@@ -42,7 +43,9 @@ async def logs(here: CommandedNode, command: Command, deployment: Deployment) ->
         return await previous_logs.of_all(here, command, deployment)
     selection = resolved_selection(here, command, deployment)
     kept = (promise for promises in deployment.state.active_promises.values() for promise in promises)
-    if not any(promise.node in here.cluster.alive and selection.includes(promise.slot) for promise in kept):
+    if is_one_off_name(selection.service) and selection.service not in deployment.state.services:
+        await nodes_with(here, deployment, selection.service)
+    elif not any(promise.node in here.cluster.alive and selection.includes(promise.slot) for promise in kept):
         hint = f"see '{shell_command('gary status {}', deployment.name)}'"
         raise CommandError(ErrorCode.NOT_FOUND, "cannot read logs: no matching replica is running", hint)
     return await _LogSession(here, command, deployment.id, selection).run(is_everywhere=True)
@@ -141,7 +144,9 @@ class _LogSession:
         for container in present:
             slot, runtime = container.labels.slot, here.engines.runtime_of(container.id)
             is_read = container.id in runs and runs[container.id] == container.started_at_s
-            if is_read or container.state is ContainerState.CREATED or is_one_off(slot) or not selection.includes(slot):
+            if is_read or container.state is ContainerState.CREATED or not selection.includes(slot):
+                continue
+            if is_one_off(slot) and not selection.service:
                 continue
             assert runtime is not None
             number, (tail, since_s) = here.next_number(), self._start_position(container)

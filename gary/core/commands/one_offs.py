@@ -3,10 +3,13 @@
 The response is a stream that lasts as long as the container. Each item has the complete status, and is repeated, so a
 lost item or a lost cancellation is only a delay. The client attaches to the created container, and then sends
 ``start_run``. Only that command starts the container, so a repeated ``run`` never runs anything twice.
+
+With ``detach``, a started container outlasts the response. Its node keeps the end of its output, and then removes it.
 """
 
 from __future__ import annotations
 
+import zlib
 from contextlib import suppress
 from dataclasses import asdict, replace
 
@@ -16,6 +19,7 @@ from gary.core.commands.container_streams import describe_owner, forwarded_owner
 from gary.core.commands.deployments import parse_spec
 from gary.core.commands.images.resolve import resolve
 from gary.core.commands.node_interface import CommandedNode
+from gary.core.commands.one_off_names import nodes_with
 from gary.core.commands.one_off_requests import OneOffRequest, read_request, with_overrides
 from gary.core.commands.peers import forward
 from gary.core.commands.preconditions import is_peer
@@ -41,6 +45,15 @@ async def start(here: CommandedNode, command: Command, deployment: Deployment) -
         raise CommandError(ErrorCode.BAD_REQUEST, "invalid argument 'node': expected the ID of a member")
     hint = "check whether the command has run before you try again"
     return await forward(here, deployment, command["node"], ops.START_RUN, dict(command.arguments), hint)
+
+
+async def end(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+    """Stop the detached container ``name``, on whichever member has it."""
+    node, *others = await nodes_with(here, deployment, command["name"])
+    if others:
+        message = f"cannot stop {command['name']}: several nodes have a container of that name"
+        raise CommandError(ErrorCode.CONFLICT, message, "'gary status' lists them; use 'docker stop' on the right host")
+    return await forward(here, deployment, node, ops.END_RUN, {"name": command["name"]}, "upgrade Gary on that node")
 
 
 async def pin(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
@@ -72,7 +85,7 @@ class OneOffs:
             raise CommandError(ErrorCode.UNAVAILABLE, message, "check 'gary nodes'") from error
 
     async def run(self, here: CommandedNode, command: Command, deployment: Deployment) -> Json:
-        """Create the container on this node, and report its status until it fails or the client leaves."""
+        """Create the container on this node, and report its status until it is gone or the client leaves."""
         command.responder.item({})
         if command["spec"] is not None:
             command = await with_external_secrets(here, command, parse_spec(command, deployment))
@@ -82,10 +95,15 @@ class OneOffs:
             raise CommandError(ErrorCode.CONFLICT, message, "nothing has run; try again later")
         session = _Session(here, command, deployment, request)
         self._sessions[session.id] = session
+        work = here.tasks.start(session.follow())
+        work.listen(lambda: self._sessions.pop(session.id))
         try:
-            await session.follow()
+            await here.tasks.shield(work)
         finally:
-            del self._sessions[session.id]
+            if not (session.is_detached and session.is_started):
+                work.cancel()
+        if session.is_detached and session.is_finished:
+            return {}
         message = f"the one-off container on {here.settings.name} has failed: {session.run.reason}"
         raise CommandError(ErrorCode.CONFLICT, message)
 
@@ -95,16 +113,32 @@ class OneOffs:
             raise CommandError(ErrorCode.CONFLICT, "the one-off container no longer exists", "run the command again")
         if session.run.stage is OneOffStage.CREATED:
             session.tell(f"{describe_owner(here, session.owner)} started a one-off container")
+            session.is_started = True
             session.run.set(OneOffStage.REQUESTED)
             here.evaluate(deployment.id)
         return {}
+
+    async def end(self, here: CommandedNode, command: Command, deployment: Deployment) -> Json:
+        for session in self._sessions.values():
+            if session.is_detached and (session.deployment, session.run.plan.service.name) == (
+                deployment,
+                command["name"],
+            ):
+                session.stop()
+                return {"name": deployment.name, "stopped": command["name"]}
+        message = f"cannot stop {command['name']}: it is not detached, or is already being removed"
+        raise CommandError(ErrorCode.CONFLICT, message, "to stop an attached container, interrupt its 'gary run'")
 
 
 class _Session:
     """A ``run`` command on the node of its container. ``id`` is a secret that only the command's client knows."""
 
     def __init__(self, here: CommandedNode, command: Command, deployment: Deployment, request: OneOffRequest) -> None:
-        service, place = as_one_off(with_overrides(request.service, command)), request.place
+        service, place, first = as_one_off(with_overrides(request.service, command)), request.place, 1
+        self.is_detached, self.is_started, self.is_finished = command["detach"], False, False
+        if self.is_detached:  # Its name must tell it from the containers of other nodes, and its output must be kept.
+            service = replace(service, log_driver=request.service.log_driver, log_options=request.service.log_options)
+            first = 100 * (100 + zlib.crc32(here.node.encode()) % 899)
         self.id, self.owner, self.deployment = here.random_hex(_ID_SIZE_BYTES), forwarded_owner(command), deployment
         self._here, self._responder, self._changed = here, command.responder, Future[None]()
         self._warnings = [
@@ -112,33 +146,51 @@ class _Session:
             for source in place.homeless
         ]
         plan = OneOffPlan(service, request.networks, place.data_slots, place.network_owner)
-        self.run = deployment.slot_supervisor.one_offs.begin(deployment.state, plan, lambda run: self._changed.set())
+        self.run = deployment.slot_supervisor.one_offs.begin(
+            deployment.state, plan, lambda run: self._changed.set(), first
+        )
         here.supply.look_soon(deployment.id)
         here.evaluate(deployment.id)
 
     async def follow(self) -> None:
         """Send the status after each change and at intervals, until the container has ended."""
-        here, run, ticket, is_exit_logged = self._here, self.run, None, False
+        here, run, ticket = self._here, self.run, None
         try:
             while run.stage is not OneOffStage.ENDED:
                 self._changed = Future()
-                if run.stage is OneOffStage.EXITED and run.container is not None and not is_exit_logged:
-                    self.tell(f"the one-off container exited with code {run.container.exit_code}")
-                    is_exit_logged = True
                 self._send_status(ticket)
+                if run.stage is OneOffStage.EXITED and run.container is not None and not self.is_finished:
+                    self._finish(f"exited with code {run.container.exit_code}")
                 if run.stage is OneOffStage.CREATED and ticket is None:
                     ticket = await self._issue_ticket()
                     continue
                 with suppress(TimedOut):
                     await here.tasks.timeout(self._changed, REPEAT_S)
+                if (
+                    self.is_detached
+                    and self.is_finished
+                    and run.slot not in here.failures.being_read(self.deployment.id)
+                ):
+                    return
                 if here.deployments.get(self.deployment.id) is not self.deployment:
                     run.set(OneOffStage.ENDED, "its node is no longer a member of the application")
             self.tell(f"the one-off container has failed: {run.reason}")
         finally:
-            if run.stage is OneOffStage.RUNNING:
+            if self.run.stage is OneOffStage.RUNNING and not self.is_finished:
                 self.tell("removing the one-off container, because its client has disconnected")
             run.set(OneOffStage.ENDED, "the command was cancelled")
             here.evaluate(self.deployment.id)
+
+    def stop(self) -> None:
+        if not self.is_finished:
+            self._finish("was stopped by an operator")
+
+    def _finish(self, how: str) -> None:
+        here, container = self._here, self.run.container
+        self.is_finished = True
+        self.tell(f"the one-off container {how}")
+        if self.is_detached and container is not None and here.engines.runtime_of(container.id):
+            here.failures.record(self.deployment.id, self.run.slot, container, f"the container {how}")
 
     async def _issue_ticket(self) -> Ticket | None:
         assert self.run.container is not None
@@ -153,7 +205,12 @@ class _Session:
     def _send_status(self, ticket: Ticket | None) -> None:
         here, run = self._here, self.run
         status: Json = {"id": self.id, "node": here.node, "node_name": here.settings.name, "slot": run.slot}
-        status |= {"stage": run.stage.value, "reason": run.reason, "warnings": self._warnings}
+        status |= {
+            "stage": run.stage.value,
+            "reason": run.reason,
+            "warnings": self._warnings,
+            "detached": self.is_detached,
+        }
         if run.stage is OneOffStage.CREATED and ticket is not None:
             status["ticket"] = asdict(ticket)
         if run.stage is OneOffStage.EXITED and run.container is not None:

@@ -97,11 +97,12 @@ class OneOffs:
     def is_busy(self) -> bool:
         return bool(self.runs or self._operations.busy or self._volumes)
 
-    def begin(self, state: State, plan: OneOffPlan, changed: Callable[[OneOff], None]) -> OneOff:
-        """Add a one-off container. Its name has the lowest free number, so that the document's addresses are reused."""
+    def begin(self, state: State, plan: OneOffPlan, changed: Callable[[OneOff], None], first: int = 1) -> OneOff:
+        """Add a one-off container. Its name has the lowest free number from ``first``, so that addresses are reused."""
         in_use = (*self.runs, *self._volumes, *self._removing, *(c.labels.slot for c in self._containers()))
         taken = {*state.services, *map(service_of, in_use)}
-        names = (f"{plan.service.name[:_BASE_NAME_LENGTH_MAX]}{ONE_OFF_SUFFIX}{number}" for number in count(1))
+        base = plan.service.name[: _BASE_NAME_LENGTH_MAX + 1 - len(str(first))]
+        names = (f"{base}{ONE_OFF_SUFFIX}{number}" for number in count(first))
         service = replace(plan.service, name=next(name for name in names if name not in taken))
         if not self._node.networks.are_on:  # There is no service address to avoid, and ``dnsrr`` would need a network.
             service = replace(service, endpoint_mode=EndpointMode.VIP)
@@ -169,7 +170,7 @@ class OneOffs:
                 wake_up.by(now + POLL_S)
             elif run.stage is OneOffStage.RUNNING:
                 self._observe(run, by_slot.get(run.slot))
-        self._clean_up(containers, now, wake_up)
+        self._clean_up(state.name, containers, now, wake_up)
 
     def _reason_to_end(self, state: State, run: OneOff) -> str:
         here, slots = self._node, run.plan.data_slots
@@ -247,7 +248,7 @@ class OneOffs:
 
     # Removal
 
-    def _clean_up(self, containers: Sequence[Container], now: float, wake_up: WakeUp) -> None:
+    def _clean_up(self, name: str, containers: Sequence[Container], now: float, wake_up: WakeUp) -> None:
         engines, busy = self._node.engines, self._operations.busy
         for container in containers:
             slot, run = container.labels.slot, self.runs.get(container.labels.slot)
@@ -258,6 +259,9 @@ class OneOffs:
             if now < self._retry_at:
                 wake_up.by(self._retry_at)
                 continue
+            if run is None and container.state is ContainerState.RUNNING:
+                message = "removing the one-off container, because the agent was restarted"
+                self._node.events.tell("run", message, deployment=name, slot=slot)
             busy.add(slot)
             grace_s = DEFAULT_GRACE_S if run is None else run.plan.service.stop_grace_period_s
             engines.stop_container(self._id, slot, container, grace_s)
