@@ -36,6 +36,11 @@ class EngineError(Exception):
         self.status = status
         self.reason = reason
 
+    @property
+    def cause(self) -> str:
+        """The system's description of a failed connection, or else the whole message."""
+        return getattr(self.__cause__, "strerror", None) or str(self)
+
 
 @contextlib.contextmanager
 def engine_errors() -> Iterator[None]:

@@ -169,6 +169,21 @@ def test_a_live_service_is_not_stopped() -> None:
     assert (it.backup()["stopped"], it.cluster.started()) == ([], started)
 
 
+def test_a_backup_that_is_aborted_while_it_fetches_an_image_asks_no_other_node() -> None:
+    it = Site(shop(BARE, replace(WEB, image="local", pin=ONE)))
+    host = it.coordinator
+    (work,) = host.agent.here.backups._work.values()
+    it.cluster.post(host, "backup", {"app": "shop"})
+    assert it.cluster.run_until(lambda: work.run.job.step.startswith("saving images"), 30.0, 0.0005)
+
+    def abort(agent, now):
+        work.run.job.abort("it took too long")
+        return agent.here.take_effects()
+
+    it.cluster.act(host, abort)
+    assert (work.run.job.is_running, work.run.job.failure) == (False, "it took too long")
+
+
 def test_a_restore_sets_the_present_data_aside() -> None:
     it = Site(shop(), hosts=5)
     saved, home = it.data("db/1"), it.host("db/1")

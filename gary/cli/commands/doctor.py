@@ -2,13 +2,12 @@
 
 import os
 from collections.abc import Mapping
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 import typer
 
 from gary import operations as ops
-from gary.cli.client import Answer, UnixConnection
+from gary.cli.client import Answer
 from gary.cli.exit_codes import FAILED, AgentUnreachable, reports_errors
 from gary.cli.options import AsJson, client, example
 from gary.cli.terminal import print_json, progress_message, show
@@ -98,18 +97,13 @@ def _facts_without_agent(error: AgentUnreachable, environment: Mapping[str, str]
 def _ping_docker(address: str) -> "EngineFacts | None":
     """Check whether Docker responds at ``address``. Return None if the address is not a local Unix socket."""
     from gary.core.engines import EngineFacts
+    from gary.engine.client import EngineApi, EngineError
 
     scheme, _, path = address.partition("://")
     if scheme != "unix":
         return None
-    connection = UnixConnection(Path(path), ENGINE_TIMEOUT_S)
     try:
-        connection.request("GET", "/_ping")
-        connection.getresponse().close()
-    except OSError as error:
-        reason = os.strerror(error.errno) if error.errno else str(error)
-        return EngineFacts("docker", False, False, f"{path}: {reason.lower()}")
-    else:
-        return EngineFacts("docker", True, True)
-    finally:
-        connection.close()
+        EngineApi(address).send("GET", "/_ping", None, ENGINE_TIMEOUT_S)
+    except EngineError as error:
+        return EngineFacts("docker", False, False, f"{path}: {error.cause.lower()}")
+    return EngineFacts("docker", True, True)

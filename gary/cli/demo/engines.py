@@ -12,13 +12,11 @@ from pathlib import Path
 from typing import Protocol
 from urllib.parse import quote
 
-from gary.cli.client import UnixConnection
-from gary.engine import api_versions
+from gary.engine.client import REQUEST_S_MAX, EngineApi, EngineError
 from gary.errors import GaryError
 
 IMAGE = "busybox"
 """The image that ``samples/demo.yaml`` uses."""
-REQUEST_TIMEOUT_S = 30.0
 PULL_TIMEOUT_S = 90.0
 
 
@@ -50,25 +48,19 @@ class Unusable(GaryError):
 
 
 class DockerEngine:
-    """A minimal Docker API client for the demo, which connects to a Unix socket."""
+    """Runs the demo's services in the Docker engine at a Unix socket."""
 
     runtime = "docker"
     sample = "demo.yaml"
 
     def __init__(self, socket_path: Path) -> None:
         """Connect to Docker and pull the demo's image if it is missing. Raises ``Unusable`` if either fails."""
-        self._socket_path = socket_path
-        self._pulled = False
-        self._prefix = ""
-        try:
-            self._prefix = f"/v{api_versions.negotiate(json.loads(self._request('GET', '/version')[1]))}"
-        except (ValueError, AttributeError) as error:
-            raise Unusable(f"cannot connect to Docker at {socket_path}") from error
-        if self._request("GET", f"/images/{IMAGE}/json")[0] != 200:
-            status, _ = self._request("POST", f"/images/create?fromImage={IMAGE}&tag=latest", PULL_TIMEOUT_S)
-            if status != 200 or self._request("GET", f"/images/{IMAGE}/json")[0] != 200:
+        self._socket_path, self._api = socket_path, EngineApi(f"unix://{socket_path}")
+        self._pulled = self._request("GET", f"/images/{IMAGE}/json") is None
+        if self._pulled:
+            self._request("POST", f"/images/create?fromImage={IMAGE}&tag=latest", PULL_TIMEOUT_S)
+            if self._request("GET", f"/images/{IMAGE}/json") is None:
                 raise Unusable(f"Docker at {socket_path} cannot find or pull the image {IMAGE}")
-            self._pulled = True
 
     def arguments(self) -> list[str]:
         return ["--runtime", "docker", "--docker-host", f"unix://{self._socket_path}"]
@@ -88,20 +80,18 @@ class DockerEngine:
         from gary.runtime.docker_api import summary_of
 
         filters = quote(json.dumps({"label": [f"gary.node={node}"]}))
-        status, body = self._request("GET", f"/containers/json?all=1&filters={filters}")
+        body = self._request("GET", f"/containers/json?all=1&filters={filters}")
         # The label is not enough: an image committed from a Gary container passes its labels on to other containers.
-        return [entry["Id"] for entry in json.loads(body) if summary_of(entry)] if status == 200 else []
+        return [entry["Id"] for entry in json.loads(body or "[]") if summary_of(entry)]
 
-    def _request(self, method: str, path: str, timeout_s: float = REQUEST_TIMEOUT_S) -> tuple[int, bytes]:
-        connection = UnixConnection(self._socket_path, timeout_s)
+    def _request(self, method: str, path: str, timeout_s: float = REQUEST_S_MAX) -> bytes | None:
+        """Return the body of the response, or None if Docker reports an error."""
         try:
-            connection.request(method, self._prefix + path, headers={"Host": "docker"})
-            response = connection.getresponse()
-            return response.status, response.read()
-        except OSError as error:
-            raise Unusable(f"cannot connect to Docker at {self._socket_path}: {error.strerror or error}") from error
-        finally:
-            connection.close()
+            return self._api.send(method, path, None, timeout_s)
+        except EngineError as error:
+            if error.status:
+                return None
+            raise Unusable(f"cannot connect to Docker at {self._socket_path}: {error.cause}") from error
 
 
 class ProcessEngine:
