@@ -24,9 +24,9 @@ from gary.core.write_queue import After
 from gary.identity import Slot
 from gary.runtime.base import ContainerState, Health
 from gary.spec import Backup, BackupPart, PartKind
+from gossip.backoff import Backoff
 
-RETRY_S_MIN = 10.0
-RETRY_S_MAX = 600.0
+RETRY = Backoff(10.0, 600.0)
 QUICK_S = 3.0
 """An attempt that fails this soon, and before it has replaced any data, is cheap. It does not add to the backoff."""
 _INTERRUPTED = "the agent stopped during the load"
@@ -45,7 +45,7 @@ class Restorer:
         self._deployment = deployment
         self._slots: tuple[Slot, ...] = ()
         self._retry_at = 0.0
-        self._retry_s = RETRY_S_MIN
+        self._retry_s = RETRY.first_s
         self._has_switched = False
         self._last_error = ""
 
@@ -124,7 +124,7 @@ class Restorer:
         except (TaskFailed, Cancelled) as error:
             self._retry_at = here.clock.now + self._retry_s
             if self._has_switched or here.clock.now > began_at + QUICK_S:
-                self._retry_s = min(RETRY_S_MAX, 2 * self._retry_s)
+                self._retry_s = RETRY.after(self._retry_s)
             here.clock.after(self._retry_at - here.clock.now, lambda now: here.evaluate(self._deployment.id))
             if self._is_current and not self._record().failure:  # Each new reason would be a write to the document.
                 self._write(replace(self._record(), failure=str(error)[:REASON_LENGTH_MAX]))
