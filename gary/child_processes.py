@@ -280,8 +280,7 @@ def connect_to(address: str) -> socket.socket | None:
 @cache
 def _build() -> str:
     """Return the build id of servers. It changes with the Python version, and whenever Gary is installed again."""
-    files = sorted(file[:2] for name, file in PinnedCode.current().files.copy().items() if name.startswith("gary."))
-    return hashlib.sha256(repr((sys.version, files)).encode()).hexdigest()[:16]
+    return hashlib.sha256(repr((sys.version, PinnedCode.current().stamps())).encode()).hexdigest()[:16]
 
 
 def _is_open(connection: socket.socket) -> bool:

@@ -11,10 +11,8 @@ The DNS server runs this module too, so it imports only what costs no memory.
 
 from __future__ import annotations
 
-import fcntl
 import marshal
 import os
-import resource
 import sys
 import time
 from collections.abc import Sequence
@@ -33,6 +31,34 @@ _File = tuple[str, int, int]
 """A module's path, the stamp of its pinned content, and the agent's descriptor of that content."""
 
 
+class _Files:
+    """The pinned modules by name. They are packed into strings, since a dictionary would take seven times the memory.
+
+    ``lines`` has one string for each package. ``forms`` has what surrounds a module's name in its path.
+    """
+
+    def __init__(self, lines: list[str], forms: list[tuple[str, bool, str]]) -> None:
+        self.lines = lines
+        self.forms = forms
+
+    def add(self, files: dict[str, _File]) -> None:
+        packed = []
+        for name, (path, stamp, descriptor) in files.items():
+            before, found, after = path.rpartition(name.replace(".", "/"))
+            if (form := (before, bool(found), after)) not in self.forms:
+                self.forms.append(form)
+            packed.append(f"\0{name}/{self.forms.index(form)}/{stamp:x}/{descriptor}/")
+        self.lines.append("".join(packed))
+
+    def get(self, name: str) -> _File | None:
+        for line in self.lines:
+            if (start := line.find(f"\0{name}/")) >= 0:
+                _, form, stamp, descriptor, _ = line[start : start + len(name) + 64].split("/", 4)
+                before, has_name, after = self.forms[int(form)]
+                return before + name.replace(".", "/") * has_name + after, int(stamp, 16), int(descriptor)
+        return None
+
+
 class PinnedCode:
     """A finder for ``sys.meta_path`` that serves all modules outside of the standard library.
 
@@ -40,8 +66,8 @@ class PinnedCode:
     agent's own instance ``opens`` files.
     """
 
-    def __init__(self, files: dict[str, _File], descriptors: str, started_at: float, *, opens: bool) -> None:
-        self.files = files
+    def __init__(self, files: _Files, descriptors: str, started_at: float, *, opens: bool) -> None:
+        self._files = files
         self._descriptors = descriptors
         self._started_at = started_at
         self._opens = opens
@@ -58,7 +84,12 @@ class PinnedCode:
 
     @classmethod
     def _scan(cls, names: Sequence[str], *, opens: bool) -> PinnedCode:
-        code = cls({}, f"/proc/{os.readlink('/proc/self')}/fd", time.clock_gettime(time.CLOCK_BOOTTIME), opens=opens)
+        code = cls(
+            _Files([], []),
+            f"/proc/{os.readlink('/proc/self')}/fd",
+            time.clock_gettime(time.CLOCK_BOOTTIME),
+            opens=opens,
+        )
         for name in names:
             if "." not in name and name != "__main__":
                 code.find_spec(name, None)
@@ -67,20 +98,28 @@ class PinnedCode:
     def serialize(self) -> bytes:
         """Return this module's code and this finder's state, for a child process that runs ``BOOTSTRAP``."""
         code = self._source_loader(__name__).get_code(__name__)
-        return marshal.dumps((code, sys.path, self.files, self._descriptors, self._started_at))
+        return marshal.dumps(
+            (code, sys.path, self._files.lines, self._files.forms, self._descriptors, self._started_at)
+        )
+
+    def stamps(self) -> list[str]:
+        """Return a value that changes whenever a module of Gary is installed again."""
+        entries = (entry for line in self._files.lines if "\0gary/" in line for entry in line.split("\0")[1:])
+        return sorted(f"{name} {stamp}" for name, _, stamp, *_ in (entry.split("/") for entry in entries))
 
     def find_spec(self, name: str, path: Sequence[str] | None, target: object = None, /) -> ModuleSpec | None:
         """Return the spec of a pinned module. This or its loader raises ``ImportError`` if its content is gone."""
         if name.partition(".")[0] in sys.stdlib_module_names or name.startswith("_sysconfigdata"):
             return None
-        if name not in self.files:
+        if self._files.get(name) is None:
             self._discover(name, path)
-        if name not in self.files:
+        if self._files.get(name) is None:
             return None
-        origin, stamp, _ = self.files[name]
+        places, stamp = self._places(name)
+        origin = places[0]
         if origin.endswith(".py"):
             spec = ModuleSpec(name, self._source_loader(name), origin=origin)
-        elif intact := [place for place in self._places(name) if _stamp(place) == stamp]:
+        elif intact := [place for place in places if _stamp(place) == stamp]:
             spec = ModuleSpec(name, ExtensionFileLoader(name, intact[0]), origin=intact[0])
         else:
             raise _refusal(origin)
@@ -89,11 +128,13 @@ class PinnedCode:
         return spec
 
     def _source_loader(self, name: str) -> SourceFileLoader:
-        return _SourceLoader(name, self._places(name), self.files[name][1])
+        return _SourceLoader(name, *self._places(name))
 
-    def _places(self, name: str) -> tuple[str, str]:
-        origin, _, descriptor = self.files[name]
-        return origin, f"{self._descriptors}/{descriptor}"
+    def _places(self, name: str) -> tuple[tuple[str, str], int]:
+        """Return the paths at which the pinned content of a module may be, and its stamp."""
+        file = self._files.get(name)
+        assert file is not None
+        return (file[0], f"{self._descriptors}/{file[2]}"), file[1]
 
     def _discover(self, name: str, path: Sequence[str] | None) -> None:
         """Ask the other finders for a module, and pin it. If it is a package, pin all of its modules."""
@@ -102,10 +143,12 @@ class PinnedCode:
         if spec is None or not spec.origin or not isinstance(spec.loader, SourceFileLoader | ExtensionFileLoader):
             return
         found = _modules_in(os.path.dirname(spec.origin), name) if _is_package(spec.origin) else {name: spec.origin}
+        import resource
+
         limits = resource.getrlimit(resource.RLIMIT_NOFILE)
         resource.setrlimit(resource.RLIMIT_NOFILE, (limits[1], limits[1]))
         try:
-            self.files |= {module: self._pin_file(file) for module, file in found.items() if module not in self.files}
+            self._files.add({each: self._pin_file(file) for each, file in found.items() if not self._files.get(each)})
         finally:
             resource.setrlimit(resource.RLIMIT_NOFILE, limits)
 
@@ -167,6 +210,8 @@ def _stamp(file: str | int) -> int | None:
 
 
 def _move_up(descriptor: int) -> int:
+    import fcntl
+
     try:
         return fcntl.fcntl(descriptor, fcntl.F_DUPFD_CLOEXEC, _DESCRIPTOR_MIN)
     except OSError:  # The hard limit of open files is too low. The module loads until it is replaced.
@@ -189,10 +234,12 @@ def _modules_in(directory: str, package: str) -> dict[str, str]:
     return found
 
 
-def _run_child(path: list[str], files: dict[str, _File], descriptors: str, started_at: float) -> None:
+def _run_child(
+    path: list[str], lines: list[str], forms: list[tuple[str, bool, str]], descriptors: str, started_at: float
+) -> None:
     """Run the module that follows the descriptor in the arguments as ``python -m`` would, from the agent's code."""
     sys.path[:], sys.argv[:] = path, sys.argv[2:]
-    sys.meta_path.insert(0, code := PinnedCode(files, descriptors, started_at, opens=False))
+    sys.meta_path.insert(0, code := PinnedCode(_Files(lines, forms), descriptors, started_at, opens=False))
     if code.find_spec(sys.argv[0], []) is None:
         raise ModuleNotFoundError(f"No module named {sys.argv[0]!r}")
     program = code._source_loader(sys.argv[0])

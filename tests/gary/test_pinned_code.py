@@ -16,6 +16,7 @@ from pathlib import Path
 
 import pytest
 
+from gary import operations as ops
 from gary.cli.client import UnixConnection
 from tests.gary.real_agents import REPOSITORY, RealAgent
 
@@ -87,7 +88,7 @@ def test_a_command_is_refused_if_its_code_was_overwritten_in_place(
         ended = agent.gary("ps")
         assert ended.returncode != 0
         assert re.search("has changed since the agent started.*restart the agent", " ".join(ended.stderr.split()))
-        assert agent.client.call("version")["version"]
+        assert agent.client.call(ops.VERSION)["version"]
 
 
 def run_pinned(directory: Path, before: str, after: str, limit: str = "") -> subprocess.CompletedProcess[str]:
