@@ -50,6 +50,9 @@ class _Files:
             packed.append(f"\0{name}/{self.forms.index(form)}/{stamp:x}/{descriptor}/")
         self.lines.append("".join(packed))
 
+    def descriptors(self) -> list[int]:
+        return [int(entry.split("/")[3]) for line in self.lines for entry in line.split("\0")[1:]]
+
     def get(self, name: str) -> _File | None:
         for line in self.lines:
             if (start := line.find(f"\0{name}/")) >= 0:
@@ -62,11 +65,11 @@ class _Files:
 class PinnedCode:
     """A finder for ``sys.meta_path`` that serves all modules outside of the standard library.
 
-    ``descriptors`` is the agent's ``/proc/PID/fd``, and ``started_at`` its start on ``CLOCK_BOOTTIME``. Only the
-    agent's own instance ``opens`` files.
+    ``descriptors`` are the agent's tables of open files in ``/proc``, and ``started_at`` is its start on
+    ``CLOCK_BOOTTIME``. Only the agent's own instance ``opens`` files.
     """
 
-    def __init__(self, files: _Files, descriptors: str, started_at: float, *, opens: bool) -> None:
+    def __init__(self, files: _Files, descriptors: list[str], started_at: float, *, opens: bool) -> None:
         self._files = files
         self._descriptors = descriptors
         self._started_at = started_at
@@ -86,7 +89,7 @@ class PinnedCode:
     def _scan(cls, names: Sequence[str], *, opens: bool) -> PinnedCode:
         code = cls(
             _Files([], []),
-            f"/proc/{os.readlink('/proc/self')}/fd",
+            [f"/proc/{os.readlink('/proc/self')}/fd"],
             time.clock_gettime(time.CLOCK_BOOTTIME),
             opens=opens,
         )
@@ -94,6 +97,35 @@ class PinnedCode:
             if "." not in name and name != "__main__":
                 code.find_spec(name, None)
         return code
+
+    def set_aside(self) -> None:
+        """Move the open files to an idle thread's own table, since the agent scans its table for sockets regularly.
+
+        Call this before the agent opens anything else. If the system forbids it, the files stay where they are.
+        """
+        import signal
+        import threading
+
+        from gary.syscalls import unshare_descriptors
+
+        is_ready, moved = threading.Event(), [fd for fd in self._files.descriptors() if fd != _NOT_OPEN]
+
+        def hold() -> None:
+            signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())  # A handler would write to a descriptor.
+            try:
+                unshare_descriptors()
+            except OSError:
+                moved.clear()
+            else:
+                os.closerange(0, _DESCRIPTOR_MIN)
+                self._descriptors.append(f"/proc/{os.readlink('/proc/thread-self')}/fd")
+            is_ready.set()
+            threading.Event().wait()
+
+        threading.Thread(target=hold, name="pinned code", daemon=True).start()
+        is_ready.wait()
+        for descriptor in moved:
+            os.close(descriptor)
 
     def serialize(self) -> bytes:
         """Return this module's code and this finder's state, for a child process that runs ``BOOTSTRAP``."""
@@ -130,11 +162,11 @@ class PinnedCode:
     def _source_loader(self, name: str) -> SourceFileLoader:
         return _SourceLoader(name, *self._places(name))
 
-    def _places(self, name: str) -> tuple[tuple[str, str], int]:
+    def _places(self, name: str) -> tuple[Sequence[str], int]:
         """Return the paths at which the pinned content of a module may be, and its stamp."""
         file = self._files.get(name)
         assert file is not None
-        return (file[0], f"{self._descriptors}/{file[2]}"), file[1]
+        return (file[0], *(f"{table}/{file[2]}" for table in self._descriptors)), file[1]
 
     def _discover(self, name: str, path: Sequence[str] | None) -> None:
         """Ask the other finders for a module, and pin it. If it is a package, pin all of its modules."""
@@ -170,7 +202,7 @@ class PinnedCode:
 class _SourceLoader(SourceFileLoader):
     """Loads the source with ``stamp`` from the first of ``places`` that has it."""
 
-    def __init__(self, name: str, places: tuple[str, str], stamp: int) -> None:
+    def __init__(self, name: str, places: Sequence[str], stamp: int) -> None:
         super().__init__(name, places[0])
         self._places = places
         self._stamp = stamp
@@ -185,7 +217,7 @@ class _SourceLoader(SourceFileLoader):
     def get_data(self, path: str) -> bytes:
         if path != self.path:
             return super().get_data(path)
-        for place in self._places:
+        for place in (place for place in self._places if _stamp(place) == self._stamp):
             try:
                 with open(place, "rb") as file:
                     source = file.read()
@@ -235,7 +267,7 @@ def _modules_in(directory: str, package: str) -> dict[str, str]:
 
 
 def _run_child(
-    path: list[str], lines: list[str], forms: list[tuple[str, bool, str]], descriptors: str, started_at: float
+    path: list[str], lines: list[str], forms: list[tuple[str, bool, str]], descriptors: list[str], started_at: float
 ) -> None:
     """Run the module that follows the descriptor in the arguments as ``python -m`` would, from the agent's code."""
     sys.path[:], sys.argv[:] = path, sys.argv[2:]

@@ -18,6 +18,7 @@ _LIBC: Final = ctypes.CDLL(None, use_errno=True)
 
 _IN_ATTRIB: Final = 0x4
 _MFD_CLOEXEC: Final = 1
+_CLONE_FILES: Final = 0x400
 _RENAME_EXCHANGE: Final = 2
 _SYS_PIDFD_OPEN: Final = 434
 """The system call number, which is the same on amd64 and arm64. glibc has a wrapper only since 2.36."""
@@ -44,6 +45,11 @@ def pidfd_open(pid: int) -> int:
 def setns(descriptor: int, kind: int) -> None:
     """Move the calling thread, and no other, into the namespace that ``descriptor`` refers to."""
     _check_errno(_LIBC.setns(descriptor, kind))
+
+
+def unshare_descriptors() -> None:
+    """Give the calling thread its own copy of the table of file descriptors. A seccomp filter may forbid this."""
+    _check_errno(_LIBC.unshare(_CLONE_FILES))
 
 
 def getsockopt(descriptor: int, level: int, option: int, request: bytes) -> bytes:

@@ -31,6 +31,7 @@ def main() -> int:
     load()
     from gary.daemon.daemon import run
 
+    PinnedCode.current().set_aside()
     return run(config)
 
 

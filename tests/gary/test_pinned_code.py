@@ -163,3 +163,9 @@ def test_pinning_leaves_the_usual_limit_of_open_files_and_all_descriptors_below_
     limit = "resource.setrlimit(resource.RLIMIT_NOFILE, (1024, 4096))"
     after = "import extension.late; print(os.dup(0), os.dup(0), *resource.getrlimit(resource.RLIMIT_NOFILE))"
     assert run_pinned(extension, "import extension", after, limit).stdout == "the old version\n3 4 1024 4096\n"
+
+
+def test_files_that_are_set_aside_leave_the_table_of_the_agent_and_still_load(extension: Path) -> None:
+    before = "import extension; PinnedCode.current().set_aside()"
+    after = "import extension.late; print(len(os.listdir('/proc/self/fd')))"
+    assert run_pinned(extension, before, after).stdout == "the old version\n4\n"
