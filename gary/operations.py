@@ -157,7 +157,7 @@ REVOKE = Operation("revoke", {_SOCKET: "trust:revoke"}, "DELETE /v1/invitations/
 PLAN_EXPULSION = Operation("plan_expulsion", {_SOCKET: "trust:plan"}, "GET /v1/nodes/{node}/expel", _NODE_NAME)
 EXPEL = Operation("expel", {_ADMIN: "trust:expel"}, "POST /v1/nodes/{node}/expel", _NODE_NAME)
 _ROTATE = (Field("overlap_s", seconds(days_max=366), 7 * 86_400.0), Field("urgent", flag, False))
-ROTATE = Operation("rotate", {_ADMIN: "trust:rotate"}, "POST /v1/rotate", *_ROTATE)
+ROTATE = Operation("rotate", {_ADMIN: "trust:rotate"}, "POST /v1/rotate", *_ROTATE, traits=_UNINTERRUPTIBLE)
 ADMIT = Operation("admit", {_ADMIN: "trust:admit"}, "POST /v1/operators", Field("key", text(64)))
 _GRANT = (Field("operator", text(255)), Field("revoke", flag, False))
 GRANT = Operation("grant", {_USER: "operators:grant"}, f"{_POST}/grant", *_GRANT, traits=_ON_NETWORKS)

@@ -20,7 +20,6 @@ import msgpack
 from gary.core.messages import Cancel, MalformedMessage, More, Request, Response
 from gary.errors import CommandError, ErrorCode, error_in
 from gary.identity import NodeId
-from gary.operations import Operation
 
 REPEAT_S = 1.0
 PAUSE_S_MIN = 0.01
@@ -121,40 +120,6 @@ class Requests:
         pending = self._open[request.id] = _PendingRequest(node, request, heard, failed, now + timeout_s, room)
         self._transmit(pending, now)
         return request.id
-
-    def ask_once(
-        self,
-        node: NodeId,
-        operation: Operation,
-        arguments: Mapping[str, Any],
-        now: float,
-        *,
-        timeout_s: float,
-        answered: Callable[[Mapping[str, Any]], None],
-        failed: Failed,
-    ) -> None:
-        """Send a request that has one response item. Exactly one callback is called, whatever the node sends."""
-        is_open = True
-
-        def end(callback: Callable[[], None]) -> None:
-            nonlocal is_open
-            self.cancel(request)
-            if is_open:
-                is_open = False
-                callback()
-
-        try:
-            request = self.ask(
-                node,
-                operation.name,
-                arguments,
-                now,
-                timeout_s=timeout_s,
-                heard=lambda item, last: end(lambda: answered(item)),
-                failed=lambda error: end(lambda: failed(error)),
-            )
-        except CommandError as error:
-            failed(error)
 
     def response(self, sender: NodeId, response: Response) -> None:
         pending = self._open.get(response.id)

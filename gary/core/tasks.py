@@ -82,6 +82,12 @@ class Future(Generic[T]):
         else:
             self._listeners.append(listener)
 
+    def then(self, succeeded: Callable[[T], object], failed: Callable[[str], object]) -> None:
+        """Pass on the result or the message of the error, for code that is not a task."""
+        self.listen(
+            lambda: succeeded(self.result()) if not isinstance(self.error, CommandError) else failed(self.error.message)
+        )
+
     def result(self) -> T:
         assert self.is_done
         if self.error is not None:

@@ -18,7 +18,6 @@ from simulations.releases import archive
 CORE = Path(operations.__file__).parent / "core"
 CALLBACK_WAITS = (
     "requests.ask",
-    "requests.ask_once",
     "questions.ask",
     "clock.after",
     "responder.end",

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from functools import partial
+from collections.abc import Sequence
 
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import counted
-from gary.core.tasks import Future, TimedOut
+from gary.core.tasks import Future, TaskFailed, TimedOut
 from gary.core.trust import tokens
 from gary.core.trust.tokens import BadToken, Token
 from gary.errors import CommandError, ErrorCode
@@ -35,8 +35,7 @@ async def join(here: CommandedNode, command: Command) -> Json:
     if token is None:
         here.join(peer)
     else:
-        rejected, unreachable = partial(_on_rejected, here, ended), partial(_on_unreachable, ended)
-        here.trust.join_client.enter(token, addresses, here.join, rejected, unreachable)
+        here.tasks.start(_enter(here, token, addresses, ended))
     try:
         failure = await here.tasks.timeout(ended, JOIN_WAIT_S)
     except TimedOut:
@@ -103,16 +102,15 @@ def _membership(here: CommandedNode) -> Json:
     return {"joined": True, "nodes": len(here.cluster.alive), **taken}
 
 
-def _on_rejected(here: CommandedNode, ended: Future[JoinFailed | None], reason: str) -> None:
-    if not ended.is_done:
-        here.events.tell("invitation", f"the join request was rejected: {reason}")
-    ended.fail(CommandError(ErrorCode.REFUSED, f"the join request was rejected: {reason}", _REINVITE_HINT))
-
-
-def _on_unreachable(ended: Future[JoinFailed | None], reason: str) -> None:
-    message = f"cannot reach the node that issued the invitation: {reason}"
-    hint = "check that the agent on that node is running, then retry with the same invitation"
-    ended.fail(CommandError(ErrorCode.UNAVAILABLE, message, hint))
+async def _enter(here: CommandedNode, token: Token, addresses: Sequence[str], ended: Future[JoinFailed | None]) -> None:
+    """Get a certificate and then join the gossip, even if the command has timed out meanwhile."""
+    try:
+        here.join(await here.trust.enter(token, addresses))
+    except TaskFailed as error:
+        here.events.tell("invitation", message := f"the join request was rejected: {error}")
+        ended.fail(CommandError(ErrorCode.REFUSED, message, _REINVITE_HINT))
+    except CommandError as error:
+        ended.fail(error)
 
 
 def _join_error(address: str, reason: JoinFailure, detail: str) -> tuple[str, str]:

@@ -22,7 +22,6 @@ from gary.core.events import EventLog
 from gary.core.external_secrets import ExternalSecrets
 from gary.core.failure_logs import Failures
 from gary.core.floating.manager import AddressManager
-from gary.core.io_requests import IoRequests
 from gary.core.moves.manager import MoveManager
 from gary.core.networking import Networking
 from gary.core.replication.manager import ReplicationManager
@@ -62,7 +61,6 @@ class CommandedNode(Protocol):
     counters: Counter[str]
     clock: Clock
     events: EventLog
-    questions: IoRequests
     requests: Requests
     tasks: Tasks
     log_readers: dict[int, LogReader]

@@ -11,11 +11,10 @@ from gary.core.commands.deployment_lookup import command_recipients
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import find_node, listed
 from gary.core.commands.replication.node_removal import expulsion_warnings
-from gary.core.tasks import Future, wait_for
+from gary.core.tasks import wait_for
 from gary.core.trust import tokens
 from gary.core.trust.credentials import BadCredential, read_key
 from gary.core.trust.invitations import USES_MAX, ClusterInvitation, TooManyInvitations
-from gary.core.trust.tokens import Token
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
 from gary.shell_commands import shell_command
@@ -57,17 +56,16 @@ def _describe_expulsion(here: CommandedNode, node: NodeId) -> Json:
 
 async def invite(here: CommandedNode, command: Command) -> Json:
     require_ca_key(here)
-    uses, lasts_s, issued = command["uses"], command["expires_s"], Future[Token]()
+    uses, lasts_s = command["uses"], command["expires_s"]
     for key, most in (("uses", USES_MAX), ("expires_s", EXPIRES_S_MAX)):
         if not 1 <= command[key] <= most:
             raise CommandError(ErrorCode.BAD_REQUEST, f"invalid argument {key!r}: expected an integer from 1 to {most}")
     try:
-        here.trust.invite(uses, int(here.clock.wall_s()) + lasts_s, issued.set, issued.fail, vouches=command["vouch"])
+        with failing_as(ErrorCode.INTERNAL, "", "see the agent's log"):
+            token = await here.trust.invite(uses, int(here.clock.wall_s()) + lasts_s, vouches=command["vouch"])
     except TooManyInvitations as error:
         hint = "'gary invite --list' shows the invitations, and --revoke revokes one"
         raise CommandError(ErrorCode.CONFLICT, str(error), hint) from error
-    with failing_as(ErrorCode.INTERNAL, "", "see the agent's log"):
-        token = await issued
     here.events.tell("invitation", f"issued invitation {token.invitation[:8]} (uses: {uses}, valid for {lasts_s} s)")
     return {
         "token": tokens.write(token),
@@ -163,18 +161,8 @@ async def rotate(here: CommandedNode, command: Command) -> Json:
             "use a value such as --overlap 1h, or --no-overlap if the CA key was stolen",
         )
     away = [m.node for m in here.swim.members() if not m.status.live and m.node not in here.cluster.left]
-    hint = (
-        "nothing was changed; try again when another node with the CA key is reachable, or run 'gary expel' for "
-        "those that are permanently lost"
-    )
-    rotated = Future[None]()
-
-    def unkept(reason: str) -> None:
-        rotated.fail(CommandError(ErrorCode.UNAVAILABLE, reason, hint))
-
-    here.trust.ca_rotation.rotate(overlap_s, rotated.set, rotated.fail, unkept, is_urgent=is_urgent)
     with failing_as(ErrorCode.INTERNAL, "", "see the agent's log"):
-        await rotated
+        await here.trust.ca_rotation.rotate(overlap_s, is_urgent=is_urgent)
     ledger, names = here.standing.ledger, [here.cluster.display_name(node) for node in away]
     return {"root": ledger.present.name, "until": int(max(ledger.until_s(), default=0.0)), "away": names}
 

@@ -12,7 +12,7 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.engines import Engines
 from gary.core.events import EventLog
 from gary.core.io_requests import IoRequests
-from gary.core.rpc import Requests
+from gary.core.tasks import Tasks
 from gary.identity import DeploymentId, NodeId
 from gossip import Swim
 
@@ -24,7 +24,7 @@ class ContentNode(Protocol):
     clock: Clock
     events: EventLog
     questions: IoRequests
-    requests: Requests
+    tasks: Tasks
     swim: Swim
     cluster: Cluster
     engines: Engines

@@ -111,16 +111,8 @@ class PeerRequests:
         answered: Callable[[Mapping[str, Any]], None],
         failed: Callable[[str], None],
     ) -> None:
-        here = self._node
-        here.requests.ask_once(
-            node,
-            operation,
-            {"deployment": self._deployment.id, **arguments},
-            here.clock.now,
-            timeout_s=wait_s * max(1.0, here.pace),
-            answered=answered,
-            failed=lambda error: failed(error.message),
-        )
+        here, arguments = self._node, {"deployment": self._deployment.id, **arguments}
+        here.tasks.call(node, operation, arguments, wait_s * max(1.0, here.pace)).then(answered, failed)
 
 
 def source_in(response: Mapping[str, Any], member: Member | None, name: str) -> Source | None:

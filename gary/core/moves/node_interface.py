@@ -10,7 +10,6 @@ from gary.core.deployments.data.data_moves import services_of
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.io_requests import IoRequests
-from gary.core.rpc import Requests
 from gary.core.tasks import Tasks
 from gary.identity import DeploymentId, Slot
 from gossip import Swim
@@ -20,7 +19,6 @@ REQUEST_TIMEOUT_S = 15.0
 
 class MovingNode(MemberNode, Protocol):
     questions: IoRequests
-    requests: Requests
     tasks: Tasks
     swim: Swim
     deployments: dict[DeploymentId, Deployment]

@@ -182,15 +182,9 @@ class Receiver:
             self._succeeded(_Step.SWITCH if is_final else _Step.COPY)
 
         self._is_busy = True
-        here.requests.ask_once(
-            move.source,
-            ops.DATA_TICKET,
-            {"deployment": self.deployment.id, "move": move.id, "final": is_final},
-            here.clock.now,
-            timeout_s=REQUEST_TIMEOUT_S,
-            answered=answered,
-            failed=lambda error: failed(f"{name}: {error.message}"),
-        )
+        arguments = {"deployment": self.deployment.id, "move": move.id, "final": is_final}
+        request = here.tasks.call(move.source, ops.DATA_TICKET, arguments, REQUEST_TIMEOUT_S)
+        request.then(answered, lambda reason: failed(f"{name}: {reason}"))
 
     def _is_wanted(self) -> bool:
         """Whether the move is still unanswered. It may have ended while a step was running."""

@@ -68,9 +68,7 @@ class DeclinedNodes:
             self._failures[node].polled_at = group.now
             answered = partial(self._answered, self._failures[node])
             # Without an answer, the pause runs its course.
-            here.requests.ask_once(
-                node, ops.CHECK_REPLICATION, {}, group.now, timeout_s=POLL_S, answered=answered, failed=lambda _: None
-            )
+            here.tasks.call(node, ops.CHECK_REPLICATION, {}, POLL_S).then(answered, lambda reason: None)
 
     def _answered(self, failure: _Failure, answer: Mapping[str, Any]) -> None:
         now, problems = self._group.now, answer.get("problems")

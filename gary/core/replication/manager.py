@@ -113,15 +113,18 @@ class ReplicationManager:
             self.look_soon(id)
             done(reason)
 
+        def delete(now: float = 0.0) -> None:
+            here.tasks.start(delete_store(here.tasks, store)).then(lambda _: ended(""), ended)
+
         self.groups(id)
         self._removals[id] += 1
         if (saved := self._saved.get(id, {}).get(store.group)) is None:
-            delete_store(here.questions, store, ended)
+            delete()
             return ()
         cleared = replace(saved, voter=step_down(saved.voter), stage=Stage.NONE, start_from=None, has_store=False)
         self._saved[id][store.group] = cleared
         write = stored_records.put_group(id, store.group, encode_saved(cleared))
-        here.persist([write], lambda now: delete_store(here.questions, store, ended))
+        here.persist([write], delete)
         return () if saved.voter.live is None else saved.slots
 
     def look_soon(self, deployment: DeploymentId) -> None:

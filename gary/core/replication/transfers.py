@@ -78,15 +78,8 @@ class Transfers:
         is_whole = self._failures % (INCREMENT_ATTEMPTS + 1) == INCREMENT_ATTEMPTS
         held = [] if is_whole else [s.name for s in store.snapshots if not store.is_damaged(s.position)]
         store.running = PullSnapshot
-        here.requests.ask_once(
-            source,
-            ops.SNAPSHOT_TICKET,
-            {"deployment": group.deployment.id, "group": group.id, "name": name_of(position), "held": held},
-            group.now,
-            timeout_s=REQUEST_TIMEOUT_S,
-            answered=answered,
-            failed=lambda error: failed(error.message),
-        )
+        arguments = {"deployment": group.deployment.id, "group": group.id, "name": name_of(position), "held": held}
+        here.tasks.call(source, ops.SNAPSHOT_TICKET, arguments, REQUEST_TIMEOUT_S).then(answered, failed)
 
     def offer(
         self,

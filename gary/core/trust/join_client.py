@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass
-from functools import partial
+from collections.abc import Sequence
 
-from gary.core.certificate_requests import Keys, MakeKeys
+from gary.core.certificate_requests import MakeKeys
 from gary.core.io_requests import SendJoinRequest
-from gary.core.trust.callbacks import OnFailure
+from gary.core.tasks import Future, TaskFailed
 from gary.core.trust.join_request import (
     Approval,
     InvalidJoinRequest,
@@ -21,77 +19,44 @@ from gary.core.trust.join_request import (
 from gary.core.trust.ledger_entries import BadStatement
 from gary.core.trust.node_interface import TrustNode
 from gary.core.trust.tokens import Token
+from gary.errors import CommandError, ErrorCode
 from gossip.transport import NOT_TRUSTED, Peer
 
-OnEntry = Callable[[str], None]
-"""Called with the address of the node that admitted this one."""
 
+async def enter(here: TrustNode, token: Token, addresses: Sequence[str]) -> str:
+    """Get a certificate from the first of ``addresses`` that responds, and return that address.
 
-@dataclass(frozen=True, slots=True)
-class _JoinAttempt:
-    """One attempt to join a cluster with ``token``, trying one address after another."""
-
-    token: Token
-    keys: Keys
-    encoded_request: bytes
-    entered: OnEntry
-    refused: OnFailure
-    unanswered: OnFailure
-
-
-class JoinClient:
-    def __init__(self, here: TrustNode) -> None:
-        self._node = here
-
-    def enter(
-        self, token: Token, addresses: Sequence[str], entered: OnEntry, refused: OnFailure, unanswered: OnFailure
-    ) -> None:
-        """Send a join request to each of ``addresses`` until a node responds, then call one of the three callbacks.
-
-        After ``unanswered``, the invitation can still be used.
-        """
-        here = self._node
-
-        def on_keys(keys: Keys) -> None:
-            request = create_join_request(here.key, keys.tls_public, here.settings.name, vouches=here.settings.vouches)
-            self._send_request(_JoinAttempt(token, keys, encode(request), entered, refused, unanswered), addresses, "")
-
-        here.questions.ask(MakeKeys(token.guest_number), on_keys, refused)
-
-    def _send_request(self, attempt: _JoinAttempt, addresses: Sequence[str], failures: str) -> None:
-        """Send the join request to the first of ``addresses``. ``failures`` has the errors from earlier addresses."""
-        if not addresses:
-            # A node that does not trust the invitation aborts the TLS handshake, which also counts as a refusal.
-            if NOT_TRUSTED in failures:
-                attempt.refused(
-                    f"{failures}; this also happens if a clock is wrong by days: compare 'date' on both hosts"
-                )
-            else:
-                attempt.unanswered(failures)
-            return
-        address, *others = addresses
-        token = attempt.token
-        credentials = token.credentials(attempt.keys.guest_key)
-        request = SendJoinRequest(
-            address, token.guest, credentials, attempt.encoded_request, addressee(self._node.node)
+    Raises ``TaskFailed`` if the join is refused. After another ``CommandError``, the invitation can still be used.
+    """
+    keys, failures = await here.tasks.io(MakeKeys(token.guest_number)), []
+    request = encode(create_join_request(here.key, keys.tls_public, here.settings.name, vouches=here.settings.vouches))
+    for address in addresses:
+        question = SendJoinRequest(
+            address, token.guest, token.credentials(keys.guest_key), request, addressee(here.node)
         )
-
-        def failed(reason: str) -> None:
-            self._send_request(
-                attempt, others, f"{failures}; {address}: {reason}" if failures else f"{address}: {reason}"
-            )
-
-        self._node.questions.ask(request, lambda answer: self._answered(attempt, address, answer), failed)
-
-    def _answered(self, attempt: _JoinAttempt, address: str, sealed: bytes) -> None:
         try:
-            answer = open_answer(sealed, self._node.key)
-            if isinstance(answer, Rejection):
-                attempt.refused(answer.reason)
-            elif isinstance(answer, Approval) and answer.cluster == attempt.token.cluster:
-                issuer, entered = Peer(attempt.token.issuer, address), partial(attempt.entered, address)
-                self._node.complete_join(issuer, attempt.keys.tls_key, answer, entered, attempt.refused)
-            else:
-                attempt.refused("unexpected response to the join request: expected an approval for the token's cluster")
-        except (InvalidJoinRequest, BadStatement) as error:
-            attempt.refused(f"invalid response to the join request: {error}")
+            sealed = await here.tasks.io(question)
+        except TaskFailed as error:
+            failures.append(f"{address}: {error}")
+        else:
+            await _accept(here, token, Peer(token.issuer, address), keys.tls_key, sealed)
+            return address
+    # A node that does not trust the invitation aborts the TLS handshake, which also counts as a refusal.
+    if NOT_TRUSTED in (reasons := "; ".join(failures)):
+        raise TaskFailed(f"{reasons}; this also happens if a clock is wrong by days: compare 'date' on both hosts")
+    hint = "check that the agent on that node is running, then retry with the same invitation"
+    raise CommandError(ErrorCode.UNAVAILABLE, f"cannot reach the node that issued the invitation: {reasons}", hint)
+
+
+def _accept(here: TrustNode, token: Token, issuer: Peer, tls_key: str, sealed: bytes) -> Future[None]:
+    entered = Future[None]()
+    try:
+        answer = open_answer(sealed, here.key)
+        if isinstance(answer, Rejection):
+            raise TaskFailed(answer.reason)
+        if not isinstance(answer, Approval) or answer.cluster != token.cluster:
+            raise TaskFailed("unexpected response to the join request: expected an approval for the token's cluster")
+        here.complete_join(issuer, tls_key, answer, entered.set, entered.fail)
+    except (InvalidJoinRequest, BadStatement) as error:
+        raise TaskFailed(f"invalid response to the join request: {error}") from error
+    return entered

@@ -14,6 +14,7 @@ from gary.core.enrolment import Enrolment
 from gary.core.events import EventLog
 from gary.core.io_requests import IoRequests
 from gary.core.outbox import Outbox
+from gary.core.tasks import Tasks
 from gary.core.trust.callbacks import OnDone, OnFailure
 from gary.core.trust.invitations import Invitations
 from gary.core.trust.join_request import Approval
@@ -34,6 +35,7 @@ class TrustNode(Protocol):
     clock: Clock
     events: EventLog
     questions: IoRequests
+    tasks: Tasks
     outbox: Outbox
     swim: Swim
     cluster: Cluster

@@ -5,16 +5,16 @@ It creates the components of this package, dispatches messages to them, and reac
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
-from gary.core.certificate_requests import BACKDATED_DAYS, CertifyGuest, GuestCertified
+from gary.core.certificate_requests import BACKDATED_DAYS, CertifyGuest
 from gary.core.io_requests import InstallCredentials
 from gary.core.messages import CertificateExchange, CompareLedger, Entrust, Entrusted, LedgerStatements
 from gary.core.stored_records import put_peer
+from gary.core.tasks import wait_for
 from gary.core.trust.ca_rotation import CaRotation
 from gary.core.trust.callbacks import OnDone, OnFailure
 from gary.core.trust.invitations import ClusterInvitation
-from gary.core.trust.join_client import JoinClient
 from gary.core.trust.join_request import (
     Approval,
     Decision,
@@ -52,7 +52,6 @@ class Trust:
     def __init__(self, here: TrustNode) -> None:
         self._node = here
         self.registrar = Registrar(here)
-        self.join_client = JoinClient(here)
         self.renewal = Renewal(here)
         self.ledger_sync = LedgerSync(here, self._accepted)
         self.ca_rotation = CaRotation(here, self.ledger_sync.publish)
@@ -189,25 +188,19 @@ class Trust:
 
     # Operator commands. All except ``revoke`` require the CA key.
 
-    def invite(
-        self, uses_max: int, expires_s: int, done: Callable[[Token], None], failed: OnFailure, *, vouches: bool
-    ) -> None:
-        """Create an invitation to join the cluster, and pass its token to ``done``. Raises ``TooManyInvitations``."""
+    async def invite(self, uses_max: int, expires_s: int, *, vouches: bool) -> Token:
+        """Create an invitation to join the cluster. Raises ``TooManyInvitations`` or ``TaskFailed``."""
         here = self._node
         root, secret = here.standing.ledger.present, here.standing.current_ca_key
         assert secret is not None
         id = here.random_bytes(INVITATION_ID_SIZE_BYTES).hex()
         writes = here.invitations.issue(ClusterInvitation(id, uses_max, expires_s, vouches), here.clock.wall_s())
-
-        def certified(answer: GuestCertified) -> None:
-            certificate = here.standing.chain(root.public, answer.certificate)
-            cluster = here.standing.ledger.cluster
-            token = Token(
-                cluster, here.node, (here.swim.address,), id, expires_s, root.certificate, certificate, answer.number
-            )
-            here.persist(writes, lambda at: done(token))
-
-        here.questions.ask(CertifyGuest(root.certificate, secret.tls_key, GUEST + id), certified, failed)
+        guest = await here.tasks.io(CertifyGuest(root.certificate, secret.tls_key, GUEST + id))
+        certificate, cluster = here.standing.chain(root.public, guest.certificate), here.standing.ledger.cluster
+        await wait_for(here.persist, writes)
+        return Token(
+            cluster, here.node, (here.swim.address,), id, expires_s, root.certificate, certificate, guest.number
+        )
 
     def revoke(self, invitation: str, done: OnDone) -> None:
         self._node.persist(self._node.invitations.revoke(invitation), lambda at: done())
@@ -223,6 +216,12 @@ class Trust:
         self.ledger_sync.state(OperatorAdmission(operator, here.node, int(here.clock.wall_s())), done)
 
     # Joining
+
+    async def enter(self, token: Token, addresses: Sequence[str]) -> str:
+        """See ``join_client.enter``. Most agents never load that module, because they have joined long ago."""
+        from gary.core.trust.join_client import enter
+
+        return await enter(self._node, token, addresses)
 
     def complete_join(
         self, issuer: Peer, tls_key: str, approval: Approval, entered: OnDone, refused: OnFailure
