@@ -13,6 +13,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
+from types import ModuleType
 
 from gary.config import decode
 from gary.daemon.log_format import print_startup_error
@@ -42,7 +43,20 @@ def load() -> None:
         stack.enter_context(_temporary_env("FROZENLIST_NO_EXTENSIONS", "1"))
         if _is_ca_file_redundant():  # aiohttp parses all of it on import (2 MB).
             stack.enter_context(_temporary_env("SSL_CERT_FILE", os.devnull))
+        if "html" not in sys.modules:
+            stack.enter_context(_without_html_entities())
         importlib.import_module("gary.daemon.daemon")
+
+
+@contextmanager
+def _without_html_entities() -> Iterator[None]:
+    """aiohttp imports ``html`` only for ``escape``, which needs no table of entities. Later imports get all of it."""
+    vars(sys.modules.setdefault("html.entities", ModuleType("html.entities")))["html5"] = {}
+    try:
+        yield
+    finally:
+        sys.modules.pop("html", None)
+        del sys.modules["html.entities"]
 
 
 def _is_ca_file_redundant() -> bool:
