@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, NamedTuple
+from typing import Any
 
 from gary.host_and_port import split_address
 
@@ -12,16 +12,17 @@ Read = Callable[[object], object]
 REQUIRED = object()
 
 
-class Field(NamedTuple):
+class Field:
     """One argument of an operation.
 
     ``read`` validates a JSON value or query string value and returns the result. It raises ``ValueError`` with a
     description of the expected value, which completes the sentence "NAME must be ...".
     """
 
-    name: str
-    read: Read
-    default: object = REQUIRED
+    __slots__ = ("default", "name", "read")  # Creating a dataclass would slow the start of every command.
+
+    def __init__(self, name: str, read: Read, default: object = REQUIRED) -> None:
+        self.name, self.read, self.default = name, read, default
 
 
 def read_fields(fields: Iterable[Field], given: Mapping[str, object]) -> tuple[dict[str, Any], list[str]]:
