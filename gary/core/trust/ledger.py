@@ -8,6 +8,7 @@ expelled nodes and accept the same operators:
 - Every other CA stays trusted for a limited time. The limit is set by the rotation at which the path from the first CA
   to the current one leaves the path to that CA. By then, nodes have certificates from the current CA.
 - An expulsion is final, regardless of other statements and of its author. Two nodes that expel each other are both out.
+- A revocation is final for the grants that it names.
 - A statement that only a newer Gary can read is stored and forwarded, but has no effect.
 """
 
@@ -16,7 +17,18 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Iterable, Mapping, Sequence
 
-from gary.core.trust.ledger_entries import BadStatement, Expulsion, OperatorAdmission, Root, Rotation, Signed, read
+from gary.core.trust.ledger_entries import (
+    BadStatement,
+    ClusterGrant,
+    Expulsion,
+    OperatorAdmission,
+    Revocation,
+    Root,
+    Rotation,
+    Signed,
+    grant_id,
+    read,
+)
 from gary.identity import NodeId
 
 STATEMENTS_MAX = 4096
@@ -39,6 +51,7 @@ class Ledger:
         self._held_back: dict[bytes, Signed] = {}
         self._digest: int | None = 0
         self._expulsions: dict[NodeId, list[Expulsion]] | None = None
+        self._operators: dict[bytes, list[OperatorAdmission | ClusterGrant]] | None = None
         for raw in known:
             self.hear(raw)
 
@@ -70,7 +83,7 @@ class Ledger:
             new = signed.statement.root.public
             if not self.knows(new):
                 self._parents[new] = (signed, signed.statement)
-        self._digest = self._expulsions = None
+        self._digest = self._expulsions = self._operators = None
         return is_new
 
     def ready(self) -> list[bytes]:
@@ -170,10 +183,16 @@ class Ledger:
         return self._expulsions
 
     @property
-    def operators(self) -> frozenset[bytes]:
-        """The public keys of the operators who may run cluster-wide commands."""
-        statements = (signed.statement for signed in self._by_id.values())
-        return frozenset(statement.operator for statement in statements if isinstance(statement, OperatorAdmission))
+    def operators(self) -> Mapping[bytes, Sequence[OperatorAdmission | ClusterGrant]]:
+        """The admissions and grants of each key that are not revoked. They may have expired."""
+        if self._operators is None:
+            statements = [signed.statement for _, signed in sorted(self._by_id.items())]
+            revoked = {id for each in statements if isinstance(each, Revocation) for id in each.grants}
+            self._operators = {}
+            for each in dict.fromkeys(statements):
+                if isinstance(each, OperatorAdmission | ClusterGrant) and grant_id(each) not in revoked:
+                    self._operators.setdefault(each.operator, []).append(each)
+        return self._operators
 
     def proof_of_expulsion(self, node: NodeId) -> list[bytes]:
         """Return the signed statements that prove to ``node`` that it was expelled, or none if it was not.

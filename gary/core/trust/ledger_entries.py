@@ -19,6 +19,7 @@ import msgpack
 from gary.core.trust.keys import PUBLIC_SIZE_BYTES, SIGNATURE_SIZE_BYTES, KeyPair, is_signed
 from gary.errors import GaryError
 from gary.identity import NodeId, is_node_id
+from gary.roles import Role
 
 ID_SIZE_BYTES = 16
 CERTIFICATE_LENGTH_MAX = 4096
@@ -76,14 +77,41 @@ class Expulsion:
 
 @dataclass(frozen=True, slots=True)
 class OperatorAdmission:
-    """A statement that lets the operator with this public key run cluster-wide commands through any node."""
+    """A statement that lets the operator with this public key manage nodes. It gives no access to applications."""
 
     operator: bytes
     by: NodeId
     at_s: int
 
 
-Statement = Rotation | Expulsion | OperatorAdmission
+@dataclass(frozen=True, slots=True)
+class ClusterGrant:
+    """A statement that gives the key ``operator`` a ``role`` for the cluster and all its applications.
+
+    ``watchword`` is the operator's verification secret for the cluster. ``expires_s`` is Unix time, or 0 for never.
+    ``nonce`` tells it from an equal grant that was revoked. Gary 0.14 cannot read it, and so gives the key nothing.
+    """
+
+    operator: bytes
+    watchword: bytes
+    role: Role
+    expires_s: int
+    by: NodeId
+    at_s: int
+    nonce: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class Revocation:
+    """A statement that ends the admissions and grants of ``operator`` whose ``grant_id`` is in ``grants``, for ever."""
+
+    operator: bytes
+    grants: tuple[bytes, ...]
+    by: NodeId
+    at_s: int
+
+
+Statement = Rotation | Expulsion | OperatorAdmission | ClusterGrant | Revocation
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,6 +129,11 @@ class Signed:
 
 def root_name(public: bytes) -> str:
     return f"gary root {public.hex()[:16]}"
+
+
+def grant_id(statement: OperatorAdmission | ClusterGrant) -> bytes:
+    """Return the ID by which a revocation names a grant. It stays the same if another CA signs the grant again."""
+    return hashlib.sha256(msgpack.packb(_fields(statement))).digest()[:ID_SIZE_BYTES]
 
 
 def sign(statement: Statement, root: KeyPair, cluster: bytes) -> Signed:
@@ -136,6 +169,10 @@ def _fields(statement: Statement) -> list[Any]:
             return ["expulsion", node, name, by, operator, at_s]
         case OperatorAdmission(operator, by, at_s):
             return ["admission", operator, by, at_s]
+        case ClusterGrant(operator, watchword, role, expires_s, by, at_s, nonce):
+            return ["grant", operator, watchword, role.value, expires_s, by, at_s, nonce]
+        case Revocation(operator, grants, by, at_s):
+            return ["revocation", operator, grants, by, at_s]
 
 
 def _statement(body: bytes) -> Statement | None:
@@ -156,6 +193,12 @@ def _known(fields: Any) -> Statement | None:
             return Expulsion(_node(node), _text(name, 64), _node(by), key, _time(at_s))
         case ["admission", operator, by, at_s]:
             return OperatorAdmission(_sized(operator, PUBLIC_SIZE_BYTES), _node(by), _time(at_s))
+        case ["grant", operator, bytes(watchword), role, expires_s, by, at_s, bytes(nonce)]:
+            key = _sized(operator, PUBLIC_SIZE_BYTES)
+            return ClusterGrant(key, watchword, Role(role), _time(expires_s), _node(by), _time(at_s), nonce)
+        case ["revocation", operator, [*grants], by, at_s]:
+            ids = tuple(_sized(id, ID_SIZE_BYTES) for id in grants)
+            return Revocation(_sized(operator, PUBLIC_SIZE_BYTES), ids, _node(by), _time(at_s))
     return None
 
 
