@@ -230,7 +230,7 @@ _SALTED = (Field("salt", text(512)), Field("except", text(512)), Field("digests"
 CHECK_ADDRESSES = Operation("check_addresses", {_NODE: "deploy_address_check:answer_check"}, "", *_SALTED)
 CHECK_REPLICATION = Operation("check_replication", {_NODE: "deploy_host_check:answer_check"})
 MEASURE_DATA = Operation("measure_data", {_MEMBER: "deploy_disk_estimate:measure"}, "", _SLOTS)
-SEARCH_PATHS = Operation("search_paths", {_NODE: "mounts.path_search:answer_search"})
+SEARCH_PATHS = Operation("search_paths", {_NODE: "mounts.path_search:Searches.answer"})
 
 # Images and files
 

@@ -1,28 +1,41 @@
-"""Queries hosts for existing data at the paths of an application's bind mounts."""
+"""Queries hosts for existing data at the paths of an application's bind mounts.
+
+A host keeps the hashes of its files to itself, because a hash lets its reader try guesses of the contents without
+limit. It only says whether a path has contents that the asking node already knows.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, field
-from itertools import compress
+from collections.abc import Collection, Iterable, Sequence
+from dataclasses import dataclass, field, replace
+from itertools import chain, compress, repeat
 
 from gary import operations as ops
 from gary.core.commands.command import Command, Json
 from gary.core.commands.images.member_engines import rejecting_invalid_arguments
+from gary.core.commands.mounts.carry_over import writable_relative_mounts
 from gary.core.commands.node_interface import CommandedNode
+from gary.core.commands.preconditions import is_peer
 from gary.core.deployments.documents.state import Home
 from gary.core.host_policy import normalised
 from gary.core.path_search import HIDDEN, HashedPath, Search, SearchShared, salted_hash, trail
 from gary.core.tasks import TimedOut
-from gary.errors import CommandError
+from gary.errors import CommandError, ErrorCode
 from gary.identity import DeploymentId, NodeId, service_of
 from gary.spec import Mount, Spec, SpecError, limits
-from gary.spec.host_data import FILE, relative_path_suffix
+from gary.spec.host_data import FILE, TREE, relative_path_suffix
 from gary.spec.readers import Record, flag, instance_of, integer, list_of, text
 
 ANSWER_WAIT_S = 10.0
 ASKED_AT_ONCE_MAX = 128
 SALT_SIZE_BYTES = 16
+COMPARISONS_MAX = 200
+COMPARISON_INTERVAL_S = 60.0
+"""Another node may have ``COMPARISONS_MAX`` contents compared at once, and after that one in each interval."""
+SAME = "same"
+"""In a reply: the path has the contents that the request expected."""
+OTHER = "other"
+"""In a reply, after ``FILE`` or ``TREE``: the path has contents that the asking node does not know."""
 
 _STRINGS = list_of(text(limits.WORD_MAX))
 _FLAGS = list_of(flag)
@@ -36,7 +49,8 @@ class PathSearchResult:
 
     Relative mounts are keyed by ``Mount.beside`` and absolute ones by their source.
 
-    - ``imprints``: the content hash on each host that has the path.
+    - ``imprints``: the content hash on each host that has the path. For contents that this node does not know, it
+      ends in ``OTHER``.
     - ``former``: the host paths that a removed deployment with the same name used for the mount.
     - ``silent``: the error for each node that did not report.
     - ``lacking``: the hosts that certainly do not have the path.
@@ -74,6 +88,7 @@ async def search_paths(
         for searched in mounts
     ]
     arguments = {"deployment": id, "salt": salt, "sought": sought, "tails": list(tails), "shared": asks_shared}
+    arguments["expected"] = [salted_hash(salt, mount.imprint) if _is_hash(mount.imprint) else "" for mount in mounts]
     found, unasked = PathSearchResult(), [*others, here.node]
 
     async def ask_in_turn() -> None:
@@ -83,7 +98,7 @@ async def search_paths(
             if node == here.node:
                 request = here.tasks.timeout(request, ANSWER_WAIT_S, TimedOut("timed out reading the disk"))
             try:
-                _add_reply(found, node, await request, paths, tails.values())
+                _add_reply(found, node, await request, mounts, tails.values())
             except SpecError as error:
                 found.silent[node] = f"invalid reply: {error}"
             except CommandError as error:
@@ -94,16 +109,17 @@ async def search_paths(
 
 
 def _add_reply(
-    found: PathSearchResult, node: NodeId, reply: Json, paths: Sequence[str], mounts: Iterable[Mount]
+    found: PathSearchResult, node: NodeId, reply: Json, searched: Sequence[Mount], mounts: Iterable[Mount]
 ) -> None:
     """Add the reply of one node to ``found``. Raises ``SpecError``."""
     imprints, former = _STRINGS(reply.get("imprints"), "imprints"), _STRINGS(reply.get("former"), "former")
     # Gary 0.2 sends neither field.
     lacking, used = _FLAGS(reply.get("lacking", []), "lacking"), _FLAGS(reply.get("used", []), "used")
     shared = _STRINGS(reply.get("shared", []), "shared")
-    for path, imprint in zip(paths, imprints, strict=False):
+    paths = [mount.beside or mount.source for mount in searched]
+    for path, mount, imprint in zip(paths, searched, imprints, strict=False):
         if imprint:
-            found.imprints.setdefault(path, {})[node] = imprint
+            found.imprints.setdefault(path, {})[node] = mount.imprint if imprint == SAME else imprint
     for path in compress(paths, lacking):
         found.lacking.setdefault(path, set()).add(node)
     for path, sign in zip(paths, shared, strict=False):
@@ -118,36 +134,95 @@ def _read_bytes_max(mount: Mount) -> int:
     """Return the most bytes that a host should read to hash its copy of the mount.
 
     A single file gets the full limit, because it is also compared with its earlier versions. A directory's size is
-    rounded up to a power of two, so that hosts do not learn the exact size.
+    rounded up, so that hosts do not learn the exact size.
     """
     if mount.imprint.startswith(FILE):
         return limits.BYTES_MAX
-    return 0 if mount.payload is None else min(limits.BYTES_MAX, 1 << mount.payload.size_bytes.bit_length())
+    return 0 if mount.payload is None else _rounded_up(mount.payload.size_bytes + 1)
 
 
-async def answer_search(here: CommandedNode, command: Command) -> Json:
-    """Handle a node's search for bind mount paths on this host.
+def _rounded_up(size_bytes: int) -> int:
+    """Round up to a power of two, or to ``BYTES_MAX``. Zero stays zero."""
+    return size_bytes and min(limits.BYTES_MAX, 1 << (size_bytes - 1).bit_length())
 
-    Any node may search, since it could learn the same by deploying a service that mounts those paths.
+
+def _is_hash(imprint: str) -> bool:
+    return imprint.startswith((FILE, TREE))
+
+
+class Searches:
+    """Answers the searches of other nodes, and limits how many guesses of contents each of them can test."""
+
+    def __init__(self) -> None:
+        self._busy_until: dict[NodeId, float] = {}
+        """When each node will have its full number of comparisons again."""
+
+    async def answer(self, here: CommandedNode, command: Command) -> Json:
+        """Handle a node's search for bind mount paths on this host.
+
+        Any node may search, because any node may deploy. The host's policy hides the paths that it would not mount.
+        """
+        given, policy = command.arguments, here.advertising.room().policy
+        with rejecting_invalid_arguments():
+            id, salt = _STRINGS([given.get("deployment"), given.get("salt")], "deployment and salt")
+            asked, tails = _SOUGHT(given.get("sought"), "sought"), _STRINGS(given.get("tails"), "tails")
+            expected = _STRINGS(given.get("expected", []), "expected")  # Gary 0.14 sends none.
+        # An exact limit would let the node measure the size of a file.
+        sought = tuple(replace(path, size_bytes_max=_rounded_up(path.size_bytes_max)) for path in asked)
+        homes = _homes_of_removed(here, id)
+        remembered = _index_by_suffix(homes, salt)
+        with_data = {
+            step for home in homes for source in home.sources if source.startswith("/") for step in trail(salt, source)
+        }
+        shared = await here.tasks.io(SearchShared(salt, sought, policy)) if command.has_flag("shared") else ()
+        imprints = await here.tasks.io(Search(salt, sought, policy))
+        asker, guesses = command.asker or here.node, chain(expected, repeat(""))
+        found = list(zip(sought, imprints, guesses, strict=False))
+        self._count_comparisons(here, asker, sum(_is_hash(imprint) for _, imprint, guess in found if guess))
+        versions = _deployed_versions(here, id, asker, salt)
+        return {
+            "imprints": [_told(imprint, salt, guess, versions.get(path.trail, ())) for path, imprint, guess in found],
+            "lacking": [not imprint for imprint in imprints],
+            "former": [remembered.get(tail, "") for tail in tails],
+            "used": [not with_data.isdisjoint(target.trail[-1:]) for target in sought],
+            "shared": list(shared),
+        }
+
+    def _count_comparisons(self, here: CommandedNode, asker: NodeId, count: int) -> None:
+        """Raise ``CommandError`` if ``asker`` has none left. Matches count too, or the error would tell the result."""
+        if not count or asker == here.node:
+            return
+        now = here.clock.now
+        self._busy_until = {node: until for node, until in self._busy_until.items() if until > now}
+        until = self._busy_until.get(asker, now)
+        if (wait_s := until - now - (COMPARISONS_MAX - 1) * COMPARISON_INTERVAL_S) > 0:
+            here.counters["requests_refused"] += 1
+            message = f"{here.settings.name} has compared too many files for this node, and resumes in {wait_s:.0f} s"
+            raise CommandError(ErrorCode.UNAVAILABLE, message, "try again then")
+        self._busy_until[asker] = until + count * COMPARISON_INTERVAL_S
+
+
+def _told(imprint: str, salt: str, expected: str, known: Collection[str]) -> str:
+    """Return what a reply says about a path with the content hash ``imprint``.
+
+    Gary 0.14 takes ``OTHER`` for a hash that differs from its own, and so for data that it must not replace.
     """
-    given, policy = command.arguments, here.advertising.room().policy
-    with rejecting_invalid_arguments():
-        id, salt = _STRINGS([given.get("deployment"), given.get("salt")], "deployment and salt")
-        sought, tails = _SOUGHT(given.get("sought"), "sought"), _STRINGS(given.get("tails"), "tails")
-    homes = _homes_of_removed(here, id)
-    remembered = _index_by_suffix(homes, salt)
-    with_data = {
-        step for home in homes for source in home.sources if source.startswith("/") for step in trail(salt, source)
-    }
-    shared = await here.tasks.io(SearchShared(salt, sought, policy)) if command.has_flag("shared") else ()
-    imprints = await here.tasks.io(Search(salt, sought, policy))
-    return {
-        "imprints": ["" if imprint == HIDDEN else imprint for imprint in imprints],
-        "lacking": [not imprint for imprint in imprints],
-        "former": [remembered.get(tail, "") for tail in tails],
-        "used": [not with_data.isdisjoint(target.trail[-1:]) for target in sought],
-        "shared": list(shared),
-    }
+    if not _is_hash(imprint) or imprint in known:
+        return "" if imprint == HIDDEN else imprint
+    if salted_hash(salt, imprint) == expected:
+        return SAME
+    return (FILE if imprint.startswith(FILE) else TREE) + OTHER
+
+
+def _deployed_versions(
+    here: CommandedNode, id: DeploymentId, asker: NodeId, salt: str
+) -> dict[tuple[str, ...], tuple[str, ...]]:
+    """Return, by the trail of each mount, the content hashes that ``asker`` can read in the deployment's document."""
+    deployment = here.deployments.get(id)
+    if deployment is None or not is_peer(deployment, asker):
+        return {}
+    mounts = writable_relative_mounts(deployment.state.spec).values()
+    return {trail(salt, normalised(mount.source)): (*mount.replaces, mount.imprint) for mount in mounts}
 
 
 def _homes_of_removed(here: CommandedNode, id: DeploymentId) -> Sequence[Home]:
