@@ -47,6 +47,8 @@ FLOATING_ADDRESSES: Final = 7
 """The first format that supports ``x-gary.address`` and ``x-gary.claim``."""
 VOLUME_LOCATIONS: Final = 7
 """Nodes that read this format keep track of a volume that goes to another service."""
+SECRET_TOKENS: Final = 7
+"""Nodes that read this format replace the origin of an external secret when a key loses access to it."""
 AUTOMATIC: Final = 3
 """The highest format that every document gets once the cluster has settled on it. A later one needs a spec that uses
 it."""

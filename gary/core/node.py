@@ -200,7 +200,14 @@ class Node:
             self.node, self.clock, self.cluster, self.enrolment, self.outbox, self.deployments, self.evaluate
         )
         self.secrets = ExternalSecrets(
-            self.node, self.clock, self.cluster, self.enrolment, self.outbox, self.deployments, self.evaluate
+            self.node,
+            self.clock,
+            self.upgrade,
+            self.cluster,
+            self.enrolment,
+            self.outbox,
+            self.deployments,
+            self.evaluate,
         )
         self.networks = Networking(
             self.clock,

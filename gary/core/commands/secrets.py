@@ -5,6 +5,7 @@ Each external secret is stored as a deployment of its own, so setting a secret i
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import replace
 
 from gary import formats
@@ -17,6 +18,8 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.generations.external_secret_values import origin_of, origins, with_secret_values
 from gary.core.tasks import TimedOut
 from gary.errors import CommandError, ErrorCode
+from gary.identity import Generation
+from gary.shell_commands import shell_command
 from gary.spec import Spec, SpecError
 from gary.spec.external import PREFIX, external_files
 
@@ -30,7 +33,11 @@ async def secret(here: CommandedNode, command: Command, deployment: Deployment) 
     if deployment.state.value is None:
         message = f"{deployment.name!r} is not a secret"
         raise CommandError(ErrorCode.CONFLICT, message, f"secrets are stored under the name {PREFIX}NAME")
-    return {"origin": str(deployment.state.effective)}
+    deployment.evaluate(here.clock.now)  # Writes the seed, if a key has only just lost access.
+    effective, tokens = deployment.state.effective, here.secrets.access(deployment.document).tokens
+    if effective is None or not tokens:
+        raise CommandError(ErrorCode.UNAVAILABLE, f"{here.settings.name} is handing over the secret", "try again")
+    return {"origin": str(replace(effective, instance=tokens[0]))}
 
 
 async def with_external_secrets(here: CommandedNode, command: Command, spec: Spec) -> Command:
@@ -52,6 +59,8 @@ async def with_external_secrets(here: CommandedNode, command: Command, spec: Spe
     if not command.has_flag("dry_run"):
         await _fetch(here, spec)
     current = held(here, here.enrolment.id_of(spec.name))
+    if current is not None:
+        _check_operators(here, spec, current)
     spec = with_secret_values(spec, here.secrets.values(origins(spec)), None if current is None else current.state.spec)
     try:
         specs.encode(spec)
@@ -72,10 +81,22 @@ def _check_supported(here: CommandedNode, spec: Spec) -> None:
         raise CommandError(ErrorCode.REFUSED, message, hint)
 
 
+def _check_operators(here: CommandedNode, spec: Spec, application: Deployment) -> None:
+    """Raise ``CommandError`` if a key that has lost access to a secret could read it through the application."""
+    for name, access in sorted(here.secrets.held(origins(spec)).items()):
+        if keys := access.lost_operators(application.state):
+            message = (
+                f"cannot use the secret {name!r}: the key {keys[0]} has lost access to it, but manages {spec.name}"
+            )
+            revoke = shell_command("gary grant {} {} --revoke", spec.name, keys[0])
+            raise CommandError(ErrorCode.REFUSED, message, f"run '{revoke}', or grant the key the secret again")
+
+
 async def _fetch(here: CommandedNode, spec: Spec) -> None:
     wanted, looks = origins(spec), 0
     while missing := sorted(wanted.keys() - here.secrets.values(wanted).keys()):
         if looks >= LOOKS_MAX:
+            _check_origins(here, wanted)
             message = (
                 f"{here.settings.name} timed out fetching the secret {listed(missing)} from the nodes that store it"
             )
@@ -83,6 +104,13 @@ async def _fetch(here: CommandedNode, spec: Spec) -> None:
                 message, "nothing was deployed; try again when the nodes that 'gary secret ls' lists are reachable"
             )
         if looks % LOOKS_PER_ASK == 0:
-            here.secrets.ask_for(wanted)
+            here.secrets.ask_for(wanted.items())
         await here.tasks.sleep(LOOK_AGAIN_S)
         looks += 1
+
+
+def _check_origins(here: CommandedNode, wanted: Mapping[str, Generation]) -> None:
+    for name, access in sorted(here.secrets.held(wanted).items()):
+        if wanted[name].instance not in access.tokens:
+            message = f"the origin of the secret {name!r} is outdated, because the keys with access to it have changed"
+            raise CommandError(ErrorCode.REFUSED, message, "nothing was deployed; run 'gary deploy' again")

@@ -16,6 +16,7 @@ from gary.core.conditions import Conditions
 from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations.external_secret_values import Value
+from gary.core.deployments.generations.secret_access import SecretAccess
 from gary.core.deployments.networks.addresses import SharedEndpoint
 from gary.core.deployments.networks.network_shares import Shared
 from gary.core.effects import Effect
@@ -28,7 +29,7 @@ from gary.core.outbox import Outbox
 from gary.core.retained_data import RetainedData
 from gary.core.upgrade import Upgrade
 from gary.data.snapshots import ReplicatedMounts
-from gary.identity import DeploymentId, Generation, NodeId, Slot
+from gary.identity import DeploymentId, NodeId, Slot
 from gary.runtime.base import Attachment, Container, StartRequest
 from gary.spec import Service
 
@@ -75,8 +76,14 @@ class PrivateNetworks(Protocol):
 class Secrets(Protocol):
     """The external secrets stored on this node. When one changes, the deployments that use it are evaluated."""
 
-    def values(self, origins: Mapping[str, Generation]) -> Mapping[str, Value]:
-        """Return the values of the named secrets that this node has at the given generation or later."""
+    def access(self, secret: Document) -> SecretAccess:
+        """Return who may use the secret with this document."""
+
+    def values_for(self, application: State) -> Mapping[str, Value]:
+        """Return the values on this node that ``application`` may have, if they are no older than its own."""
+
+    def objections(self, application: State) -> Mapping[str, str]:
+        """Return why ``application`` gets no new values, for each such secret on this node."""
 
     def guests(self, secret: DeploymentId) -> Collection[SharedEndpoint]:
         """Return the applications on this node that use the secret."""
@@ -227,6 +234,8 @@ class MemberNode(Protocol):
     @property
     def is_expelled(self) -> bool:
         """Whether this node was expelled from the cluster. It keeps its containers, but accepts no new slots."""
+
+    def random_bytes(self, size_bytes: int) -> bytes: ...
 
     @property
     def networks(self) -> PrivateNetworks: ...

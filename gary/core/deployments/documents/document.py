@@ -34,6 +34,7 @@ network. The facts are decoded into a ``state.State``.
   trials/<node>/<slot>                   the status of the slot's update; only by <node>
   rollbacks/<node>/<service>             the service was rolled back, and why; only by <node>, which decided it
   guests/<node>/<slot>                   a user of a shared network or an external secret; only by <node>
+  seeds/<node>                           see ``secret_access``; only by <node>
   ranges/<node>/<network>, subnets/<node>/<network>, addresses/<node>/<network>/<slot>,
   virtuals/<node>/<network>/<service>    see ``addresses``; only by <node>
 
@@ -91,6 +92,7 @@ from gary.core.deployments.documents.document_entries import (
     RESTORES,
     ROLLBACKS,
     RUNS,
+    SEEDS,
     SENDS,
     SPECS,
     SUBNETS,
@@ -390,6 +392,9 @@ class Draft:
     def disconnect(self, slot: Slot) -> None:
         """Record that ``slot`` on this node no longer uses this shared network or external secret."""
         self._writes[GUESTS, f"{self._node}/{slot}"] = DELETED_ENDPOINT
+
+    def add_seed(self, seed: bytes) -> None:
+        self._writes[SEEDS, self._node] = _pack(seed)
 
     def record_failure(self, generation: Generation, slot: Slot) -> None:
         """Record that ``slot`` has failed permanently on this node at ``generation``."""

@@ -57,6 +57,7 @@ from gary.core.deployments.documents.state import GONE, Role, State
 from gary.core.deployments.generations.history import HISTORY_MAX, rollback_targets
 from gary.core.deployments.jobs.scheduled_runs import lasting_records
 from gary.identity import Generation, NodeId, Slot, rendezvous
+from gary.spec import Spec
 
 CHANGES_PER_EPOCH = 1000
 CHANGES_PER_EPOCH_MIN = 250
@@ -100,6 +101,24 @@ def has_too_much_obsolete_data(document: Document, members: Sequence[NodeId]) ->
     if spare_bytes < 0:
         return False
     return spare_bytes >= sum(len(fact.value) for fact in _lasting(document.facts, document).values())
+
+
+def has_replaced_values(document: Document) -> bool:
+    """Whether compaction would drop a value of a secret or config from the document."""
+    values = {str(generation): _digests_of_values(spec) for generation, spec in document.state.specs.items()}
+    if len(set(values.values())) < 2:
+        return False
+    lasting = _lasting(document.facts, document)
+    kept = [values.get(key, ()) for (kind, key), fact in lasting.items() if kind == SPECS and fact.value != SUPERSEDED]
+    return bool(set[str]().union(*values.values()).difference(*kept))
+
+
+def _digests_of_values(spec: Spec) -> frozenset[str]:
+    files = [
+        *(file for service in spec.services for file in service.files),
+        *([spec.backup.secret] if spec.backup else ()),
+    ]
+    return frozenset(payload.digest for payload in (spec.value, *(file.payload for file in files)) if payload)
 
 
 def is_reachable(epoch: int, present: int) -> bool:

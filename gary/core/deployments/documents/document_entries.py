@@ -36,6 +36,7 @@ and every reader passes them on, even if it does not know the kind:
   meta/groups/<node>/<group>       the last record of a replicated group whose home was <node>
   meta/restores/<node>             what <node> has done for the current restore
   meta/guests/<node>/<slot>        in a shared network: an application's container on <node>
+  meta/seeds/<node>                in an external secret: random bytes, from which its tokens are derived
   meta/ranges/<node>/<network>     the address range of a private network of the deployment
   meta/subnets/<node>/<network>    the subnets of that range that <node> uses
   meta/addresses/<node>/<network>/<slot>
@@ -88,6 +89,7 @@ RECEIVES = "receives"
 RESTORES = "restores"
 ROLLBACKS = "rollbacks"
 RUNS = "runs"
+SEEDS = "seeds"
 SENDS = "sends"
 SUBNETS = "subnets"
 TRIALS = "trials"

@@ -576,8 +576,12 @@ class Replication:
         allowed = changes_allowed(self.state, self._node.settings.changes_per_epoch)
         limit = changes_until(self.document.epoch, node, members, allowed)
         if replica.change_count >= limit or has_too_much_obsolete_data(self.document, members):
-            self._node.counters["epochs_begun"] += 1
-            self._enter(self._node.blank_document(), now)
+            self.begin_epoch(now)
+
+    def begin_epoch(self, now: float) -> None:
+        """Compact the document now. The other members follow."""
+        self._node.counters["epochs_begun"] += 1
+        self._enter(self._node.blank_document(), now)
 
     def _handle_other_epoch(self, sender: NodeId, epoch: int, now: float) -> bool:
         """Handle a member whose document is in another epoch: the node that is behind fetches the newer document.

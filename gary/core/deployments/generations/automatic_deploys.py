@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 
 from gary.core import stored_records
 from gary.core.deployments.data.missing_mount_directories import without_used_directories
@@ -11,6 +11,7 @@ from gary.core.deployments.documents.pending_deploy import PendingDeploy, unable
 from gary.core.deployments.generations.external_secret_values import origins, with_newer_values
 from gary.core.deployments.generations.history import add_generation
 from gary.core.deployments.generations.history_records import Cause
+from gary.core.deployments.generations.secret_access import SEED_SIZE_BYTES
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.assignment import live_members
@@ -18,6 +19,7 @@ from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.updates.rollbacks import rollback_plan
 from gary.identity import DeploymentId, Generation, rendezvous
 from gary.spec import Spec, SpecError, needed_format
+from gary.spec.external import external_files
 
 STEP_IN_S = 3.0
 RANKS_MAX = 10
@@ -41,6 +43,7 @@ class AutomaticDeploys:
         self._view = view
         self._due_since: float | None = None
         self._refused: Spec | None = None
+        self._objections: Mapping[str, str] = {}
 
     def apply_pending(self, now: float) -> None:
         state, pending = self._replication.state, self.pending
@@ -83,20 +86,25 @@ class AutomaticDeploys:
         return Cause(action, self._node.cluster.display_name(self._node.node), int(self._node.clock.wall_s()))
 
     def propagate_secrets(self, now: float, wake_up: WakeUp) -> None:
-        """Write a generation with the changed values of external secrets, if one is due.
+        """Write a generation with the changed values or tokens of external secrets, if one is due.
 
         The first member in rendezvous order writes at once. Each next one waits ``STEP_IN_S`` longer, and writes only
         if no member has done so.
         """
         state = self._replication.state
+        self._add_seed(now)
         if not state.secrets or not self._replication.is_synced or self._node.is_expelled:
             return
         assert state.spec is not None
         assert state.effective is not None
         here, view, draft = self._node, self._view(), self._replication.document.draft()
         members = live_members(state, view)
-        spec = with_newer_values(state.spec, here.secrets.values(state.secrets))
-        if spec in (state.spec, self._refused) or here.node not in members:
+        self._report_objections()
+        spec = with_newer_values(state.spec, here.secrets.values_for(state))
+        has_new_value = _versions(spec) != _versions(state.spec)
+        # Any new generation retries what has failed, and ends a rollback. A token alone is no reason for that.
+        must_wait = not has_new_value and (state.is_failing or bool(state.rolled_back))
+        if spec in (state.spec, self._refused) or must_wait or here.node not in members:
             self._due_since = None
             return
         if self._due_since is None:
@@ -107,10 +115,11 @@ class AutomaticDeploys:
             return
         self._due_since = None
         changed = [name for name, origin in origins(spec).items() if origin != state.secrets[name]]
-        change = f"the new value of secret {', '.join(sorted(changed or state.secrets))}"
+        what, action = ("value of", "secret") if has_new_value else ("list of keys for", "access")
+        change = f"the new {what} secret {', '.join(sorted(changed or state.secrets))}"
         generation = Generation(state.effective.instance, state.clock + 1, here.node)
         try:
-            add_generation(draft, state, view, generation, without_used_directories(state, spec), self._cause("secret"))
+            add_generation(draft, state, view, generation, without_used_directories(state, spec), self._cause(action))
         except SpecError as error:
             self._refused = spec
             message = f"cannot apply {change}: the resulting spec {error.reason}; set a smaller value"
@@ -119,3 +128,22 @@ class AutomaticDeploys:
         here.events.tell("deploy", message, deployment=state.name)
         if draft:
             self._replication.write(draft, now)
+
+    def _add_seed(self, now: float) -> None:
+        """In the document of a secret, write the seed for its tokens once one is needed."""
+        document = self._replication.document
+        if document.state.value is not None and not self._node.secrets.access(document).tokens:
+            draft = document.draft()
+            draft.add_seed(self._node.random_bytes(SEED_SIZE_BYTES))
+            self._replication.write(draft, now)
+
+    def _report_objections(self) -> None:
+        state = self._replication.state
+        before, self._objections = self._objections, self._node.secrets.objections(state)
+        for name, objection in sorted(self._objections.items() - before.items()):
+            message = f"{state.name} gets no new values of secret {name}: {objection}"
+            self._node.events.tell("deploy", message, deployment=state.name)
+
+
+def _versions(spec: Spec) -> list[str]:
+    return [file.version for file in external_files(spec)]

@@ -21,7 +21,7 @@ _VERSION_CHARACTERS = 32
 
 @dataclass(frozen=True, slots=True)
 class Value:
-    """The value of an external secret, and the generation of the secret that it belongs to."""
+    """The value of an external secret, and the generation that it belongs to, with a token in place of the instance."""
 
     generation: Generation
     payload: Payload
@@ -54,12 +54,15 @@ def with_secret_values(spec: Spec, values: Mapping[str, Value], old: Spec | None
 
 
 def with_newer_values(spec: Spec, values: Mapping[str, Value]) -> Spec:
-    """Return ``spec`` updated with those secret ``values`` that are newer than the ones it has."""
+    """Return ``spec`` with the tokens of ``values``, and with those values that are newer than the ones it has."""
 
     def renew(file: File) -> File:
         value, origin = values.get(file.external), origin_of(file)
-        if value is None or origin is None or value.generation.order <= origin.order:
+        if value is None or origin is None:
             return file
+        origin = replace(origin, instance=value.generation.instance)
+        if value.generation.order <= origin.order:
+            return replace(file, origin=str(origin))
         return _with_value(file, value, file.version if file.payload == value.payload else "")
 
     return _revised(spec, renew)
@@ -76,7 +79,7 @@ def _revised(spec: Spec, change: Callable[[File], File]) -> Spec:
 
 
 def _with_value(file: File, value: Value, version: str) -> File:
-    # Only members know the instance id, so other nodes cannot use the version to guess the secret.
+    # Only members know the token, so other nodes cannot use the version to guess the secret.
     salted = f"{value.generation.instance} {value.payload.digest}".encode()
     version = version or hashlib.sha256(salted).hexdigest()[:_VERSION_CHARACTERS]
     return replace(file, payload=value.payload, version=version, origin=str(value.generation))

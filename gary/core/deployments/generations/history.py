@@ -23,7 +23,7 @@ PLACEHOLDERS_KEPT: Final = 50
 ROLLBACKS_KEPT: Final = 3
 CHANGES_MAX: Final = 12
 DETAIL_LENGTH_MAX: Final = 200
-_ADJUSTMENTS: Final = ("scale", "restart", "stop", "start")
+_ADJUSTMENTS: Final = ("scale", "restart", "stop", "start", "access")
 """The actions that continue the version of the generation before them."""
 
 

@@ -6,8 +6,9 @@ import math
 from collections.abc import Callable
 
 from gary.core.deployments.documents.document import Draft
+from gary.core.deployments.documents.document_compaction import has_replaced_values
 from gary.core.deployments.documents.document_sync import Replication
-from gary.core.deployments.documents.membership_proofs import is_proven, proofs
+from gary.core.deployments.documents.membership_proofs import is_proven, proof_of_instance, proofs
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.assignment import (
     current_assignments,
@@ -53,7 +54,8 @@ class Inviter:
     def write_and_invite(self, draft: Draft, placement: Placement, now: float) -> None:
         """Write ``draft`` to the document, and send the invitations of ``placement`` once it is on disk.
 
-        Slots that are assigned or removed meanwhile are left out. A node that lacks the document gets a snapshot.
+        Slots that are assigned or removed meanwhile are left out. A node that lacks the document gets a snapshot,
+        from which the replaced values of secrets are dropped first.
         """
         if not placement.invited:
             if draft and self._replication.write(draft, now):
@@ -71,6 +73,11 @@ class Inviter:
                 if slots or not placed:
                     self._send(node, slots, b"" if node in holding else snapshot, waits_begun)
 
+        newcomers = placement.invited.keys() - live_members(self._replication.state, self._view())
+        if newcomers and has_replaced_values(self._replication.document):
+            self._replication.write(draft, now)
+            self._replication.begin_epoch(now)
+            draft = self._replication.document.draft()
         self._replication.write(draft, now, invite)
         # Take the snapshot now. By the time this write is on disk, the document may have newer changes that are not.
         snapshot, waits_begun = self._replication.snapshot()
@@ -87,7 +94,7 @@ class Inviter:
         if sender in live_members(state, view):
             self.consider_resending(sender, now, has_left=False)
             return
-        if not is_proven(state, query.proofs, sender, self._node.node):
+        if not self._is_proven(sender, query):
             self._node.counters["strangers_refused"] += 1
             return
         vacant = [
@@ -107,6 +114,14 @@ class Inviter:
         if sender not in state.holders:
             draft.invite(sender)
         self.write_and_invite(draft, Placement(invited={sender: ()}), now)
+
+    def _is_proven(self, sender: NodeId, query: OrphanQuery) -> bool:
+        """Whether ``sender`` may have the document. For a secret, what a revoked user knows is not enough."""
+        state, here = self._replication.state, self._node
+        if state.value is None:
+            return is_proven(state, query.proofs, sender, here.node)
+        tokens = here.secrets.access(self._replication.document).tokens
+        return any(proof_of_instance(token, sender, here.node) in query.proofs for token in tokens)
 
     def consider_resending(self, node: NodeId, now: float, *, has_left: bool) -> None:
         """Resend the deployment's document to ``node``, which has reported that it lacks it, if the node should have
