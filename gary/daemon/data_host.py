@@ -166,6 +166,7 @@ class DataHost:
         owner, locator, mounts = request.owner, await self.locator(), {}
         for found in request.data:
             location = await asyncio.to_thread(locator.source, owner, found.mount, found.volume)
+            await asyncio.to_thread(self._check_owned, locator, owner, location)
             locator.check_unused(found.mount, location.path, () if request.is_final else slots_of(owner))
             mounts[mount_key(found.mount)] = await asyncio.to_thread(_offered, location)
             if location.volume:
@@ -174,6 +175,15 @@ class DataHost:
         tls = self._content.credentials
         admit = Admit(owner.deployment, (), False, tls.certificate, tls.key, request.ticket_owner, offer)
         return await self._content.open_cache().copy_data(admit)
+
+    def _check_owned(self, locator: DataLocator, owner: DataOwner, location: Location) -> None:
+        """Raise if only the move's record says that a volume without labels is the slot's.
+
+        The first offer holds it, while the slot's container still shows that.
+        """
+        mount = location.mount
+        if not locator.has(owner, mount) and not self.holds.has(owner.deployment, mount.slot, location.volume):
+            raise DataError(f"cannot find {mount}: the slot has no such volume; begin the move again")
 
     async def _pull(self, request: CopyData) -> None:
         async with self.staging.filling(request.copy, is_final=request.is_final) as copy:

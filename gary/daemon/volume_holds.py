@@ -46,6 +46,10 @@ class VolumeHolds:
                     raise DataError(message) from error
                 _log.warning("%s", message)
 
+    def has(self, deployment: str, slot: str, volume: str) -> bool:
+        """Whether a hold of the volume is recorded for the slot. It blocks."""
+        return (self._directory / self._name(deployment, slot, volume)).exists()
+
     async def _is_disk_full(self) -> bool:
         places = (self._directory.parent, (await self._volumes().storage()).root)
         disks = [await asyncio.to_thread(os.statvfs, place) for place in places]

@@ -8,7 +8,9 @@ from typing import Any
 import pytest
 
 from gary import operations as ops
-from gary.core.deployments.data.data_moves import PEER_DOWN_S_MAX
+from gary.core.deployments.data.data_moves import PEER_DOWN_S_MAX, digest_of
+from gary.core.deployments.data.move_records import DataMove
+from gary.data.base import DataKind, DataMount, FoundData
 from gary.errors import CommandError, ErrorCode
 from gary.operations import OPERATIONS
 from gary.runtime.memory import Behaviour
@@ -410,3 +412,16 @@ def test_an_expelled_target_loses_its_ticket() -> None:
     it.cluster.answer(it.other, "expel", {"node": it.target.name})
     it.cluster.run(5.0)
     assert not it.source.data.offers
+
+
+@pytest.mark.parametrize(("slot", "reason"), [("web/1", "lists other data"), ("idle/1", "only on the source")])
+def test_a_source_serves_only_the_mounts_of_its_own_slots_whatever_the_record_names(slot: str, reason: str) -> None:
+    idle = Service("idle", image="img", replicas=0, mounts=(Mount(MountType.BIND, "/srv/other", "/data"),))
+    it = Moving(replace(DATABASE, services=(idle, *DATABASE.services)))
+    here, answers = it.source.agent.here, []
+    (deployment,) = here.deployments.values()
+    state, data = deployment.state, (FoundData(DataMount(DataKind.PATH, "/srv/other", slot)),)
+    nodes, instance = (here.node, it.other.agent.here.node), state.effective.instance
+    forged = DataMove(*nodes, "0" * 16, 1, instance, digest_of(state, (slot,)), (slot,), data)
+    here.moves.sender.offer(deployment, forged, "owner", answers.append, answers.append, is_final=False)
+    assert [reason in answer for answer in answers] == [True]

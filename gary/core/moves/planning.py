@@ -20,7 +20,7 @@ from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.data_affinity import are_counterparts
 from gary.core.moves.node_interface import REQUEST_TIMEOUT_S, MovingNode, owner_of
 from gary.core.tasks import Future, TaskFailed, TimedOut
-from gary.data.base import DataKind
+from gary.data.base import DataKind, FoundData
 from gary.errors import CommandError, ErrorCode
 from gary.identity import DeploymentId, NodeId, Slot, rendezvous
 
@@ -139,11 +139,12 @@ def ranked_targets(state: State, slots: Sequence[Slot], free_containers: Mapping
 
 
 def _checked_move(deployment: Deployment, node: NodeId, slot: Slot) -> DataMove:
-    """Return the move of the group of ``slot`` from ``node``, without data and target. Raises ``CommandError``."""
+    """Return the move of the group of ``slot`` from ``node``, without sizes and target. Raises ``CommandError``."""
     state = deployment.state
     assert state.effective is not None
     slots = data_group(state, node, (slot,))
-    move = DataMove(node, "", "", 0, state.effective.instance, digest_of(state, slots), slots, ())
+    data = tuple(map(FoundData, data_mounts(state, slots)))
+    move = DataMove(node, "", "", 0, state.effective.instance, digest_of(state, slots), slots, data)
     if reason := reason_not_to_begin(deployment, move):
         raise _refused(move, reason)
     if state.format < HOMES_SINCE:

@@ -13,6 +13,7 @@ from gary.core.deployments.data.data_moves import (
     cancelled_stage,
     moved_sources,
     next_stage,
+    obstacle,
 )
 from gary.core.deployments.data.home_records import take_home
 from gary.core.deployments.data.move_records import ID_SIZE_BYTES, DataMove, MoveResult, MoveStage
@@ -89,7 +90,9 @@ class Sender:
         here = self._node
         containers = (c for c in here.engines.containers(deployment.id) if c.labels.slot in move.slots)
         is_running = any(container.state is ContainerState.RUNNING for container in containers)
-        if is_final and (move.stage is not MoveStage.STOPPED or deployment.replication.failure):
+        if reason := obstacle(deployment.state, deployment.view(), move):
+            failed(reason)
+        elif is_final and (move.stage is not MoveStage.STOPPED or deployment.replication.failure):
             failed("the move is not ready for its final copy")
         elif is_final and (is_running or deployment.slot_supervisor.is_operating(move.slots)):
             offered(None)

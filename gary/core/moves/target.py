@@ -15,7 +15,6 @@ from gary.core.deployments.containers.outages import ENGINE_FAILOVER_S
 from gary.core.deployments.data.data_moves import (
     PEER_DOWN_S_MAX,
     former_data,
-    has_expected_data,
     incoming_services,
     moved_sources,
     obstacle,
@@ -107,7 +106,7 @@ class Receiver:
             return "one of the two nodes was expelled"
         if reason := obstacle(state, deployment.view(), move):
             return reason
-        if not has_expected_data(state, move) or not all(map(state.is_understood, move.slots)):
+        if not all(map(state.is_understood, move.slots)):
             return "the two nodes disagree about the services' mounts; upgrade Gary on the older one"
         away_since = self._engine_away_since(move)
         if away_since is not None and here.clock.now - away_since < ENGINE_FAILOVER_S:

@@ -119,3 +119,15 @@ async def test_a_host_that_cannot_copy_says_why(source: Host, monkeypatch: pytes
         assert "does not run as root" in await source.refusal(CheckDataHost())
     await source.restart(docker_host="tcp://engine.invalid:2375")
     assert "does not share the agent's files" in await source.refusal(CheckDataHost())
+
+
+async def test_a_volume_without_labels_is_offered_only_if_a_container_of_the_slot_has_had_it(source: Host) -> None:
+    own, foreign = (FoundData(ANONYMOUS, letter * 64) for letter in "ab")
+    for found in (own, foreign):
+        source.docker.create(found.volume)
+    source.docker.run("shop-db-1", own.volume, labels=source.labels)
+    await source.offer((own,), is_final=False)
+    source.docker.containers.clear()
+    await source.restart()
+    await source.offer((own,), is_final=True)
+    assert "has no such volume" in await source.refusal(OfferData(COPY, source.owner, (foreign,), True, "target"))

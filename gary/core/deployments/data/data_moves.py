@@ -52,17 +52,23 @@ def services_of(state: State, slots: Iterable[Slot]) -> dict[Slot, Service]:
 
 
 def obstacle(state: State, view: ClusterView, move: DataMove) -> str:
-    """Return why the document no longer allows ``move``, or an empty string if it does."""
+    """Return why the document does not allow ``move``, or an empty string if it does.
+
+    Both nodes check this, also the source: another member can write a record in its name.
+    """
     if unfinished(state):
         return "a restore of the application is not finished"
     if digest_of(state, move.slots) != move.digest or data_group(state, move.source, move.slots) != move.slots:
         return "the application was changed during the move"
+    if not has_expected_data(state, move):
+        return "the move lists other data than the services mount; give both nodes the same Gary version, and try again"
     promised = {promise.slot for promise in state.promises_of(move.source)}
     for slot in move.slots:
         home = home_of(state, slot)
         is_released = state.has_data(slot) and home != move.source and (bool(home) or slot in state.latest_moves)
         has_rival = any(promise.node != move.source for promise in live_promises(state, view, slot))
-        if is_released or has_rival or (state.wants(slot) and slot not in promised) or state.is_gone(move.source):
+        is_on_source = slot in promised or (home == move.source and not state.wants(slot))
+        if is_released or has_rival or not is_on_source or state.is_gone(move.source):
             return f"{slot} no longer runs only on the source"
     return ""
 
