@@ -74,10 +74,20 @@ class ExportData(DataIoRequest[StoreContents]):
     """Request to copy each mount of the live data to its ordinary volume or path. No container uses the data.
 
     What is there is set aside. The live data stays as it is. ``owner`` lacks the services that were removed.
+
+    The live data may come from another host, so its records are not trusted. ``owned`` names what the export may
+    replace: volumes, paths, and ``anonymous_volumes_of`` slots. It fails if the live data has any other mount,
+    unless that becomes a new volume of the application.
     """
 
     store: Store
     owner: DataOwner
+    owned: frozenset[str]
+
+
+def anonymous_volumes_of(slot: str) -> str:
+    """Return a name for all of them that no volume or path can have."""
+    return f"anonymous:{slot}"
 
 
 @dataclass(frozen=True, slots=True)

@@ -131,6 +131,14 @@ class DataLocator:
                 raise DataError(f"cannot use {name}: it overlaps {directory}, which belongs to {user}")
         return path
 
+    def allows(self, path: Path) -> bool:
+        """Whether ``host_path`` accepts ``path``."""
+        try:
+            self.host_path(str(path))
+        except DataError:
+            return False
+        return True
+
     def check_unused(self, mount: DataMount, path: Path, allowed: Collection[VolumeLabels] = ()) -> None:
         """Raise if a running container uses ``path``, unless it is of an ``allowed`` slot or only reads a parent."""
         for used, source in self._mounts:

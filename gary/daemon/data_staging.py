@@ -20,11 +20,12 @@ from posixpath import normpath
 from gary.core.data_requests import DataOwner, PrepareCopy
 from gary.daemon.data_locations import DataLocator
 from gary.daemon.volume_holds import VolumeHolds
-from gary.data import disk_roots, paths
+from gary.data import disk_roots, local_users, paths
 from gary.data.base import DataKind, FoundData
 from gary.data.errors import DataError
 from gary.data.staging import Copy, CopyRecords, Stage, mount_key, short_hash
 from gary.data.usage import Usage, have_same_contents, measure
+from gary.printable import printable
 from gary.runtime.base import VolumeLabels, volume_name
 from gary.runtime.volume_store import VolumeStore
 from gary.spec import Mount, MountType
@@ -79,6 +80,7 @@ class Staging:
         locator = await self._locate()
         for stage in copy.stages:
             await asyncio.to_thread(_check_staged, locator, stage)
+            await asyncio.to_thread(_check_can_hide, locator, stage)
             if stage.is_file:  # Only now can it be compared with the file at the destination.
                 await self._must_set_aside(locator, copy, stage)
         for stage in copy.stages if is_final else ():
@@ -90,8 +92,8 @@ class Staging:
         await asyncio.to_thread(_resume, copy)
         pending = await asyncio.to_thread(self._pending, locator, copy)
         for stage, sets_aside in [(stage, await self._must_set_aside(locator, copy, stage)) for stage in pending]:
-            await self._put_in_place(copy, stage, sets_aside=sets_aside)
-        return await asyncio.to_thread(self._confirm, await self._locate(), copy)
+            await self._put_in_place(locator, copy, stage, sets_aside=sets_aside)
+        return await asyncio.to_thread(self._confirm, await self._locate(), await self._prepared(id))
 
     async def discard(self, id: str) -> None:
         """Delete a copy's staging areas and its record, if it has any."""
@@ -103,11 +105,11 @@ class Staging:
                 await asyncio.to_thread(_repair_volume, stage)
             await asyncio.to_thread(self._records.drop, id)
 
-    async def set_aside(self, copy: Copy, stage: Stage) -> None:
+    async def set_aside(self, locator: DataLocator, copy: Copy, stage: Stage) -> None:
         """Rename the data at the destination to ``stage.aside``. A volume is left without its directory."""
         aside = Path(stage.aside)
         if stage.volume:
-            aside = await self._provide(copy, stage, stage.aside, like=stage.destination)
+            aside = await self._provide(locator, copy, stage, stage.aside, like=stage.destination)
         await asyncio.to_thread(_set_aside, stage, aside)
         await asyncio.to_thread(self._records.forget, copy, stage)
 
@@ -219,22 +221,24 @@ class Staging:
             raise _other_data(stage)
         return True
 
-    async def _put_in_place(self, copy: Copy, stage: Stage, *, sets_aside: bool) -> None:
+    async def _put_in_place(self, locator: DataLocator, copy: Copy, stage: Stage, *, sets_aside: bool) -> None:
         if sets_aside:
-            await self.set_aside(copy, stage)
+            await self.set_aside(locator, copy, stage)
         if stage.volume:
-            if await self._provide(copy, stage, stage.volume, like=stage.data) != stage.destination:
+            if await self._provide(locator, copy, stage, stage.volume, like=stage.data) != stage.destination:
                 raise DataError(f"the engine did not create the volume {stage.volume} at {stage.destination}")
             await asyncio.to_thread(_repair_volume, stage)
             await self._holds.hold(copy.deployment, stage.mount.slot, stage.volume)
         await asyncio.to_thread(self._rename_staged, copy, stage)
 
-    async def _provide(self, copy: Copy, stage: Stage, name: str, like: Path) -> Path:
+    async def _provide(self, locator: DataLocator, copy: Copy, stage: Stage, name: str, like: Path) -> Path:
         root = await asyncio.to_thread(like.lstat)
         mount = Mount(MountType.VOLUME, "", stage.target, external_name=name, labels=stage.labels)
         slot = VolumeLabels(copy.deployment, stage.mount.slot, copy.node)
         path = Path(await self._volumes().provide(slot, copy.application, mount, (root.st_uid, root.st_gid)))
         path = path.parent.resolve() / path.name
+        if not locator.owner_offset:  # With userns-remap, a container's root must pass through it.
+            await asyncio.to_thread(local_users.close, path.parent)
         await asyncio.to_thread(paths.flush, path.parent.parent)  # The engine does not flush a new volume's directory.
         return path
 
@@ -244,13 +248,27 @@ class Staging:
             self._records.place(copy, stage, stage.destination.lstat().st_ino)
             disk_roots.resume(stage.destination)
             return
-        self._records.place(copy, stage, stage.data.lstat().st_ino)
         for depth, parent in reversed(list(enumerate(stage.destination.parents, 1))):
             if paths.status(parent) is None:
                 paths.make_directory(parent, 0o700 if depth == stage.closed_depth else 0o755)
-        if paths.is_vacant(stage.destination):
-            paths.remove_vacant(stage.destination)
+        if not stage.volume and local_users.exposed_file(stage.data, stage.destination) is not None:
+            stage = self._hide(copy.id, stage)
+        self._records.place(copy, stage, stage.data.lstat().st_ino)
+        _clear(stage.destination)
         paths.rename(stage.data, stage.destination)
+
+    def _hide(self, id: str, stage: Stage) -> Stage:
+        """Make the destination a symbolic link into a closed directory. Return the stage with its new destination."""
+        hidden, copy = replace(stage, destination=_hidden_path(stage)), self._records.get(id)
+        assert copy is not None
+        link = os.urandom(8).hex()
+        local_users.make_closed_directory(hidden.destination.parent)
+        with paths.directory(stage.directory) as directory:
+            os.symlink(hidden.destination.relative_to(stage.destination.parent), link, dir_fd=directory)
+        _clear(stage.destination)
+        paths.rename(stage.directory / link, stage.destination)
+        self._records.put(replace(copy, stages=tuple(hidden if each == stage else each for each in copy.stages)))
+        return hidden
 
     def _confirm(self, locator: DataLocator, copy: Copy) -> tuple[str, ...]:
         """Check that all data is in place, and return the names of the earlier copies that were set aside."""
@@ -346,6 +364,27 @@ def _check_staged(locator: DataLocator, stage: Stage) -> None:
         raise DataError(f"the staged copy of {stage.mount} is missing or is of the wrong type")
 
 
+def _hidden_path(stage: Stage) -> Path:
+    closed = f".gary-private-{short_hash(stage.directory.name)}"
+    return stage.destination.with_name(closed) / stage.destination.name
+
+
+def _check_can_hide(locator: DataLocator, stage: Stage) -> None:
+    """Raise if the staged data would give local users privileges, and its path cannot become a symbolic link."""
+    is_fixed = not stage.volume and (_is_disk_root(stage) or not locator.allows(_hidden_path(stage)))
+    if is_fixed and (file := local_users.exposed_file(stage.data, stage.destination)) is not None:
+        name = printable(str(stage.destination / file.relative_to(stage.data)))
+        raise DataError(
+            f"cannot copy {stage.mount}: {name} is a device, or has a setuid or setgid bit or capabilities, and this "
+            f"host's users could use it; remove that, or make sure that only root can enter {stage.destination.parent}"
+        )
+
+
+def _clear(destination: Path) -> None:
+    if paths.is_vacant(destination):
+        paths.remove_vacant(destination)
+
+
 def _other_data(stage: Stage) -> DataError:
     what = f"the volume {stage.volume}" if stage.volume else stage.destination
     return DataError(f"{what} already has data that is not an earlier copy of Gary's; move it away or remove it")
@@ -357,7 +396,7 @@ def _set_aside(stage: Stage, aside: Path) -> None:
         return
     if not paths.is_vacant(aside):
         raise DataError(f"cannot set {stage.mount} aside: {stage.aside} already exists")
-    paths.rename(stage.destination, aside)
+    (paths.rename if stage.volume else local_users.set_aside)(stage.destination, aside)
 
 
 def _repair_volume(stage: Stage) -> None:

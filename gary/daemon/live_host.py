@@ -48,8 +48,8 @@ class LiveHost:
                         await asyncio.to_thread(directory.make_room, await self._importer.prepare(owner, mounts))
                     case ImportData():
                         await self._import(directory, request)
-                    case ExportData(_, owner):
-                        await self._importer.export(await _live(directory), owner)
+                    case ExportData(_, owner, owned):
+                        await self._importer.export(await _live(directory), owner, owned)
                 return await asyncio.to_thread(directory.contents)
         except (DataError, RuntimeFailure, OSError) as error:
             return IoFailure(_reason(error))

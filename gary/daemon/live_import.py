@@ -20,6 +20,7 @@ from posixpath import normpath
 from gary.config import AgentConfig
 from gary.core.data_requests import DataOwner, PrepareCopy
 from gary.core.deployments.data.data_mounts import place_of
+from gary.core.snapshot_requests import anonymous_volumes_of
 from gary.daemon.data_host import DataHost
 from gary.daemon.data_locations import DataLocator, slots_of
 from gary.daemon.data_staging import Staging, check_destination, new_stage
@@ -185,7 +186,7 @@ class Importer:
                     await asyncio.to_thread(entry.place_staged)
             await entry.stage.remove()
 
-    async def export(self, live: LiveData, owner: DataOwner) -> None:
+    async def export(self, live: LiveData, owner: DataOwner, owned: Collection[str]) -> None:
         """See ``ExportData``."""
         sandbox.require(("rsync",))
         locator = await self._host.locator()
@@ -197,6 +198,8 @@ class Importer:
         done = {original.stage.mount for original in await self.exported(locator, live, owner)}
         entries = await asyncio.to_thread(live.filled)
         pending = {entry.mount: entry for entry in entries if entry.mount not in done}
+        for mount in pending:
+            await asyncio.to_thread(_check_exportable, locator, owner, owned, mount)
         data = tuple([await measured(entry, entry.mount) for entry in pending.values()])
         try:
             await self._staging.prepare(PrepareCopy(id, _recorded(owner, pending.values()), data, frozenset(pending)))
@@ -229,7 +232,7 @@ class Importer:
     async def _set_aside(self, original: Original) -> None:
         copy, stage = original.copy, original.stage
         if not original.is_vacant:
-            await self._staging.set_aside(copy, stage)
+            await self._staging.set_aside(await self._host.locator(), copy, stage)
             _log.info("%s is now replicated; the original is kept as %s", stage.mount, stage.aside)
         elif not stage.volume and not await asyncio.to_thread(disk_roots.is_root, stage.destination):
             await asyncio.to_thread(paths.remove_vacant, stage.destination)
@@ -241,6 +244,23 @@ class Importer:
                 await self._host.volume_store().remove(stage.volume)
             except EngineUnavailable as error:  # A stopped container may still mount it.
                 _log.warning("cannot remove the empty volume %s: %s", stage.volume, error.detail)
+
+
+def _check_exportable(locator: DataLocator, owner: DataOwner, owned: Collection[str], mount: DataMount) -> None:
+    """Raise unless ``mount`` is ``owned``, or is a volume of the application that has no data on this host."""
+    is_anonymous = mount.kind is DataKind.ANONYMOUS
+    if (anonymous_volumes_of(mount.slot) if is_anonymous else mount.name) in owned:
+        return
+    if is_anonymous or mount.name.startswith(f"{owner.application}_"):
+        if not locator.has(owner, mount):
+            return
+        found = locator.source(owner, mount)  # An interrupted export may have created it.
+        if locator.storage.volumes[found.volume].deployment == owner.deployment and paths.is_vacant(found.path):
+            return
+    raise DataError(
+        f"cannot export {mount}: this host has never seen the replicated services mount it; if it is theirs, deploy "
+        "once with that mount; otherwise turn replicate on again, and restore an earlier snapshot"
+    )
 
 
 def _check_local(owner: DataOwner, stage: Stage) -> None:

@@ -17,7 +17,7 @@ import time
 from pathlib import Path
 from typing import Final
 
-from gary.data import paths
+from gary.data import local_users, paths
 
 _ASIDE: Final = ".gary-before-"
 _LEAVING: Final = ".gary-leaving"
@@ -40,7 +40,7 @@ def move_out(root: Path, to: Path) -> None:
     """Move the contents of ``root`` to the new directory ``to``, which is somewhere inside it."""
     paths.make_directory(leaving := root / _LEAVING, 0o700)
     _move(_entries(root), root, leaving)
-    paths.rename(leaving, to)
+    local_users.set_aside(leaving, to)
 
 
 def begin_arrival(root: Path, data: Path) -> None:
@@ -60,7 +60,7 @@ def resume(path: Path) -> None:
             paths.remove_vacant(arriving)
             paths.flush(path)
         else:  # The copy came from another mount point, with what was set aside there.
-            paths.rename(arriving, new_aside(path))
+            local_users.set_aside(arriving, new_aside(path))
 
 
 def new_aside(root: Path) -> Path:

@@ -131,7 +131,7 @@ def sending(
     data: int, comparison: Comparison, *, negotiates: bool, speedups: Collection[Speedup] = ()
 ) -> Iterator[Rsync]:
     """Send the open directory or file ``data``. ``negotiates``: the receiver's ``can_negotiate``."""
-    sandbox = Sandbox(("rsync",), (Bind(data, f"/{DATA}"),))
+    sandbox = _sandbox(Bind(data, f"/{DATA}"))
     options = ("--server", "--sender", *_options(comparison, speedups), _FEATURES + "v" * negotiates)
     rsync = Rsync(sandbox, ['exec rsync "$@" >&0', "sh", *options, ".", f"/{DATA}"], lambda count: None)
     try:
@@ -145,7 +145,7 @@ def receiving(
     stage: int, comparison: Comparison, progress: Callable[[int], None], speedups: Collection[Speedup] = ()
 ) -> Iterator[Rsync]:
     """Make the entry ``DATA`` of the open directory ``stage`` equal to what the sender has."""
-    sandbox = Sandbox(("rsync",), (Bind(stage, "/stage", is_writable=True),))
+    sandbox = _sandbox(Bind(stage, "/stage", is_writable=True))
     # Before 3.2.4, rsync can damage a sparse file that it updates in place, unless it is given --no-whole-file.
     options = (*_options(comparison, speedups), *_XATTRS, "--no-whole-file", "--delete-during", "--force")
     reporting = ("--info=progress2", "--no-human-readable", "--blocking-io", _SHELL)
@@ -163,8 +163,13 @@ async def copy_locally(data: int, stage: int, skipped: Collection[str] = ()) -> 
     ``skipped``: the name prefixes of the top-level entries to leave out.
     """
     options = ("--sparse", "--ignore-times", "--delete", *(f"--exclude=/{DATA}/{prefix}*" for prefix in skipped))
-    sandbox = Sandbox(("rsync",), (Bind(data, f"/{DATA}"), Bind(stage, "/stage", is_writable=True)))
+    sandbox = _sandbox(Bind(data, f"/{DATA}"), Bind(stage, "/stage", is_writable=True))
     await sandbox.run("rsync", *_SHARED, *_XATTRS, *options, f"/{DATA}", "/stage/")
+
+
+def _sandbox(*binds: Bind) -> Sandbox:
+    # Without /proc, rsync 3.5 cannot change the mode of a device or socket, so it must create them with their own.
+    return Sandbox(("rsync",), binds, umask=0)
 
 
 def can_negotiate() -> bool:

@@ -56,6 +56,7 @@ class Sandbox:
     ``has_network``: it shares the host's network, and can read the resolver's settings and the CA certificates.
     ``environment``: its variables. None is inherited, and other users cannot see them.
     ``capabilities``: those that it needs in addition, without ``CAP_``.
+    ``umask``: its umask, or -1 for that of this process.
     """
 
     programs: tuple[str, ...]
@@ -64,6 +65,7 @@ class Sandbox:
     environment: Mapping[str, str] = field(default_factory=dict, repr=False)
     hostname: str = "gary"
     capabilities: tuple[str, ...] = ()
+    umask: int = -1
 
     def command(self, *arguments: str) -> list[str]:
         """Return the command line that runs ``arguments`` in the sandbox. Start it with ``options``.
@@ -78,7 +80,7 @@ class Sandbox:
         environment = {"PATH": f"{_PROGRAMS}:{_SYSTEM_PATH}", "LC_ALL": "C", **self.environment}
         descriptors = [bind.descriptor for bind in self.binds]
         # The new session has no terminal. With bubblewrap's --new-session, ``kill`` would not reach the program.
-        return {"env": environment, "pass_fds": descriptors, "cwd": "/", "start_new_session": True}
+        return {"env": environment, "pass_fds": descriptors, "cwd": "/", "start_new_session": True, "umask": self.umask}
 
     async def run(self, *arguments: str) -> str:
         """Run a program that prints little, and return its output. Raises ``DataError`` if it fails.

@@ -25,6 +25,7 @@ from gary.core.snapshot_requests import (
     SnapshotRequest,
     StartFromSnapshot,
     TakeSnapshot,
+    anonymous_volumes_of,
 )
 from gary.data.snapshots import (
     LIVE,
@@ -219,6 +220,12 @@ class SnapshotStores:
         data, live = host.data, _live(store)
         if users_of(host, live.contents, self._clock.now):
             raise ContentFailed("a container uses the destination")
+        own = (f"{request.store.deployment}:", f"{request.owner.application}_")
+        for key in live.contents:
+            name = anonymous_volumes_of(key.split(":")[1]) if key.startswith(own[0]) else key
+            is_owned = any(is_within(name, owned) for owned in request.owned)
+            if not is_owned and (key in data.contents or not key.startswith(own)):
+                raise ContentFailed(f"cannot export {key}")
         data.set_aside += [data.contents[key] for key in live.contents if key in data.contents]
         data.contents.update(live.contents)
         data.owners.update(dict.fromkeys(live.contents, request.store.deployment))

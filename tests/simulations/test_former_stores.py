@@ -6,8 +6,9 @@ from dataclasses import replace
 
 import pytest
 
+from gary.core.deployments.data.data_mounts import written_in_any_spec
 from gary.core.snapshot_requests import ExportData, SnapshotRequest
-from gary.spec import Mount, MountType, Partition
+from gary.spec import Mount, MountType, Partition, Service
 from simulations.host import Host
 from tests.simulations.replicated import VOLUME, Replicated, database
 from tests.simulations.test_replication_commands import Console, it
@@ -51,3 +52,19 @@ def test_nested_paths_in_separate_stores_are_exported_from_the_outside(names: st
     world.deploy(replace(spec, services=tuple(replace(service, replicate=None) for service in services)))
     world.cluster.run(30.0)
     assert exported == [f"{name}/1" for name in names]
+
+
+def test_a_path_that_an_older_release_has_dropped_is_exported_although_no_spec_has_it() -> None:
+    world = Replicated(1, release="0.14.0", changes_per_epoch=10)
+    cluster, path = world.cluster, Mount(MountType.BIND, "/srv/dropped", "/dropped")
+    home = world.deploy(database(Partition.HOLD, mounts=(VOLUME, path)))
+    cluster.run(10.0)
+    (service,) = (spec := database(Partition.HOLD)).services
+    for number in range(25):
+        cluster.deploy(home, replace(spec, services=(service, Service(f"idle{number}", image="img", replicas=0))))
+        cluster.run(3.0)
+    change(cluster, home, "")
+    (deployment,) = home.agent.deployments.values()
+    assert path.source not in written_in_any_spec(deployment.state, ["web/1"])
+    cluster.deploy(home, replace(spec, services=(replace(service, replicate=None),)))
+    assert cluster.run_until(lambda: path.source in home.data.contents, 60.0)

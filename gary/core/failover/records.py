@@ -66,6 +66,7 @@ class SavedGroup:
     ``job_terms``: the ``run_id`` of each job's container on this node, with the term in which it began.
     ``sources``: the volumes and paths in its live data, if they are known. They outlive the document.
     ``restarting_at_s``: the Unix time of the note ``was_down``, unless the agent was known to stay down.
+    ``owned``: see ``ExportData``. It grows with each spec that this node sees, and is None from Gary 0.14.
     """
 
     store: Store
@@ -78,6 +79,7 @@ class SavedGroup:
     job_terms: tuple[tuple[str, Term], ...] = ()
     sources: tuple[str, ...] | None = None
     restarting_at_s: float | None = None
+    owned: tuple[str, ...] | None = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -235,7 +237,7 @@ def decode_entry(author: str, fields: object) -> GroupEntry:
 
 def encode_saved(saved: SavedGroup) -> list[object]:
     voter, store = saved.voter, saved.store
-    later = saved.job_terms, saved.sources, saved.restarting_at_s
+    later = saved.job_terms, saved.sources, saved.restarting_at_s, saved.owned
     return [
         [store.application, store.name, saved.slots],
         [voter.node, voter.term, voter.attempt, voter.grantee, encode_record(voter.record), voter.live, voter.was_down],
@@ -256,7 +258,7 @@ def decode_saved(deployment: DeploymentId, group: str, fields: object) -> SavedG
             voter = Voter(node, *promised, decode_record(record), live_term, flags[:1] == [True])
             job_terms = tuple(map(_job_term, _list(later[0]))) if later else ()
             store, start = Store(deployment, application, group, name), _optional_position(start_from)
-            rest = is_fenced, has_store, job_terms, _sources(later[1:]), _time(later[2:])
+            rest = is_fenced, has_store, job_terms, _sources(later[1:]), _time(later[2:]), _sources(later[3:])
             return SavedGroup(store, voter, _slots(slots), Stage(stage), start, *rest)
     raise ValueError("invalid state of a replicated group")
 

@@ -569,8 +569,8 @@ class Home:
                 publish(group)
                 group.tell("the data is no longer replicated")
 
-        def export(position: Position) -> None:
-            store.change(ExportData(group.saved.store, group.owner), end)
+        def export() -> None:
+            store.change(ExportData(group.saved.store, group.owner, frozenset(group.saved.owned or ())), end)
 
         kept_for = "the state when replication was turned off"
         if not group.deployment.replication.is_synced_with_all or not group.has_stopped() or self.failure():
@@ -581,9 +581,9 @@ class Home:
             if not store.is_busy and not store.may_have_imported:
                 end()
         elif ExportData in store.errors:
-            store.change(ExportData(group.saved.store, group.owner), end)
+            export()
         else:
-            group.take_snapshot(group.record.term, export, kept_for)
+            group.take_snapshot(group.record.term, lambda _: export(), kept_for)
 
 
 def _without_minimum(record: Record) -> Record:

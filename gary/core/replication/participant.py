@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from gary.core import stored_records
 from gary.core.data_requests import DataOwner
-from gary.core.deployments.data.data_mounts import data_left_behind, data_mounts
+from gary.core.deployments.data.data_mounts import data_left_behind, data_mounts, written_in_any_spec
 from gary.core.deployments.data.data_moves import services_of
 from gary.core.deployments.data.replicated_groups import GroupSpec, is_replicating, replicated_groups
 from gary.core.deployments.deployment import Deployment
@@ -46,7 +46,14 @@ from gary.core.replication.local_store import LocalStore
 from gary.core.replication.node_interface import ReplicatingNode
 from gary.core.replication.start_failures import StartFailures
 from gary.core.replication.write_checks import WriteChecks
-from gary.core.snapshot_requests import ExportData, OpenStore, PullSnapshot, ScrubSnapshot, TakeSnapshot
+from gary.core.snapshot_requests import (
+    ExportData,
+    OpenStore,
+    PullSnapshot,
+    ScrubSnapshot,
+    TakeSnapshot,
+    anonymous_volumes_of,
+)
 from gary.data.base import DataMount
 from gary.host_faults import HostFault
 from gary.identity import NodeId, Slot
@@ -100,6 +107,7 @@ class Participant:
         self._unwritten = 0
         self._unsent: dict[tuple[NodeId, Kind], Report] = {}
         self._wake_at = math.inf
+        self._noted_specs: object = None
 
     @property
     def state(self) -> State:
@@ -173,7 +181,8 @@ class Participant:
         if not self.state_failure or (self.voter.is_home and self.can_others_elect()):
             return False
         stored = self.durable
-        return replace(self.saved, voter=stored.voter) == stored and lacks_only_minimum(stored.voter, self.voter)
+        is_same = replace(self.saved, voter=stored.voter, owned=stored.owned) == stored
+        return is_same and lacks_only_minimum(stored.voter, self.voter)
 
     def unwritable_voters(self) -> set[NodeId]:
         """Return the other voters that report that they cannot store their state."""
@@ -250,6 +259,20 @@ class Participant:
 
     def save_voter(self, voter: Voter) -> None:
         self.save(replace(self.saved, voter=voter))
+
+    def note_owned(self) -> None:
+        """Store which data the specs give the group, because its export may come after they are discarded.
+
+        Gary 0.14 has not stored that, so the home records stand in for the specs from before the upgrade.
+        """
+        state, slots, before = self.state, self.data_slots, self.saved.owned
+        if not self.saved.has_store or self._noted_specs == (seen := (frozenset(state.specs), slots)):
+            return
+        self._noted_specs = seen
+        if before is None:
+            before = tuple(source for home in state.homes if home.slot in slots for source in home.sources)
+        owned = {*before, *map(anonymous_volumes_of, slots), *written_in_any_spec(state, slots)}
+        self.save(replace(self.saved, owned=tuple(sorted(owned))))
 
     def send(
         self,

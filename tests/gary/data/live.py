@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from gary.core.snapshot_requests import ExportData, ImportData
+from gary.core.snapshot_requests import ExportData, ImportData, anonymous_volumes_of
 from gary.data import paths
 from gary.data.base import DataMount
 from gary.data.live_data import LiveData
@@ -14,7 +14,7 @@ from gary.data.snapshots import ReplicatedMounts
 from gary.data.store_directory import DATA
 from gary.runtime.base import StartRequest
 from tests.engines.requirement import require_btrfs
-from tests.gary.data.hosts import SLOT, Host, shell
+from tests.gary.data.hosts import SLOT, VOLUME, Host, shell
 from tests.gary.data.stores import STORE
 
 
@@ -34,8 +34,9 @@ def importing(host: Host, *mounts: DataMount) -> ImportData:
     return ImportData(STORE, host.owner, mounts)
 
 
-def exporting(host: Host) -> ExportData:
-    return ExportData(STORE, host.owner)
+def exporting(host: Host, *mounts: DataMount) -> ExportData:
+    owned = {anonymous_volumes_of(SLOT), VOLUME.name, *(mount.name for mount in mounts)}
+    return ExportData(STORE, host.owner, frozenset(owned))
 
 
 def starting(host: Host, *mounts: DataMount) -> StartRequest:

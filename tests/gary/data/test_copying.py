@@ -38,7 +38,7 @@ truncate -s 8M sparse; echo end >> sparse
 echo bytes > "$(printf 'not-utf8-\377\nline')"; ln -s "$(printf '/etc/\376')" symlink
 echo rules > .rsync-filter; mkfifo -m 640 fifo; mknod whiteout c 0 0
 python3 -c "import socket; socket.socket(socket.AF_UNIX).bind('socket')"
-chmod 600 socket whiteout  # Without /proc, rsync 3.5 cannot give these to the group or to others.
+chmod 660 socket; mknod -m 666 device c 1 5
 chown 70:71 .; chmod 2710 .; setfattr -n user.root -v yes .
 """
 

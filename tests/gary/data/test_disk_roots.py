@@ -44,7 +44,7 @@ async def test_a_data_disk_is_replicated_and_gets_the_newer_data_back(source: Ho
     assert (files_in(disk), files_in(aside)) == ({}, {"file": "first"})
 
     shell(await live_path(source, mount), "printf second > file; chown 70:71 .; chmod 750 .")
-    for request in (importing(source, mount), exporting(source), exporting(source)):
+    for request in (importing(source, mount), exporting(source, mount), exporting(source, mount)):
         await source.ask(request)
     root = await asyncio.to_thread(disk.stat)
     assert (files_in(disk), root.st_uid, root.st_mode & 0o777) == ({"file": "second"}, 70, 0o750)
@@ -84,12 +84,12 @@ async def test_a_kill_between_two_entries_loses_none(
         with monkeypatch.context() as patch:
             patch.setattr(os, "rename", dying)
             try:
-                await source.ask(exporting(source) if interrupted == "export" else importing(source, mount))
+                await source.ask(exporting(source, mount) if interrupted == "export" else importing(source, mount))
                 break
             except Killed:
                 await source.restart()
         if interrupted == "export":
-            await source.ask(exporting(source))
+            await source.ask(exporting(source, mount))
             assert files_in(disk) == expected
         await source.ask(importing(source, mount))
         assert (files_in(await live_path(source, mount)), files_in(disk)) == (expected, {})

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import io
 import itertools
+import json
 import os
 import shutil
 import tarfile
 from collections.abc import Iterator
-from dataclasses import replace
+from dataclasses import asdict, replace
 from pathlib import Path
 
 import pytest
@@ -78,7 +79,7 @@ async def test_data_survives_an_import_and_an_export_to_a_host_without_the_origi
 
     shutil.rmtree(file.parent)
     source.docker.prune()
-    await source.ask(replace(exporting(source), owner=replace(source.owner, services={})))
+    await source.ask(replace(exporting(source, *mounts), owner=replace(source.owner, services={})))
     (found,) = await source.find()
     places = (directory, file, source.docker.path(VOLUME.name), source.docker.path(found.volume))
     assert [described(path) for path in places] == before
@@ -112,7 +113,7 @@ async def test_a_group_that_ends_and_begins_with_other_sources_keeps_every_write
         for mount in (each for each in expected if any(covers(used, each) for used in mounts)):
             shell(await live_path(source, mount), f"printf {step} >> log")
             expected[mount] += str(step)
-        await source.ask(replace(exporting(source), owner=replace(source.owner, services={})))
+        await source.ask(replace(exporting(source, *mounts), owner=replace(source.owner, services={})))
         await source.ask(DiscardLiveData(STORE))
         places = inner, sibling, source.docker.path(VOLUME.name)
         assert [(place / "log").read_text() for place in places] == list(expected.values())
@@ -161,7 +162,10 @@ async def test_a_kill_at_any_step_loses_nothing(source: Host, monkeypatch: pytes
             write(root / "file", str(step))
         if then == "export":
             await source.ask(importing(source, *mounts))
-        request, left = exporting(source) if then == "export" else importing(source, *mounts), iter(range(step))
+        request, left = (
+            exporting(source, *mounts) if then == "export" else importing(source, *mounts),
+            iter(range(step)),
+        )
 
         def dying(old: Path, new: Path, left: Iterator[int] = left) -> None:
             if next(left, None) is None:
@@ -199,7 +203,7 @@ async def test_a_full_disk_changes_nothing(source: Host) -> None:
         assert (small / "file").exists()
         await source.ask(importing(source, path_mount(small)))
         (await live_path(source, path_mount(small)) / "more").write_bytes(os.urandom(30 * 10**6))
-        assert "not enough disk space" in await source.refusal(exporting(source))
+        assert "not enough disk space" in await source.refusal(exporting(source, path_mount(small)))
         assert not small.exists()
 
 
@@ -226,8 +230,31 @@ async def test_an_export_obeys_the_policy(source: Host) -> None:
     path = write(source.files / "data" / "file", "text").parent
     await source.ask(importing(source, path_mount(path)))
     await source.restart(bind_dirs=(str(source.files / "other"),))
-    assert f"cannot use {path}" in await source.refusal(exporting(source))
+    assert f"cannot use {path}" in await source.refusal(exporting(source, path_mount(path)))
     assert not path.exists()
+
+
+async def test_an_export_writes_only_to_the_groups_own_mounts_or_to_a_new_volume(source: Host) -> None:
+    path, theirs = source.files / "data", write(source.files / "theirs" / "file", "theirs").parent
+    write(path / "file", "text")
+    write(source.create_volume("shop_other") / "file", "theirs")
+    labels = source.docker.volumes["shop_other"]["Labels"] | {"gary.slot": "other/1"}
+    write(source.docker.create("a" * 64, labels) / "file", "theirs")
+    source.docker.create("shop_floor_data")
+    await source.ask(importing(source, mount := path_mount(path)))
+    record = (await live_path(source, mount)).with_name("origin.json")
+    origin, volumes = json.loads(record.read_text()), dict(source.docker.volumes)
+    paths_elsewhere = (theirs, source.files / "new", source.files, path / "../theirs")
+    other_volumes = (replace(VOLUME, name=name) for name in ("shop_other", "shop_floor_data", "blog_data"))
+    for forged in (*map(path_mount, paths_elsewhere), *other_volumes, replace(ANONYMOUS, slot="other/1")):
+        record.write_text(json.dumps(origin | {"mount": asdict(forged)}))
+        assert f"cannot export {forged}" in await source.refusal(exporting(source, mount))
+    assert ((theirs / "file").read_text(), source.docker.volumes) == ("theirs", volumes)
+
+    record.write_text(json.dumps(origin | {"mount": asdict(dropped := replace(VOLUME, name="shop_dropped"))}))
+    for _ in range(2):
+        await source.ask(exporting(source, mount))
+    assert (source.docker.path(dropped.name) / "file").read_text() == "text"
 
 
 async def test_a_backup_finds_the_data_in_a_snapshot(source: Host) -> None:

@@ -11,7 +11,7 @@ from urllib.parse import urlencode
 import pytest
 
 from gary.core.snapshot_requests import DiscardLiveData
-from gary.data.base import DataKind, DataMount
+from gary.data.base import DataKind, DataMount, FoundData
 from gary.runtime.base import ContainerState, StartRequest, is_helper_volume
 from gary.runtime.errors import StartRefused
 from gary.spec import Mount, MountType
@@ -21,7 +21,9 @@ from tests.engines.requirement import require_copying, require_engines, require_
 from tests.gary.data.hosts import SLOT, VOLUME, Host, path_mount, write
 from tests.gary.data.live import exporting, importing, live_path, removing_images, starting
 from tests.gary.data.stores import STORE
+from tests.gary.data.test_local_users import ALL, fill, tmp_path, usable
 
+__all__ = ["tmp_path"]
 pytestmark = [pytest.mark.engine, pytest.mark.soak]
 
 DECLARED = DataMount(DataKind.ANONYMOUS, "/declared", SLOT)
@@ -108,7 +110,7 @@ async def test_containers_use_the_live_data_and_nothing_else(pair: tuple[Host, E
             await host.runtime.start(alone)
         hidden.rename(volume.parents[2])
 
-    await host.ask(exporting(host))
+    await host.ask(exporting(host, *group))
     await host.ask(DiscardLiveData(STORE))
     assert not any(map(is_helper_volume, engine.volumes()))
     script = "for file in /db/file /declared/file /single /bound/file; do test $(grep -c more $file) = 2; done"
@@ -124,3 +126,13 @@ async def test_a_container_that_was_created_on_ordinary_data_is_replaced(pair: t
     await run(host, request)
     assert (await live_path(host, VOLUME) / "file").read_text() == "more\nmore\n"
     assert [".before-" in volume.name for volume in await host.runtime.volumes()] == [True]
+
+
+async def test_a_container_gets_the_privileged_files_that_local_users_do_not(pair: tuple[Host, Engine]) -> None:
+    host, engine = pair
+    host.mounts = (Mount(MountType.BIND, str(path := host.files / "data"), "/data"),)
+    await fill(host, ALL, FoundData(path_mount(path)))
+    await host.switch()
+    script = "cd /data/in; test -u setuid -a -g setgid; head -c 1 device; ! grep ' /data .*no[sd][ue]' /proc/mounts"
+    await run(host, replace(running(host, engine, script, image=IMAGE), replicated=None))
+    assert (path.is_symlink(), usable(host)) == (True, [])

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from gary.core.deployments.data.home_nodes import home_of, slots_on_same_host
 from gary.core.deployments.documents.state import State
 from gary.data.base import DataKind, DataMount
-from gary.identity import NodeId, Slot, slot_order
+from gary.identity import NodeId, Slot, service_of, slot_order
 from gary.runtime.base import volume_name
 from gary.spec import Mode, Mount, MountType, Service, sources
 from gary.spec.host_data import host_path_of, is_network_volume, is_within, source_of, written_data
@@ -41,6 +41,14 @@ def data_mounts(state: State, slots: Iterable[Slot]) -> tuple[DataMount, ...]:
         for (kind, name), slot in sorted(found.items())
         if not any(name != outer and is_within(name, outer) for outer in paths)
     )
+
+
+def written_in_any_spec(state: State, slots: Iterable[Slot]) -> set[str]:
+    """Return the names of the volumes and paths that ``slots`` write to in any spec that the document still has."""
+    names = set(map(service_of, slots))
+    services = (service for spec in state.specs.values() for service in spec.services if service.name in names)
+    mounts = (mount for each in services for mount in _writable_mounts(each) if not _reason_to_omit(each, mount))
+    return {place_of(state.name, mount)[1] for mount in mounts} - {""}
 
 
 def omitted_mounts(state: State, slots: Iterable[Slot]) -> tuple[OmittedMount, ...]:
@@ -132,8 +140,11 @@ def _is_data(service: Service, mount: Mount) -> bool:
 def _writable(state: State, slots: Iterable[Slot]) -> Iterator[tuple[Slot, Service, Mount]]:
     for slot in sorted(slots, key=slot_order):
         if (service := state.service(slot)) is not None:
-            own = (mount for mount in service.mounts if not mount.read_only or mount.target in service.include_data)
-            yield from ((slot, service, mount) for mount in own)
+            yield from ((slot, service, mount) for mount in _writable_mounts(service))
+
+
+def _writable_mounts(service: Service) -> Iterator[Mount]:
+    return (mount for mount in service.mounts if not mount.read_only or mount.target in service.include_data)
 
 
 def place_of(application: str, mount: Mount) -> tuple[DataKind, str]:

@@ -68,6 +68,7 @@ def test_a_voter_remembers_everything_after_a_restart(voter: Voter, stage: Stage
         not is_fenced,
         (("run", voter.term),),
         restarting_at_s=1.5,
+        owned=("/srv/data",),
     )
 
     assert records.decode_saved("deployment", "group", _as_json(records.encode_saved(saved))) == saved
