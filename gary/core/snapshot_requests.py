@@ -82,7 +82,7 @@ class ExportData(DataIoRequest[StoreContents]):
 
     store: Store
     owner: DataOwner
-    owned: frozenset[str]
+    owned: frozenset[str] = frozenset()
 
 
 def anonymous_volumes_of(slot: str) -> str:

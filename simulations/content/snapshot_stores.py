@@ -221,7 +221,7 @@ class SnapshotStores:
         if users_of(host, live.contents, self._clock.now):
             raise ContentFailed("a container uses the destination")
         own = (f"{request.store.deployment}:", f"{request.owner.application}_")
-        for key in live.contents:
+        for key in live.contents if request.owned else ():  # Gary 0.14 names nothing, and exports everything.
             name = anonymous_volumes_of(key.split(":")[1]) if key.startswith(own[0]) else key
             is_owned = any(is_within(name, owned) for owned in request.owned)
             if not is_owned and (key in data.contents or not key.startswith(own)):
