@@ -251,17 +251,24 @@ class Entrust:
     """Message that asks the receiver to store a copy of a new CA key before the sender publishes the CA rotation.
 
     ``rotation`` is the statement that will announce the new CA. ``secret`` is the key, encrypted for the receiver.
+    Since format 7, ``secret`` is empty. Each of ``copies`` is then the key, encrypted for an earlier CA and then for
+    the receiver, after the public key of that CA.
     """
 
     rotation: bytes
     secret: bytes
+    copies: tuple[bytes, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class Entrusted:
-    """Response to ``Entrust``: the sender has saved the private key of the CA whose public key is ``root``."""
+    """Response to ``Entrust``: the sender has saved the private key of the CA whose public key is ``root``.
+
+    ``proof`` is that key's signature of the sender's ID.
+    """
 
     root: bytes
+    proof: bytes = b""
 
 
 @dataclass(frozen=True, slots=True)
@@ -515,8 +522,8 @@ _KINDS: dict[int, tuple[type[Message], tuple[_Reader, ...]]] = {
     19: (Acquaintance, (_id, _all_bytes, _is_true)),
     20: (Dismissed, (_id, _number, _number, _all_bytes)),
     21: (Without, (_id, _is_true)),
-    22: (Entrust, (bytes_from, bytes_from)),
-    23: (Entrusted, (bytes_from,)),
+    22: (Entrust, (bytes_from, bytes_from, _all_bytes)),
+    23: (Entrusted, (bytes_from, bytes_from)),
     24: (TooOld, (_id, _number)),
     25: (More, (_number, _number)),
     26: (GroupReport, (_id, _text, _list)),

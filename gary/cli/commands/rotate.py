@@ -1,7 +1,8 @@
 """``gary rotate``: replace the root key of the cluster's certificate authority (CA)."""
 
 import datetime
-from typing import Annotated
+from collections.abc import Mapping
+from typing import Annotated, Any
 
 import typer
 
@@ -27,8 +28,8 @@ def rotate(
         typer.Option(
             "--no-overlap",
             help=(
-                "Trust the old root key only for the 30 seconds that running nodes need to switch. Use this if "
-                "the key was stolen."
+                "Retire all earlier root keys: they can no longer expel, grant or rotate, and their certificates last "
+                "only for the 30 seconds that running nodes need to switch. Use this if a key was stolen."
             ),
         ),
     ] = False,
@@ -55,3 +56,15 @@ def rotate(
         print_stderr(
             f"these nodes are unreachable, and need a new invitation unless they are back by then: {', '.join(away)}"
         )
+    if no_overlap:
+        _warn_about_what_remains(answer)
+
+
+def _warn_about_what_remains(answer: Mapping[str, Any]) -> None:
+    if "outdated" not in answer:
+        print_stderr("this agent is too old to retire the old key: upgrade all nodes, then repeat this command")
+    elif outdated := answer["outdated"]:
+        print_stderr(f"these nodes obey the old key until you upgrade Gary on them: {', '.join(outdated)}")
+    if operators := answer.get("operators"):
+        print_stderr("these keys keep their access to the cluster:", *(f"  {key}" for key in operators))
+        print_stderr("revoke any that you do not recognize with 'gary grant --cluster KEY --revoke'")

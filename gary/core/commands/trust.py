@@ -12,7 +12,7 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import find_node, listed
 from gary.core.commands.replication.node_removal import expulsion_warnings
 from gary.core.tasks import wait_for
-from gary.core.trust import tokens
+from gary.core.trust import ca_rotation, tokens
 from gary.core.trust.credentials import BadCredential, read_key
 from gary.core.trust.invitations import USES_MAX, ClusterInvitation, TooManyInvitations
 from gary.errors import CommandError, ErrorCode
@@ -164,7 +164,12 @@ async def rotate(here: CommandedNode, command: Command) -> Json:
     with failing_as(ErrorCode.INTERNAL, "", "see the agent's log"):
         await here.trust.ca_rotation.rotate(overlap_s, is_urgent=is_urgent)
     ledger, names = here.standing.ledger, [here.cluster.display_name(node) for node in away]
-    return {"root": ledger.present.name, "until": int(max(ledger.until_s(), default=0.0)), "away": names}
+    done = {"root": ledger.present.name, "until": int(max(ledger.until_s(), default=0.0)), "away": names}
+    if not is_urgent:
+        return done
+    outdated = [node for node in sorted(here.cluster.alive) if 0 < here.cluster.reads(node) < ca_rotation.FORMAT]
+    operators = sorted(key.hex() for key in ledger.operators)
+    return {**done, "operators": operators, "outdated": [here.cluster.display_name(node) for node in outdated]}
 
 
 # Operators

@@ -1,14 +1,18 @@
 """The trust ledger: all CA rotations, node expulsions and operator grants that the cluster's root CAs have signed.
 
-It is a grow-only set, so ledgers merge in any order. Nodes with the same statements trust the same CAs, refuse the same
-expelled nodes and accept the same operators:
+Ledgers merge in any order, unless they have retirements that contradict each other. Nodes with the same statements
+trust the same CAs, refuse the same expelled nodes and accept the same operators:
 
 - Root CAs form a tree: each one except the first was announced by another. The *current* CA is the deepest one. Among
   several at the same depth the lowest key wins, so concurrent rotations merge without coordination.
 - Every other CA stays trusted for a limited time. The limit is set by the rotation at which the path from the first CA
-  to the current one leaves the path to that CA. By then, nodes have certificates from the current CA.
-- An expulsion is final, regardless of other statements and of its author. Two nodes that expel each other are both out.
-- A revocation is final for the grants that it names.
+  to the current one leaves the path to that CA. By then, nodes have certificates from the current CA. A later
+  urgent rotation shortens the limit to its own.
+- A retirement *pins* the CA that signed it. A statement is then valid only if that CA or a successor signed it, or if
+  the retirement lists it. Others are removed, whenever they arrived. That includes the retirement of a rival CA: owner
+  and thief have the same old key, so a node can only keep the first one that it hears.
+- A valid expulsion is final, regardless of its author. Two nodes that expel each other are both out.
+- A revocation is final for the grants that it names. If a retirement removes it, it still counts on this node.
 - A statement that only a newer Gary can read is stored and forwarded, but has no effect.
 """
 
@@ -16,25 +20,43 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
 
 from gary.core.trust.ledger_entries import (
     BadStatement,
     ClusterGrant,
     Expulsion,
     OperatorAdmission,
+    Retirement,
     Revocation,
     Root,
     Rotation,
     Signed,
+    Statement,
     grant_id,
     read,
 )
 from gary.identity import NodeId
 
 STATEMENTS_MAX = 4096
+GRANTS_UNTIL, REMOVALS_UNTIL = 2000, 4032
+"""A node signs grants, and then revocations and expulsions, only while the ledger has fewer entries than this.
+
+So there is room to revoke every grant, and after that for rotations.
+"""
 UNSUPPORTED_MAX = 64
 """How many statements from unknown CAs may wait for the rotation that announces the CA. Anyone can forge these."""
 DIGEST_SIZE_BYTES = 8
+
+
+@dataclass(frozen=True, slots=True)
+class Pin:
+    """The CA ``root``, with the contents of all parts of its ``Retirement``."""
+
+    root: bytes
+    kept: frozenset[bytes]
+    members: frozenset[NodeId]
+    key_holders: frozenset[NodeId]
 
 
 class Ledger:
@@ -46,14 +68,15 @@ class Ledger:
     def __init__(self, cluster: bytes, founding: Root, known: Iterable[bytes] = ()) -> None:
         self.cluster = cluster
         self.founding = founding
+        self.pin: Pin | None = None
         self._by_id: dict[bytes, Signed] = {}
+        self._removed_revocations: dict[bytes, Signed] = {}
         self._parents: dict[bytes, tuple[Signed, Rotation]] = {}
         self._held_back: dict[bytes, Signed] = {}
         self._digest: int | None = 0
         self._expulsions: dict[NodeId, list[Expulsion]] | None = None
         self._operators: dict[bytes, list[OperatorAdmission | ClusterGrant]] | None = None
-        for raw in known:
-            self.hear(raw)
+        self.merge([read(raw, cluster) for raw in known])
 
     # Adding statements
 
@@ -61,7 +84,7 @@ class Ledger:
         """Verify and return the statement in ``raw``, or None if it is already in the ledger or its CA is unknown.
 
         The caller must save it to disk before ``take`` adds it. A statement from an unknown CA is held back until that
-        CA is announced. Raises ``BadStatement`` if it is invalid or the ledger is full.
+        CA is announced. Raises ``BadStatement`` if it is invalid, its CA is retired, or the ledger is full.
         """
         signed = read(raw, self.cluster)
         if signed.id in self._by_id:
@@ -69,6 +92,8 @@ class Ledger:
         if len(self._by_id) >= STATEMENTS_MAX:
             raise BadStatement(f"the cluster's trust ledger is full: it has {STATEMENTS_MAX} entries")
         if self.knows(signed.signer):
+            if not self._is_valid(signed):
+                raise BadStatement("the ledger statement is signed by a retired CA")
             return signed
         self._held_back[signed.id] = signed
         if len(self._held_back) > UNSUPPORTED_MAX:
@@ -76,15 +101,64 @@ class Ledger:
         return None
 
     def take(self, signed: Signed) -> bool:
-        """Add a verified statement to the ledger, and return whether it was new."""
-        is_new = signed.id not in self._by_id
-        self._by_id[signed.id] = signed
-        if is_new and isinstance(signed.statement, Rotation):
-            new = signed.statement.root.public
-            if not self.knows(new):
-                self._parents[new] = (signed, signed.statement)
+        """Add a verified statement to the ledger, and return whether it was new and is still valid."""
+        if signed.id in self._by_id:
+            return False
+        if isinstance(signed.statement, Rotation | Retirement) or not self._is_valid(signed):
+            self.merge([signed])
+        else:
+            self._by_id[signed.id] = signed
+            self._digest = self._expulsions = self._operators = None
+        return signed.id in self._by_id
+
+    def merge(self, statements: Iterable[Signed], issuer: bytes = b"") -> None:
+        """Add verified statements in any order, pin the CAs of complete retirements, and remove what is not valid.
+
+        Of two rival retirements, the one wins that leads to the CA ``issuer``, which signed this node's certificate.
+        """
+        self._rebuild([*self._by_id.values(), *statements])
+        while pins := self._next_pins():
+            line = self._lineage(issuer)
+            self.pin = min(pins, key=lambda pin: (pin.root not in line, len(self._lineage(pin.root)), pin.root))
+            self._rebuild(list(self._by_id.values()))
+
+    def _rebuild(self, statements: Sequence[Signed]) -> None:
+        """Replace the contents with the valid ones of ``statements``. Each rotation precedes those of its new CA."""
+        by_signer: dict[bytes, list[Signed]] = {}
+        for signed in statements:
+            by_signer.setdefault(signed.signer, []).append(signed)
+        self._by_id, self._parents, signers = {}, {}, [self.founding.public]
+        while signers:
+            for signed in filter(self._is_valid, by_signer.get(signers.pop(), ())):
+                self._by_id[signed.id] = signed
+                if isinstance(signed.statement, Rotation) and not self.knows(new := signed.statement.root.public):
+                    self._parents[new] = (signed, signed.statement)
+                    signers.append(new)
+        for signed in statements:
+            if isinstance(signed.statement, Revocation) and signed.id not in self._by_id:
+                self._removed_revocations[signed.id] = signed
         self._digest = self._expulsions = self._operators = None
-        return is_new
+
+    def _next_pins(self) -> list[Pin]:
+        """Return the complete retirements of the CAs that succeed the pinned one."""
+        by_signer: dict[bytes, list[Retirement]] = {}
+        pinned = self.founding.public if self.pin is None else self.pin.root
+        for signed in self._by_id.values():
+            if isinstance(signed.statement, Retirement) and pinned in self._lineage(signed.signer)[:-1]:
+                by_signer.setdefault(signed.signer, []).append(signed.statement)
+        return [
+            Pin(
+                root,
+                frozenset(id for each in parts for id in each.kept),
+                frozenset(node for each in parts for node in each.members),
+                frozenset(node for each in parts for node in each.key_holders),
+            )
+            for root, parts in by_signer.items()
+            if len({each.part for each in parts}) == max(each.parts for each in parts)
+        ]
+
+    def _is_valid(self, signed: Signed) -> bool:
+        return self.may_sign(signed.signer) or (self.pin is not None and signed.id in self.pin.kept)
 
     def ready(self) -> list[bytes]:
         """Remove and return the held-back statements whose signing CA has since become known."""
@@ -119,17 +193,18 @@ class Ledger:
         return tuple(sorted(self._by_id))
 
     def without(self, ids: Iterable[bytes]) -> list[bytes]:
-        """Return all encoded statements except those whose id is in ``ids``."""
+        """Return all encoded statements except those whose id is in ``ids``, each after the rotation to its CA."""
         known = set(ids)
-        return [signed.raw for id, signed in sorted(self._by_id.items()) if id not in known]
+        return [signed.raw for id, signed in self._by_id.items() if id not in known]
 
     @property
     def raws(self) -> list[bytes]:
         return self.without(())
 
-    def items(self) -> list[tuple[bytes, bytes]]:
-        """Return the id and the encoded bytes of every statement."""
-        return [(id, signed.raw) for id, signed in sorted(self._by_id.items())]
+    @property
+    def stored(self) -> Mapping[bytes, Signed]:
+        """What belongs on disk, by id: all statements, and the revocations that a retirement has removed."""
+        return self._by_id | self._removed_revocations
 
     # Queries
 
@@ -137,6 +212,16 @@ class Ledger:
     def present(self) -> Root:
         """The current root CA, which signs new certificates and statements."""
         return self._roots()[min(self._roots(), key=lambda public: (-len(self._lineage(public)), public))]
+
+    def may_sign(self, public: bytes) -> bool:
+        """Whether ``public`` is the key of a root CA of this cluster that is not retired."""
+        return self.knows(public) and (self.pin is None or self.pin.root in self._lineage(public))
+
+    def has_room_for(self, statement: Statement, count: int = 1) -> bool:
+        """Whether this node may sign ``count`` statements of this kind; see ``GRANTS_UNTIL``."""
+        limit = STATEMENTS_MAX if isinstance(statement, Rotation) else REMOVALS_UNTIL
+        is_grant = isinstance(statement, OperatorAdmission | ClusterGrant)
+        return len(self._by_id) + count <= (GRANTS_UNTIL if is_grant else limit)
 
     def trusted(self, wall_s: float) -> tuple[Root, ...]:
         """Return the root CAs that are trusted at the Unix time ``wall_s``, with the current one first."""
@@ -158,11 +243,12 @@ class Ledger:
         found = self._parents.get(public)
         return b"" if found is None else found[0].signer
 
-    def entitling_roots(self) -> tuple[bytes, ...]:
-        """Return the previous CAs whose private key entitles a node to receive the current CA key, newest first.
+    def entitling_roots(self, node: NodeId) -> tuple[bytes, ...]:
+        """Return the previous CAs whose private key entitles ``node`` to receive the current CA key, newest first.
 
         A node that was down during several rotations has an older key, which also counts. It does not count if a later
-        previous CA was introduced by an urgent rotation, because the older key may then be stolen.
+        previous CA was introduced by an urgent rotation, because the older key may then be stolen. A retired key
+        counts only for the key holders that the retirement lists.
         """
         line = self._lineage(self.present.public)
         oldest = len(line) - 2
@@ -170,6 +256,8 @@ class Ledger:
             oldest -= 1
         others = {public: self._lineage(public) for public in self._roots() if public != line[-1]}
         known = [public for public, other in others.items() if oldest >= 0 and line[oldest] in other]
+        if self.pin is not None and node not in self.pin.key_holders:
+            known = [public for public in known if self.may_sign(public)]
         return tuple(sorted(known, key=lambda public: (-len(others[public]), public)))
 
     @property
@@ -187,12 +275,26 @@ class Ledger:
         """The admissions and grants of each key that are not revoked. They may have expired."""
         if self._operators is None:
             statements = [signed.statement for _, signed in sorted(self._by_id.items())]
-            revoked = {id for each in statements if isinstance(each, Revocation) for id in each.grants}
+            revoked = _revoked(self.stored.values())
             self._operators = {}
             for each in dict.fromkeys(statements):
                 if isinstance(each, OperatorAdmission | ClusterGrant) and grant_id(each) not in revoked:
                     self._operators.setdefault(each.operator, []).append(each)
         return self._operators
+
+    def revocations_to_repeat(self) -> list[Revocation]:
+        """Return the removed revocations that other nodes need, because they name a grant that is valid there."""
+        if not self._removed_revocations:
+            return []
+        statements = (signed.statement for signed in self._by_id.values())
+        valid = {grant_id(each) for each in statements if isinstance(each, OperatorAdmission | ClusterGrant)}
+        valid -= _revoked(self._by_id.values())
+        needed = []
+        for signed in self._removed_revocations.values():
+            if isinstance(signed.statement, Revocation) and valid.intersection(signed.statement.grants):
+                valid -= set(signed.statement.grants)
+                needed.append(signed.statement)
+        return needed
 
     def proof_of_expulsion(self, node: NodeId) -> list[bytes]:
         """Return the signed statements that prove to ``node`` that it was expelled, or none if it was not.
@@ -239,5 +341,10 @@ class Ledger:
         """Return the Unix time until which the previous root CA ``public`` is trusted."""
         line, other = self._lineage(self.present.public), self._lineage(public)
         shared = sum(mine == theirs for mine, theirs in zip(line, other, strict=False))
-        rotation = self._parents[line[shared]][1]
-        return rotation.until_s
+        first, *later = (self._parents[new][1] for new in line[shared:])
+        return min([first.until_s, *(rotation.until_s for rotation in later if rotation.is_urgent)])
+
+
+def _revoked(statements: Iterable[Signed]) -> set[bytes]:
+    """Return the IDs of the grants that ``statements`` revoke."""
+    return {id for signed in statements if isinstance(signed.statement, Revocation) for id in signed.statement.grants}

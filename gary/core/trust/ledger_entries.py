@@ -4,13 +4,14 @@ A root CA signs each statement, and every node verifies it. A statement is msgpa
 and stored with the signing CA's public key and the signature, which also covers the cluster id.
 
 A newer Gary may add kinds or fields. If the signature is valid, such a statement is stored and forwarded like any
-other, so that ledgers stay equal, but has no effect here. Gary 0.1 rejects it, so it must not be created before every
-node supports the format that introduces it.
+other, so that ledgers stay equal, but has no effect here. Gary 0.1 rejects it, and then keeps comparing its ledger
+with those of its peers.
 """
 
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -24,6 +25,8 @@ from gary.roles import Role
 ID_SIZE_BYTES = 16
 CERTIFICATE_LENGTH_MAX = 4096
 STATEMENT_SIZE_BYTES_MAX = 16 * 1024
+RETIREMENT_IDS_MAX = 400
+"""How many statement and node IDs fit in one part of a retirement."""
 _PURPOSE = b"gary statement 1\0"
 _UNREADABLE = (ValueError, TypeError, LookupError, OverflowError, RecursionError, msgpack.UnpackException)
 """The exceptions that decoding an invalid statement can raise."""
@@ -111,7 +114,22 @@ class Revocation:
     at_s: int
 
 
-Statement = Rotation | Expulsion | OperatorAdmission | ClusterGrant | Revocation
+@dataclass(frozen=True, slots=True)
+class Retirement:
+    """A statement by a new CA that from now on only it and its successors may sign. It is one of ``parts``.
+
+    ``kept``: the IDs of the earlier statements that stay valid. ``members``: the nodes of the cluster at that time.
+    ``key_holders``: those of them that may exchange a retired CA key for the new one.
+    """
+
+    part: int
+    parts: int
+    kept: tuple[bytes, ...]
+    members: tuple[NodeId, ...]
+    key_holders: tuple[NodeId, ...]
+
+
+Statement = Rotation | Expulsion | OperatorAdmission | ClusterGrant | Revocation | Retirement
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,6 +152,15 @@ def root_name(public: bytes) -> str:
 def grant_id(statement: OperatorAdmission | ClusterGrant) -> bytes:
     """Return the ID by which a revocation names a grant. It stays the same if another CA signs the grant again."""
     return hashlib.sha256(msgpack.packb(_fields(statement))).digest()[:ID_SIZE_BYTES]
+
+
+def retirement(kept: Sequence[bytes], members: Sequence[NodeId], key_holders: Sequence[NodeId]) -> list[Retirement]:
+    """Return a retirement in as many parts as the size limit of a statement requires."""
+    parts = (len(kept) + len(members) + len(key_holders)) // RETIREMENT_IDS_MAX + 1
+    return [
+        Retirement(part, parts, tuple(kept[part::parts]), tuple(members[part::parts]), tuple(key_holders[part::parts]))
+        for part in range(parts)
+    ]
 
 
 def sign(statement: Statement, root: KeyPair, cluster: bytes) -> Signed:
@@ -173,6 +200,8 @@ def _fields(statement: Statement) -> list[Any]:
             return ["grant", operator, watchword, role.value, expires_s, by, at_s, nonce]
         case Revocation(operator, grants, by, at_s):
             return ["revocation", operator, grants, by, at_s]
+        case Retirement(part, parts, kept, members, key_holders):
+            return ["retirement", part, parts, kept, members, key_holders]
 
 
 def _statement(body: bytes) -> Statement | None:
@@ -199,6 +228,9 @@ def _known(fields: Any) -> Statement | None:
         case ["revocation", operator, [*grants], by, at_s]:
             ids = tuple(_sized(id, ID_SIZE_BYTES) for id in grants)
             return Revocation(_sized(operator, PUBLIC_SIZE_BYTES), ids, _node(by), _time(at_s))
+        case ["retirement", int(part), int(parts), [*kept], [*members], [*key_holders]] if 0 <= part < parts:
+            ids = tuple(_sized(id, ID_SIZE_BYTES) for id in kept)
+            return Retirement(part, parts, ids, tuple(map(_node, members)), tuple(map(_node, key_holders)))
     return None
 
 

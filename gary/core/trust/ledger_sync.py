@@ -7,13 +7,14 @@ what they missed, for example during a partition. While all hashes are equal, no
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from gary.core.messages import CompareLedger, LedgerStatements
 from gary.core.trust.callbacks import OnDone
 from gary.core.trust.ledger_entries import BadStatement, Signed, Statement
 from gary.core.trust.node_interface import TrustNode
 from gary.core.trust.rate_limit import RateLimit
+from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
 
 SETTLED_S = 2.0
@@ -22,6 +23,18 @@ COMPARE_AGAIN_S = 2.0
 ANSWER_AGAIN_S = 1.0
 """A peer that compares more often is ignored, because its request is small and the response may be large."""
 STATEMENTS_PER_MESSAGE = 256
+
+
+def require_room(here: TrustNode, statement: Statement, count: int = 1) -> None:
+    """Raise ``CommandError`` unless the ledger has room for ``count`` statements of this kind."""
+    ledger = here.standing.ledger
+    if not ledger.has_room_for(statement, count):
+        message = (
+            f"cannot add to the cluster's trust ledger: it has {len(ledger.ids)} entries, and any room that is left is "
+            "reserved for taking access back"
+        )
+        hint = "entries cannot be removed; grant access per application, or move the applications to a new cluster"
+        raise CommandError(ErrorCode.REFUSED, message, hint)
 
 
 class LedgerSync:
@@ -36,8 +49,9 @@ class LedgerSync:
     # Single statements
 
     def state(self, statement: Statement, done: OnDone) -> None:
-        """Sign a statement with the cluster's CA key and publish it to all nodes."""
-        self.publish(self._node.standing.sign(statement), done)
+        """Sign a statement with the cluster's CA key and publish it. Raises ``CommandError`` if there is no room."""
+        require_room(self._node, statement)
+        self.publish([self._node.standing.sign(statement)], done)
 
     def heard(self, raw: bytes) -> None:
         """Handle a ledger statement from a peer: store and forward it if it is new, or drop it if it is invalid."""
@@ -49,27 +63,37 @@ class LedgerSync:
             self._node.counters["statements_refused"] += 1
             return
         if signed is not None:
-            self.publish(signed, lambda: None)
+            self.publish([signed], lambda: None)
 
-    def publish(self, signed: Signed, done: OnDone) -> None:
-        """Save a signed statement to disk, broadcast it to the cluster, then call ``done``.
+    def publish(self, statements: Sequence[Signed], done: OnDone) -> None:
+        """Save signed statements to disk in one write, broadcast them to the cluster, then call ``done``.
 
-        Until it is on disk, the statement has no effect and is not revealed to peers (rule 3).
+        Until it is on disk, a statement has no effect and is not revealed to peers (rule 3).
         """
         here, standing = self._node, self._node.standing
         cluster = standing.ledger.cluster
 
         def durable(at: float) -> None:
-            if standing.take(signed, cluster):
-                self._compare_at = max(self._compare_at, here.clock.now + SETTLED_S)
-                here.outbox.broadcast(signed.id.hex(), signed.raw)
-                self._accepted(signed)
-                here.announce_trust_state()
+            for signed in statements:
+                if standing.take(signed, cluster):
+                    self._compare_at = max(self._compare_at, here.clock.now + SETTLED_S)
+                    here.outbox.broadcast(signed.id.hex(), signed.raw)
+                    self._accepted(signed)
+                    here.announce_trust_state()
+            if invalid := standing.drop_invalid():
+                here.persist(invalid)
             done()
             for raw in standing.ledger.ready():
                 self.heard(raw)
 
-        here.persist([standing.save_statement(signed)], durable)
+        here.persist([standing.save_statement(signed) for signed in statements], durable)
+
+    def repeat_revocations(self) -> None:
+        """Sign the revocations again that only this node obeys since a retirement, if it has the CA key."""
+        standing = self._node.standing
+        if standing.vouches and not standing.is_moving:
+            for revocation in standing.ledger.revocations_to_repeat():
+                self.heard(standing.sign(revocation).raw)
 
     # Comparing ledgers
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 
 from gary.core.certificate_requests import Certified, Certify
+from gary.core.trust.ca_rotation import URGENT_OVERLAP_S
 from gary.core.trust.invitations import ClusterInvitation
 from gary.core.trust.join_request import Approval, Decision, JoinRequest, Rejection
 from gary.core.trust.keys import seal
@@ -30,11 +31,15 @@ class Registrar:
         self._node = here
         self._logged_refusals = RateLimit(LOG_INTERVAL_S)
         self._request_limit = RateLimit(ASKED_AGAIN_S)
-        self._members_before: Collection[NodeId] | None = None
+        self._members_before: Collection[NodeId] = ()
+        self._restricted_until_s = 0.0
 
-    def restrict_to_members(self, members: Collection[NodeId]) -> None:
-        """Issue certificates without an invitation only to ``members`` from now on, as the old CA key was stolen."""
-        self._members_before = frozenset(members)
+    def restrict_to_members(self, members: Collection[NodeId], until_s: float) -> None:
+        """Renew only the certificates of ``members``, because a stolen CA is trusted until the Unix time ``until_s``.
+
+        The restriction lasts a little longer, until the connections that rely on that CA are closed.
+        """
+        self._members_before, self._restricted_until_s = frozenset(members), until_s + URGENT_OVERLAP_S
 
     def handle_join_request(self, id: str, request: JoinRequest, reply: Callable[[Decision], None]) -> None:
         """Handle a join request from a new node that holds the invitation ``id``."""
@@ -90,12 +95,12 @@ class Registrar:
             )
             reply(Rejection(reason))
             return
-        had_vouched = request.holds_ca_key_of(here.standing.ledger.entitling_roots())
+        had_vouched = request.holds_ca_key_of(here.standing.ledger.entitling_roots(member))
         self._certify(request, reply, gives_secret=request.vouches and had_vouched)
 
     def _member_rejection_reason(self, member: NodeId, request: JoinRequest) -> str:
         """Return why the cluster node ``member`` cannot get a new certificate, or an empty string if it can."""
-        if self._members_before is not None and member not in self._members_before:
+        if self._node.clock.wall_s() < self._restricted_until_s and member not in self._members_before:
             return "the old CA key was reported stolen, and the requesting node was not in the cluster before then"
         return (
             "the certificate request names a different node than its sender"

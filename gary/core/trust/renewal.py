@@ -14,6 +14,7 @@ from __future__ import annotations
 from gary.core.certificate_requests import Certified, Certify, Examine, Keys, MakeKeys
 from gary.core.io_requests import InstallCredentials
 from gary.core.messages import CertificateExchange
+from gary.core.trust.callbacks import OnDone
 from gary.core.trust.join_request import Approval, Decision, Rejection, create_join_request, encode
 from gary.core.trust.ledger_entries import BadStatement
 from gary.core.trust.node_interface import TrustNode
@@ -36,8 +37,11 @@ NO_GUEST = bytes(31) + b"\1"
 
 
 class Renewal:
-    def __init__(self, here: TrustNode) -> None:
+    """The renewal of this node's certificate. ``checked()`` is called when the node may have got a CA key."""
+
+    def __init__(self, here: TrustNode, checked: OnDone) -> None:
         self._node = here
+        self._checked = checked
         self._installed: Credentials | None = None
         self._deadline = 0
         self._keys: Keys | None = None
@@ -85,6 +89,7 @@ class Renewal:
         self._schedule_check(RETRY_S if is_out_of_date else min([CHECK_S, *(delay_s + 0.1 for delay_s in due)]))
         if is_out_of_date:
             self._renew()
+        self._checked()
 
     @property
     def _lacks_secret(self) -> bool:

@@ -27,9 +27,9 @@ from gary.core.stored_records import (
     unpack,
 )
 from gary.core.trust.join_request import Approval
-from gary.core.trust.keys import BadSeal, KeyPair
+from gary.core.trust.keys import BadSeal, KeyPair, node_id_of
 from gary.core.trust.ledger import Ledger
-from gary.core.trust.ledger_entries import BadStatement, Root, Signed, Statement, root_name, sign
+from gary.core.trust.ledger_entries import BadStatement, Root, Signed, Statement, read, root_name, sign
 from gary.errors import GaryError
 from gary.identity import NodeId
 from gary.storage.base import Write
@@ -112,11 +112,14 @@ class TrustState:
         self.ledger = Ledger(cluster, founding)
         self._unwritten: set[bytes] = set()
         self._unreadable: list[bytes] = []
+        statements = []
         for id, raw in read_statements(records):
             try:
-                self.ledger.hear(raw)
+                statements.append(read(raw, cluster))
             except BadStatement:
                 self._unreadable.append(id)
+        self.ledger.merge(statements, self.tls.issuer)
+        self._written = {signed.id for signed in statements}
 
     # Queries
 
@@ -140,7 +143,8 @@ class TrustState:
     @property
     def previous_ca_key(self) -> RootSecret | None:
         """The key of a previous CA with which this node can prove that it is entitled to the current CA key, if any."""
-        return next((self._secrets[root] for root in self.ledger.entitling_roots() if root in self._secrets), None)
+        roots = self.ledger.entitling_roots(node_id_of(self._key.public))
+        return next((self._secrets[root] for root in roots if root in self._secrets), None)
 
     @property
     def lacks_secret(self) -> bool:
@@ -172,6 +176,12 @@ class TrustState:
         unreadable, self._unreadable = self._unreadable, []
         return [drop_statement(id) for id in unreadable]
 
+    def drop_invalid(self) -> list[Write]:
+        """Return the disk writes that delete the statements that the ledger has removed."""
+        invalid = self._written - self.ledger.stored.keys()
+        self._written -= invalid
+        return [drop_statement(id) for id in sorted(invalid)]
+
     def sign(self, statement: Statement) -> Signed:
         """Sign ``statement`` with the current CA key, which this node must hold."""
         secret = self.current_ca_key
@@ -191,6 +201,7 @@ class TrustState:
     def take(self, signed: Signed, cluster: bytes) -> bool:
         """Add a saved statement to the ledger, unless this node has left ``cluster``. Return whether it was new."""
         self._unwritten.discard(signed.id)
+        self._written.add(signed.id)
         return cluster == self.ledger.cluster and self.ledger.take(signed)
 
     def store_ca_key(self, root: bytes, secret: RootSecret) -> list[Write]:
@@ -217,9 +228,10 @@ class TrustState:
         """Adopt the certificate and ledger of the cluster that admitted this node, which may be its current cluster.
 
         ``tls_key`` is the certified key. Returns the disk writes. If the approval is inconsistent, raises
-        ``BadStatement`` and changes nothing.
+        ``BadStatement`` and changes nothing. The retirement in ``approval`` wins over a rival that this node has.
         """
-        ledger = Ledger(approval.cluster, approval.founding, approval.statements)
+        ledger = Ledger(approval.cluster, approval.founding)
+        ledger.merge([read(raw, approval.cluster) for raw in approval.statements], approval.issuer)
         is_known = approval.issuer in {root.public for root in ledger.trusted(0.0)}
         secret = self._decrypt_ca_key(approval)
         if not is_known:
@@ -227,11 +239,11 @@ class TrustState:
         tls = Tls(tls_key, approval.certificate, approval.issuer, int(wall_s))
         is_same = (ledger.cluster, ledger.founding) == (self.ledger.cluster, self.ledger.founding)
         writes = [] if is_same else self._forget()
-        for raw in self.ledger.raws if is_same else ():
-            ledger.hear(raw)
+        ledger.merge(self.ledger.stored.values() if is_same else ())
         self.ledger, self._is_moving = ledger, True
         writes += [put_root(ledger.founding.public, ledger.founding.certificate), self.set_tls(tls)]
-        writes += [put_statement(id, raw) for id, raw in ledger.items()]
+        writes += [*self.drop_invalid(), *(put_statement(id, signed.raw) for id, signed in ledger.stored.items())]
+        self._written = set(ledger.stored)
         if secret is not None:
             writes += self.store_ca_key(approval.issuer, secret)
         return writes
@@ -260,5 +272,5 @@ class TrustState:
     def _forget(self) -> list[Write]:
         """Forget all CA keys, and return the disk writes that delete them and the ledger's statements."""
         secrets, self._secrets = self._secrets, {}
-        statements = sorted({*self.ledger.ids, *self._unwritten})
+        statements, self._written = sorted(self._written | self._unwritten), set()
         return [*map(drop_root_secret, sorted(secrets)), *map(drop_statement, statements)]

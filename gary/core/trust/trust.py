@@ -25,6 +25,7 @@ from gary.core.trust.join_request import (
     open_answer,
     seal_answer,
 )
+from gary.core.trust.ledger import Pin
 from gary.core.trust.ledger_entries import Expulsion, OperatorAdmission, Rotation, Signed
 from gary.core.trust.ledger_sync import LedgerSync
 from gary.core.trust.node_interface import TrustNode
@@ -52,12 +53,13 @@ class Trust:
     def __init__(self, here: TrustNode) -> None:
         self._node = here
         self.registrar = Registrar(here)
-        self.renewal = Renewal(here)
         self.ledger_sync = LedgerSync(here, self._accepted)
+        self.renewal = Renewal(here, self.ledger_sync.repeat_revocations)
         self.ca_rotation = CaRotation(here, self.ledger_sync.publish)
         self._warnings = RateLimit(TELL_AGAIN_S)
         self._refused_at = float("-inf")
         self._is_watching_clock = False
+        self._pin: Pin | None = None
 
     def start(self) -> None:
         here = self._node
@@ -71,6 +73,7 @@ class Trust:
                 "them again"
             )
             here.events.tell("storage", message)
+        self._follow_pin()
         self.renewal.start()
 
     # Messages
@@ -239,6 +242,7 @@ class Trust:
 
         def durable(at: float) -> None:
             here.standing.joined()
+            self._follow_pin()
             here.announce_trust_state()
             for node in here.standing.ledger.expulsions:
                 here.remove_expelled(node)
@@ -252,6 +256,8 @@ class Trust:
     # Reacting to new ledger statements
 
     def _accepted(self, signed: Signed) -> None:
+        self._follow_pin()
+        self.ledger_sync.repeat_revocations()
         match signed.statement:
             case Expulsion() as expulsion:
                 self._expulsion(signed, expulsion)
@@ -262,9 +268,25 @@ class Trust:
                     "trust", f"the operator with the key {operator.hex()[:8]} may now run cluster-wide commands"
                 )
 
+    def _follow_pin(self) -> None:
+        """Act on a retirement that is new to this agent. It may have removed the current CA, grants and expulsions."""
+        here, ledger = self._node, self._node.standing.ledger
+        if ledger.pin is None or ledger.pin == self._pin:
+            return
+        self._pin = ledger.pin
+        if (rotation := ledger.rotation(ledger.pin.root)) is not None:
+            self.registrar.restrict_to_members(ledger.pin.members, rotation.until_s)
+        self.renewal.root_changed(is_urgent=True)
+        if blocked := sorted(map(here.cluster.display_name, here.cluster.expelled - ledger.expulsions.keys())):
+            message = (
+                f"the expulsion of {', '.join(blocked)} no longer counts, because a retired CA key signed it; expel "
+                "again if you meant it, or restart this node's agent to reconnect"
+            )
+            here.events.tell("trust", message)
+
     def _rotation(self, rotation: Rotation) -> None:
         if rotation.is_urgent:
-            self.registrar.restrict_to_members(self._node.known_members())
+            self.registrar.restrict_to_members(self._node.known_members(), rotation.until_s)
         self._node.events.tell("trust", "the cluster's root CA was rotated")
         self.renewal.root_changed(is_urgent=rotation.is_urgent)
 

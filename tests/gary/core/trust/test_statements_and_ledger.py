@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import random
 
 import msgpack
@@ -16,10 +17,13 @@ from gary.core.trust.ledger_entries import (
     BadStatement,
     Expulsion,
     OperatorAdmission,
+    Revocation,
     Root,
     Rotation,
     Statement,
+    grant_id,
     read,
+    retirement,
     sign,
 )
 from tests.gary.facts import A, B, C
@@ -105,7 +109,7 @@ def test_a_statement_from_a_later_version_is_stored_and_forwarded_but_has_no_eff
     [missing] = built.without(other.ids)
     other.hear(missing)
     assert built.digest == other.digest
-    assert (built.present, built.operators, set(built.expulsions)) == (FOUNDING, frozenset(), {A})
+    assert (built.present, built.operators, set(built.expulsions)) == (FOUNDING, {}, {A})
     assert len(built.expulsions[A]) == 1
 
 
@@ -191,22 +195,22 @@ def test_a_new_statement_has_no_effect_until_it_is_taken_into_the_ledger() -> No
 
 
 def test_holders_of_earlier_ca_keys_are_entitled_to_the_new_key_until_an_urgent_rotation() -> None:
-    assert ledger().entitling_roots() == ()
+    assert ledger().entitling_roots(A) == ()
     one, two = signed(rotation(KEYS[1])), signed(rotation(KEYS[2]), KEYS[1])
     built = ledger(one, two)
-    assert built.entitling_roots() == (KEYS[1].public, KEYS[0].public)
+    assert built.entitling_roots(A) == (KEYS[1].public, KEYS[0].public)
     built.hear(signed(rotation(KEYS[3], is_urgent=True), KEYS[2]))
-    assert built.entitling_roots() == (KEYS[2].public, KEYS[1].public, KEYS[0].public)
+    assert built.entitling_roots(A) == (KEYS[2].public, KEYS[1].public, KEYS[0].public)
     built.hear(signed(rotation(KEYS[4]), KEYS[3]))
-    assert built.entitling_roots() == (KEYS[3].public,)
+    assert built.entitling_roots(A) == (KEYS[3].public,)
 
 
 def test_a_losing_root_is_entitled_to_the_next_ca_key_like_the_winner() -> None:
     winner, loser = sorted(KEYS[1:3], key=lambda key: key.public)
     built = ledger(signed(rotation(winner)), signed(rotation(loser)))
-    assert built.entitling_roots() == (loser.public, KEYS[0].public)
+    assert built.entitling_roots(A) == (loser.public, KEYS[0].public)
     built.hear(signed(rotation(KEYS[3]), winner))
-    assert set(built.entitling_roots()) == {winner.public, loser.public, KEYS[0].public}
+    assert set(built.entitling_roots(A)) == {winner.public, loser.public, KEYS[0].public}
 
 
 def test_a_rotation_to_an_earlier_root_of_the_chain_changes_nothing() -> None:
@@ -286,3 +290,62 @@ def test_two_ledgers_that_exchange_what_the_other_lacks_are_equal(first: list[by
         other.hear(raw)
     assert one.digest == other.digest
     assert not one.without(other.ids)
+
+
+def recovery(old: KeyPair, new: KeyPair, *kept: bytes) -> list[bytes]:
+    """Return the statements of an urgent rotation from ``old`` to ``new`` on a node that has ``kept``."""
+    rotated = signed(rotation(new, is_urgent=True), old)
+    ids = [read(raw, CLUSTER).id for raw in (*kept, rotated)]
+    return [rotated, *(signed(part, new) for part in retirement(ids, [A, B], [A]))]
+
+
+@given(st.randoms(use_true_random=False))
+def test_in_any_order_only_what_the_last_retirement_keeps_counts(rng: random.Random) -> None:
+    honest = [signed(EXPULSION)]
+    honest += recovery(KEYS[0], KEYS[1], *honest)
+    honest += recovery(KEYS[1], KEYS[2], *honest)
+    forged = [signed(Expulsion(B, "b", C, b"", 1)), signed(OperatorAdmission(KEYS[5].public, A, 1), KEYS[1])]
+    forged += [signed(rotation(KEYS[3]), KEYS[1]), signed(rotation(KEYS[4]), KEYS[3])]
+    raws, built = rng.sample(honest + forged, len(honest + forged)), ledger()
+    for raw in raws * 2:
+        with contextlib.suppress(BadStatement):
+            built.hear(raw)
+    for each in (built, Ledger(CLUSTER, FOUNDING, raws)):
+        assert (each.present.public, set(each.expulsions), each.operators) == (KEYS[2].public, {A}, {})
+        assert sorted(each.raws) == sorted(honest)
+
+
+def test_of_two_rival_retirements_the_first_wins_or_on_loading_the_one_of_the_own_certificate() -> None:
+    for first, second in (KEYS[1:3], KEYS[2:0:-1]):
+        built = ledger(*recovery(KEYS[0], first))
+        with pytest.raises(BadStatement, match="retired"):
+            built.hear(recovery(KEYS[0], second)[0])
+        loaded = ledger()
+        both = recovery(KEYS[0], second) + recovery(KEYS[0], first)
+        loaded.merge([read(raw, CLUSTER) for raw in both], first.public)
+        assert built.present.public == loaded.present.public == first.public
+
+
+def test_a_retirement_takes_effect_with_its_last_part_and_each_part_fits_in_a_statement() -> None:
+    nodes = [f"{number:032x}" for number in range(2000)]
+    rotated = sign(rotation(KEYS[1]), KEYS[0], CLUSTER)
+    *parts, last = (signed(part, KEYS[1]) for part in retirement([rotated.id], nodes, nodes))
+    built = ledger(signed(EXPULSION), rotated.raw, *parts)
+    assert set(built.expulsions) == {A}
+    built.hear(last)
+    assert not built.expulsions
+
+
+def test_a_removed_revocation_still_counts_after_a_restart() -> None:
+    admission = OperatorAdmission(KEYS[4].public, A, 5)
+    revocation = Revocation(KEYS[4].public, (grant_id(admission),), A, 6)
+    built = ledger(signed(admission), signed(revocation), *recovery(KEYS[0], KEYS[1], signed(admission)))
+    again = Ledger(CLUSTER, FOUNDING, [each.raw for each in built.stored.values()])
+    assert (again.operators, again.revocations_to_repeat()) == ({}, [revocation])
+    again.hear(signed(revocation, KEYS[1]))
+    assert again.revocations_to_repeat() == []
+
+
+def test_any_number_of_statements_may_be_stored_before_the_rotation_to_their_signer() -> None:
+    raws = [signed(Expulsion(A, "a", B, b"", number), KEYS[1]) for number in range(UNSUPPORTED_MAX * 2)]
+    assert len(Ledger(CLUSTER, FOUNDING, [*raws, signed(rotation(KEYS[1]))]).ids) == len(raws) + 1
