@@ -63,9 +63,10 @@ class Ledger:
     """The signed statements that define which CAs, nodes and operators a cluster trusts.
 
     ``cluster`` is the cluster id, ``founding`` its first root CA, and ``known`` the encoded statements to start with.
+    For ``issuer``, see ``merge``. Raises ``BadStatement``.
     """
 
-    def __init__(self, cluster: bytes, founding: Root, known: Iterable[bytes] = ()) -> None:
+    def __init__(self, cluster: bytes, founding: Root, known: Iterable[bytes] = (), issuer: bytes = b"") -> None:
         self.cluster = cluster
         self.founding = founding
         self.pin: Pin | None = None
@@ -76,7 +77,7 @@ class Ledger:
         self._digest: int | None = 0
         self._expulsions: dict[NodeId, list[Expulsion]] | None = None
         self._operators: dict[bytes, list[OperatorAdmission | ClusterGrant]] | None = None
-        self.merge([read(raw, cluster) for raw in known])
+        self.merge([read(raw, cluster) for raw in known], issuer)
 
     # Adding statements
 
@@ -167,15 +168,6 @@ class Ledger:
             del self._held_back[signed.id]
         return [signed.raw for signed in ready]
 
-    def hear(self, raw: bytes) -> None:
-        """Verify and add a statement, and any that were held back until it arrived. Raises ``BadStatement``."""
-        pending = [raw]
-        while pending:
-            signed = self.news(pending.pop())
-            if signed is not None:
-                self.take(signed)
-                pending += self.ready()
-
     # Comparing
 
     @property
@@ -198,8 +190,8 @@ class Ledger:
         return [signed.raw for id, signed in self._by_id.items() if id not in known]
 
     @property
-    def raws(self) -> list[bytes]:
-        return self.without(())
+    def statements(self) -> list[Signed]:
+        return list(self._by_id.values())
 
     @property
     def stored(self) -> Mapping[bytes, Signed]:

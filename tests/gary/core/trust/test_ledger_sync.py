@@ -26,4 +26,4 @@ def test_a_statement_from_a_later_version_is_saved_on_every_node() -> None:
     for host in cluster.hosts:
         cluster.restart(host)  # The restart shows that the statement is on disk.
         assert host.agent is not None
-        assert host.agent.standing.ledger.raws == [statement.raw]
+        assert host.agent.standing.ledger.statements == [statement]

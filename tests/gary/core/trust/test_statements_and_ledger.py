@@ -41,10 +41,18 @@ def signed(statement: Statement, by: KeyPair = KEYS[0], cluster: bytes = CLUSTER
     return sign(statement, by, cluster).raw
 
 
+def hear(built: Ledger, raw: bytes) -> None:
+    """Add a statement as a node does, and then those that were held back until it arrived."""
+    if (news := built.news(raw)) is not None:
+        built.take(news)
+        for ready in built.ready():
+            hear(built, ready)
+
+
 def ledger(*raws: bytes) -> Ledger:
     built = Ledger(CLUSTER, FOUNDING)
     for raw in raws:
-        built.hear(raw)
+        hear(built, raw)
     return built
 
 
@@ -107,7 +115,7 @@ def test_a_statement_from_a_later_version_is_stored_and_forwarded_but_has_no_eff
     built = ledger(signed(EXPULSION), raw)
     assert built.digest != other.digest
     [missing] = built.without(other.ids)
-    other.hear(missing)
+    hear(other, missing)
     assert built.digest == other.digest
     assert (built.present, built.operators, set(built.expulsions)) == (FOUNDING, {}, {A})
     assert len(built.expulsions[A]) == 1
@@ -121,13 +129,13 @@ def test_a_statement_from_a_later_version_must_be_small_and_signed_by_a_root() -
         signed_by_later_version(["of the future", "x" * STATEMENT_SIZE_BYTES_MAX]),
     ):
         with pytest.raises(BadStatement):
-            built.hear(raw)
+            hear(built, raw)
 
 
 def test_a_full_ledger_rejects_further_statements() -> None:
     built = ledger(*(signed_by_later_version(["of the future", number]) for number in range(STATEMENTS_MAX)))
     with pytest.raises(BadStatement, match="full"):
-        built.hear(signed_by_later_version(["of the future", STATEMENTS_MAX]))
+        hear(built, signed_by_later_version(["of the future", STATEMENTS_MAX]))
 
 
 def test_a_statement_not_signed_by_a_root_is_ignored() -> None:
@@ -138,7 +146,7 @@ def test_a_statement_not_signed_by_a_root_is_ignored() -> None:
 
 def test_unknown_signers_cannot_fill_the_ledger() -> None:
     built = ledger(*(signed(Expulsion(A, f"{n}", B, b"", n), KEYS[3]) for n in range(UNSUPPORTED_MAX * 3)))
-    built.hear(signed(EXPULSION))
+    hear(built, signed(EXPULSION))
     assert set(built.expulsions) == {A}
 
 
@@ -199,9 +207,9 @@ def test_holders_of_earlier_ca_keys_are_entitled_to_the_new_key_until_an_urgent_
     one, two = signed(rotation(KEYS[1])), signed(rotation(KEYS[2]), KEYS[1])
     built = ledger(one, two)
     assert built.entitling_roots(A) == (KEYS[1].public, KEYS[0].public)
-    built.hear(signed(rotation(KEYS[3], is_urgent=True), KEYS[2]))
+    hear(built, signed(rotation(KEYS[3], is_urgent=True), KEYS[2]))
     assert built.entitling_roots(A) == (KEYS[2].public, KEYS[1].public, KEYS[0].public)
-    built.hear(signed(rotation(KEYS[4]), KEYS[3]))
+    hear(built, signed(rotation(KEYS[4]), KEYS[3]))
     assert built.entitling_roots(A) == (KEYS[3].public,)
 
 
@@ -209,7 +217,7 @@ def test_a_losing_root_is_entitled_to_the_next_ca_key_like_the_winner() -> None:
     winner, loser = sorted(KEYS[1:3], key=lambda key: key.public)
     built = ledger(signed(rotation(winner)), signed(rotation(loser)))
     assert built.entitling_roots(A) == (loser.public, KEYS[0].public)
-    built.hear(signed(rotation(KEYS[3]), winner))
+    hear(built, signed(rotation(KEYS[3]), winner))
     assert set(built.entitling_roots(A)) == {winner.public, loser.public, KEYS[0].public}
 
 
@@ -276,7 +284,7 @@ def test_ledgers_agree_for_any_order_of_statements(raws: list[bytes], seed: int,
     assert one.expulsions == other.expulsions
     assert one.operators == other.operators
     assert one.present in one.trusted(float(at_s))
-    again = Ledger(CLUSTER, FOUNDING, random.Random(seed).sample(one.raws, len(one.raws)))
+    again = Ledger(CLUSTER, FOUNDING, random.Random(seed).sample(one.without(()), len(one.without(()))))
     assert again.digest == one.digest
 
 
@@ -285,9 +293,9 @@ def test_two_ledgers_that_exchange_what_the_other_lacks_are_equal(first: list[by
     one, other = ledger(*first), ledger(*second)
     for_one, for_other = other.without(one.ids), one.without(other.ids)
     for raw in for_one:
-        one.hear(raw)
+        hear(one, raw)
     for raw in for_other:
-        other.hear(raw)
+        hear(other, raw)
     assert one.digest == other.digest
     assert not one.without(other.ids)
 
@@ -309,17 +317,17 @@ def test_in_any_order_only_what_the_last_retirement_keeps_counts(rng: random.Ran
     raws, built = rng.sample(honest + forged, len(honest + forged)), ledger()
     for raw in raws * 2:
         with contextlib.suppress(BadStatement):
-            built.hear(raw)
+            hear(built, raw)
     for each in (built, Ledger(CLUSTER, FOUNDING, raws)):
         assert (each.present.public, set(each.expulsions), each.operators) == (KEYS[2].public, {A}, {})
-        assert sorted(each.raws) == sorted(honest)
+        assert sorted(each.without(())) == sorted(honest)
 
 
 def test_of_two_rival_retirements_the_first_wins_or_on_loading_the_one_of_the_own_certificate() -> None:
     for first, second in (KEYS[1:3], KEYS[2:0:-1]):
         built = ledger(*recovery(KEYS[0], first))
         with pytest.raises(BadStatement, match="retired"):
-            built.hear(recovery(KEYS[0], second)[0])
+            hear(built, recovery(KEYS[0], second)[0])
         loaded = ledger()
         both = recovery(KEYS[0], second) + recovery(KEYS[0], first)
         loaded.merge([read(raw, CLUSTER) for raw in both], first.public)
@@ -332,7 +340,7 @@ def test_a_retirement_takes_effect_with_its_last_part_and_each_part_fits_in_a_st
     *parts, last = (signed(part, KEYS[1]) for part in retirement([rotated.id], nodes, nodes))
     built = ledger(signed(EXPULSION), rotated.raw, *parts)
     assert set(built.expulsions) == {A}
-    built.hear(last)
+    hear(built, last)
     assert not built.expulsions
 
 
@@ -342,7 +350,7 @@ def test_a_removed_revocation_still_counts_after_a_restart() -> None:
     built = ledger(signed(admission), signed(revocation), *recovery(KEYS[0], KEYS[1], signed(admission)))
     again = Ledger(CLUSTER, FOUNDING, [each.raw for each in built.stored.values()])
     assert (again.operators, again.revocations_to_repeat()) == ({}, [revocation])
-    again.hear(signed(revocation, KEYS[1]))
+    hear(again, signed(revocation, KEYS[1]))
     assert again.revocations_to_repeat() == []
 
 
