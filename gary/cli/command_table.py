@@ -66,6 +66,7 @@ GROUPS = {
         "grant": "Give another user access to an application or the cluster.",
         "expel": "Remove a node from the cluster permanently.",
         "rotate": "Replace the root key of the cluster's certificate authority.",
+        "ca": "Back up or restore the key of the certificate authority.",
     },
     "Other commands": {
         "demo": "Run a five-node cluster on this machine and show a failover.",

@@ -68,6 +68,8 @@ OTHERS = {
     "exec shop/web -- true": 0,
     "cp shop/web:/absent /tmp": 4,
     "port-forward shop/absent :80": 4,
+    "ca export /absent/ca.key": 2,
+    "ca import /absent/ca.key": 2,
     "backup shop": 5,
     "backups shop": 5,
     "restore shop --dry-run": 5,

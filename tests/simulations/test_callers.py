@@ -26,7 +26,7 @@ _NODES = """
 PERMITTED = {
     "socket": f"""
         {_USERS} {_CLUSTER} doctor finish holders host_stats invitations invite join leave nodes plan_expulsion ps relay
-        remove_volume revoke trust upgrade version volumes
+        remove_volume revoke trust upgrade version volumes export_ca import_ca
     """,
     "operator": f"{_USERS} filtered_logs hello previous_logs staying summary",
     "cluster operator": _CLUSTER,
@@ -40,7 +40,7 @@ PERMITTED = {
         report resolve_run run run_backup snapshot_ticket start_run
     """,
 }
-AFTER_0_14 = {"check_addresses", "end_run", "lock_repository_creation", "plan_expulsion"}
+AFTER_0_14 = {"check_addresses", "end_run", "export_ca", "import_ca", "lock_repository_creation", "plan_expulsion"}
 _REFUSAL = re.compile("unknown operation|may not request|only members of the deployment|is not authorized for")
 
 

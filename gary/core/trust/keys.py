@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable
+from typing import TYPE_CHECKING
 
 from nacl.exceptions import CryptoError
 from nacl.public import Box, PrivateKey, PublicKey
@@ -20,11 +21,17 @@ from nacl.signing import SigningKey, VerifyKey
 from gary.errors import GaryError
 from gary.identity import NODE_ID_SIZE_BYTES, NodeId
 
+if TYPE_CHECKING:
+    from nacl.secret import SecretBox
+
 SEED_SIZE_BYTES = 32
 PUBLIC_SIZE_BYTES = 32
 SIGNATURE_SIZE_BYTES = 64
 SEAL_SIZE_BYTES = PUBLIC_SIZE_BYTES + Box.NONCE_SIZE + 16
 """The number of bytes that encryption adds to a message."""
+_SALT_SIZE_BYTES = 16
+_ARGON2_PASSES, _ARGON2_MEMORY_BYTES = 3, 64 * 1024 * 1024
+"""Argon2id's cost, which suits a small host. Exported CA keys do not record it, so it must not change."""
 
 
 class BadSeal(GaryError):
@@ -100,6 +107,28 @@ def seal(public: bytes, message: bytes, entropy: Callable[[int], bytes]) -> byte
     except (CryptoError, ValueError, TypeError) as error:
         raise BadSeal("cannot encrypt the message: invalid public key") from error
     return bytes(ephemeral.public_key) + bytes(box.encrypt(message, entropy(Box.NONCE_SIZE)))
+
+
+def seal_with_passphrase(passphrase: bytes, message: bytes, entropy: Callable[[int], bytes]) -> bytes:
+    """Encrypt ``message`` with XSalsa20-Poly1305, under a key that Argon2id derives from ``passphrase``."""
+    salt = entropy(_SALT_SIZE_BYTES)
+    return salt + bytes(_passphrase_box(passphrase, salt).encrypt(message, entropy(Box.NONCE_SIZE)))
+
+
+def open_with_passphrase(passphrase: bytes, sealed: bytes) -> bytes:
+    """Decrypt the output of ``seal_with_passphrase``. Raises ``BadSeal``."""
+    try:
+        return bytes(_passphrase_box(passphrase, sealed[:_SALT_SIZE_BYTES]).decrypt(sealed[_SALT_SIZE_BYTES:]))
+    except (CryptoError, ValueError, TypeError) as error:
+        raise BadSeal("cannot decrypt the message: the passphrase is wrong or the message was modified") from error
+
+
+def _passphrase_box(passphrase: bytes, salt: bytes) -> SecretBox:
+    from nacl.pwhash import argon2id  # The agent needs neither module.
+    from nacl.secret import SecretBox
+
+    key = argon2id.kdf(SecretBox.KEY_SIZE, passphrase, salt, opslimit=_ARGON2_PASSES, memlimit=_ARGON2_MEMORY_BYTES)
+    return SecretBox(key)
 
 
 def wireguard_public(public: bytes) -> bytes:

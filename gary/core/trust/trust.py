@@ -32,6 +32,7 @@ from gary.core.trust.node_interface import TrustNode
 from gary.core.trust.rate_limit import RateLimit
 from gary.core.trust.registrar import Registrar
 from gary.core.trust.renewal import Renewal
+from gary.core.trust.state import RootSecret
 from gary.core.trust.tokens import Token
 from gary.identity import NodeId
 from gossip.transport import GUEST, NOT_TRUSTED, Peer
@@ -189,7 +190,7 @@ class Trust:
         here = self._node
         return here.cluster.is_isolated and here.clock.now < self._refused_at + REFUSED_S
 
-    # Operator commands. All except ``revoke`` require the CA key.
+    # Operator commands. All except ``revoke`` and ``import_ca_key`` require the CA key.
 
     async def invite(self, uses_max: int, expires_s: int, *, vouches: bool) -> Token:
         """Create an invitation to join the cluster. Raises ``TooManyInvitations`` or ``TaskFailed``."""
@@ -217,6 +218,12 @@ class Trust:
         """Allow the operator with this public key to run cluster-wide commands through any node."""
         here = self._node
         self.ledger_sync.state(OperatorAdmission(operator, here.node, int(here.clock.wall_s())), done)
+
+    async def import_ca_key(self, secret: RootSecret) -> None:
+        """Save the key of the current CA, and tell the other nodes that this node holds it."""
+        here = self._node
+        await wait_for(here.persist, here.standing.store_ca_key(secret.key.public, secret))
+        here.announce_trust_state()
 
     # Joining
 
