@@ -30,6 +30,7 @@ DEFAULT_NETWORK_PORT = 51820
 DEFAULT_NETWORK_RANGE = "10.128.0.0/9"
 DEFAULT_FILE = Path("/etc/gary/gary.toml")
 SOCKET_NAME = "agent.sock"
+KEY_SOCKET_NAME = "keys.sock"
 SOCKET_PATH_BYTES_MAX = 107
 """The longest path that fits in ``sockaddr_un`` on Linux; see unix(7)."""
 ROOT_STATE_DIR = Path("/var/lib/gary")
@@ -106,6 +107,7 @@ class AgentConfig:
     - ``state_dir``: an absolute path.
     - ``socket``: the path of the agent's Unix socket. None means ``agent.sock`` in the state directory.
     - ``socket_owner``, ``socket_group``: the user and group ids that may use the socket. None means the agent's own.
+    - ``key_socket_group``: the group id that may use the key socket. None means that there is no key socket.
     - ``bind``: the ``host:port`` for gossip probes. Bulk gossip traffic uses the next port.
     - ``advertise``: the ``host:port`` that other nodes connect to. If empty, ``advertised_address`` chooses it.
     - ``runtimes``: the names of the runtimes to use. Empty means ``process``, and ``docker`` if the engine responds.
@@ -166,11 +168,18 @@ class AgentConfig:
     disk_free_mb: int = 256
     allowed_resources: tuple[str, ...] = ()
     replication_dir: Path | None = None
+    key_socket_group: int | None = None
 
     @property
     def control(self) -> ControlSocket:
         """Return the path and ownership of the agent's Unix socket."""
         return ControlSocket(self.socket or self.state_dir / SOCKET_NAME, self.socket_owner, self.socket_group)
+
+    @property
+    def key_socket(self) -> ControlSocket | None:
+        """Return the socket that accepts only signed commands, if there is one. It is next to the agent's own."""
+        group = self.key_socket_group
+        return None if group is None else ControlSocket(self.control.path.with_name(KEY_SOCKET_NAME), group=group)
 
     @property
     def processes_dir(self) -> Path:
@@ -250,13 +259,15 @@ def default_socket(environment: Mapping[str, str]) -> Path:
     """Return the agent socket that a client uses by default.
 
     ``GARY_SOCKET`` and ``GARY_STATE_DIR`` take precedence. Otherwise try the user's own socket, the shared one, and
-    root's.
+    root's. A user who may open only its key socket gets that.
     """
     if given := environment.get("GARY_SOCKET"):
         return Path(given)
     if state_dir := environment.get("GARY_STATE_DIR"):
         return Path(state_dir) / SOCKET_NAME
-    return nearest_socket(default_state_dir(environment) / SOCKET_NAME, SHARED_SOCKET, ROOT_STATE_DIR / SOCKET_NAME)
+    found = nearest_socket(default_state_dir(environment) / SOCKET_NAME, SHARED_SOCKET, ROOT_STATE_DIR / SOCKET_NAME)
+    keys = found.with_name(KEY_SOCKET_NAME)
+    return keys if not os.access(found, os.W_OK) and os.access(keys, os.W_OK) else found
 
 
 def nearest_socket(own: Path, *others: Path) -> Path:
@@ -563,6 +574,9 @@ _SETTINGS: tuple[_Setting[Any], ...] = (
     _Setting("socket", "--socket-path", _path, _always(None)),
     _Setting("socket_owner", "--socket-owner", _id("user", lambda name: pwd.getpwnam(name).pw_uid), _always(None)),
     _Setting("socket_group", "--socket-group", _id("group", lambda name: grp.getgrnam(name).gr_gid), _always(None)),
+    _Setting(
+        "key_socket_group", "--key-socket-group", _id("group", lambda name: grp.getgrnam(name).gr_gid), _always(None)
+    ),
     _Setting("bind", "--bind", _gossip_address, _always(f"0.0.0.0:{DEFAULT_PORT}")),
     _Setting("advertise", "--advertise", _dialled_address, _always("")),
     _Setting("name", "--name", _node_name, _own_name),
@@ -679,12 +693,18 @@ def _inconsistencies(values: Mapping[str, object], sources: Mapping[str, str]) -
             f"the agent's socket path {path} is too long: {length} bytes, and the system allows {SOCKET_PATH_BYTES_MAX}"
         )
         problems.append(ConfigProblem(sources["socket" if given else "state_dir"], reason))
+    if values.get("key_socket_group") is not None and path.name == KEY_SOCKET_NAME:
+        problems.append(ConfigProblem(sources["socket"], f"the name {KEY_SOCKET_NAME} is taken by the key socket"))
     if Path(os.path.realpath(path)).is_relative_to(os.path.realpath(state_dir)):
         reason = (
             f"only the agent's user and root can reach the socket {path}, because it is in the state directory; move "
             f"it, for example with {shell_command('--socket-path {}', SHARED_SOCKET)}"
         )
-        for name, own in (("socket_owner", os.geteuid()), ("socket_group", os.getegid())):
+        for name, own in (
+            ("socket_owner", os.geteuid()),
+            ("socket_group", os.getegid()),
+            ("key_socket_group", os.getegid()),
+        ):
             if values.get(name) not in (None, own):
                 problems.append(ConfigProblem(sources[name], reason))
     return problems

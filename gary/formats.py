@@ -45,6 +45,8 @@ JOB_TIMEOUTS: Final = 7
 """The first format that supports ``x-gary.timeout``."""
 FLOATING_ADDRESSES: Final = 7
 """The first format that supports ``x-gary.address`` and ``x-gary.claim``."""
+ROLES: Final = 7
+"""Nodes that read this format know the roles, the expiry and the revocation of grants."""
 VOLUME_LOCATIONS: Final = 7
 """Nodes that read this format keep track of a volume that goes to another service."""
 SECRET_TOKENS: Final = 7

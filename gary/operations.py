@@ -23,6 +23,7 @@ from gary.arguments import (
     text,
     timestamp,
 )
+from gary.roles import Role
 
 LEAVE_TIMEOUT_S = 120.0
 DRAIN_TIMEOUT_S = 120.0
@@ -34,14 +35,32 @@ class Caller(Flag):
 
     SOCKET = auto()
     """A client of this node's API socket."""
-    OPERATOR = auto()
-    """The holder of a key that is granted for the deployment, in a signed command."""
-    CLUSTER_OPERATOR = auto()
-    """The holder of a key that is granted for the cluster, in a signed command."""
+    KEY_SOCKET = auto()
+    """A client of this node's key socket, which has not shown a key."""
+    VIEWER = auto()
+    DEPLOYER = auto()
+    ADMIN = auto()
+    """These three sign a command for a deployment, with a key that has the role for it or for the cluster."""
+    CLUSTER_VIEWER = auto()
+    CLUSTER_DEPLOYER = auto()
+    CLUSTER_ADMIN = auto()
+    """These three sign a command that names no deployment, with a key that has the role for the cluster."""
+    NODE_MANAGER = auto()
+    """The holder of a key that is granted for the cluster without a role, in a signed command."""
     MEMBER = auto()
     """Another member of the deployment whose ID is in the argument ``deployment``."""
     NODE = auto()
     """Any other node of the cluster."""
+
+
+ROLE_CALLERS = {
+    Role.VIEW: (Caller.VIEWER, Caller.CLUSTER_VIEWER),
+    Role.DEPLOY: (Caller.DEPLOYER, Caller.CLUSTER_DEPLOYER),
+    Role.ADMIN: (Caller.ADMIN, Caller.CLUSTER_ADMIN),
+}
+"""For each role, the caller of a command for a deployment, and that of a command for the cluster."""
+DEPLOYMENT_KEYS = Caller.VIEWER | Caller.DEPLOYER | Caller.ADMIN
+CLUSTER_KEYS = Caller.CLUSTER_VIEWER | Caller.CLUSTER_DEPLOYER | Caller.CLUSTER_ADMIN | Caller.NODE_MANAGER
 
 
 class Trait(Flag):
@@ -62,6 +81,8 @@ class Trait(Flag):
     """From the socket, it ends when this node is expelled, as all commands about a deployment do."""
     UNINTERRUPTIBLE = auto()
     """Its handler runs to the end even if the caller leaves."""
+    NO_EVENT = auto()
+    """It prepares another command, or logs its own event. Other signed commands that do more than view get one."""
 
 
 APP = Field("app", text(255))
@@ -90,7 +111,11 @@ class Operation:
         return f"Operation({self.name!r})"
 
     def handler_for(self, caller: Caller) -> str | None:
-        return next((handler for callers, handler in self.handlers.items() if caller in callers), None)
+        return next((handler for callers, handler in self.handlers.items() if caller & callers), None)
+
+    def least_role(self) -> Role:
+        """Return the lowest role with which a key may run this operation."""
+        return next((role for role, (own, wide) in ROLE_CALLERS.items() if self.handler_for(own | wide)), Role.ADMIN)
 
     def fields_in(self, part: str) -> tuple[Field, ...]:
         """Return the fields in the ``path``, ``query`` or ``body`` of an HTTP request."""
@@ -100,12 +125,16 @@ class Operation:
         return others if (part == "query") == (self.method == "GET") else ()
 
 
-_SOCKET, _OPERATOR, _MEMBER, _NODE = Caller.SOCKET, Caller.OPERATOR, Caller.MEMBER, Caller.NODE
-_USER, _ADMIN = _SOCKET | _OPERATOR, _SOCKET | Caller.CLUSTER_OPERATOR
+_SOCKET, _NO_KEY, _MEMBER, _NODE = Caller.SOCKET, Caller.KEY_SOCKET, Caller.MEMBER, Caller.NODE
+# Each of these is the socket, a role and the higher roles.
+_ADMIN, _CLUSTER_ADMIN = _SOCKET | Caller.ADMIN, _SOCKET | Caller.CLUSTER_ADMIN
+_DEPLOY, _CLUSTER_DEPLOY = _ADMIN | Caller.DEPLOYER, _CLUSTER_ADMIN | Caller.CLUSTER_DEPLOYER
+_VIEW, _CLUSTER_VIEW = _DEPLOY | Caller.VIEWER, _CLUSTER_DEPLOY | Caller.CLUSTER_VIEWER
+_MANAGE = _CLUSTER_ADMIN | Caller.NODE_MANAGER
 _STREAMS, _ON_FULL_DISK, _ON_NETWORKS = Trait.STREAMS, Trait.ON_FULL_DISK, Trait.ON_NETWORKS
 _OWN_NODE, _UNINTERRUPTIBLE = Trait.CHANGES_OWN_NODE, Trait.UNINTERRUPTIBLE
 _HEALTH = Trait.REPORTS_HEALTH | _ON_FULL_DISK | _ON_NETWORKS
-_MAY_BE_NEW = Trait.WITHOUT_DEPLOYMENT
+_MAY_BE_NEW, _NO_EVENT = Trait.WITHOUT_DEPLOYMENT, Trait.NO_EVENT
 
 _GET, _POST = "GET /v1/deployments/{app}", "POST /v1/deployments/{app}"
 _DRY_RUN, _FORCE, _REPLACE = Field("dry_run", flag, False), Field("force", flag, False), Field("replace", flag, False)
@@ -118,8 +147,13 @@ _FOLLOW, _BRIEF, _SIZES = Field("follow", flag, False), Field("brief", flag, Fal
 
 # The cluster and its nodes
 
-VERSION = Operation("version", {_SOCKET | _NODE: "nodes:version"}, "GET /v1/version", traits=_ON_FULL_DISK)
-NODES = Operation("nodes", {_SOCKET: "nodes:nodes"}, "GET /v1/nodes")
+VERSION = Operation(
+    "version",
+    {_SOCKET | _NODE: "nodes:version", _NO_KEY: "nodes:key_socket_version"},
+    "GET /v1/version",
+    traits=_ON_FULL_DISK,
+)
+NODES = Operation("nodes", {_SOCKET | _NO_KEY: "nodes:nodes"}, "GET /v1/nodes")
 UPGRADE = Operation("upgrade", {_SOCKET: "upgrade:upgrade"}, "GET /v1/upgrade")
 FINISH = Operation("finish", {_SOCKET: "upgrade:finish"}, "POST /v1/upgrade")
 DOCTOR = Operation("doctor", {_SOCKET: "doctor.examination:doctor"}, "GET /v1/doctor", traits=_ON_FULL_DISK)
@@ -131,11 +165,11 @@ JOIN = Operation("join", {_SOCKET: "join:join"}, "POST /v1/join", *_JOIN, traits
 _LEAVE = (Field("timeout_s", seconds(), LEAVE_TIMEOUT_S), Field("abandon_data", flag, False))
 LEAVE = Operation("leave", {_SOCKET: "leave:leave"}, "POST /v1/leave", *_LEAVE, traits=_STREAMS | _OWN_NODE)
 _DRAIN = (Field("node", text(255), None), Field("timeout_s", seconds(), DRAIN_TIMEOUT_S))
-DRAIN = Operation("drain", {_ADMIN: "drain:drain"}, "POST /v1/drain", *_DRAIN, traits=_STREAMS | _OWN_NODE)
-UNDRAIN = Operation("undrain", {_ADMIN: "drain:drain"}, "POST /v1/undrain", _DRAIN[0], traits=_OWN_NODE)
+DRAIN = Operation("drain", {_MANAGE: "drain:drain"}, "POST /v1/drain", *_DRAIN, traits=_STREAMS | _OWN_NODE)
+UNDRAIN = Operation("undrain", {_MANAGE: "drain:drain"}, "POST /v1/undrain", _DRAIN[0], traits=_OWN_NODE)
 _DRAINED = (Field("drained", flag, None), Field("explain", flag, False))
 DRAIN_NODE = Operation("drain_node", {_NODE: "drain:Draining.serve"}, "", *_DRAINED, traits=_UNINTERRUPTIBLE)
-STAYING = Operation("staying", {_OPERATOR: "drain:staying"})
+STAYING = Operation("staying", {DEPLOYMENT_KEYS: "drain:staying"})
 
 VOLUMES = Operation("volumes", {_SOCKET: "volumes:volumes"}, "GET /v1/volumes", _SIZES, traits=_ON_FULL_DISK)
 REMOVE_VOLUME = Operation(
@@ -148,53 +182,78 @@ REMOVE_VOLUME = Operation(
 
 # Trust and access
 
-TRUST = Operation("trust", {_SOCKET: "trust:trust"}, "GET /v1/trust", traits=_ON_FULL_DISK)
+TRUST = Operation("trust", {_CLUSTER_VIEW: "trust:trust"}, "GET /v1/trust", traits=_ON_FULL_DISK)
 _INVITE = (Field("uses", count, 1), Field("expires_s", count, 3600), Field("vouch", flag, True))
 INVITE = Operation("invite", {_SOCKET: "trust:invite"}, "POST /v1/invitations", *_INVITE, traits=_UNINTERRUPTIBLE)
 INVITATIONS = Operation("invitations", {_SOCKET: "trust:invitations"}, "GET /v1/invitations", traits=_ON_FULL_DISK)
 _INVITATION = Field("invitation", text(64))
 REVOKE = Operation("revoke", {_SOCKET: "trust:revoke"}, "DELETE /v1/invitations/{invitation}", _INVITATION)
-PLAN_EXPULSION = Operation("plan_expulsion", {_SOCKET: "trust:plan"}, "GET /v1/nodes/{node}/expel", _NODE_NAME)
-EXPEL = Operation("expel", {_ADMIN: "trust:expel"}, "POST /v1/nodes/{node}/expel", _NODE_NAME)
+PLAN_EXPULSION = Operation(
+    "plan_expulsion", {_CLUSTER_ADMIN: "trust:plan"}, "GET /v1/nodes/{node}/expel", _NODE_NAME, traits=_NO_EVENT
+)
+EXPEL = Operation("expel", {_MANAGE: "trust:expel"}, "POST /v1/nodes/{node}/expel", _NODE_NAME)
 _ROTATE = (Field("overlap_s", seconds(days_max=366), 7 * 86_400.0), Field("urgent", flag, False))
-ROTATE = Operation("rotate", {_ADMIN: "trust:rotate"}, "POST /v1/rotate", *_ROTATE, traits=_UNINTERRUPTIBLE)
+ROTATE = Operation("rotate", {_MANAGE: "trust:rotate"}, "POST /v1/rotate", *_ROTATE, traits=_UNINTERRUPTIBLE)
 EXPORT_CA = Operation("export_ca", {_SOCKET: "ca:export_key"}, "POST /v1/ca/export", traits=_ON_FULL_DISK)
 _CA_KEY = (Field("cluster", text(64)), Field("key", text(8192)))
 IMPORT_CA = Operation("import_ca", {_SOCKET: "ca:import_key"}, "POST /v1/ca/import", *_CA_KEY, traits=_UNINTERRUPTIBLE)
-ADMIT = Operation("admit", {_ADMIN: "trust:admit"}, "POST /v1/operators", Field("key", text(64)))
+ADMIT = Operation("admit", {_MANAGE: "operators:admit"}, "POST /v1/operators", Field("key", text(64)))
 _GRANT = (Field("operator", text(255)), Field("revoke", flag, False))
-GRANT = Operation("grant", {_USER: "operators:grant"}, f"{_POST}/grant", *_GRANT, traits=_ON_NETWORKS)
-HELLO = Operation("hello", {_OPERATOR: "operators:hello"})
+GRANT = Operation("grant", {_ADMIN: "operators:grant"}, f"{_POST}/grant", *_GRANT, traits=_ON_NETWORKS)
+_TERMS = (_GRANT[0], Field("role", text(16), None), Field("expires_s", count, None))
+# An older node refuses this one. In the one above, it would ignore the terms and grant everything.
+GRANT_ROLE = Operation("grant_role", {_ADMIN: "operators:grant"}, f"{_POST}/grants", *_TERMS, traits=_ON_NETWORKS)
+GRANT_CLUSTER = Operation(
+    "grant_cluster",
+    {_CLUSTER_ADMIN: "operators:grant_cluster"},
+    "POST /v1/grants",
+    *_TERMS,
+    _GRANT[1],
+    traits=_UNINTERRUPTIBLE,
+)
+HELLO = Operation("hello", {DEPLOYMENT_KEYS: "operators:hello"})
 _RELAY = (_NODE_ID, Field("envelope", text(3 * 1024 * 1024)), Field("timeout_s", seconds(), 30.0))
 RELAY = Operation(
-    "relay", {_SOCKET: "relays:relay"}, "POST /v1/relay", *_RELAY, traits=_STREAMS | Trait.ENDS_ON_EXPULSION
+    "relay", {_SOCKET | _NO_KEY: "relays:relay"}, "POST /v1/relay", *_RELAY, traits=_STREAMS | Trait.ENDS_ON_EXPULSION
 )
 SIGNED_COMMAND = Operation("order", {_NODE: "signed_commands:SignedCommands.carry_out"})
 
 # The state of deployments
 
-PS = Operation("ps", {_SOCKET: "status:ps"}, "GET /v1/deployments", traits=Trait.REPORTS_HEALTH | _ON_FULL_DISK)
-SUMMARY = Operation("summary", {_OPERATOR: "status:summary"}, traits=_ON_NETWORKS)
-STATUS = Operation("status", {_USER: "status:status"}, _GET, _BRIEF, traits=_HEALTH)
-PROMISES = Operation("promises", {_USER: "status:promises"}, f"{_GET}/promises", traits=_HEALTH)
-ENDPOINTS = Operation("endpoints", {_USER: "status:endpoints"}, f"{_GET}/endpoints", traits=_HEALTH)
+PS = Operation(
+    "ps",
+    {_SOCKET: "status:ps", _NO_KEY: "key_socket:ps"},
+    "GET /v1/deployments",
+    traits=Trait.REPORTS_HEALTH | _ON_FULL_DISK,
+)
+SUMMARY = Operation("summary", {DEPLOYMENT_KEYS: "status:summary"}, traits=_ON_NETWORKS)
+STATUS = Operation("status", {_VIEW: "status:status"}, _GET, _BRIEF, traits=_HEALTH)
+PROMISES = Operation("promises", {_VIEW: "status:promises"}, f"{_GET}/promises", traits=_HEALTH)
+ENDPOINTS = Operation("endpoints", {_VIEW: "status:endpoints"}, f"{_GET}/endpoints", traits=_HEALTH)
 REPORT = Operation("report", {_MEMBER: "status:report"}, "", _SIZES, _BRIEF, Field("replicas", flag, False))
 HOLDERS = Operation(
-    "holders", {_SOCKET: "deployment_lookup:holders"}, f"{_GET}/holders", traits=_MAY_BE_NEW | _ON_FULL_DISK
+    "holders",
+    {_SOCKET: "deployment_lookup:holders", _NO_KEY: "key_socket:holders"},
+    f"{_GET}/holders",
+    traits=_MAY_BE_NEW | _ON_FULL_DISK,
 )
-PLACEMENT = Operation("placement", {_USER: "placement_facts:placement_facts"}, f"{_GET}/placement")
-HISTORY = Operation("history", {_USER: "history:generations"}, f"{_GET}/history")
-NETWORK = Operation("network", {_USER: "deployments:network"}, f"{_GET}/network", traits=_ON_FULL_DISK | _ON_NETWORKS)
-SECRET = Operation("secret", {_USER: "secrets:secret"}, f"{_GET}/secret", traits=_ON_FULL_DISK)
+PLACEMENT = Operation("placement", {_VIEW: "placement_facts:placement_facts"}, f"{_GET}/placement")
+HISTORY = Operation("history", {_VIEW: "history:generations"}, f"{_GET}/history")
+NETWORK = Operation(
+    "network", {_DEPLOY: "deployments:network"}, f"{_GET}/network", traits=_ON_FULL_DISK | _ON_NETWORKS | _NO_EVENT
+)
+SECRET = Operation("secret", {_DEPLOY: "secrets:secret"}, f"{_GET}/secret", traits=_ON_FULL_DISK | _NO_EVENT)
 
-STATS = Operation("stats", {_USER: "stats:stats"}, f"{_GET}/stats")
-HOST_STATS = Operation("host_stats", {_SOCKET: "stats:host_stats"}, "GET /v1/stats")
+STATS = Operation("stats", {_VIEW: "stats:stats"}, f"{_GET}/stats")
+HOST_STATS = Operation("host_stats", {_SOCKET | _NO_KEY: "stats:host_stats"}, "GET /v1/stats")
 LOCAL_STATS = Operation("local_stats", {_MEMBER: "stats:Measurements.report"})
 LOCAL_HOST_STATS = Operation("local_host_stats", {_NODE: "stats:Measurements.report"})
 
 _EVENTS = (Field("app", text(255), None), _FOLLOW)
 _EVENTS_TRAITS = _STREAMS | _ON_FULL_DISK | _ON_NETWORKS | Trait.ENDS_ON_EXPULSION
-EVENTS = Operation("events", {_USER: "events:events"}, "GET /v1/events", *_EVENTS, traits=_EVENTS_TRAITS)
+EVENTS = Operation(
+    "events", {_VIEW | _CLUSTER_VIEW: "events:events"}, "GET /v1/events", *_EVENTS, traits=_EVENTS_TRAITS
+)
 LOCAL_EVENTS = Operation("local_events", {_NODE: "events:local_events"}, "", *_EVENTS)
 
 _LOGS: tuple[Field, ...] = (
@@ -205,28 +264,30 @@ _LOGS: tuple[Field, ...] = (
     Field("previous", flag, False),
 )
 _LOGS += (Field("since", timestamp, None), Field("until", timestamp, None), Field("timestamps", flag, False))
-LOGS = Operation("logs", {_USER: "logs:logs"}, f"{_GET}/logs", *_LOGS, traits=_STREAMS | _ON_FULL_DISK)
+LOGS = Operation("logs", {_VIEW: "logs:logs"}, f"{_GET}/logs", *_LOGS, traits=_STREAMS | _ON_FULL_DISK)
 LOCAL_LOGS = Operation("local_logs", {_MEMBER: "logs:local_logs"}, "", *_LOGS)
 # An older node refuses these. In the two above, it would ignore ``previous``, ``since`` and ``until``.
-FILTERED_LOGS = Operation("filtered_logs", {_OPERATOR: "logs:logs"}, "", *_LOGS)
-PREVIOUS_LOGS = Operation("previous_logs", {_OPERATOR: "previous_logs:of_all"}, "", *_LOGS)
+FILTERED_LOGS = Operation("filtered_logs", {DEPLOYMENT_KEYS: "logs:logs"}, "", *_LOGS)
+PREVIOUS_LOGS = Operation("previous_logs", {DEPLOYMENT_KEYS: "previous_logs:of_all"}, "", *_LOGS)
 LOCAL_FILTERED_LOGS = Operation("local_filtered_logs", {_MEMBER: "logs:local_logs"}, "", *_LOGS)
 LOCAL_PREVIOUS_LOGS = Operation("local_previous_logs", {_MEMBER: "previous_logs:own"}, "", *_LOGS)
 LOCAL_FILTERED_PREVIOUS_LOGS = Operation("local_filtered_previous_logs", {_MEMBER: "previous_logs:own"}, "", *_LOGS)
 
 # Changes to deployments
 
-_DEPLOY = (_SPEC, _DRY_RUN, _REPLACE, Field("no_way_back", flag, False), _CREDENTIAL)
-DEPLOY = Operation("deploy", {_USER: "deployments:deploy"}, "POST /v1/deployments", *_DEPLOY, traits=_MAY_BE_NEW)
-REMOVE = Operation("remove", {_USER: "deployments:remove"}, "DELETE /v1/deployments/{app}", traits=_ON_NETWORKS)
-SCALE = Operation("scale", {_USER: "deployments:scale"}, f"{_POST}/scale", Field("services", replica_counts))
-RESTART = Operation("restart", {_USER: "deployments:restart"}, f"{_POST}/restart", _ANY_SERVICE)
-STOP = Operation("stop", {_USER: "stops:stop_or_start"}, f"{_POST}/stop", _SERVICES)
-START = Operation("start", {_USER: "stops:stop_or_start"}, f"{_POST}/start", _SERVICES)
+_CHANGE = (_SPEC, _DRY_RUN, _REPLACE, Field("no_way_back", flag, False), _CREDENTIAL)
+DEPLOY = Operation(
+    "deploy", {_DEPLOY | _CLUSTER_DEPLOY: "deployments:deploy"}, "POST /v1/deployments", *_CHANGE, traits=_MAY_BE_NEW
+)
+REMOVE = Operation("remove", {_ADMIN: "deployments:remove"}, "DELETE /v1/deployments/{app}", traits=_ON_NETWORKS)
+SCALE = Operation("scale", {_DEPLOY: "deployments:scale"}, f"{_POST}/scale", Field("services", replica_counts))
+RESTART = Operation("restart", {_DEPLOY: "deployments:restart"}, f"{_POST}/restart", _ANY_SERVICE)
+STOP = Operation("stop", {_DEPLOY: "stops:stop_or_start"}, f"{_POST}/stop", _SERVICES)
+START = Operation("start", {_DEPLOY: "stops:stop_or_start"}, f"{_POST}/start", _SERVICES)
 _ROLLBACK = (Field("generation", count, None), Field("expected", text(128), None), _DRY_RUN)
-ROLLBACK = Operation("rollback", {_USER: "history:rollback"}, f"{_POST}/rollback", *_ROLLBACK)
+ROLLBACK = Operation("rollback", {_DEPLOY: "history:rollback"}, f"{_POST}/rollback", *_ROLLBACK)
 _REBALANCE = (_DRY_RUN, Field("timeout_s", seconds(), REBALANCE_TIMEOUT_S))
-REBALANCE = Operation("rebalance", {_USER: "rebalance:rebalance"}, f"{_POST}/rebalance", *_REBALANCE, traits=_STREAMS)
+REBALANCE = Operation("rebalance", {_DEPLOY: "rebalance:rebalance"}, f"{_POST}/rebalance", *_REBALANCE, traits=_STREAMS)
 OFFER_SLOTS = Operation("offer_slots", {_MEMBER: "rebalance:offer_slots"}, "", _SLOTS)
 
 _SALTED = (Field("salt", text(512)), Field("except", text(512)), Field("digests", array))
@@ -241,7 +302,11 @@ _ARTIFACTS: tuple[Field, ...] = (Field("logins", mapping, None), Field("at_hand"
 _ARTIFACTS += (Field("built", array, None), Field("blobs", array, None))
 _RESOLVE = (_SPEC, _DRY_RUN, _REPLACE, *_ARTIFACTS)
 RESOLVE = Operation(
-    "resolve", {_USER: "images.resolve:resolve"}, "POST /v1/resolve", *_RESOLVE, traits=_STREAMS | _MAY_BE_NEW
+    "resolve",
+    {_DEPLOY | _CLUSTER_DEPLOY: "images.resolve:resolve"},
+    "POST /v1/resolve",
+    *_RESOLVE,
+    traits=_STREAMS | _MAY_BE_NEW | _NO_EVENT,
 )
 _IMAGE = (Field("name", text(512)), Field("platform", text(512), ""), Field("of_registry", flag, False))
 ASK_ENGINE = Operation("ask_engine", {_MEMBER: "images.member_engines:answer"}, "", *_IMAGE)
@@ -252,11 +317,11 @@ CONTENT_TICKET = Operation("content_ticket", {_MEMBER: "content:ticket"}, "", Fi
 # Streams to containers, and one-off containers
 
 _TICKET = (_SLOT, Field("kind", text(64)), Field("privileged", flag, False))
-_TICKET_HANDLERS = {_USER: "container_streams:request_ticket", _MEMBER: "container_streams:offer"}
-CONTAINER_TICKET = Operation("container_ticket", _TICKET_HANDLERS, f"{_POST}/streams", *_TICKET)
+_TICKET_HANDLERS = {_DEPLOY: "container_streams:request_ticket", _MEMBER: "container_streams:offer"}
+CONTAINER_TICKET = Operation("container_ticket", _TICKET_HANDLERS, f"{_POST}/streams", *_TICKET, traits=_NO_EVENT)
 RUN = Operation(
     "run",
-    {_USER: "one_offs:OneOffs.route", _MEMBER: "one_offs:OneOffs.run"},
+    {_DEPLOY: "one_offs:OneOffs.route", _MEMBER: "one_offs:OneOffs.run"},
     f"{_POST}/run",
     *(_SERVICE, _ANY_INDEX, Field("command", array, None), Field("entrypoint", array, None)),
     *(Field("environment", mapping, None), Field("user", text(4096), None), Field("working_dir", text(4096), None)),
@@ -267,26 +332,26 @@ RUN = Operation(
         Field("spec", mapping, None),
         Field("node", text(64), None),
     ),
-    traits=_STREAMS,
+    traits=_STREAMS | _NO_EVENT,
 )
 RESOLVE_RUN = Operation(
     "resolve_run",
-    {_USER: "one_offs:OneOffs.route", _MEMBER: "one_offs:pin"},
+    {_DEPLOY: "one_offs:OneOffs.route", _MEMBER: "one_offs:pin"},
     f"{_POST}/run/resolve",
     *(_SERVICE, _SPEC, *_ARTIFACTS),
-    traits=_STREAMS,
+    traits=_STREAMS | _NO_EVENT,
 )
-_START_HANDLERS = {_USER: "one_offs:start", _MEMBER: "one_offs:OneOffs.start"}
-START_RUN = Operation("start_run", _START_HANDLERS, f"{_POST}/run/start", _NODE_ID, _ID)
-_END_HANDLERS = {_USER: "one_offs:end", _MEMBER: "one_offs:OneOffs.end"}
+_START_HANDLERS = {_DEPLOY: "one_offs:start", _MEMBER: "one_offs:OneOffs.start"}
+START_RUN = Operation("start_run", _START_HANDLERS, f"{_POST}/run/start", _NODE_ID, _ID, traits=_NO_EVENT)
+_END_HANDLERS = {_DEPLOY: "one_offs:end", _MEMBER: "one_offs:OneOffs.end"}
 END_RUN = Operation("end_run", _END_HANDLERS, f"{_POST}/run/end", Field("name", text(255)))
 
 # Moves of data
 
-RELEASE = Operation("release", {_USER: "release_data:unbind"}, f"{_POST}/release", _SLOT, Field("to", text(64), ""))
-MOVES = Operation("moves", {_USER: "moves:moves"}, f"{_GET}/moves")
-MOVE = Operation("move", {_USER: "moves:move"}, f"{_POST}/moves", _SLOT, _TO, _DRY_RUN)
-CANCEL_MOVE = Operation("cancel_move", {_USER: "moves:cancel"}, f"{_POST}/moves/cancel", _SLOT, _FORCE)
+RELEASE = Operation("release", {_ADMIN: "release_data:unbind"}, f"{_POST}/release", _SLOT, Field("to", text(64), ""))
+MOVES = Operation("moves", {_VIEW: "moves:moves"}, f"{_GET}/moves")
+MOVE = Operation("move", {_DEPLOY: "moves:move"}, f"{_POST}/moves", _SLOT, _TO, _DRY_RUN)
+CANCEL_MOVE = Operation("cancel_move", {_DEPLOY: "moves:cancel"}, f"{_POST}/moves/cancel", _SLOT, _FORCE)
 BEGIN_MOVE = Operation("begin_move", {_MEMBER: "moves:begin"}, "", _SLOT, _TO, _DRY_RUN)
 END_MOVE = Operation("end_move", {_MEMBER: "moves:end"}, "", _SLOT, _FORCE)
 MOVE_PROGRESS = Operation("move_progress", {_MEMBER: "moves:progress"})
@@ -298,17 +363,19 @@ DATA_TICKET = Operation(
 # Replicated data
 
 _GROUP, _SNAPSHOT, _PREPARED = Field("group", text(512)), (_SLOT, _ID, _DRY_RUN), Field("reply", mapping, {})
-REPLICATION = Operation("replication", {_USER: "replication.promote:replication"}, f"{_GET}/replication")
+REPLICATION = Operation("replication", {_VIEW: "replication.promote:replication"}, f"{_GET}/replication")
 GROUP_REPORTS = Operation("group_reports", {_MEMBER: "replication.survey:report_groups"})
-PROMOTE = Operation("promote", {_USER: "replication.promote:promote"}, f"{_POST}/promote", _SLOT, _TO, _FORCE, _DRY_RUN)
+PROMOTE = Operation(
+    "promote", {_ADMIN: "replication.promote:promote"}, f"{_POST}/promote", _SLOT, _TO, _FORCE, _DRY_RUN
+)
 _PROMOTION = (_GROUP, _FORCE, Field("term", array), Field("plan", mapping))
 BEGIN_PROMOTION = Operation("begin_promotion", {_MEMBER: "replication.promote:begin"}, "", *_PROMOTION)
-SNAPSHOTS = Operation("snapshots", {_USER: "replication.snapshots:snapshots"}, f"{_GET}/snapshots", _SLOT)
+SNAPSHOTS = Operation("snapshots", {_VIEW: "replication.snapshots:snapshots"}, f"{_GET}/snapshots", _SLOT)
 RESTORE_SNAPSHOT = Operation(
-    "restore_snapshot", {_USER: "replication.snapshots:restore"}, f"{_POST}/snapshots/restore", *_SNAPSHOT
+    "restore_snapshot", {_ADMIN: "replication.snapshots:restore"}, f"{_POST}/snapshots/restore", *_SNAPSHOT
 )
 REMOVE_SNAPSHOT = Operation(
-    "remove_snapshot", {_USER: "replication.snapshots:remove"}, f"{_POST}/snapshots/remove", *_SNAPSHOT
+    "remove_snapshot", {_ADMIN: "replication.snapshots:remove"}, f"{_POST}/snapshots/remove", *_SNAPSHOT
 )
 _SOURCE = (_GROUP, _PREPARED, Field("source", text(512)))
 BEGIN_SNAPSHOT_RESTORE = Operation("begin_snapshot_restore", {_MEMBER: "replication.snapshots:go_back"}, "", *_SOURCE)
@@ -322,16 +389,26 @@ _REPOSITORY, _READS = (
     (Field("repository", text(4096), None), Field("secret", lines(65_536), None)),
     _STREAMS | _MAY_BE_NEW,
 )
-BACKUP = Operation("backup", {_USER: "backups:backup"}, f"{_POST}/backup", traits=_STREAMS)
+BACKUP = Operation("backup", {_DEPLOY: "backups:backup"}, f"{_POST}/backup", traits=_STREAMS)
 BACKUPS = Operation(
-    "backups", {_USER: "backups:Repositories.backups"}, f"{_POST}/backups/list", *_REPOSITORY, traits=_READS
+    "backups",
+    {_VIEW | _CLUSTER_ADMIN: "backups:Repositories.backups"},
+    f"{_POST}/backups/list",
+    *_REPOSITORY,
+    traits=_READS,
 )
 _CHOICE = (*_REPOSITORY, Field("id", text(64), None))
 READ_BACKUP = Operation(
-    "read_backup", {_USER: "backups:Repositories.read"}, f"{_POST}/backups/read", *_CHOICE, traits=_READS
+    "read_backup",
+    {_ADMIN | _CLUSTER_ADMIN: "backups:Repositories.read"},
+    f"{_POST}/backups/read",
+    *_CHOICE,
+    traits=_READS,
 )
 _RESTORE = (_SPEC, Field("content", text(64), None), _REPLACE, _CREDENTIAL)
-RESTORE = Operation("restore", {_USER: "backups:Repositories.restore"}, "POST /v1/restore", *_RESTORE, traits=_READS)
+RESTORE = Operation(
+    "restore", {_ADMIN | _CLUSTER_ADMIN: "backups:Repositories.restore"}, "POST /v1/restore", *_RESTORE, traits=_READS
+)
 RUN_BACKUP = Operation("run_backup", {_MEMBER: "backup_members:run_backup"})
 BACKUP_SLOTS = Operation("backup_slots", {_MEMBER: "backup_members:save_slots"})
 LOCK_REPOSITORY_CREATION = Operation("lock_repository_creation", {_NODE: "backup_members:Locks.lock_creation"})

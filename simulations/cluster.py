@@ -29,7 +29,7 @@ from gary.core.trust.state import found, founding_writes
 from gary.errors import CommandError, ErrorCode, StorageFailed, error_in
 from gary.identity import NodeId
 from gary.network.memory import MemoryNetwork
-from gary.operations import OPERATIONS
+from gary.operations import OPERATIONS, Caller
 from gary.runtime.base import Capacity, Container, ContainerState
 from gary.runtime.memory import DEFAULT_CAPACITY, MemoryEngine
 from gary.spec import Spec, to_json
@@ -405,26 +405,28 @@ class Cluster:
             return Reply(self._commands, error=error.to_json())
         return Reply(self._commands, items[-1] if items else {})
 
-    def operator(self, host: Host, key: KeyPair | None = None, wait_s: float = 30.0) -> Operator:
+    def operator(
+        self, host: Host, key: KeyPair | None = None, wait_s: float = 30.0, *, key_socket: bool = False
+    ) -> Operator:
         """Return a client for the agent on ``host`` that signs commands with ``key`` (default: the operator key)."""
         return Operator(
             load=lambda: key or self.operator_key,
             entropy=self._operators_rng.randbytes,
             wall_s=lambda: host.wall_offset_s + self.clock.now,
-            ask=lambda operation, arguments: self._ask(host, operation, arguments, wait_s),
+            ask=lambda operation, arguments: self._ask(host, operation, arguments, wait_s, key_socket=key_socket),
             sleep=self.run,
         )
 
     def _ask(
-        self, host: Host, operation: str, arguments: Mapping[str, Any], wait_s: float
+        self, host: Host, operation: str, arguments: Mapping[str, Any], wait_s: float, *, key_socket: bool
     ) -> Iterator[Mapping[str, Any]]:
         """Send a request to the agent on ``host``, wait for its last reply, and yield the items of all replies."""
-        number = self.post(host, operation, arguments)
+        number = self.post(host, operation, arguments, key_socket=key_socket)
         if not self.run_until(lambda: any(reply.last for reply in host.replies[number]), wait_s, 0.01):
             raise TimeoutError(f"{operation} on {host.name} timed out after {wait_s} s of virtual time")
         yield from reply_items(host.replies.pop(number))
 
-    def post(self, host: Host, operation: str, arguments: Mapping[str, Any]) -> int:
+    def post(self, host: Host, operation: str, arguments: Mapping[str, Any], *, key_socket: bool = False) -> int:
         """Send a command without waiting and return its number. Its replies are collected in ``host.replies``."""
         self._commands += 1
         self.counters["commands"] += 1
@@ -432,7 +434,8 @@ class Cluster:
         host.replies[number] = []
         if operation == "resolve":
             self.resolving.add(number)
-        self.driver.input(host, host.life, lambda a, now: a.command(number, operation, arguments, now))
+        caller = (Caller.KEY_SOCKET,) if key_socket else ()  # Released agents lack this argument.
+        self.driver.input(host, host.life, lambda a, now: a.command(number, operation, arguments, now, *caller))
         return number
 
     def join_all(self, hosts: Sequence[Host] | None = None) -> None:

@@ -49,6 +49,7 @@ _COMPUTED_DEFAULTS = {
     "gpus": "`true` if Docker has a GPU toolkit",
     "socket_owner": "the agent's user",
     "socket_group": "the agent's group",
+    "key_socket_group": "no key socket",
     "content_port": "the port of `bind` plus 2, or else any free port",
     "replication_dir": "`replication` in the state directory",
     "advertise": "the `bind` address, or the address of the default route",

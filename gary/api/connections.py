@@ -41,6 +41,8 @@ class Limits:
     - ``reader_s``: the time that the client has to read all buffered response data.
     - ``close_timeout_s``: the time that a rejected client has to read the error.
     - ``connections_max``: the number of concurrent connections. The same number may additionally be closing.
+    - ``tunnels_max``: the number of uploads and streams to containers. Each takes two of the agent's file descriptors,
+      of which there may be 1,024.
     """
 
     head_s: float = 10.0
@@ -48,6 +50,7 @@ class Limits:
     reader_s: float = 30.0
     close_timeout_s: float = 2.0
     connections_max: int = 128
+    tunnels_max: int = 200
 
 
 class Connections:

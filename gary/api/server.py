@@ -43,8 +43,6 @@ from gary.operations import OPERATIONS, Operation, Trait
 
 BODY_SIZE_BYTES_MAX = 4 * 1024 * 1024
 STREAMS_MAX = 64
-TUNNELS_MAX = 200
-"""Each forwarded connection is a tunnel, and takes two of the agent's file descriptors, of which there may be 1,024."""
 FIRST_ITEM_WAIT_S = 0.25
 """How long a stream delays its HTTP status line, so that an immediate error still gets the right status code."""
 SHUTDOWN_TIMEOUT_S = 1.0
@@ -241,9 +239,9 @@ class Api:
         if (host := self._host_of(node)) is None:
             message = f"cannot open a tunnel to node {node!r}: no live node has that ID"
             raise CommandError(ErrorCode.NOT_FOUND, message, "try again; 'gary nodes' shows which nodes are reachable")
-        if self._tunnels_opening + len(self._tunnels) >= TUNNELS_MAX:
+        if self._tunnels_opening + len(self._tunnels) >= (most := self._limits.tunnels_max):
             self._counters["tunnels_refused"] += 1
-            message = f"the agent is already relaying the maximum of {TUNNELS_MAX} uploads and streams to containers"
+            message = f"the agent is already relaying the maximum of {most} uploads and streams to containers"
             raise CommandError(ErrorCode.UNAVAILABLE, message, "try again when one has ended, or use another node")
         self._tunnels_opening += 1
         try:

@@ -9,6 +9,7 @@ from enum import StrEnum
 from gary import operations as ops
 from gary.cli.client import Answer, Client, brief_status
 from gary.cli.exit_codes import BadInput
+from gary.cli.grants import Terms
 from gary.cli.terminal import print_json, print_stderr, print_stdout, progress_message
 from gary.core.client.missing_access import MissingAccess, MissingGrant
 from gary.core.client.shared_access import SharedCredential, read_shared_credential
@@ -51,30 +52,28 @@ class _Change:
 
     key: str
     credential: SharedCredential | None
+    terms: Terms
 
     def operator(self, shared: Shared) -> str:
         return str(self.credential.derived(shared.name)) if self.credential else self.key
 
     def command(self, shared: Shared) -> str:
-        return shell_command(
-            "gary grant {} {} {}", shared.name, self.operator(shared), {"--revoke": not self.credential}
-        )
+        return shell_command("gary grant {} {} {}", shared.name, self.operator(shared), self.terms.options)
 
 
-def change_access(agent: Client, app: str, operator: str, *, revoke: bool, as_json: bool) -> None:
+def change_access(agent: Client, app: str, operator: str, terms: Terms, *, as_json: bool) -> None:
     """Grant or revoke access, and print the outcome for each part. Running it again completes a partial change.
 
     Raises ``CommandError`` with the remaining commands if a secret or network could not be changed.
     """
-    change, failures = _parse(operator, app, revoke=revoke), list[tuple[Shared, CommandError]]()
+    change, failures = _parse(operator, app, terms), list[tuple[Shared, CommandError]]()
+    revoke, answer = terms.revoke, dict[str, object]()
     with progress_message(f"updating access to {app}"):
         status = brief_status(agent, app)
         parts = _shared_parts(agent, status, change)
         had_access = change.key in status["operators"]
-        if change.credential:
-            agent.call(ops.GRANT, app=app, operator=str(change.credential.application))
-        elif had_access:
-            agent.call(ops.GRANT, app=app, operator=change.key, revoke=True)
+        if change.credential or had_access:
+            answer |= terms.apply(agent, app, str(change.credential.application) if change.credential else change.key)
         for index, shared in enumerate(parts):
             try:
                 parts[index] = replace(shared, outcome=_apply(agent, shared, change))
@@ -85,17 +84,20 @@ def change_access(agent: Client, app: str, operator: str, *, revoke: bool, as_js
         message = f"cannot revoke the key {change.key}: it is not authorized for {app!r}, its secrets or its networks"
         raise CommandError(ErrorCode.NOT_FOUND, message, "'gary status' lists the authorized keys")
     if as_json:
-        print_json({"name": app, "operator": change.key, "granted": not revoke, "shared": list(map(asdict, parts))})
+        print_json(
+            {**answer, "name": app, "operator": change.key, "granted": not revoke, "shared": list(map(asdict, parts))}
+        )
     else:
-        print_stdout(f"{change.key} {'no longer has' if revoke else 'now has'} access to {app}")
+        print_stdout(terms.outcome(change.key, app, answer))
         print_stdout(*(f"  {_describe(shared, change)}" for shared in parts))
     if failures:
         raise _incomplete(failures, change)
 
 
-def _parse(operator: str, app: str, *, revoke: bool) -> _Change:
+def _parse(operator: str, app: str, terms: Terms) -> _Change:
+    revoke = terms.revoke
     try:
-        return _Change(read_key(operator).hex(), None if revoke else read_shared_credential(operator))
+        return _Change(read_key(operator).hex(), None if revoke else read_shared_credential(operator), terms)
     except BadCredential as error:
         source = shell_command("gary key {} --with-shared", app)
         hint = "'gary status' lists the keys" if revoke else f"the key's owner gets it with '{source}' on their machine"
@@ -148,7 +150,7 @@ def _apply(agent: Client, shared: Shared, change: _Change) -> Outcome:
     if shared.kept_for:
         return Outcome.KEPT
     try:
-        agent.call(ops.GRANT, app=shared.name, operator=change.operator(shared), revoke=not change.credential)
+        change.terms.apply(agent, shared.name, change.operator(shared))
     except CommandError as error:
         if error.code is not ErrorCode.NOT_FOUND:  # It was removed, or the key to revoke has no access.
             raise

@@ -45,6 +45,7 @@ from gary.core.replication.history import kept_snapshots
 from gary.core.trust.state import TrustState
 from gary.host_faults import HostFault
 from gary.identity import DeploymentId, NodeId
+from gary.operations import Caller
 from gary.runtime.base import Capacity, Container
 from gary.storage.base import Stored, Table
 from gossip import Effect as SwimEffect
@@ -335,12 +336,14 @@ class Agent:
             here.supply.look_soon(ended.deployment)
         here.orphans.look_soon()
 
-    def command(self, command: int, operation: str, arguments: Mapping[str, Any], now: float) -> list[Effect]:
+    def command(
+        self, command: int, operation: str, arguments: Mapping[str, Any], now: float, caller: Caller = Caller.SOCKET
+    ) -> list[Effect]:
         """Run a command from the local API. The response is sent as ``Reply`` effects with the id ``command``."""
         self.here.clock.now = now
         refusal = self._full_disk.refusal(operation)
         if refusal is None:
-            self.here.commands.local(command, operation, arguments)
+            self.here.commands.local(command, operation, arguments, caller)
         else:
             self.here.emit([Reply(command, error=refusal.to_json())])
         return self._finish()
@@ -383,7 +386,9 @@ class Agent:
         """Reconcile the deployments that the current input affected, and return the pending effects."""
         here = self.here
         here.evaluate_touched()
-        if here.commands.running.check():
+        while here.commands.running.check() or here.outbox.looped:
+            while here.outbox.looped:
+                self._gossip.inbox.deliver(here.node, here.outbox.looped.popleft())
             here.evaluate_touched()
         self._gossip.remember_peers_soon()
         return here.take_effects()

@@ -10,8 +10,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
-from functools import partial
-from itertools import filterfalse
 
 from gary import formats
 from gary.core.clock import Clock
@@ -24,6 +22,7 @@ from gary.core.deployments.generations.external_secret_values import Value
 from gary.core.deployments.generations.secret_access import SecretAccess
 from gary.core.deployments.networks.addresses import SharedEndpoint
 from gary.core.enrolment import Enrolment
+from gary.core.key_access import KeyAccess
 from gary.core.outbox import Outbox
 from gary.core.shared_networks import request_access
 from gary.core.upgrade import Upgrade
@@ -44,6 +43,7 @@ class ExternalSecrets:
         node: NodeId,
         clock: Clock,
         upgrade: Upgrade,
+        key_access: KeyAccess,
         cluster: Cluster,
         enrolment: Enrolment,
         outbox: Outbox,
@@ -53,6 +53,7 @@ class ExternalSecrets:
         self._node = node
         self._clock = clock
         self._upgrade = upgrade
+        self._key_access = key_access
         self._cluster = cluster
         self._enrolment = enrolment
         self._outbox = outbox
@@ -64,18 +65,15 @@ class ExternalSecrets:
         self._asks = 0
         self._is_asking = False
 
-    def has_access(self, secret: State, key: bytes) -> bool:
-        """Whether the operator with ``key`` may use the secret now. Every decision about a key follows from this."""
-        return key in secret.operators
-
     def access(self, secret: Document) -> SecretAccess:
         """Return who may use the secret. No key counts as lost while a node may be too old to use a token."""
         state = secret.state
-        has_access = partial(self.has_access, state)
-        granted = (key for instance, key in state.grants if instance in state.instances)
-        lost = filterfalse(has_access, granted) if self._upgrade.settled >= formats.SECRET_TOKENS else ()
+        granted = {key for instance, key in state.grants if instance in state.instances}
+        granted |= self._key_access.all_cluster_deployers()
+        may_use = self._key_access.may_deploy
+        lost = (key for key in granted if not may_use(key, state) and self._upgrade.settled >= formats.SECRET_TOKENS)
         seeds = [fact.value for (kind, _), fact in secret.facts.items() if kind == SEEDS]
-        return SecretAccess(state, seeds, frozenset(lost), has_access)
+        return SecretAccess(state, seeds, frozenset(lost), may_use)
 
     def held(self, origins: Mapping[str, Generation]) -> dict[str, SecretAccess]:
         """Return the secrets in ``origins`` that this node has. Another secret with the same name is left out."""
@@ -138,7 +136,8 @@ class ExternalSecrets:
         """Return the facts of a secret or an application that decide which values go where."""
         document = self._deployments[id].document
         state = document.state
-        return state.effective, state.instances, set(state.operators), state.value and self.access(document).tokens
+        keys = {key for key in state.operators if self._key_access.may_deploy(key, state)}
+        return state.effective, state.instances, keys, state.value and self.access(document).tokens
 
     def ask_for(self, origins: Iterable[tuple[str, Generation]]) -> bool:
         """Request the secrets in ``origins`` that this node lacks from other nodes. Return whether any were missing."""

@@ -43,7 +43,7 @@ class Gossip:
         self.have_peers_changed = True
         self._here = here
         self._found_duplicate = found_duplicate
-        self._inbox = Inbox(here)
+        self.inbox = Inbox(here)
         self._are_peers_due = False
         self._removal_notices = RateLimit(REMOVAL_NOTICE_INTERVAL_S)
 
@@ -67,7 +67,7 @@ class Gossip:
                 continue
             match effect:
                 case Deliver(sender, payload):
-                    self._inbox.deliver(sender, payload)
+                    self.inbox.deliver(sender, payload)
                 case MemberChanged(member, before):
                     self._member_changed(member, before)
                 case AdvertisementChanged(node):
@@ -106,7 +106,7 @@ class Gossip:
         change = here.cluster.update(node, status, member.incarnation.epoch, here.clock.now)
         if node not in here.cluster.alive:
             here.requests.gone(node)
-            self._inbox.gone(node)
+            self.inbox.gone(node)
         here.cluster.log_status_change(node, member.status, before)
         if change is NodeChange.CAME:
             self._notify_of_removals(node)

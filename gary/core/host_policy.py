@@ -90,14 +90,16 @@ class Policy:
             return None
         if is_process:
             return f"the node declines {self.declines[0]} (a service that runs as a plain process has full host access)"
-        for access, cause in (*use.access, *self._access_by(use)):
+        for access, cause in self.needs(use):
             if self.forbids(access):
                 has_exceptions = access is Access.BIND_MOUNTS and self.bind_dirs
                 where = f" outside {', '.join(self.bind_dirs)}" if has_exceptions else ""
                 return f"the node declines {access}{where[:_PATHS_LENGTH_MAX]} ({cause[:_PATHS_LENGTH_MAX]})"
         return None
 
-    def _access_by(self, use: HostUse) -> Iterator[tuple[Access, str]]:
+    def needs(self, use: HostUse) -> Iterator[tuple[Access, str]]:
+        """Yield each kind of access that ``use`` needs beyond the policy's exceptions, with its cause."""
+        yield from use.access
         for path in use.paths:
             if any(is_within(socket, path) for socket in self.sockets):
                 yield Access.ENGINE_SOCKET, f"the service mounts {path}"

@@ -38,6 +38,7 @@ from gary.core.failure_logs import Failures
 from gary.core.floating.manager import AddressManager
 from gary.core.host_checks import EngineChecks, StorageChecks
 from gary.core.io_requests import IoRequests
+from gary.core.key_access import KeyAccess
 from gary.core.messages import Gone
 from gary.core.moves.manager import MoveManager
 from gary.core.networking import Networking
@@ -147,6 +148,7 @@ class Node:
         )
         self.outbox = Outbox(self.swim, self.clock, self.perform_swim)
         self.requests = Requests(self.outbox.send, self.next_number, self.clock.after)
+        self.key_access = KeyAccess(self.standing, self.clock, self.check_access)
         self.commands = Commands(self)
         self.tasks = Tasks(self.node, self.clock, self.questions, self.requests, self.commands.run_here)
         self.log_readers: dict[int, LogReader] = {}
@@ -203,6 +205,7 @@ class Node:
             self.node,
             self.clock,
             self.upgrade,
+            self.key_access,
             self.cluster,
             self.enrolment,
             self.outbox,
@@ -369,9 +372,11 @@ class Node:
         self.members_changed(node, NodeChange.WENT)
 
     def check_access(self) -> None:
-        """End the commands and transfers that are no longer permitted after an expulsion."""
+        """End the commands and transfers that are no longer permitted after an expulsion, revocation or expiry."""
         self.commands.running.check()
-        self.supply.tickets.check(self.deployments)
+        self.supply.tickets.check_all()
+        for id in self.deployments:
+            self.secrets.look_soon(id)
 
     def disconnect(self, node: NodeId) -> None:
         """Close the connections to an expelled node, and refuse new ones."""

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Sequence
 
 from gary.core.clock import Clock
-from gary.core.messages import Message, encode
+from gary.core.messages import Cancel, Message, More, Request, Response, encode
 from gary.identity import NodeId
 from gossip import Effect, Lane, Swim
 
@@ -17,10 +18,15 @@ class Outbox:
         self._swim = swim
         self._clock = clock
         self._perform = perform
+        self.looped: deque[bytes] = deque()
+        """Requests of this node to itself, and their responses. The agent delivers them before its input ends."""
 
     def send(self, node: NodeId, message: Message) -> None:
         """Send ``message`` to ``node``. It may be lost, so a caller that needs a response must retry."""
-        self._perform(self._swim.send(node, encode(message), Lane.BULK))
+        if node == self._swim.node and isinstance(message, Request | Response | More | Cancel):
+            self.looped.append(encode(message))
+        else:
+            self._perform(self._swim.send(node, encode(message), Lane.BULK))
 
     def broadcast(self, key: str, body: bytes) -> None:
         """Broadcast ``body`` to every node in the cluster through gossip."""

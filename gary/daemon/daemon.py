@@ -25,6 +25,7 @@ from pathlib import Path
 from typing import Any
 
 from gary import __version__
+from gary.api.key_socket import KEY_SOCKET_LIMITS, KeySocketCommands
 from gary.api.metrics import Metrics, Value
 from gary.api.replies import Replies
 from gary.api.server import Api
@@ -75,6 +76,7 @@ from gary.host_faults import HostFault
 from gary.identity import NodeId
 from gary.network.base import HostNetwork, NetworkFailed, NetworkSettings, load_network
 from gary.network.host_addresses import lan_subnets, watch_subnets
+from gary.operations import Caller
 from gary.runtime import linux_processes
 from gary.runtime.base import (
     Capacity,
@@ -158,6 +160,10 @@ class Daemon:
         self._issuer = CertificateIssuer()
         self._network: HostNetwork | None = None
         self._api = Api(self, config.control, config.metrics_bind, host_of=self._host_of)
+        self._key_api: Api | None = None
+        if config.key_socket is not None:
+            commands = KeySocketCommands(partial(self.stream, caller=Caller.KEY_SOCKET))
+            self._key_api = Api(commands, config.key_socket, limits=KEY_SOCKET_LIMITS, host_of=self._host_of)
         self._is_exiting = self._is_host_shutting_down = False
         self.finished = asyncio.Event()
         self.needs_restart = False
@@ -175,9 +181,11 @@ class Daemon:
         # Open the API socket first, so that a failure stops the agent before it contacts any peer.
         self._api.open()
         try:
+            if self._key_api is not None:
+                self._key_api.open()
             await self._start_components(*checked)
         except BaseException:
-            await self._api.close()
+            await self._close_sockets()
             raise
         return True
 
@@ -262,6 +270,9 @@ class Daemon:
                 self._spawn(repair)
         self._metrics.add_counters("api", self._api.counters)
         await self._api.start()
+        if self._key_api is not None:
+            self._metrics.add_counters("key_api", self._key_api.counters)
+            await self._key_api.start()
 
     def _restore_events(self, agent: Agent) -> None:
         def held() -> list[str]:
@@ -342,7 +353,7 @@ class Daemon:
         """Shut down the agent. Containers keep running. Unless the host is shutting down, peers wait for a restart."""
         if self._agent is not None and not self._is_host_shutting_down:
             self._perform(self._agent.pause(self._loop.time()))
-        await self._api.close()
+        await self._close_sockets()
         for task in [*self._tasks, *self._logs.values()]:
             task.cancel()
         await asyncio.gather(*self._tasks, *self._logs.values(), return_exceptions=True)
@@ -385,6 +396,9 @@ class Daemon:
         """Return the message that the transport sends to an expelled node when that node reconnects."""
         return b"" if self._agent is None else self._agent.farewell(node)
 
+    async def _close_sockets(self) -> None:
+        await asyncio.gather(*(api.close() for api in (self._api, self._key_api) if api is not None))
+
     # API commands (``gary.api.server.Commands``)
 
     async def call(self, op: str, args: dict[str, object]) -> Mapping[str, object]:
@@ -394,13 +408,15 @@ class Daemon:
                 answer = item
             return answer
 
-    async def stream(self, op: str, args: dict[str, object]) -> AsyncGenerator[Mapping[str, object], None]:
+    async def stream(
+        self, op: str, args: dict[str, object], caller: Caller = Caller.SOCKET
+    ) -> AsyncGenerator[Mapping[str, object], None]:
         assert self._agent is not None
         self._command += 1
         number = self._command
         replies = self._replies[number] = Replies(number)
         try:
-            self._input(lambda agent, now: agent.command(number, op, args, now))
+            self._input(lambda agent, now: agent.command(number, op, args, now, caller))
             while True:
                 reply = await replies.get()
                 if number in self._lagging and not replies.is_full:

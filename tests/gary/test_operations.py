@@ -12,7 +12,7 @@ import pytest
 
 from gary import operations
 from gary.core.commands.dispatch import Commands
-from gary.operations import OPERATIONS, Caller, Operation, Trait
+from gary.operations import DEPLOYMENT_KEYS, OPERATIONS, Caller, Operation, Trait
 from simulations.releases import archive
 
 CORE = Path(operations.__file__).parent / "core"
@@ -32,7 +32,9 @@ def test_a_handler_is_a_coroutine_that_takes_what_each_of_its_callers_gives(oper
     has_app = "{app}" in operation.path and Trait.WITHOUT_DEPLOYMENT not in operation.traits
     for caller in filter(operation.handler_for, Caller):
         handler = Commands(Mock()).load(operation.handler_for(caller))
-        gets_deployment = has_app if caller is Caller.SOCKET else caller in Caller.OPERATOR | Caller.MEMBER
+        gets_deployment = (
+            has_app if caller in Caller.SOCKET | Caller.KEY_SOCKET else caller in DEPLOYMENT_KEYS | Caller.MEMBER
+        )
         assert inspect.iscoroutinefunction(handler)
         inspect.signature(handler).bind("here", "command", *["deployment"] * gets_deployment)
 

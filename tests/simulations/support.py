@@ -90,9 +90,11 @@ class Tap:
                 yield from messages(data)
 
 
-def asked(cluster: Cluster, host: Host, operation: str, arguments: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
+def asked(
+    cluster: Cluster, host: Host, operation: str, arguments: Mapping[str, Any], **options: bool
+) -> Iterator[Mapping[str, Any]]:
     """Send a command to the agent on ``host`` as the CLI does, and yield the items of its replies."""
-    number = cluster.post(host, operation, arguments)
+    number = cluster.post(host, operation, arguments, **options)
     if not cluster.run_until(lambda: any(reply.last for reply in host.replies[number]), 30.0, 0.01):
         raise TimeoutError(f"{operation} on {host.name} was not answered")
     yield from reply_items(host.replies.pop(number))

@@ -11,24 +11,36 @@ from gary.core.trust.envelope import sign_command
 from gary.core.trust.keys import KeyPair
 from gary.errors import CommandError, error_in
 from gary.operations import OPERATIONS
+from gary.roles import Role
 from tests.simulations.support import app, asked, cluster_of, replace_with_release, settled
 
-_USERS = """
-    backup backups cancel_move container_ticket deploy end_run endpoints events grant history logs move moves network
-    placement promises promote read_backup rebalance release remove remove_snapshot replication resolve resolve_run
-    restart restore restore_snapshot rollback run scale secret snapshots start start_run stats status stop
+_VIEW = "backups endpoints events history logs moves placement promises replication snapshots stats status"
+_DEPLOY = f"""
+    {_VIEW} backup cancel_move container_ticket deploy end_run move network rebalance resolve resolve_run restart
+    rollback run scale secret start start_run stop
 """
+_ADMIN = f"{_DEPLOY} grant grant_role promote read_backup release remove remove_snapshot restore restore_snapshot"
+_SIGNED = "filtered_logs hello previous_logs staying summary"
 _CLUSTER = "admit drain expel rotate undrain"
+_CLUSTER_ADMIN = f"{_CLUSTER} backups deploy events grant_cluster plan_expulsion read_backup resolve restore trust"
+_NO_KEY = "holders host_stats nodes ps relay version"
 _NODES = """
     check_addresses check_replication clock data_capacity dial_back drain_node local_events local_host_stats
     lock_repository_creation order search_paths version
 """
 PERMITTED = {
     "socket": f"""
-        {_USERS} {_CLUSTER} doctor finish holders host_stats invitations invite join leave nodes plan_expulsion ps relay
-        remove_volume revoke trust upgrade version volumes export_ca import_ca
+        {_ADMIN} {_CLUSTER_ADMIN} {_NO_KEY} doctor finish invitations invite join leave remove_volume revoke upgrade
+        volumes export_ca import_ca
     """,
-    "operator": f"{_USERS} filtered_logs hello previous_logs staying summary",
+    "key socket": _NO_KEY,
+    "operator": f"{_ADMIN} {_SIGNED}",
+    "view": f"{_VIEW} {_SIGNED}",
+    "deploy": f"{_DEPLOY} {_SIGNED}",
+    "admin": f"{_ADMIN} {_SIGNED}",
+    "view for the cluster": "events trust",
+    "deploy for the cluster": "deploy events resolve trust",
+    "admin for the cluster": _CLUSTER_ADMIN,
     "cluster operator": _CLUSTER,
     "unknown key": "",
     "unknown key for the cluster": "",
@@ -40,14 +52,26 @@ PERMITTED = {
         report resolve_run run run_backup snapshot_ticket start_run
     """,
 }
-AFTER_0_14 = {"check_addresses", "end_run", "export_ca", "import_ca", "lock_repository_creation", "plan_expulsion"}
-_REFUSAL = re.compile("unknown operation|may not request|only members of the deployment|is not authorized for")
+ROLES = [str(role) for role in Role]
+AFTER_0_14 = {
+    "check_addresses",
+    "end_run",
+    "export_ca",
+    "import_ca",
+    "grant_cluster",
+    "grant_role",
+    "lock_repository_creation",
+    "plan_expulsion",
+}
+_REFUSAL = re.compile(
+    "unknown operation|may not request|only members of the deployment|is not authorized for|key socket"
+)
 
 
 class Scene:
     """``target`` and ``member`` run ``shop``. ``other`` has joined later, and relays the signed commands."""
 
-    def __init__(self, release):
+    def __init__(self, release, caller):
         self.cluster = cluster = cluster_of(3, 1, upgraded_from=release)
         self.target, self.member, self.other = cluster.hosts
         cluster.answer(self.other, "drain", {})
@@ -56,6 +80,13 @@ class Scene:
         cluster.answer(self.target, "admit", {"key": self.admin.public.hex()})
         assert not self.other.agent.deployments
         (self.id,) = self.member.agent.deployments
+        self.limited, (role, *wide) = KeyPair(b"l" * 32), caller.split()
+        if role in ROLES:
+            credential = cluster.operator(self.target, self.limited).credential("" if wide else "shop")
+            terms = {"operator": credential, "role": role, "expires_s": 86_400}
+            cluster.answer(
+                self.target, *(("grant_cluster", terms) if wide else ("grant_role", {**terms, "app": "shop"}))
+            )
         if release:
             replace_with_release(cluster, self.target, release)
             cluster.run(10.0)
@@ -66,6 +97,10 @@ class Scene:
             match caller:
                 case "socket":
                     list(asked(self.cluster, self.target, name, {"app": "shop", "timeout_s": 1}))
+                case "key socket":
+                    list(asked(self.cluster, self.target, name, {"app": "shop", "timeout_s": 1}, key_socket=True))
+                case _ if caller.split()[0] in ROLES:
+                    return self._sign(self.limited, "" if "cluster" in caller else self.id, name)
                 case "member" | "other node":
                     return self._request(self.member if caller == "member" else self.other, name)
                 case "operator" | "unknown key":
@@ -110,12 +145,20 @@ class Scene:
         return error_in(items[-1].content)
 
 
-@pytest.mark.parametrize("release", ["", "0.14.0"])
-@pytest.mark.parametrize("caller", PERMITTED)
+def test_every_role_is_tried_and_every_operation_has_a_caller():
+    assert {*ROLES, *(f"{role} for the cluster" for role in ROLES)} <= set(PERMITTED)
+    assert set(" ".join(PERMITTED.values()).split()) == set(OPERATIONS)
+
+
+@pytest.mark.parametrize(
+    ("caller", "release"),
+    [(caller, "") for caller in PERMITTED] + [(c, "0.14.0") for c in PERMITTED if c != "key socket"],
+)
 def test_a_caller_may_run_exactly_its_operations(caller, release):
-    scene, accepted, last = Scene(release), set(), "leave" if caller == "socket" else "remove"
+    scene, accepted, last = Scene(release, caller), set(), "leave" if caller == "socket" else "remove"
     for name in sorted([*OPERATIONS, "none"], key=lambda name: (name == last, name)):
         error = scene.error(caller, name)
         if error is None or not _REFUSAL.search(error.message):
             accepted.add(name)
-    assert accepted == set(PERMITTED[caller].split()) - (AFTER_0_14 if release else set())
+    unknown = set() if not release else set(OPERATIONS) if caller.split()[0] in ROLES else AFTER_0_14
+    assert accepted == set(PERMITTED[caller].split()) - unknown

@@ -23,7 +23,7 @@ from simulations.host import Host
 from tests.simulations.support import app, runs, settled
 from tests.simulations.test_content import ONE, built, holders
 
-LIMIT_S = 5.0
+LIMIT_S = 2.0
 OTHER = KeyPair(b"another operator's key, 32 bytes")
 
 

@@ -190,3 +190,24 @@ def test_a_deploy_after_a_revocation_also_counts_at_the_next_one() -> None:
     assert cluster.started() == started
     scene.set(b"second")
     assert values(cluster) == [b"second"]
+
+
+@pytest.mark.parametrize("ending", ["expiry", "revocation for the cluster"])
+def test_a_key_that_loses_its_role_gets_no_new_values_but_a_viewer_withholds_none(ending: str) -> None:
+    scene = Scene()
+    cluster, client = scene.cluster, scene.cluster.operator(scene.outside, OTHER_KEY)
+    viewer = cluster.operator(scene.outside, BOB).credential("shop")
+    cluster.answer(scene.first, "grant_role", {"app": "shop", "operator": viewer, "role": "view"})
+    if ending == "expiry":
+        terms = {"app": DOCUMENT, "operator": client.credential(DOCUMENT), "role": "deploy", "expires_s": 60}
+        cluster.answer(scene.first, "grant_role", terms)
+    else:
+        cluster.answer(scene.first, "grant_cluster", {"operator": client.credential(""), "role": "deploy"})
+    scene.deploy(OTHER_KEY, on(scene.second, "blog"), scene.second)
+    scene.set(b"second")
+    if ending != "expiry":
+        cluster.answer(scene.first, "grant_cluster", {"operator": OTHER_KEY.public.hex(), "revoke": True})
+    cluster.run(60.0)
+    scene.set(b"third")
+    assert b"third" in stored(scene.first, "shop")
+    assert stored(scene.second, "blog") == {b"first", b"second"}

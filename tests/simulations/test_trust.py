@@ -749,7 +749,8 @@ def test_an_urgent_rotation_retires_the_old_root_ca_within_half_a_minute(seed: i
 @pytest.mark.parametrize("overlap_s", [0.0, 59.0, 1e13, math.inf, math.nan])
 def test_an_overlap_too_short_for_renewal_or_longer_than_certificate_validity_is_refused(overlap_s: float) -> None:
     cluster = cluster_of(2, 1)
-    assert "--no-overlap" in refusal(cluster.command(cluster.hosts[0], "rotate", {"overlap_s": overlap_s}))
+    refused = refusal(cluster.command(cluster.hosts[0], "rotate", {"overlap_s": overlap_s}))
+    assert ("--no-overlap" if overlap_s < 60 else "366 days") in refused
 
 
 @seeds

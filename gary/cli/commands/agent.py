@@ -52,6 +52,13 @@ def agent(
             metavar="GROUP", help="Group that may use the socket, as a name or GID. Default: the agent's group."
         ),
     ] = None,
+    key_socket_group: Annotated[
+        str | None,
+        typer.Option(
+            metavar="GROUP",
+            help="Create keys.sock next to the socket, for this group. Its users can do only what their keys allow.",
+        ),
+    ] = None,
     bind: Annotated[
         str | None, typer.Option(metavar="HOST:PORT", help="Address to listen on for other nodes. PORT+1 is also used.")
     ] = None,
@@ -216,6 +223,7 @@ def agent(
         "socket": socket,
         "socket_owner": socket_owner,
         "socket_group": socket_group,
+        "key_socket_group": key_socket_group,
         "bind": bind,
         "advertise": advertise,
         "name": name,

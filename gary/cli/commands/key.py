@@ -12,7 +12,7 @@ from gary.cli.terminal import print_json, print_stdout
 
 
 def add_to(app: typer.Typer) -> None:
-    app.command(epilog=example("gary key", "gary key shop", "gary key shop --with-shared"))(key)
+    app.command(epilog=example("gary key", "gary key shop", "gary key shop --with-shared", "gary key --cluster"))(key)
 
 
 @reports_errors
@@ -29,6 +29,9 @@ def key(
     with_shared: Annotated[
         bool, typer.Option("--with-shared", help="Print the credential that 'gary grant --with-shared' needs.")
     ] = False,
+    cluster: Annotated[
+        bool, typer.Option("--cluster", help="Print the credential that 'gary grant --cluster --role' needs.")
+    ] = False,
     as_json: AsJson = False,
 ) -> None:
     """Print your public operator key, creating the key if necessary.
@@ -42,9 +45,11 @@ def key(
     """
     if with_shared and not app:
         raise BadInput("--with-shared needs an application: gary key APP --with-shared")
+    if cluster and app:
+        raise BadInput("--cluster cannot be combined with an application")
     public = load_key(default_key_file(os.environ)).public.hex()
-    credential = client(context).credential(app, with_shared=with_shared) if app else ""
+    credential = client(context).credential(app or "", with_shared=with_shared) if app or cluster else ""
     if as_json:
-        print_json({"key": public, **({"credential": credential} if app else {})})
+        print_json({"key": public, **({"credential": credential} if credential else {})})
     else:
         print_stdout(credential or public)

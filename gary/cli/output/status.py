@@ -10,7 +10,7 @@ from rich.text import Text
 from gary.cli import failed_container_logs, rolling_update_status
 from gary.cli.output.addresses import address_parts
 from gary.cli.output.backups import status_lines
-from gary.cli.output.cells import as_mapping, as_strings, cell, healthy_ratio, ratio, rows_of, short_id
+from gary.cli.output.cells import as_mapping, as_strings, cell, healthy_ratio, local_time, ratio, rows_of, short_id
 from gary.cli.output.images import images_table, replication_line, under_replicated
 from gary.cli.output.moves import slots_of, step_line
 from gary.cli.output.networks import application_networks_table, network_containers_table
@@ -61,7 +61,9 @@ def status_page(answer: Answer) -> RenderableType:
     if lines := _service_labels(answer):
         parts += ["", Text("Labels"), *map(indented, lines)]
     if keys := list(as_strings(answer.get("operators"))):
-        parts += ["", Text("Operator keys with access through any node"), *(Text(f"  {key}") for key in keys)]
+        limits = {cell(row.get("key")): _limits(row) for row in rows_of(answer, "grants")}
+        parts += ["", Text("Operator keys with access through any node")]
+        parts += (Text(f"  {key}{limits.get(key, '')}") for key in keys)
     if lines := _upgrade_waits(answer):
         parts += ["", Text("Waiting for an upgrade", PENDING), *(Text(f"  {line}") for line in lines)]
     if lines := rolling_update_status.lines(answer):
@@ -145,3 +147,8 @@ def _upgrade_waits(answer: Answer) -> list[str]:
     if older := list(as_strings(answer.get("cannot_read"))):
         lines.append(f"{', '.join(older)} cannot run this deployment until upgraded to a newer Gary version")
     return lines
+
+
+def _limits(grant: Answer) -> str:
+    until = f" until {local_time(grant['expires_at'])}" if grant.get("expires_at") else ""
+    return "" if grant.get("role") == "admin" and not until else f"  {cell(grant.get('role'))}{until}"

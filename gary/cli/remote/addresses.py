@@ -8,10 +8,14 @@ from dataclasses import dataclass
 from typing import Final
 
 from gary.cli.exit_codes import BadInput
-from gary.config import ROOT_STATE_DIR, SHARED_SOCKET, SOCKET_NAME, SOCKET_PATH_BYTES_MAX
+from gary.config import KEY_SOCKET_NAME, ROOT_STATE_DIR, SHARED_SOCKET, SOCKET_NAME, SOCKET_PATH_BYTES_MAX
 
 SCHEME: Final = "ssh://"
-STANDARD_SOCKETS: Final = (str(SHARED_SOCKET), str(ROOT_STATE_DIR / SOCKET_NAME))
+STANDARD_SOCKETS: Final = (
+    str(SHARED_SOCKET),
+    str(ROOT_STATE_DIR / SOCKET_NAME),
+    str(SHARED_SOCKET.with_name(KEY_SOCKET_NAME)),
+)
 
 # No part may begin with "-" or have a character that is special to ssh or to the shell that runs a ProxyCommand.
 _ADDRESS: Final = re.compile(

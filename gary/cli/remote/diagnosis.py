@@ -15,14 +15,14 @@ from gary.shell_commands import shell_command
 # /proc/net/unix shows a socket to every user, also if its directory does not.
 _SCRIPT: Final = """
 [ -r /proc/net/unix ] || exit
+denied=
 for path; do
     if sed 's/.* //' /proc/net/unix | grep -qFx -e "$path" -e "$(readlink -m "$path")"; then
-        [ -w "$path" ] && state=usable || state=denied
-        echo "gary-socket $state $path $(id -un)"
-        exit
+        [ -w "$path" ] && echo "gary-socket usable $path" && exit
+        denied=${denied:-"denied $path $(id -un)"}
     fi
 done
-echo gary-socket missing
+echo "gary-socket ${denied:-missing}"
 """
 _ALLOW_FORWARDING: Final = (
     "in the host's sshd_config, AllowStreamLocalForwarding and AllowTcpForwarding must be 'yes' or 'local', and "

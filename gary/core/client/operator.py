@@ -26,7 +26,7 @@ from gary.core.stream_batches import BATCHES, unpacked
 from gary.errors import CommandError, ErrorCode, error_in
 from gary.formats import FIRST, PINS
 from gary.identity import NodeId, pseudonym
-from gary.operations import Caller, Operation, Trait
+from gary.operations import CLUSTER_KEYS, Operation, Trait
 from gary.shell_commands import shell_command
 
 if TYPE_CHECKING:
@@ -114,7 +114,10 @@ class Operator:
             ) from error
 
     def credential(self, name: str) -> str:
-        """Return the credential that another user needs to grant this operator access to the deployment ``name``."""
+        """Return the credential that another user needs to grant this operator access to the deployment ``name``.
+
+        With an empty name, it is for the cluster.
+        """
         from gary.core.trust.credentials import credential
 
         return str(credential(self.key, name, self.cluster))
@@ -222,7 +225,9 @@ class Operator:
         (found,) = self._ask(ops.HOLDERS, {"app": app})
         if found.get("here") is True or not found.get("holders"):
             try:
-                yield from self._ask(operation, {**arguments, "app": name, "operator": self.credential(name)})
+                yield from self._run_cluster_command(
+                    operation, {**arguments, "app": name, "operator": self.credential(name)}
+                )
                 return
             except CommandError as error:
                 if error.code is not ErrorCode.ELSEWHERE:
@@ -241,7 +246,7 @@ class Operator:
         except MissingAccess as first:
             if first.grants[0].name == name:
                 raise
-            if own := self._refusal(name, ops.SUMMARY):
+            if own := self._refusal(name, ops.RESOLVE):
                 raise own from first
             shared = (self._refusal(*used) for used in _shared_deployments(arguments["spec"]))
             grants = [grant for refusal in shared if refusal for grant in refusal.grants]
@@ -263,13 +268,15 @@ class Operator:
         return _format(self._version.get("settled")) >= PINS and all(holder.reads >= PINS for holder in _holders(found))
 
     def _run_cluster_command(self, operation: Operation, arguments: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
-        """Run a cluster-wide command on the local agent, or, if it redirects, on a node that holds the CA key."""
+        """Run a cluster-wide command on the local agent, or, if it redirects, as a signed command."""
         try:
             yield from self._ask(operation, arguments)
             return
         except CommandError as error:
-            if error.code is not ErrorCode.ELSEWHERE or not operation.handler_for(Caller.CLUSTER_OPERATOR):
+            if error.code is not ErrorCode.ELSEWHERE or not operation.handler_for(CLUSTER_KEYS):
                 raise
+            if Trait.WITHOUT_DEPLOYMENT in operation.traits and error.details.get("deployment"):
+                raise  # The command is for an application that other nodes store.
             found = error.details
         yield from self._send_to_any(found, operation, "", "", arguments)
 
@@ -396,7 +403,7 @@ class Operator:
         if not self._supports_pins(found):
             arguments = {**arguments, "spec": _for_first_format(arguments["spec"])}
         if found.get("here") is True or not found.get("holders"):
-            yield from self._ask(operation, {**arguments, "operator": self.credential(name)})
+            yield from self._run_cluster_command(operation, {**arguments, "operator": self.credential(name)})
             return
         try:
             yield from self._send_to_any(found, operation, app, name, arguments)
@@ -480,9 +487,10 @@ class Operator:
 
     def _grant_command(self, name: str, operation: Operation) -> str:
         """Return the command that gives this operator access to ``name``, after ``operation`` was refused."""
-        if operation is ops.NETWORK or _is_secret(name):
-            return shell_command("gary grant {} {}", name, self.credential(name))
-        return shell_command("gary grant {} {} --with-shared", name, self.shared_credential(name))
+        role = {"--role": self._version.get("is_key_socket") is True and str(operation.least_role())}
+        if operation is ops.NETWORK or _is_secret(name) or role["--role"] == "view":
+            return shell_command("gary grant {} {} {}", name, self.credential(name), role)
+        return shell_command("gary grant {} {} --with-shared {}", name, self.shared_credential(name), role)
 
     def _try_holder(
         self, holder: Holder, operation: Operation, deployment: str, name: str, arguments: Mapping[str, Any]
@@ -512,12 +520,12 @@ class Operator:
         """Verify that ``holder`` really has the deployment: it must return this operator's verification secret.
 
         Raises ``CommandError`` otherwise. With ``may_be_shared``, the secret may also be one that ``gary grant
-        --with-shared`` has derived.
+        --with-shared`` has derived. The secret of a grant for the cluster always counts, though all nodes know it.
         """
         *_, answer = self._send(holder, ops.HELLO, deployment, {}, HELLO_WAIT_S)
         reported_name = str(answer.get("name", ""))
         own = self.shared_credential(name or reported_name)
-        watchwords = [own.application.watchword]
+        watchwords = [own.application.watchword, self.shared_credential("").application.watchword]
         if may_be_shared:
             watchwords.append(own.derived(name or reported_name).watchword)
         if answer.get("watchword") not in watchwords or (name and reported_name != name):

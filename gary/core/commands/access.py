@@ -1,7 +1,7 @@
 """Ends a running command, such as a stream, as soon as its caller loses the access that allowed it.
 
 The dispatcher registers every command here, so a handler needs no checks of its own. Access is checked before each
-item that is sent to another node, and after each input of the agent, which also ends quiet streams. No timer is used.
+item that is sent to another node, and after each input of the agent, which also ends quiet streams.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.rpc import RemoteResponder, Responder
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
+from gary.roles import Role
 
 
 class Access(Protocol):
@@ -62,25 +63,31 @@ class NodeAccess:
 
 @dataclass(frozen=True, slots=True)
 class OperatorAccess:
-    """The access of an operator's ``key`` through the node ``relay``: to ``deployment``, or else to the cluster."""
+    """The access of an operator's ``key`` through the node ``relay``: to ``deployment``, or else to the cluster.
+
+    It ends when the key no longer has ``role``. None is a grant for the cluster without a role.
+    """
 
     relay: NodeId
     key: bytes
     deployment: Deployment | None
+    role: Role | None
 
     def denial(self, here: CommandedNode) -> CommandError | None:
-        expulsion = NodeAccess(self.relay).denial(here)
-        if expulsion is not None or self.deployment is None:  # A grant for the cluster cannot be revoked.
+        if (expulsion := NodeAccess(self.relay).denial(here)) is not None:
             return expulsion
-        current = _current(here, self.deployment)
-        if current is None:
-            return _no_longer_member(ErrorCode.NOT_FOUND, here.settings.name)
-        if current.state.is_removed:
-            return CommandError(ErrorCode.NOT_FOUND, f"deployment {current.name!r} was removed")
-        if self.key in current.state.operators:
+        state, scope = None, "the cluster"
+        if self.deployment is not None:
+            if (current := _current(here, self.deployment)) is None:
+                return _no_longer_member(ErrorCode.NOT_FOUND, here.settings.name)
+            if current.state.is_removed:
+                return CommandError(ErrorCode.NOT_FOUND, f"deployment {current.name!r} was removed")
+            state, scope = current.state, f"deployment {current.name!r}"
+        keys = here.key_access
+        if keys.manages_nodes(self.key) if self.role is None else keys.has_role(self.key, self.role, state):
             return None
-        message = f"the key {self.key.hex()} is no longer authorized for deployment {current.name!r}"
-        return CommandError(ErrorCode.REFUSED, message, "ask an operator of the deployment to grant it again")
+        message = f"the key {self.key.hex()} is no longer authorized for {scope}"
+        return CommandError(ErrorCode.REFUSED, message, "its grant was revoked, reduced or has expired; ask an admin")
 
 
 class RunningCommands:

@@ -22,6 +22,7 @@ from gary.core.backups.job import Job
 from gary.core.backups.node_interface import POLL_S
 from gary.core.backups.planning import coordinator, repository_of
 from gary.core.commands.command import Command, Json, deployment_name, failing_as
+from gary.core.commands.confinement import check_restore
 from gary.core.commands.deployment_lookup import command_recipients, to_deploy
 from gary.core.commands.deployments import check_name_available, deploy, parse_spec
 from gary.core.commands.node_interface import CommandedNode
@@ -87,7 +88,7 @@ class Repositories:
         with self._open(here, command, name, backup, "opening the repository") as access:
             found = catalog.complete_backups(await here.tasks.io(ListSnapshots(access)))
         rows = [_describe(here, item) for item in found if item.name.application == name]
-        others = sorted({item.name.application for item in found} - {name})
+        others = [] if command.is_confined else sorted({item.name.application for item in found} - {name})
         return {"repository": backup.repository, "backups": rows, "other_applications": others}
 
     async def read(self, here: CommandedNode, command: Command, granted: Deployment | None = None) -> Json:
@@ -125,6 +126,7 @@ class Repositories:
         _check_reachable(here, spec.backup, deployment)
         if deployment is not None:
             check_name_available(deployment, spec, command)
+            check_restore(here, deployment.state, spec)
         with self._open(here, command, name, spec.backup, "restoring images and uploaded files") as access:
             stored = {snapshot.id for snapshot in await here.tasks.io(ListSnapshots(access))}
             if not stored.issuperset(part.snapshot for part in spec.restore.parts):

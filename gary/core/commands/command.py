@@ -18,6 +18,7 @@ from gary.identity import NodeId
 from gary.operations import Operation
 
 Json = dict[str, Any]
+CONFINED = "confined"
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,6 +38,11 @@ class Command:
 
     def __getitem__(self, name: str) -> Any:
         return self.arguments[name]
+
+    @property
+    def is_confined(self) -> bool:
+        """Whether it is signed by a key that is no admin. This is an argument, so that it is forwarded to members."""
+        return self.has_flag(CONFINED)
 
     def has_flag(self, name: str) -> bool:
         """Whether the argument is true. It need not be a field of the operation."""

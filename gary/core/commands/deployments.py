@@ -13,6 +13,7 @@ from gary import spec as specs
 from gary.core.commands import deploy_replication, deploy_warnings, networks, restored_specs, status_json, updates
 from gary.core.commands.backup_json import deploy_notes
 from gary.core.commands.command import Command, Json, save
+from gary.core.commands.confinement import check_change
 from gary.core.commands.deploy_data_check import check_data_stays_reachable
 from gary.core.commands.deploy_disk_estimate import disk_notes
 from gary.core.commands.deploy_host_check import host_warnings
@@ -282,6 +283,7 @@ async def network(here: CommandedNode, command: Command, deployment: Deployment)
 async def _create(here: CommandedNode, id: DeploymentId, spec: Spec, command: Command, seeding: MountPlan) -> Json:
     """Create a new deployment, with this node as its first member."""
     now = here.clock.now
+    check_change(command, State(), spec)
     _check_downgrade_possible(here, spec, formats.FIRST, command)
     planned = _planned(spec.name, id, None, spec)
     planned["without_network"] = _hosts_without_network(here, spec)
@@ -296,7 +298,8 @@ async def _create(here: CommandedNode, id: DeploymentId, spec: Spec, command: Co
         raise CommandError(
             ErrorCode.REFUSED, "cannot deploy: this node is leaving the cluster", "deploy through another node"
         )
-    operator = parse_credential(command) if command.arguments.get("operator") else None
+    # A key that has signed the command has a grant for the cluster, and must not get one that outlasts it.
+    operator = parse_credential(command) if command.arguments.get("operator") and not command.operator else None
     document = _first_document(here, id, spec, operator, seeding, _cause(here, command))
     change = document.replica.heads()[0]
     deployment = here.adopt(id, document)
@@ -419,6 +422,7 @@ async def _write(
     state, now = deployment.state, here.clock.now
     assert state.spec is not None
     assert state.effective is not None
+    check_change(command, state, spec)
     # Deploying an unchanged spec retries the replicas that are failing or have failed permanently.
     spec = without_used_directories(state, spec)
     is_new = _differs(state.spec, spec) or state.is_failing

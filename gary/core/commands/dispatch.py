@@ -39,13 +39,13 @@ class Commands:
         self._local: dict[int, LocalResponder] = {}
         self._tasks: dict[Responder, Future[None]] = {}
         self._shared: dict[type, object] = {}
-        for operation in _ALWAYS_LOADED:
-            self.load(*operation.handlers.values())
+        for name in (name for operation in _ALWAYS_LOADED for name in operation.handlers.values()):
+            self.load(name)
 
-    def local(self, number: int, name: str, arguments: Mapping[str, Any]) -> None:
-        """Run a command from this node's own API socket. The reply is emitted as ``Reply`` effects."""
+    def local(self, number: int, name: str, arguments: Mapping[str, Any], caller: Caller = Caller.SOCKET) -> None:
+        """Run a command from one of this node's sockets. The reply is emitted as ``Reply`` effects."""
         responder = self._local[number] = LocalResponder(self._node.emit, number)
-        self._start(responder, lambda: self._run_for_socket(name, arguments, responder))
+        self._start(responder, lambda: self._run_for_socket(caller, name, arguments, responder))
         self._local = {number: known for number, known in self._local.items() if not known.is_cancelled}
 
     def remote(self, asker: NodeId, name: str, arguments: Mapping[str, Any], responder: RemoteResponder) -> None:
@@ -103,7 +103,9 @@ class Commands:
         finally:
             self._tasks.pop(responder, None)
 
-    async def _run_for_socket(self, name: str, arguments: Mapping[str, Any], responder: Responder) -> Json:
+    async def _run_for_socket(
+        self, caller: Caller, name: str, arguments: Mapping[str, Any], responder: Responder
+    ) -> Json:
         here, operation, deployment = self._node, OPERATIONS.get(name), None
         if operation is None or not operation.handler_for(Caller.SOCKET):
             message = f"unknown operation {name!r}"
@@ -113,12 +115,16 @@ class Commands:
             await here.tasks.sleep(POLL_S)
         fields = (*operation.fields_in("path"), *operation.fields)
         app = _valid((field for field in fields if field.name == "app"), arguments).get("app")
+        if not operation.handler_for(caller):
+            from gary.core.commands.key_socket import redirection
+
+            raise redirection(here, command, app)
         if app and Trait.WITHOUT_DEPLOYMENT not in operation.traits:
             deployment = find_deployment(here, app)
         # A node that is already expelled still shows what it has.
         if (deployment is not None or Trait.ENDS_ON_EXPULSION in operation.traits) and not here.is_expelled:
             self.running.add(responder, SocketAccess(deployment if command.has_flag("follow") else None))
-        return await self.run(command, Caller.SOCKET, deployment)
+        return await self.run(command, caller, deployment)
 
     def _is_early(self, command: Command) -> bool:
         """Whether this node should first learn more about its peers.

@@ -14,7 +14,7 @@ from gary.core.commands.command import Command, Json
 from gary.core.commands.deployment_lookup import command_recipients
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import counted, find_node, listed
-from gary.core.commands.preconditions import check_not_expelled, is_peer
+from gary.core.commands.preconditions import check_not_expelled, is_peer, may_view
 from gary.core.commands.replication.node_removal import groups_without
 from gary.core.commands.status_json import validate_report
 from gary.core.commands.stuck_handovers import explain_stuck
@@ -160,7 +160,7 @@ class Draining:
 
         def may_see(deployment: Deployment) -> bool:
             is_member = not command.asker or is_peer(deployment, command.asker)
-            return is_member and (not operator or any(key == operator for key in deployment.state.operators))
+            return is_member and may_view(here, operator, deployment.state)
 
         unfinished, staying = unfinished_slots(deployments, here.node), staying_slots(deployments)
         is_offering = any(needs_another_node(local, here.node) for local in unfinished)

@@ -22,8 +22,10 @@ from gary.core.events import EventLog
 from gary.core.external_secrets import ExternalSecrets
 from gary.core.failure_logs import Failures
 from gary.core.floating.manager import AddressManager
+from gary.core.key_access import KeyAccess
 from gary.core.moves.manager import MoveManager
 from gary.core.networking import Networking
+from gary.core.outbox import Outbox
 from gary.core.replication.manager import ReplicationManager
 from gary.core.retained_data import RetainedData
 from gary.core.rpc import Requests
@@ -61,6 +63,7 @@ class CommandedNode(Protocol):
     counters: Counter[str]
     clock: Clock
     events: EventLog
+    outbox: Outbox
     requests: Requests
     tasks: Tasks
     log_readers: dict[int, LogReader]
@@ -76,6 +79,7 @@ class CommandedNode(Protocol):
     failures: Failures
     volumes: Volumes
     standing: TrustState
+    key_access: KeyAccess
     invitations: Invitations
     trust: Trust
     deployments: dict[DeploymentId, Deployment]

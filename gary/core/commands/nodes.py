@@ -20,6 +20,10 @@ async def version(here: CommandedNode, command: Command) -> Json:
     return {"version": settings.version, "protocol": PROTOCOL, **node, **own}
 
 
+async def key_socket_version(here: CommandedNode, command: Command) -> Json:
+    return {**await version(here, command), "is_key_socket": True}
+
+
 async def nodes(here: CommandedNode, command: Command) -> Json:
     names = here.cluster.display_name
     members = sorted(here.swim.members(), key=lambda member: (names(member.node), member.node))

@@ -13,6 +13,7 @@ import zlib
 from contextlib import suppress
 from dataclasses import asdict, replace
 
+from gary import formats
 from gary import operations as ops
 from gary.core.commands.command import Command, Json
 from gary.core.commands.container_streams import describe_owner, forwarded_owner
@@ -70,6 +71,9 @@ class OneOffs:
         name = here.cluster.display_name(node)
         if (profile := here.cluster.profile(node)) is not None:
             check_has_streams(profile.version, f"{name}, which must run the container,")
+        if command.is_confined and here.cluster.reads(node) < formats.ROLES:
+            message = f"cannot run the container with the role deploy: Gary on {name} does not support roles"
+            raise CommandError(ErrorCode.REFUSED, message, "upgrade Gary on that node")
         arguments = {**command.arguments, "deployment": deployment.id, "node": node}
         arguments |= {"operator": command.operator, "relay": command.asker}
         responder.item({})  # From now on, the client does not try another member.

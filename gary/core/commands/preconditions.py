@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.documents.state import State
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
 
@@ -11,6 +12,11 @@ from gary.identity import NodeId
 def is_peer(deployment: Deployment, node: NodeId) -> bool:
     """Whether ``node`` is listed as a member of the deployment, and so may read its spec and state."""
     return node in deployment.state.holders
+
+
+def may_view(here: CommandedNode, operator: object, state: State) -> bool:
+    """Whether the key ``operator`` may see the deployment. A command without a key may."""
+    return not operator or (isinstance(operator, bytes) and here.key_access.grant(operator, state) is not None)
 
 
 def not_held() -> CommandError:

@@ -1,4 +1,4 @@
-"""Relays encrypted commands and replies between an operator and another node, without reading or storing them."""
+"""Relays encrypted commands and replies between an operator and a node, which may be this one."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ async def relay(here: CommandedNode, command: Command) -> Json:
     responder, node = command.responder, command["node"]
     if here.is_expelled:
         raise this_node_expelled()
-    if node not in here.cluster.alive or node == here.node:
+    if node not in here.cluster.alive:
         message = f"cannot forward the command: node {node} is not reachable from this node"
         raise CommandError(ErrorCode.UNAVAILABLE, message, "'gary nodes' shows which nodes are reachable")
     name, arguments = here.cluster.display_name(node), {"envelope": _envelope(command["envelope"])}

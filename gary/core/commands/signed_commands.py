@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Protocol
 
 from gary.core.commands.access import OperatorAccess
-from gary.core.commands.command import Command, Json
+from gary.core.commands.command import CONFINED, Command, Json, deployment_name
 from gary.core.commands.deployment_lookup import held
 from gary.core.commands.dispatch import Commands
 from gary.core.commands.node_interface import CommandedNode
@@ -19,7 +19,8 @@ from gary.core.trust.envelope import AnswerSealer, BadEnvelope, SignedCommand, o
 from gary.core.trust.replay_guard import ReplayGuard
 from gary.errors import CommandError, ErrorCode
 from gary.identity import PSEUDONYM_MARK
-from gary.operations import OPERATIONS, Caller
+from gary.operations import CLUSTER_KEYS, DEPLOYMENT_KEYS, OPERATIONS, ROLE_CALLERS, Caller, Operation, Trait
+from gary.roles import Role
 from gary.shell_commands import shell_command
 
 EVENT_PAUSE_S = 10.0
@@ -31,10 +32,7 @@ class DispatchingNode(CommandedNode, Protocol):
 
 
 class SignedCommands:
-    """Runs the signed commands of authorized operators.
-
-    A deployment's document lists the operators of that deployment. The trust ledger lists the cluster's operators.
-    """
+    """Runs the signed commands that the table of operations allows for the role of their key."""
 
     def __init__(self) -> None:
         self._replay_guard: ReplayGuard | None = None
@@ -56,45 +54,76 @@ class SignedCommands:
         self._replay_guard = self._replay_guard or ReplayGuard(here.node)
         self._replay_guard.check(order, here.boot_epoch, here.clock.wall_s())
         responder.seal = lambda item, last: {"sealed": answers.seal(item, last=last)}
-        deployment = self._granted(here, order)
-        operation, caller = OPERATIONS.get(order.operation), Caller.OPERATOR if deployment else Caller.CLUSTER_OPERATOR
-        if operation is None or not operation.handler_for(caller):
-            message = f"unknown operation {order.operation!r} in a signed command"
-            hint = "the agent that received the command may be older than the client"
-            raise CommandError(ErrorCode.BAD_REQUEST, message, hint)
+        deployment, operation = _deployment_of(here, order), OPERATIONS.get(order.operation)
+        caller, role = self._authorize(here, order, operation, deployment)
+        assert operation is not None
         self._replay_guard.take(order)
-        here.commands.running.add(responder, OperatorAccess(request.asker, order.operator, deployment))
+        here.commands.running.add(responder, OperatorAccess(request.asker, order.operator, deployment, role))
         here.counters["orders_taken"] += 1
-        command = Command(operation, order.arguments, responder, request.asker, order.operator)
+        arguments = {**order.arguments, CONFINED: role in (Role.VIEW, Role.DEPLOY)}
+        command = Command(operation, arguments, responder, request.asker, order.operator)
+        if command.is_confined:
+            from gary.core.commands.confinement import check_command
+
+            check_command(here, command, deployment)
+        _log(here, command, deployment)
         if command.has_flag("follow"):
             responder.item({})
         return await here.commands.run(command, caller, deployment)
 
-    def _granted(self, here: CommandedNode, order: SignedCommand) -> Deployment | None:
-        """Return the command's deployment, if it has one. Raises ``CommandError`` if the operator is not authorized."""
-        if not order.deployment:
-            if order.operator not in here.standing.ledger.operators:
-                raise self._refusal(here, order, "the cluster", "")
-            return None
-        is_pseudonym = order.deployment.startswith(PSEUDONYM_MARK)
-        deployment = held(here, here.enrolment.id_of(order.deployment) if is_pseudonym else order.deployment)
-        if deployment is None:
-            raise not_held()
-        if order.operator not in deployment.state.operators:
-            raise self._refusal(here, order, f"deployment {deployment.name!r}", deployment.name)
-        return deployment
-
-    def _refusal(self, here: CommandedNode, order: SignedCommand, what: str, deployment: str) -> CommandError:
-        key = order.operator.hex()
+    def _authorize(
+        self, here: CommandedNode, order: SignedCommand, operation: Operation | None, deployment: Deployment | None
+    ) -> tuple[Caller, Role | None]:
+        """Return as what the key runs the command, and its role. Raises ``CommandError`` if it may not."""
+        keys, state = here.key_access, None if deployment is None else deployment.state
+        grant, manages_nodes = keys.grant(order.operator, state), state is None and keys.manages_nodes(order.operator)
+        is_known = operation is not None and operation.handler_for(CLUSTER_KEYS if state is None else DEPLOYMENT_KEYS)
+        if not is_known and (grant is not None or manages_nodes):
+            message = f"unknown operation {order.operation!r} in a signed command"
+            hint = "the agent that received the command may be older than the client"
+            raise CommandError(ErrorCode.BAD_REQUEST, message, hint)
+        if operation and grant and operation.handler_for(caller := ROLE_CALLERS[grant.role][state is None]):
+            return caller, grant.role
+        if operation and manages_nodes and operation.handler_for(Caller.NODE_MANAGER):
+            return Caller.NODE_MANAGER, None
+        key, needed = order.operator.hex(), Role.ADMIN if operation is None else operation.least_role()
+        name = "" if deployment is None else deployment.name
+        message = f"the key {key} is not authorized for {f'deployment {name!r}' if name else 'the cluster'}"
+        if grant is not None:
+            message += f" with the role {needed}: it has the role {grant.role}"
+        elif any(keys.all_grants(order.operator, state)):
+            message += ": its grant has expired"
         here.counters["orders_refused"] += 1
         if here.clock.now - self._last_event_at >= EVENT_PAUSE_S:
             self._last_event_at = here.clock.now
-            here.events.tell(
-                "order", f"refused a command: the key {key} is not authorized for {what}", deployment=deployment
-            )
-        hint = (
-            "run 'gary key APP' here, and ask an operator of the deployment to run 'gary grant APP KEY' with its output"
-        )
-        if not deployment:
+            here.events.tell("order", f"refused a command: {message}", deployment=name)
+        if not name and operation and operation.handler_for(Caller.NODE_MANAGER):
             hint = f"run '{shell_command('gary grant --cluster {}', key)}' on a node that holds the CA key"
-        return CommandError(ErrorCode.REFUSED, f"the key {key} is not authorized for {what}", hint)
+        else:
+            scope = name or {"--cluster": True}
+            printing, granting = (
+                shell_command("gary key {}", scope),
+                shell_command("gary grant {} KEY --role {}", scope, str(needed)),
+            )
+            hint = f"send the output of '{printing}' to an admin, for '{granting}'"
+        raise CommandError(ErrorCode.REFUSED, message, hint)
+
+
+def _deployment_of(here: CommandedNode, order: SignedCommand) -> Deployment | None:
+    if not order.deployment:
+        return None
+    is_pseudonym = order.deployment.startswith(PSEUDONYM_MARK)
+    deployment = held(here, here.enrolment.id_of(order.deployment) if is_pseudonym else order.deployment)
+    if deployment is None:
+        raise not_held()
+    return deployment
+
+
+def _log(here: CommandedNode, command: Command, deployment: Deployment | None) -> None:
+    """Log who has requested a change, before it begins, so that the event exists whatever becomes of the command."""
+    operation = command.operation
+    is_dry_run = command.has_flag("dry_run") and any(field.name == "dry_run" for field in operation.fields)
+    if operation.least_role() is not Role.VIEW and Trait.NO_EVENT not in operation.traits and not is_dry_run:
+        name = deployment_name(command.arguments)[:255] if deployment is None else deployment.name
+        who = f"the key {command.operator.hex()} on {here.cluster.display_name(command.asker)}"
+        here.events.tell("order", f"{who} requested {operation.name.replace('_', ' ')}", deployment=name)

@@ -11,6 +11,7 @@ from gary.core.commands import content, networks, previous_logs, status_json
 from gary.core.commands.backup_json import backup_status
 from gary.core.commands.command import Command, Json
 from gary.core.commands.deployment_lookup import locate_others
+from gary.core.commands.grant_json import grant_row
 from gary.core.commands.move_json import move_row
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.peers import ask_all
@@ -87,6 +88,7 @@ async def status(here: CommandedNode, command: Command, deployment: Deployment) 
             for node in sorted(reports, key=names)
             for name in reports[node].get("one_offs", ())
         ],
+        "grants": [grant_row(here, key, state.operators[key]) for key in sorted(state.operators)],
         "violations": violation_rows(here, deployment),
         "upgrade_has_ended": here.upgrade.settled >= formats.READS,
     }

@@ -1,26 +1,25 @@
-"""Handles the cluster trust commands: invite and expel nodes, rotate the root CA, and admit operators.
+"""Handles the cluster trust commands: invite and expel nodes, and rotate the root CA.
 
 Those that change the cluster must be signed, so they need a node with the CA key.
 """
 
 from __future__ import annotations
 
-from gary.core.certificate_requests import YEARS
 from gary.core.commands.command import Command, Json, failing_as
 from gary.core.commands.deployment_lookup import command_recipients
+from gary.core.commands.grant_json import grant_row
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import find_node, listed
 from gary.core.commands.replication.node_removal import expulsion_warnings
 from gary.core.tasks import wait_for
 from gary.core.trust import ca_rotation, tokens
-from gary.core.trust.credentials import BadCredential, read_key
 from gary.core.trust.invitations import USES_MAX, ClusterInvitation, TooManyInvitations
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
 from gary.shell_commands import shell_command
 
 EXPIRES_S_MAX = 365 * 24 * 3600
-OVERLAP_S_MIN, OVERLAP_S_MAX = 60.0, YEARS * 365.25 * 86_400.0
+OVERLAP_S_MIN = 60.0
 
 
 async def trust(here: CommandedNode, command: Command) -> Json:
@@ -36,6 +35,7 @@ async def trust(here: CommandedNode, command: Command) -> Json:
         "trusted_until": [int(until_s) for until_s in ledger.until_s() if until_s > wall_s],
         "expelled": [_describe_expulsion(here, node) for node in ledger.expulsions],
         "operators": sorted(key.hex() for key in ledger.operators),
+        "grants": [grant_row(here, key, each) for key in sorted(ledger.operators) for each in ledger.operators[key]],
     }
 
 
@@ -150,11 +150,8 @@ def _find_node(here: CommandedNode, wanted: str) -> NodeId:
 async def rotate(here: CommandedNode, command: Command) -> Json:
     require_ca_key(here)
     overlap_s, is_urgent = command["overlap_s"], command["urgent"]
-    if not (is_urgent or OVERLAP_S_MIN <= overlap_s <= OVERLAP_S_MAX):
-        message = (
-            f"invalid overlap of {overlap_s:g} s: must be between {OVERLAP_S_MIN:g} s (the time that nodes need "
-            f"to get new certificates) and {YEARS} years (the lifetime of a certificate)"
-        )
+    if not is_urgent and overlap_s < OVERLAP_S_MIN:
+        message = f"invalid overlap of {overlap_s:g} s: nodes need {OVERLAP_S_MIN:g} s to get new certificates"
         raise CommandError(
             ErrorCode.BAD_REQUEST,
             message,
@@ -170,16 +167,6 @@ async def rotate(here: CommandedNode, command: Command) -> Json:
     outdated = [node for node in sorted(here.cluster.alive) if 0 < here.cluster.reads(node) < ca_rotation.FORMAT]
     operators = sorted(key.hex() for key in ledger.operators)
     return {**done, "operators": operators, "outdated": [here.cluster.display_name(node) for node in outdated]}
-
-
-# Operators
-
-
-async def admit(here: CommandedNode, command: Command) -> Json:
-    require_ca_key(here)
-    key = _key(command)
-    await wait_for(here.trust.admit, key)
-    return {"admitted": key.hex()}
 
 
 def require_ca_key(here: CommandedNode, but_not: NodeId = "") -> None:
@@ -203,11 +190,3 @@ def require_ca_key(here: CommandedNode, but_not: NodeId = "") -> None:
             f"wait a few seconds, or run the command on another node: {names}",
         )
     raise CommandError(ErrorCode.ELSEWHERE, message, hint, {"holders": command_recipients(here, ca_key_holders)})
-
-
-def _key(command: Command) -> bytes:
-    """Parse the operator's public key in the command's arguments. Raises ``CommandError`` if it is invalid."""
-    try:
-        return read_key(command["key"])
-    except BadCredential as error:
-        raise CommandError(ErrorCode.BAD_REQUEST, str(error), "the key's owner can print it with 'gary key'") from error

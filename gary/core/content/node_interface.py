@@ -12,6 +12,7 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.engines import Engines
 from gary.core.events import EventLog
 from gary.core.io_requests import IoRequests
+from gary.core.key_access import KeyAccess
 from gary.core.tasks import Tasks
 from gary.identity import DeploymentId, NodeId
 from gossip import Swim
@@ -27,6 +28,7 @@ class ContentNode(Protocol):
     tasks: Tasks
     swim: Swim
     cluster: Cluster
+    key_access: KeyAccess
     engines: Engines
     advertising: Advertising
     deployments: dict[DeploymentId, Deployment]

@@ -8,6 +8,7 @@ from typing import NamedTuple
 from gary.core.content.io_requests import RevokeTickets
 from gary.core.content.node_interface import ContentNode
 from gary.identity import DeploymentId, NodeId
+from gary.roles import Role
 
 
 class TicketOwner(NamedTuple):
@@ -30,36 +31,39 @@ class Tickets:
 
     def __init__(self, here: ContentNode) -> None:
         self._node = here
-        self._owners: dict[DeploymentId, set[TicketOwner]] = {}
+        self._owners: dict[DeploymentId, dict[TicketOwner, Role]] = {}
+        """Each operator has the highest role with which it got a ticket, and loses its tickets with that role."""
 
     def register(self, deployment: DeploymentId, owner: TicketOwner) -> str:
         """Remember that ``owner`` is about to get a ticket, and return the name under which to issue it."""
         if owner.node:
-            self._owners.setdefault(deployment, set()).add(owner)
+            owners, held = self._owners.setdefault(deployment, {}), self._node.deployments.get(deployment)
+            grant = self._node.key_access.grant(owner.operator, None if held is None else held.state)
+            owners[owner] = max(owners.get(owner, Role.DEPLOY), Role.DEPLOY if grant is None else grant.role)
         return owner.id
 
     def check(self, deployments: Iterable[DeploymentId]) -> None:
         """Revoke the tickets for ``deployments`` whose owners have lost access, which also ends their transfers."""
         for id in deployments:
-            for owner in sorted(self._owners.get(id, ())):
-                if not self.has_access(id, owner):
+            for owner, role in sorted(self._owners.get(id, {}).items()):
+                if not self.has_access(id, owner, role):
                     self._revoke(id, owner)
 
-    def has_access(self, id: DeploymentId, owner: TicketOwner) -> bool:
+    def check_all(self) -> None:
+        self.check(list(self._owners))
+
+    def has_access(self, id: DeploymentId, owner: TicketOwner, role: Role = Role.DEPLOY) -> bool:
         here = self._node
-        deployment = here.deployments.get(id)
-        if (
-            deployment is None
-            or here.is_expelled
-            or any(node in here.cluster.expelled for node in (owner.node, owner.forwarder))
-        ):
+        if here.is_expelled or any(node in here.cluster.expelled for node in (owner.node, owner.forwarder)):
             return False
-        state = deployment.state
-        return owner.operator in state.operators if owner.operator else owner.node in state.holders
+        state = here.deployments[id].state if id in here.deployments else None
+        if owner.operator:  # A key for the cluster can upload the images of an application that does not exist yet.
+            return here.key_access.has_role(owner.operator, role, state)
+        return state is not None and owner.node in state.holders
 
     def _revoke(self, id: DeploymentId, owner: TicketOwner) -> None:
         here = self._node
-        self._owners[id].remove(owner)
+        del self._owners[id][owner]
         if not self._owners[id]:
             del self._owners[id]
         here.questions.ask(

@@ -26,7 +26,7 @@ from gary.core.trust.join_request import (
     seal_answer,
 )
 from gary.core.trust.ledger import Pin
-from gary.core.trust.ledger_entries import Expulsion, OperatorAdmission, Rotation, Signed
+from gary.core.trust.ledger_entries import ClusterGrant, Expulsion, OperatorAdmission, Revocation, Rotation, Signed
 from gary.core.trust.ledger_sync import LedgerSync
 from gary.core.trust.node_interface import TrustNode
 from gary.core.trust.rate_limit import RateLimit
@@ -214,11 +214,6 @@ class Trust:
         name = here.cluster.display_name(node)
         self.ledger_sync.state(Expulsion(node, name, here.node, operator, int(here.clock.wall_s())), done)
 
-    def admit(self, operator: bytes, done: OnDone) -> None:
-        """Allow the operator with this public key to run cluster-wide commands through any node."""
-        here = self._node
-        self.ledger_sync.state(OperatorAdmission(operator, here.node, int(here.clock.wall_s())), done)
-
     async def import_ca_key(self, secret: RootSecret) -> None:
         """Save the key of the current CA, and tell the other nodes that this node holds it."""
         here = self._node
@@ -274,6 +269,11 @@ class Trust:
                 self._node.events.tell(
                     "trust", f"the operator with the key {operator.hex()[:8]} may now run cluster-wide commands"
                 )
+            case ClusterGrant(operator, role=role):
+                self._node.events.tell("trust", f"the key {operator.hex()} now has the role {role} for the cluster")
+            case Revocation(operator):
+                self._node.events.tell("trust", f"the cluster grant of the key {operator.hex()} was revoked")
+        self._node.check_access()
 
     def _follow_pin(self) -> None:
         """Act on a retirement that is new to this agent. It may have removed the current CA, grants and expulsions."""

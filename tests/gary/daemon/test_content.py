@@ -18,7 +18,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from gary.api.connections import Limits
-from gary.api.server import TUNNELS_MAX, Api
+from gary.api.server import Api
 from gary.config import AgentConfig, ControlSocket, content_ports
 from gary.core.content.io_requests import Fetch, Find, IssueTicket, Keep, Presence, Pull, RevokeTickets
 from gary.core.io_requests import IoFailure
@@ -126,13 +126,13 @@ async def test_tunnels_have_their_own_limit_and_do_not_use_up_the_apis_connectio
             writer.write(GREETING)
             await reader.read()
 
-    assert Limits().connections_max < TUNNELS_MAX
+    assert Limits().connections_max < Limits().tunnels_max
     async with await asyncio.start_server(greet, "127.0.0.1", 0) as worker, api() as path:
         ticket = Ticket(worker.sockets[0].getsockname()[1], "", "")
         with ExitStack() as tunnels:
-            for _ in range(TUNNELS_MAX):
+            for _ in range(Limits().tunnels_max):
                 tunnels.enter_context(await asyncio.to_thread(open_tunnel, path, "member", ticket))
-            with pytest.raises(CommandError, match=f"maximum of {TUNNELS_MAX} uploads and streams"):
+            with pytest.raises(CommandError, match=f"maximum of {Limits().tunnels_max} uploads and streams"):
                 await asyncio.to_thread(open_tunnel, path, "member", ticket)
 
 

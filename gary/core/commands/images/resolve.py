@@ -9,7 +9,7 @@ for each service that is replicated only if it has data.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict
+from dataclasses import asdict, replace
 
 from gary.core.capabilities import Capabilities
 from gary.core.client.local_artifacts import blob_in, content_out, not_upgraded
@@ -67,8 +67,11 @@ async def resolve(here: CommandedNode, command: Command, granted: Deployment | N
     id, members = here.enrolment.id_of(spec.name), members_with_engine(here, deployment)
     context = LookupContext(here, id, members, "" if command.asker else here.node, is_dry_run, command.responder)
     resolution = _Resolution(context, State() if deployment is None else deployment.state, client_images, blobs)
+    # What a member's engine has under a name may be the image of another application.
+    unknown = ImageSources(members={} if command.is_confined else None)
     sources = {
-        n: ImageSources(client_images.get(n), is_built=n in built, has_login=n in logins) for n in image_requests
+        n: replace(unknown, own=client_images.get(n), is_built=n in built, has_login=n in logins)
+        for n in image_requests
     }
     await here.tasks.all_of({n: resolution.add(image_requests[n], sources[n], logins.get(n)) for n in image_requests})
     hint = "run 'gary doctor' on that node for details; nothing was deployed"

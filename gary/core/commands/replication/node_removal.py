@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
+from gary.core.commands.preconditions import may_view
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
 from gary.shell_commands import shell_command
@@ -60,7 +61,7 @@ def groups_without(here: CommandedNode, node: NodeId, operator: object = None) -
     """Yield this node's groups in which ``node`` has a part, except those that ``operator`` has no access to."""
     for local in (group.local for group in here.replicator.all_groups()):
         is_active = local.spec is not None and not local.record.is_ended and not local.state.is_removed
-        if is_active and node in local.record.nodes and (not operator or operator in local.state.operators):
+        if is_active and node in local.record.nodes and may_view(here, operator, local.state):
             yield GroupWithout(local, node)
 
 

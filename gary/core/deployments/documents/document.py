@@ -51,7 +51,7 @@ from typing import Any, TypeVar
 import msgpack
 
 from crdt import Replica
-from gary import formats
+from gary import formats, roles
 from gary import spec as specs
 from gary.core.deployments.data import backup_records
 from gary.core.deployments.data.backup_records import BackupRecord, RestoreRecord
@@ -410,9 +410,20 @@ class Draft:
     def cancel_release(self, slot: Slot) -> None:
         self._writes[RELEASES, f"{self._node}/{slot}"] = _pack(False)
 
-    def grant(self, instance: str, key: bytes, watchword: bytes) -> None:
-        """Allow the operator with public key ``key`` to manage the instance. It verifies members with ``watchword``."""
-        self._writes[OPERATORS, f"{instance}/{key.hex()}"] = _pack([True, self._node, watchword])
+    def grant(
+        self, instance: str, key: bytes, watchword: bytes, role: roles.Role = roles.Role.ADMIN, expires_s: int = 0
+    ) -> None:
+        """Give the operator with public key ``key`` a role for the instance. It verifies members with ``watchword``.
+
+        A limited grant begins like a revocation, which is all that Gary 0.14 reads of it.
+        """
+        is_limited = Grant(True, self._node, watchword, role, expires_s).is_limited
+        fields = (
+            [False, self._node, b"", [watchword, role.value, expires_s]]
+            if is_limited
+            else [True, self._node, watchword]
+        )
+        self._writes[OPERATORS, f"{instance}/{key.hex()}"] = _pack(fields)
 
     def revoke(self, instance: str, key: bytes) -> None:
         self._writes[OPERATORS, f"{instance}/{key.hex()}"] = _pack([False, self._node, b""])
@@ -837,7 +848,11 @@ def _release(key: str, raw: bytes) -> tuple[NodeId, Slot, bool]:
 
 def _grant(key: str, raw: bytes) -> tuple[tuple[str, bytes], Grant]:
     instance, _, operator = key.partition("/")
-    is_granted, by, watchword, *_ = _unpack(raw)
+    is_granted, by, watchword, *more = _unpack(raw)
+    role, expires_s = roles.Role.ADMIN, 0
+    match more:
+        case [[limited_watchword, int(number), int(expires_s)], *_] if is_granted is False and number in [*roles.Role]:
+            is_granted, watchword, role = True, limited_watchword, roles.Role(number)
     public = bytes.fromhex(operator)
     if not instance or len(public) != KEY_SIZE_BYTES or public.hex() != operator:
         raise ValueError("invalid operator entry: expected an instance id and a public key in hex")
@@ -845,7 +860,7 @@ def _grant(key: str, raw: bytes) -> tuple[tuple[str, bytes], Grant]:
         VERIFICATION_SECRET_SIZE_BYTES if is_granted is True else 0
     ):
         raise ValueError("invalid operator verification secret: wrong type or length")
-    return (instance, public), Grant(is_granted is True, _node(by), watchword)
+    return (instance, public), Grant(is_granted is True, _node(by), watchword, role, expires_s)
 
 
 def _node(value: object) -> NodeId:

@@ -6,9 +6,9 @@ its document still runs the containers. A mere claim is not enough, because any 
 that it has seen or guessed.
 
 A document contains secrets that only its members and the nodes that run its containers learn: its instance ids, 16
-random bytes each, and its operators' verification secrets. A proof is a hash of the sender's and the receiver's id,
-keyed with a secret (BLAKE2, RFC 7693). It cannot be created without the secret, and the receiver can neither recover
-the secret nor reuse the proof.
+random bytes each, and the verification secrets of its operators with unlimited grants. A proof is a hash of the
+sender's and the receiver's id, keyed with a secret (BLAKE2, RFC 7693). It cannot be created without the secret, and the
+receiver can neither recover the secret nor reuse the proof.
 
 A former member knows the secrets too, and is told that it is no longer a member. It may still prove that it has the
 deployment, because it may have stayed as the last member, or deployed the same name where the old one was unknown.
@@ -40,7 +40,7 @@ def proofs(state: State, prover: NodeId, verifier: NodeId) -> tuple[bytes, ...]:
     """Return proofs for ``verifier`` that ``prover`` knows the deployment, one per current secret."""
     instances = sorted({generation.instance for generation in state.specs} - state.removed)
     secrets = [instance.encode() for instance in instances]
-    secrets += sorted({grant.watchword for grant in state.operators.values()})
+    secrets += sorted({grant.watchword for grant in state.operators.values() if not grant.is_limited})
     return tuple(proof(secret, prover, verifier) for secret in secrets)
 
 

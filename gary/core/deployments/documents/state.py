@@ -12,7 +12,7 @@ from enum import StrEnum
 from functools import cached_property
 from itertools import islice
 
-from gary import formats
+from gary import formats, roles
 from gary import spec as specs
 from gary.core.deployments.data.backup_records import BackupRecord, RestoreRecord
 from gary.core.deployments.data.move_records import DataMove, DataMoves, MoveReply
@@ -176,11 +176,18 @@ class Grant:
     """An operator's permission to manage the deployment.
 
     ``by``: the node that granted or revoked it. ``watchword``: the secret with which the operator verifies members.
+    ``expires_s``: Unix time, or 0 for never.
     """
 
     is_granted: bool
     by: NodeId
     watchword: bytes
+    role: roles.Role = roles.Role.ADMIN
+    expires_s: int = 0
+
+    @property
+    def is_limited(self) -> bool:
+        return self.role is not roles.Role.ADMIN or bool(self.expires_s)
 
 
 @dataclass(frozen=True)
@@ -254,8 +261,9 @@ class State:
 
     @cached_property
     def operators(self) -> Mapping[bytes, Grant]:
-        """The operators that may manage this deployment remotely, by public key. Grants of removed instances are
-        ignored.
+        """The operators that may manage this deployment remotely, by public key. Their grants may have expired.
+
+        Grants of removed instances are ignored.
         """
         living = {generation.instance for generation in self.specs} - self.removed
         return {key: grant for (instance, key), grant in self.grants.items() if grant.is_granted and instance in living}

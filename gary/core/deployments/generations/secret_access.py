@@ -27,13 +27,14 @@ _HASH_SIZE_BYTES: Final = 12
 class SecretAccess:
     """Access to the secret whose document has ``state`` and ``seeds``.
 
-    ``lost``: the keys that were granted access, and for which ``has_access`` is now false.
+    ``lost``: the keys that were granted access, and have it no longer. ``may_deploy(key, state)`` tells whether a key
+    may use a secret, or read it through an application.
     """
 
     state: State
     seeds: Sequence[bytes]
     lost: frozenset[bytes]
-    has_access: Callable[[bytes], bool]
+    may_deploy: Callable[[bytes, State], bool]
 
     @property
     def tokens(self) -> list[str]:
@@ -46,7 +47,7 @@ class SecretAccess:
 
     def lost_operators(self, application: State) -> list[str]:
         """Return the keys, in hex, that have lost access but could read the secret through ``application``."""
-        return sorted(key.hex() for key in self.lost.intersection(application.operators))
+        return sorted(key.hex() for key in self.lost if self.may_deploy(key, application))
 
     def objection(self, application: State, token: str) -> str:
         """Return why ``application``, which has ``token``, gets no new values, and the fix. Empty if it gets them."""
@@ -56,17 +57,18 @@ class SecretAccess:
         deployers = {
             record.cause.operator for record in application.history.values() if record.cause.action == "deploy"
         }
-        if token in self.tokens or self._lost_since(token).isdisjoint(key for _, key in application.grants):
+        managers = {*deployers, *(key.hex() for _, key in application.grants)}
+        if token in self.tokens or managers.isdisjoint(key.hex() for key in self._lost_since(token)):
             return ""
-        if all(map(self.has_access, application.operators)) and any(
-            k.hex() in deployers for k in application.operators
-        ):
+        keys = [key for key in application.operators if self.may_deploy(key, application)]
+        if all(self.may_deploy(key, self.state) for key in keys) and any(key.hex() in deployers for key in keys):
             return ""
         return "a key that managed it has lost access to the secret; check its keys in 'gary status', and deploy again"
 
     def _lost_since(self, token: str) -> frozenset[bytes]:
         """Return the keys that may have lost access since ``token`` was valid. That is exact after a single change."""
-        changed = (key for _, key in sorted(self.state.grants) if token in self._tokens(self.lost ^ {key}))
+        known = self.lost.union(key for _, key in self.state.grants)
+        changed = (key for key in sorted(known) if token in self._tokens(self.lost ^ {key}))
         return next((self.lost & {key} for key in changed), self.lost)
 
     def _tokens(self, lost: frozenset[bytes]) -> list[str]:

@@ -1,0 +1,90 @@
+"""The terms of ``gary grant``, and its list of grants."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from functools import partial
+
+from gary import operations as ops
+from gary.cli.client import Answer, Client, brief_status
+from gary.cli.output.cells import cell, local_time
+from gary.cli.output.tables import TextTable
+from gary.cli.terminal import print_json, print_stderr, progress_message, show
+from gary.core.commands.node_names import counted
+from gary.errors import CommandError, ErrorCode
+
+
+@dataclass(frozen=True, slots=True)
+class Terms:
+    """``role`` and ``expires_s``, which counts from now, are None unless the user has given them."""
+
+    role: str | None = None
+    expires_s: int | None = None
+    revoke: bool = False
+
+    @property
+    def options(self) -> dict[str, object]:
+        return {"--role": self.role, "--expires": self.expires_s and f"{self.expires_s}s", "--revoke": self.revoke}
+
+    def apply(self, agent: Client, app: str, operator: str) -> Answer:
+        if self.role or self.expires_s:
+            answer = agent.call(ops.GRANT_ROLE, app=app, operator=operator, role=self.role, expires_s=self.expires_s)
+        else:
+            answer = agent.call(ops.GRANT, app=app, operator=operator, revoke=self.revoke)
+        return with_warnings_printed(answer)
+
+    def outcome(self, key: str, subject: str, answer: Answer) -> str:
+        if self.revoke:
+            return f"{key} no longer has access to {subject}"
+        until = f" until {local_time(answer['expires_at'])}" if answer.get("expires_at") else ""
+        return f"{key} now has access to {subject}" + (f" with the role {self.role}" if self.role else "") + until
+
+
+def with_warnings_printed(answer: Answer) -> Answer:
+    for warning in answer.get("warnings", ()):
+        print_stderr(f"warning: {warning}")
+    return answer
+
+
+def print_grants(agent: Client, app: str | None, *, as_json: bool) -> None:
+    """Print the grants for the cluster, and for ``app`` or all deployments. A warning names each missing part."""
+    with progress_message("reading the grants"):
+        rows = list(_if_available("the cluster", lambda: _rows(agent.call(ops.TRUST), None, "nodes")))
+        if app:
+            rows += _rows_of(agent, app)
+        else:
+            listing = agent.call(ops.PS)
+            for name in (row["name"] for row in listing["deployments"]):
+                rows += _if_available(name, partial(_rows_of, agent, name))
+            if missing := len(listing.get("withheld", ())) + len(listing.get("unanswered", ())):
+                print_stderr(
+                    f"warning: cannot list the grants for {counted(missing, 'other application')}; see 'gary ps'"
+                )
+    if as_json:
+        print_json({"grants": rows})
+        return
+    table = TextTable("SCOPE", "KEY", "ROLE", "EXPIRES")
+    for row in rows:
+        expiry = "expired" if row["expired"] else local_time(row["expires_at"]) if row["expires_at"] else "never"
+        table.add(cell(row["application"] or "(cluster)"), cell(row["key"]), cell(row["role"]), expiry)
+    show(table if rows else "no key has been granted")
+
+
+def _if_available(scope: str, read: Callable[[], list[Answer]]) -> Iterator[Answer]:
+    try:
+        yield from read()
+    except CommandError as error:
+        reason = "your key has no role for it" if error.code is ErrorCode.REFUSED else error.message
+        print_stderr(f"warning: cannot list the grants for {scope}: {reason}")
+
+
+def _rows_of(agent: Client, app: str) -> list[Answer]:
+    return _rows(brief_status(agent, app), app, "admin")
+
+
+def _rows(answer: Answer, application: str | None, only_role: str) -> list[Answer]:
+    """A node of Gary 0.14 lists only keys, which all have ``only_role``."""
+    plain = {"role": only_role, "expires_at": None, "expired": False, "granted_on": None}
+    grants = answer.get("grants") or [{"key": key, **plain} for key in answer.get("operators", ())]
+    return [{"application": application, **grant} for grant in grants]
