@@ -73,8 +73,8 @@ class Scene:
         (slot,) = (promise.slot for promise in self.state.promises_of(self.second.node))
         self.run("container_ticket", app="shop", slot=slot, kind="exec")
         before = set(self.first.replies)
+        client = self.cluster.operator(self.first, KEY, wait_s=1.0, key_socket=True)
         with pytest.raises(TimeoutError):
-            client = self.cluster.operator(self.first, KEY, wait_s=1.0, key_socket=True)
             list(client.command(ops.EVENTS, {"app": "shop", "follow": True}))
         (number,) = set(self.first.replies) - before
         return lambda: (not any(reply.last for reply in self.first.replies[number]), self.has_ticket())
