@@ -108,6 +108,8 @@ def test_all_problems_are_reported_at_once_with_their_sources(tmp_path: Path) ->
         ({"socket": "/run/x/s", "socket_owner": "no-such-user"}, "--socket-owner: user 'no-such-user' does not exist"),
         ({"socket": "/run/x/s", "socket_owner": "9" * 10}, "invalid user id"),
         ({"socket_group": os.getegid() + 1}, "--socket-group: only the agent's user and root .* --socket-path /run"),
+        ({"key_socket_group": os.getegid() + 1}, "--key-socket-group: only the agent's user and root"),
+        ({"socket": "/run/x/keys.sock", "key_socket_group": "0"}, "taken by the key socket"),
         ({"socket_owner": os.geteuid() + 1}, "--socket-owner: only the agent's user and root"),
         ({"config": "/nowhere/gary.toml"}, "cannot be read"),
     ],
@@ -129,6 +131,13 @@ def test_the_socket_may_belong_to_other_users_outside_the_state_directory(tmp_pa
     config = resolve({"state_dir": str(tmp_path / "state"), "socket": str(tmp_path / "run" / "s"), **others}, {})
     assert config.control == ControlSocket(tmp_path / "run" / "s", os.geteuid() + 1, 0)
     assert decode(encode(config)) == config
+
+
+def test_the_key_socket_is_next_to_the_socket_if_it_has_a_group(tmp_path: Path) -> None:
+    settings = {"state_dir": str(tmp_path / "state"), "socket": str(tmp_path / "run" / "s")}
+    assert resolve(settings, {}).key_socket is None
+    config = resolve({**settings, "key_socket_group": "0"}, {})
+    assert decode(encode(config)).key_socket == ControlSocket(tmp_path / "run" / "keys.sock", group=0)
 
 
 def test_a_symlink_into_the_state_directory_is_detected(tmp_path: Path) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from itertools import count
 
 import pytest
@@ -89,3 +90,12 @@ def test_commands_beyond_the_limit_are_refused_and_counted(monkeypatch):
     for number in numbers:
         cluster.act(host, lambda agent, now, number=number: agent.cancel(number, now))
     assert cluster.answer(host, "version", {})["name"] == host.name
+
+
+def test_a_handler_that_cannot_be_loaded_is_reported_with_a_fix(monkeypatch):
+    cluster = cluster_of(1, 1)
+    monkeypatch.setitem(sys.modules, "gary.core.commands.upgrade", None)
+    error = cluster.command(cluster.hosts[0], "upgrade", {}).error
+    assert "cannot load the code for this command" in str(error)
+    assert "restart that agent" in str(error)
+    assert cluster.answer(cluster.hosts[0], "version")["name"] == cluster.hosts[0].name

@@ -114,3 +114,20 @@ def test_the_sockets_have_short_plain_paths_whatever_the_temporary_directory(
     forwards = [word[2:].split(":") for word in (programs / "arguments").read_text().split() if word.startswith("-L")]
     assert tuple(remote for _, remote in forwards) == STANDARD_SOCKETS
     assert [local for local, _ in forwards if len(local) > 80 or Path(local).parent.exists()] == []
+
+
+@pytest.mark.parametrize(
+    ("options", "reason"),
+    [
+        ("shop KEY --role root", "expected view, deploy or admin"),
+        ("shop KEY --expires 0d", "must be more than 0"),
+        ("shop KEY --expires soon", "invalid duration"),
+        ("shop KEY --role view --revoke", "cannot be combined"),
+        ("shop KEY --role view --with-shared", "needs no access to secrets"),
+        ("--cluster KEY --expires 1d", "needs --role"),
+        ("shop KEY --list", "at most an application"),
+    ],
+)
+def test_invalid_terms_of_a_grant_are_refused_before_any_connection(options: str, reason: str) -> None:
+    result = gary(f"grant {options}", GARY_HOST="ssh://a")
+    assert (result.exit_code, reason in result.stderr) == (2, True)
