@@ -19,7 +19,7 @@ denied=
 for path; do
     if sed 's/.* //' /proc/net/unix | grep -qFx -e "$path" -e "$(readlink -m "$path")"; then
         [ -w "$path" ] && echo "gary-socket usable $path" && exit
-        denied=${denied:-"denied $path $(id -un)"}
+        denied=${denied:-"denied $path $(id -un) $(stat -Lc %G "$path" 2>/dev/null)"}
     fi
 done
 echo "gary-socket ${denied:-missing}"
@@ -39,10 +39,11 @@ def no_agent_error(tunnel: Tunnel) -> AgentUnreachable:
     match next((line.split()[1:] for line in output.splitlines() if line.startswith("gary-socket ")), []):
         case ["usable", path, *_]:
             return AgentUnreachable(f"{failed}: sshd does not allow forwarding to {path}", _ALLOW_FORWARDING)
-        case ["denied", path, user]:
+        case ["denied", path, user, *group]:
             fix = "give the user access with the agent settings 'socket' and 'socket_group'"
             if path == STANDARD_SOCKETS[0]:
-                fix = f"run this on the host: {shell_command('sudo usermod -aG gary {}', user)}"
+                name = group[0] if group and group[0] != "root" else "gary"
+                fix = f"run this on the host: {shell_command('sudo usermod -aG {} {}', name, user)}"
             hint = f"log in as root, or {fix} (access to the socket gives all privileges of the agent)"
             return AgentUnreachable(f"{failed}: the user {user} has no permission for {path}", hint)
         case ["missing"]:
