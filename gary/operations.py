@@ -189,7 +189,7 @@ INVITATIONS = Operation("invitations", {_SOCKET: "trust:invitations"}, "GET /v1/
 _INVITATION = Field("invitation", text(64))
 REVOKE = Operation("revoke", {_SOCKET: "trust:revoke"}, "DELETE /v1/invitations/{invitation}", _INVITATION)
 PLAN_EXPULSION = Operation(
-    "plan_expulsion", {_CLUSTER_ADMIN: "trust:plan"}, "GET /v1/nodes/{node}/expel", _NODE_NAME, traits=_NO_EVENT
+    "plan_expulsion", {_MANAGE: "trust:plan"}, "GET /v1/nodes/{node}/expel", _NODE_NAME, traits=_NO_EVENT
 )
 EXPEL = Operation("expel", {_MANAGE: "trust:expel"}, "POST /v1/nodes/{node}/expel", _NODE_NAME)
 _ROTATE = (Field("overlap_s", seconds(days_max=366), 7 * 86_400.0), Field("urgent", flag, False))

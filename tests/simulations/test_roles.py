@@ -278,6 +278,9 @@ def test_events_and_history_name_the_key_behind_each_change():
     events = [each["message"] for each in scene.client().command(ops.EVENTS, {"app": "shop"})]
     assert [each.split()[-1] for each in events if each.startswith(f"the key {key}")] == ["scale", "stop"]
     assert scene.run("history", app="shop")["generations"][0]["operator"] == key
+    scene.refusal("deploy", spec=to_json(scene.changed(privileged=True)))
+    *_, last = (each for each in scene.client().command(ops.EVENTS, {"app": "shop"}) if each["kind"] == "order")
+    assert last["message"].startswith(f"refused a command: the key {key} requested deploy")
 
 
 def test_the_verification_secret_of_a_limited_key_gets_no_node_into_the_document():

@@ -65,7 +65,12 @@ class SignedCommands:
         if command.is_confined:
             from gary.core.commands.confinement import check_command
 
-            check_command(here, command, deployment)
+            try:
+                check_command(here, command, deployment)
+            except CommandError as error:
+                message = f"the key {order.operator.hex()} requested {operation.name}, but {error.message}"
+                self._log_refusal(here, message, _name_of(command, deployment))
+                raise
         _log(here, command, deployment)
         if command.has_flag("follow"):
             responder.item({})
@@ -93,10 +98,7 @@ class SignedCommands:
             message += f" with the role {needed}: it has the role {grant.role}"
         elif any(keys.all_grants(order.operator, state)):
             message += ": its grant has expired"
-        here.counters["orders_refused"] += 1
-        if here.clock.now - self._last_event_at >= EVENT_PAUSE_S:
-            self._last_event_at = here.clock.now
-            here.events.tell("order", f"refused a command: {message}", deployment=name)
+        self._log_refusal(here, message, name)
         if not name and operation and operation.handler_for(Caller.NODE_MANAGER):
             hint = f"run '{shell_command('gary grant --cluster {}', key)}' on a node that holds the CA key"
         else:
@@ -107,6 +109,12 @@ class SignedCommands:
             )
             hint = f"send the output of '{printing}' to an admin, for '{granting}'"
         raise CommandError(ErrorCode.REFUSED, message, hint)
+
+    def _log_refusal(self, here: CommandedNode, message: str, deployment: str) -> None:
+        here.counters["orders_refused"] += 1
+        if here.clock.now - self._last_event_at >= EVENT_PAUSE_S:
+            self._last_event_at = here.clock.now
+            here.events.tell("order", f"refused a command: {message}", deployment=deployment)
 
 
 def _deployment_of(here: CommandedNode, order: SignedCommand) -> Deployment | None:
@@ -119,11 +127,15 @@ def _deployment_of(here: CommandedNode, order: SignedCommand) -> Deployment | No
     return deployment
 
 
+def _name_of(command: Command, deployment: Deployment | None) -> str:
+    return deployment_name(command.arguments)[:255] if deployment is None else deployment.name
+
+
 def _log(here: CommandedNode, command: Command, deployment: Deployment | None) -> None:
     """Log who has requested a change, before it begins, so that the event exists whatever becomes of the command."""
     operation = command.operation
     is_dry_run = command.has_flag("dry_run") and any(field.name == "dry_run" for field in operation.fields)
     if operation.least_role() is not Role.VIEW and Trait.NO_EVENT not in operation.traits and not is_dry_run:
-        name = deployment_name(command.arguments)[:255] if deployment is None else deployment.name
+        name = _name_of(command, deployment)
         who = f"the key {command.operator.hex()} on {here.cluster.display_name(command.asker)}"
         here.events.tell("order", f"{who} requested {operation.name.replace('_', ' ')}", deployment=name)
