@@ -25,7 +25,6 @@ from gary.core.floating.manager import AddressManager
 from gary.core.key_access import KeyAccess
 from gary.core.moves.manager import MoveManager
 from gary.core.networking import Networking
-from gary.core.outbox import Outbox
 from gary.core.replication.manager import ReplicationManager
 from gary.core.retained_data import RetainedData
 from gary.core.rpc import Requests
@@ -63,7 +62,6 @@ class CommandedNode(Protocol):
     counters: Counter[str]
     clock: Clock
     events: EventLog
-    outbox: Outbox
     requests: Requests
     tasks: Tasks
     log_readers: dict[int, LogReader]

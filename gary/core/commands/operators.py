@@ -15,7 +15,6 @@ from gary.core.commands.preconditions import check_not_expelled
 from gary.core.commands.trust import require_ca_key
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
-from gary.core.messages import LedgerStatements
 from gary.core.tasks import Future, wait_for
 from gary.core.trust.credentials import BadCredential, Credential, read_credential, read_key
 from gary.core.trust.ledger_entries import ClusterGrant, OperatorAdmission, Revocation, grant_id
@@ -29,8 +28,6 @@ GRANTS_MAX = 256
 SPREAD_S = 60.0
 """How long a revocation is sent again to members that have not confirmed it. The periodic sync continues after that."""
 LIFETIME_S_MAX = 100 * 366 * 86_400
-NOTIFIED_MAX = 128
-"""How many nodes are sent a revocation for the cluster directly. Gossip reaches the others."""
 _NONCE_SIZE_BYTES = 8
 
 
@@ -101,7 +98,7 @@ async def grant_cluster(here: CommandedNode, command: Command) -> Json:
     elif not earlier:
         message = f"cannot revoke the key {key.hex()}: it is not authorized for the cluster"
         raise CommandError(ErrorCode.NOT_FOUND, message, "'gary grant --list' lists the authorized keys")
-    require_room(here, statements[-1], len(statements))
+    require_room(here.standing.ledger, statements[-1], len(statements))
     cluster, signed = here.cluster, [here.standing.sign(statement) for statement in statements]
     older = sorted(cluster.display_name(node) for node in cluster.alive if cluster.reads(node) < formats.ROLES)
     if older and any(isinstance(each, OperatorAdmission) for each in earlier):
@@ -110,9 +107,6 @@ async def grant_cluster(here: CommandedNode, command: Command) -> Json:
         ]
     command.responder.has_acted = True
     await wait_for(here.trust.ledger_sync.publish, signed)
-    if earlier:
-        for node in sorted({*cluster.alive} - {here.node})[:NOTIFIED_MAX]:
-            here.outbox.send(node, LedgerStatements(tuple(each.raw for each in signed)))
     return answer
 
 

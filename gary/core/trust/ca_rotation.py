@@ -73,7 +73,7 @@ class CaRotation:
         signed, secret = sign(rotation, old_secret.key, ledger.cluster), RootSecret(seed, made.root_key)
         parts = retirement([*kept, signed.id], members, key_holders) if is_urgent else []
         statements = [signed, *(sign(part, secret.key, ledger.cluster) for part in parts)]
-        require_room(here, rotation, len(statements))
+        require_room(here.standing.ledger, rotation, len(statements))
         await wait_for(here.persist, here.standing.store_ca_key(public, secret))
         self._check_may_sign(old)
         asked = await self._copy_key(signed, secret, is_urgent=is_urgent)

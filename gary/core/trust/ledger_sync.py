@@ -11,6 +11,7 @@ from collections.abc import Callable, Sequence
 
 from gary.core.messages import CompareLedger, LedgerStatements
 from gary.core.trust.callbacks import OnDone
+from gary.core.trust.ledger import Ledger
 from gary.core.trust.ledger_entries import BadStatement, Signed, Statement
 from gary.core.trust.node_interface import TrustNode
 from gary.core.trust.rate_limit import RateLimit
@@ -25,9 +26,8 @@ ANSWER_AGAIN_S = 1.0
 STATEMENTS_PER_MESSAGE = 256
 
 
-def require_room(here: TrustNode, statement: Statement, count: int = 1) -> None:
+def require_room(ledger: Ledger, statement: Statement, count: int = 1) -> None:
     """Raise ``CommandError`` unless the ledger has room for ``count`` statements of this kind."""
-    ledger = here.standing.ledger
     if not ledger.has_room_for(statement, count):
         message = (
             f"cannot add to the cluster's trust ledger: it has {len(ledger.ids)} entries, and any room that is left is "
@@ -50,7 +50,7 @@ class LedgerSync:
 
     def state(self, statement: Statement, done: OnDone) -> None:
         """Sign a statement with the cluster's CA key and publish it. Raises ``CommandError`` if there is no room."""
-        require_room(self._node, statement)
+        require_room(self._node.standing.ledger, statement)
         self.publish([self._node.standing.sign(statement)], done)
 
     def heard(self, raw: bytes) -> None:

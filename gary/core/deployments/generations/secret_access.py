@@ -60,8 +60,8 @@ class SecretAccess:
         managers = {*deployers, *(key.hex() for _, key in application.grants)}
         if token in self.tokens or managers.isdisjoint(key.hex() for key in self._lost_since(token)):
             return ""
-        keys = [key for key in application.operators if self.may_deploy(key, application)]
-        if all(self.may_deploy(key, self.state) for key in keys) and any(key.hex() in deployers for key in keys):
+        valid = [key for key in application.operators if self.may_deploy(key, application)]
+        if all(self.may_deploy(key, self.state) for key in valid) and any(key.hex() in deployers for key in valid):
             return ""
         return "a key that managed it has lost access to the secret; check its keys in 'gary status', and deploy again"
 
