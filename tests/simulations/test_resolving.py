@@ -112,9 +112,9 @@ def test_a_non_member_gets_no_spec_or_login_and_no_member_keeps_the_login(monkey
     cluster = settled(cluster_of(4, 1), SHOP)
     pin, post, posted = pushed(cluster, Origin.PRIVATE), cluster.post, []
 
-    def recording_post(host: Host, operation: str, arguments: Mapping[str, Any]) -> int:
+    def recording_post(host: Host, operation: str, arguments: Mapping[str, Any], **options: bool) -> int:
         posted.append(repr(arguments))
-        return post(host, operation, arguments)
+        return post(host, operation, arguments, **options)
 
     monkeypatch.setattr(cluster, "post", recording_post)
     before = logins()
