@@ -68,7 +68,7 @@ def print_grants(agent: Client, app: str | None, *, as_json: bool) -> None:
     for row in rows:
         expiry = "expired" if row["expired"] else local_time(row["expires_at"]) if row["expires_at"] else "never"
         table.add(cell(row["application"] or "(cluster)"), cell(row["key"]), cell(row["role"]), expiry)
-    show(table if rows else "no key has been granted")
+    show(table if rows else "no grants to show")
 
 
 def _if_available(scope: str, read: Callable[[], list[Answer]]) -> Iterator[Answer]:
