@@ -150,6 +150,7 @@ def test_only_a_request_with_the_token_from_the_page_itself_is_answered(single):
 
 
 def test_logs_and_labels_stay_text_and_no_environment_value_reaches_the_browser(single, browser):
+    browser.driver.get("about:blank")  # The page of an earlier test may still poll its stopped server.
     browser.driver.get_log("browser")
     for page, last in (
         ("", "What if?"),
