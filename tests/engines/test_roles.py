@@ -113,7 +113,7 @@ def test_a_job_deploys_with_a_limited_key_until_that_is_revoked(scene):
         finally:
             dashboard.terminate()
 
-    command = scene.command("exec", "shop/web", "--", "sh", "-c", "echo in; sleep 600", **job)
+    command = scene.command("exec", "shop/web", "--", "sh", "-c", "echo in; sleep 600", **job, TMPDIR=str(scene.home))
     with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE) as session:
         assert session.stdout.readline() == b"in\n"
         scene.succeeds("-H", ADMIN, "grant", "shop", key, "--revoke", "--with-shared")

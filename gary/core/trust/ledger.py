@@ -74,7 +74,7 @@ class Ledger:
         self._removed_revocations: dict[bytes, Signed] = {}
         self._parents: dict[bytes, tuple[Signed, Rotation]] = {}
         self._held_back: dict[bytes, Signed] = {}
-        self._digest: int | None = 0
+        self._digest: int | None = None
         self._expulsions: dict[NodeId, list[Expulsion]] | None = None
         self._operators: dict[bytes, list[OperatorAdmission | ClusterGrant]] | None = None
         self.merge([read(raw, cluster) for raw in known], issuer)
@@ -177,7 +177,7 @@ class Ledger:
         """
         if self._digest is None:
             hashed = hashlib.sha256(b"".join(sorted(self._by_id))).digest()
-            self._digest = int.from_bytes(hashed[:DIGEST_SIZE_BYTES], "big")
+            self._digest = int.from_bytes(hashed[:DIGEST_SIZE_BYTES], "big") if self._by_id else 0
         return self._digest
 
     @property
