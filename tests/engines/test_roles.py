@@ -106,6 +106,7 @@ def test_a_job_deploys_with_a_limited_key_until_that_is_revoked(scene):
     assert f"the key {key} on h2 ran a command in web/1" in " ".join(scene.succeeds("events", "shop", **job).split())
     assert re.search(rf"shop +{key} +deploy +\S", scene.succeeds("-H", ADMIN, "grant", "--list"))
 
+    job["TMPDIR"] = str(scene.home)  # The other commands check that their own temporary directory is empty.
     with subprocess.Popen(scene.command("dashboard", **job), stdout=subprocess.PIPE, text=True) as dashboard:
         try:
             view = ["curl", "-s", "--noproxy", "*", dashboard.stdout.readline().strip() + "view/"]
@@ -113,7 +114,7 @@ def test_a_job_deploys_with_a_limited_key_until_that_is_revoked(scene):
         finally:
             dashboard.terminate()
 
-    command = scene.command("exec", "shop/web", "--", "sh", "-c", "echo in; sleep 600", **job, TMPDIR=str(scene.home))
+    command = scene.command("exec", "shop/web", "--", "sh", "-c", "echo in; sleep 600", **job)
     with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE) as session:
         assert session.stdout.readline() == b"in\n"
         scene.succeeds("-H", ADMIN, "grant", "shop", key, "--revoke", "--with-shared")
