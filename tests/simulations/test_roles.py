@@ -167,12 +167,15 @@ def test_a_deployer_cannot_enter_or_bring_back_containers_with_host_access():
     assert "would have host access" in scene.refusal("rollback", app="shop", generation=1)
 
 
-def test_a_backup_that_a_deployer_may_have_written_gives_no_host_access():
+@pytest.mark.parametrize("scope", ["shop", ""], ids=["application", "cluster"])
+def test_a_backup_that_a_deployer_may_have_written_gives_no_host_access(scope):
     scene = Scene()
     backup = Backup("/srv/backups", secret_file("backup", value=b"RESTIC_PASSWORD=x\n"))
     forged = replace(scene.changed(privileged=True), backup=backup, restore=Restore("a" * 8, "b" * 8, ()))
-    scene.grant("deploy")
+    scene.grant("deploy", scope)
     assert "with the role admin" in scene.refusal("restore", app="shop", spec=to_json(forged))
+    scene.revoke(scope)
+    scene.cluster.run(3.0)
     with pytest.raises(CommandError, match="cannot restore shop: the service web would have host access"):
         list(scene.cluster.operator(scene.first).use_backups(ops.RESTORE, "shop", {"spec": to_json(forged)}))
 

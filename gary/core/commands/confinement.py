@@ -18,6 +18,7 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.host_policy import ALL, Access, Policy, host_use
+from gary.core.trust.ledger_entries import ClusterGrant
 from gary.errors import CommandError, ErrorCode
 from gary.operations import Caller
 from gary.roles import Role
@@ -62,10 +63,12 @@ def check_restore(here: CommandedNode, state: State, spec: Spec) -> None:
     """Raise ``CommandError`` if a key with the role ``deploy`` would gain access through an admin's restore.
 
     Such a key can read the secret of the application's backups, and so can write a backup with any spec.
+    That backup stays when the key is revoked.
     """
-    keys = (*state.operators, *here.standing.ledger.operators)
-    grants = (grant for key in keys for grant in here.key_access.all_grants(key, state))
-    if any(grant.role is Role.DEPLOY for grant in grants) and not any(_present_access(state)):
+    statements = (signed.statement for signed in here.standing.ledger.statements)
+    held_roles = {grant.role for grant in state.grants.values()}
+    held_roles |= {each.role for each in statements if isinstance(each, ClusterGrant)}
+    if Role.DEPLOY in held_roles and not any(_present_access(state)):
         for reason in _added_access(state, replace(spec, backup=None)):
             hint = (
                 "a key with the role deploy could have written this backup; if you trust the backup, first deploy the "

@@ -48,7 +48,7 @@ async def grant(here: CommandedNode, command: Command, deployment: Deployment) -
     else:
         _check_can_revoke(command, deployment, key)
         for instance in sorted(instances):
-            draft.revoke(instance, key)
+            draft.revoke(instance, key, state.grants[instance, key].role)
     command.responder.has_acted, saved = True, Future[float]()
     change = deployment.write(draft, now, saved.set)
     message = f"granted the key {key.hex()} the role {terms['role']}" if is_granted else f"revoked the key {key.hex()}"

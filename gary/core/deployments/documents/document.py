@@ -425,8 +425,10 @@ class Draft:
         )
         self._writes[OPERATORS, f"{instance}/{key.hex()}"] = _pack(fields)
 
-    def revoke(self, instance: str, key: bytes) -> None:
-        self._writes[OPERATORS, f"{instance}/{key.hex()}"] = _pack([False, self._node, b""])
+    def revoke(self, instance: str, key: bytes, role: roles.Role = roles.Role.ADMIN) -> None:
+        """``role`` is the one that the key had. What the key has written outlasts its access."""
+        former = [] if role is roles.Role.ADMIN else [role.value]
+        self._writes[OPERATORS, f"{instance}/{key.hex()}"] = _pack([False, self._node, b"", *former])
 
 
 class Document:
@@ -853,6 +855,8 @@ def _grant(key: str, raw: bytes) -> tuple[tuple[str, bytes], Grant]:
     match more:
         case [[limited_watchword, int(number), int(expires_s)], *_] if is_granted is False and number in [*roles.Role]:
             is_granted, watchword, role = True, limited_watchword, roles.Role(number)
+        case [int(number), *_] if is_granted is False and number in [*roles.Role]:
+            role = roles.Role(number)
     public = bytes.fromhex(operator)
     if not instance or len(public) != KEY_SIZE_BYTES or public.hex() != operator:
         raise ValueError("invalid operator entry: expected an instance id and a public key in hex")
