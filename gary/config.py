@@ -38,6 +38,8 @@ SHARED_SOCKET = Path("/run/gary") / SOCKET_NAME
 """The standard path of the agent's socket if users other than the agent's own need access to it."""
 HOST_VARIABLE = "GARY_HOST"
 """The environment variable that lists the hosts to which the CLI connects. The agent ignores it."""
+CONTEXT_VARIABLE = "GARY_CONTEXT"
+"""The environment variable that names the CLI's context. The agent ignores it."""
 
 PROFILES = ("lan", "wan")
 """The names in ``gossip.PROFILES``, repeated here because importing ``gossip`` would slow down every CLI command."""
@@ -74,6 +76,7 @@ _OTHER_VARIABLES = frozenset(
     {
         "GARY_CONFIG",
         HOST_VARIABLE,
+        CONTEXT_VARIABLE,
         "GARY_OPERATOR_KEY",
         "GARY_REQUIRE_ENGINES",
         "GARY_FILES_MAX",
@@ -248,6 +251,11 @@ def default_state_dir(environment: Mapping[str, str]) -> Path:
         return ROOT_STATE_DIR
     base = environment.get("XDG_STATE_HOME") or f"{environment.get('HOME', '~')}/.local/state"
     return expanded(base) / "gary"
+
+
+def user_config_dir(environment: Mapping[str, str]) -> Path:
+    """Return ``gary`` in the user's XDG configuration directory."""
+    return expanded(environment.get("XDG_CONFIG_HOME") or f"{environment.get('HOME', '~')}/.config") / "gary"
 
 
 def expanded(path: str) -> Path:

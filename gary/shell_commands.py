@@ -12,7 +12,7 @@ _FIELD: Final = "{}"
 _IMPOSSIBLE: Final = re.compile("[\0\ud800-\udc7f\udd00-\udfff]")
 """Matches the characters that no argument of a program can contain."""
 _GARY_COMMAND: Final = re.compile(
-    r"(^ *|[:;] |')gary (?=[a-z])(?!agent|completion|demo|simulate)(?![^']*' (?:on|there)\b)"
+    r"(^ *|[:;] |')gary (?=[a-z])(?!agent|completion|context|demo|setup|simulate|uninstall)(?![^']*' (?:on|there)\b)"
 )
 """Matches the start of a suggested command that uses this host's agent. A command for another host is written as in
 "run 'gary doctor' on another node" or "run 'gary doctor' there"."""
@@ -69,6 +69,11 @@ def with_socket(message: str, socket: PurePath) -> str:
 def with_hosts(message: str, hosts: Sequence[str]) -> str:
     """Like ``with_socket``, but add ``--host``."""
     return _GARY_COMMAND.sub(lambda match: f"{match[1]}{shell_command('gary --host {}', ','.join(hosts))} ", message)
+
+
+def with_context(message: str, name: str) -> str:
+    """Like ``with_socket``, but add ``--context``."""
+    return _GARY_COMMAND.sub(lambda match: f"{match[1]}{shell_command('gary --context {}', name)} ", message)
 
 
 def _words(template: str, values: Iterator[object]) -> Iterator[_Word]:

@@ -46,9 +46,13 @@ def operator_key() -> Iterator[Path]:
 
 
 @pytest.fixture(scope="session", autouse=True)
-def no_remote_host() -> None:
-    """Keep the tests' commands away from the cluster that the developer's ``GARY_HOST`` names."""
-    os.environ.pop("GARY_HOST", None)
+def no_remote_host() -> Iterator[None]:
+    """Keep the tests' commands away from the clusters in the developer's variables and contexts."""
+    with tempfile.TemporaryDirectory() as directory, pytest.MonkeyPatch.context() as patch:
+        patch.delenv("GARY_HOST", raising=False)
+        patch.delenv("GARY_CONTEXT", raising=False)
+        patch.setenv("XDG_CONFIG_HOME", directory)
+        yield
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -1,4 +1,4 @@
-"""Choose the agent that a command talks to, from ``--socket``, ``--host`` and the environment."""
+"""Choose the agent that a command talks to, from the global options, the environment and the contexts."""
 
 from __future__ import annotations
 
@@ -9,18 +9,28 @@ from pathlib import Path
 
 from gary import operations as ops
 from gary.cli.client import Client
+from gary.cli.contexts import load_contexts
 from gary.cli.exit_codes import AgentUnreachable, BadInput
 from gary.cli.key_file import default_key_file
 from gary.cli.terminal import print_stderr
-from gary.config import HOST_VARIABLE, default_socket
+from gary.config import CONTEXT_VARIABLE, HOST_VARIABLE, default_socket
+from gary.shell_commands import shell_command
+
+ENABLED_SERVICE = "/etc/systemd/system/multi-user.target.wants/gary.service"
+_VARIABLES = (HOST_VARIABLE, "GARY_SOCKET", "GARY_STATE_DIR")
+"""The variables that choose an agent without a context."""
 
 
 @dataclass(frozen=True, slots=True)
 class AgentChoice:
-    """The values of the global options ``--socket`` and ``--host``. Either overrides the environment."""
+    """The values of the global options ``--socket``, ``--host`` and ``--context``.
+
+    Each overrides the environment. Without any of those, an agent on this machine is used, or else the current context.
+    """
 
     socket: Path | None = None
     hosts: Sequence[str] = ()
+    context: str | None = None
 
     def open(self, on_close: Callable[[Callable[[], None]], object], response_timeout_s: float | None = None) -> Client:
         """Return a client that has not connected yet, and pass its cleanup to ``on_close``. Raises ``BadInput``."""
@@ -64,9 +74,39 @@ class AgentChoice:
         if self.socket is not None and self.hosts:
             hint = "add the socket's path to the host, as in --host ssh://node-1/srv/gary/agent.sock"
             raise BadInput("--socket cannot be used with --host", hint=hint)
-        if self.socket is not None or self.hosts or not os.environ.get(HOST_VARIABLE):
+        if self.context is not None:
+            if self.socket is not None or self.hosts:
+                raise BadInput("--context cannot be used with --host or --socket")
+            return load_contexts().hosts_of(self.context)
+        if self.socket is not None or self.hosts:
             return self.hosts
-        if os.environ.get("GARY_SOCKET"):
+        if os.environ.get(HOST_VARIABLE) and os.environ.get("GARY_SOCKET"):
             hint = "unset one of them, or choose with --host or --socket"
             raise BadInput(f"both {HOST_VARIABLE} and GARY_SOCKET are set", hint=hint)
-        return [os.environ[HOST_VARIABLE]]
+        if os.environ.get(HOST_VARIABLE):
+            return [os.environ[HOST_VARIABLE]]
+        name = _implied_context()
+        return load_contexts().hosts_of(name) if name else ()
+
+
+def options_for_context(name: str) -> dict[str, str]:
+    """Return the global options with which a command uses the context ``name``."""
+    return {} if _implied_context() == name else {"--context": name}
+
+
+def warn_if_overridden(current: str) -> None:
+    if current and (options := options_for_context(current)):
+        cause = next((name for name in (*_VARIABLES, CONTEXT_VARIABLE) if os.environ.get(name)), "this machine's agent")
+        print_stderr(f"warning: {cause} overrides the context; to use it, run: {shell_command('gary {} ps', options)}")
+
+
+def _implied_context() -> str:
+    """Return the context of a command that has no global option, or an empty string if it uses none."""
+    if any(map(os.environ.get, _VARIABLES)):
+        return ""
+    return os.environ.get(CONTEXT_VARIABLE) or ("" if _has_local_agent() else load_contexts().current)
+
+
+def _has_local_agent() -> bool:
+    """A stopped service counts too, so that a command for this host never goes to another cluster."""
+    return os.path.lexists(default_socket(os.environ)) or os.path.lexists(ENABLED_SERVICE)

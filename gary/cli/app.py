@@ -11,11 +11,12 @@ from gary.cli.agent_choice import AgentChoice
 from gary.cli.exit_codes import BAD_INPUT, fail
 from gary.cli.options import CHOICE
 from gary.cli.suggestions import Commands
-from gary.cli.terminal import print_stdout, suggesting_hosts, suggesting_socket
-from gary.config import HOST_VARIABLE, default_socket
+from gary.cli.terminal import print_stdout, suggesting_context, suggesting_hosts, suggesting_socket
+from gary.config import CONTEXT_VARIABLE, HOST_VARIABLE, default_socket
 
 _LINUX_COMMANDS = ("agent", "demo")
 _LOCAL_COMMANDS = (*_LINUX_COMMANDS, "simulate")
+_REMOTE_VARIABLES = (HOST_VARIABLE, CONTEXT_VARIABLE)
 
 app = typer.Typer(
     name="gary",
@@ -65,18 +66,32 @@ def gary(
             ),
         ),
     ] = None,
+    context_name: Annotated[
+        str | None,
+        typer.Option(
+            "--context",
+            metavar="NAME",
+            help=(
+                "Use the hosts of this context; see 'gary context'. Default: GARY_CONTEXT, or the current context if "
+                "this machine has no agent."
+            ),
+        ),
+    ] = None,
     show_version: Annotated[
         bool, typer.Option("--version", callback=_print_version, is_eager=True, help="Print the version and exit.")
     ] = False,
 ) -> None:
-    context.meta[CHOICE] = AgentChoice(socket, hosts or ())
-    if hosts and context.invoked_subcommand in _LOCAL_COMMANDS:
-        message = f"--host cannot be used with the {context.invoked_subcommand} command, which runs on this machine"
-        fail(BAD_INPUT, [message], "omit --host, or log in to the host and run the command there")
+    context.meta[CHOICE] = AgentChoice(socket, hosts or (), context_name)
+    if (hosts or context_name) and context.invoked_subcommand in _LOCAL_COMMANDS:
+        option = "--host" if hosts else "--context"
+        message = f"{option} cannot be used with the {context.invoked_subcommand} command, which runs on this machine"
+        fail(BAD_INPUT, [message], f"omit {option}, or log in to the host and run the command there")
     if context.invoked_subcommand in _LINUX_COMMANDS and os.uname().sysname != "Linux":
         hint = "to use a cluster from this machine, pass --host ssh://USER@HOST to the other commands"
         fail(BAD_INPUT, [f"the {context.invoked_subcommand} command needs Linux"], hint)
     if hosts:
         context.with_resource(suggesting_hosts(hosts))
-    elif socket is not None and (socket != default_socket(os.environ) or os.environ.get(HOST_VARIABLE)):
+    elif context_name:
+        context.with_resource(suggesting_context(context_name))
+    elif socket is not None and (socket != default_socket(os.environ) or any(map(os.environ.get, _REMOTE_VARIABLES))):
         context.with_resource(suggesting_socket(socket))

@@ -51,6 +51,8 @@ GROUPS = {
         "release": "Start a replica on another host, WITHOUT its data.",
     },
     "Manage nodes": {
+        "setup": "Install or upgrade Gary on hosts over ssh, and join them.",
+        "context": "Choose the cluster that commands use.",
         "nodes": "List the nodes of the cluster.",
         "agent": "Run this host's agent in the foreground.",
         "invite": "Create a token that lets other nodes join.",
@@ -60,6 +62,7 @@ GROUPS = {
         "rebalance": "Spread stateless replicas over the nodes again.",
         "leave": "Move this node's containers away, then leave the cluster.",
         "upgrade": "Show or finish the cluster's upgrade to a new Gary version.",
+        "uninstall": "Remove Gary from hosts over ssh, and keep their data.",
     },
     "Control access": {
         "key": "Print your public operator key.",
@@ -78,7 +81,14 @@ GROUPS = {
 """The sections of ``gary --help``, with a sentence about each command that fits a terminal of 80 columns."""
 LISTED = [name for group in GROUPS.values() for name in group]
 _NAMES = (*LISTED, "complete")
-_SHARED = {"undrain": "drain", "start": "stop", "backups": "backup", "restore": "backup", "complete": "completion"}
+_SHARED = {
+    "undrain": "drain",
+    "start": "stop",
+    "backups": "backup",
+    "restore": "backup",
+    "complete": "completion",
+    "uninstall": "setup",
+}
 
 MODULES = {name: f"gary.cli.commands.{_SHARED.get(name, name).replace('-', '_')}" for name in _NAMES} | {
     "demo": "gary.cli.demo"

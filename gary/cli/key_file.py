@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from gary.config import expanded
+from gary.config import expanded, user_config_dir
 from gary.errors import GaryError
 from gary.shell_commands import shell_command
 from gary.text_files import TextFileError, read_text
@@ -28,8 +28,7 @@ def default_key_file(environment: Mapping[str, str]) -> Path:
     """Return ``$GARY_OPERATOR_KEY``, or else ``gary/operator.key`` in the user's XDG configuration directory."""
     if given := environment.get(VARIABLE):
         return expanded(given)
-    base = environment.get("XDG_CONFIG_HOME") or f"{environment.get('HOME', '~')}/.config"
-    return expanded(base) / "gary" / FILE_NAME
+    return user_config_dir(environment) / FILE_NAME
 
 
 def load_key(file: Path) -> KeyPair:

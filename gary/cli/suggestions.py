@@ -20,7 +20,7 @@ _UsageError: Any = BadParameter.__base__
 """The base class of usage errors, which Typer does not export."""
 _TOKEN = re.compile(r"gary1\.[\w-]{64}")
 """Matches a join token. A host name cannot match, because its labels have at most 63 characters."""
-_IRREVERSIBLE = frozenset({"expel", "rotate", "remove", "release", "restore", "leave"})
+_IRREVERSIBLE = frozenset({"expel", "rotate", "remove", "release", "restore", "leave", "uninstall"})
 """Commands that cannot be undone, and are therefore never suggested for a typo."""
 _DOCKER_NOUNS = frozenset({"compose", "stack", "service", "swarm", "node", "volume"})
 

@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, TextIO
 
 from gary.errors import CommandError, ErrorCode
 from gary.printable import printable
-from gary.shell_commands import with_hosts, with_socket
+from gary.shell_commands import with_context, with_hosts, with_socket
 
 if TYPE_CHECKING:
     from rich.console import Console, RenderableType
@@ -48,6 +48,11 @@ def suggesting_socket(path: Path) -> contextlib.AbstractContextManager[None]:
 def suggesting_hosts(hosts: Sequence[str]) -> contextlib.AbstractContextManager[None]:
     """Add ``--host`` to every ``gary`` command that a message in the ``with`` block suggests."""
     return _suggesting(lambda message: with_hosts(message, hosts))
+
+
+def suggesting_context(name: str) -> contextlib.AbstractContextManager[None]:
+    """Add ``--context`` to every ``gary`` command that a message in the ``with`` block suggests."""
+    return _suggesting(lambda message: with_context(message, name))
 
 
 @contextlib.contextmanager

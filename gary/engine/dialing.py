@@ -65,6 +65,7 @@ def _over_tcp(address: SplitResult) -> socket.socket:
 def _over_ssh(address: SplitResult) -> Iterator[socket.socket]:
     """Connect to a remote engine by running ``docker system dial-stdio`` over SSH, as the Docker CLI does."""
     command = ["ssh", "-T", "-o", "BatchMode=yes", "-o", f"ConnectTimeout={CONNECT_S_MAX}"]
+    command += ["-o", "ServerAliveInterval=10"]  # In batch mode, Debian's default notices a dead host after 15 minutes.
     command += ["-l", address.username] if address.username else []
     command += ["-p", str(address.port)] if address.port else []
     command += ["--", str(address.hostname), "docker", "system", "dial-stdio"]

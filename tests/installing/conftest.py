@@ -5,7 +5,6 @@ import pytest
 
 from tests.engines.namespaces import workspace
 from tests.engines.requirement import require_debian
-from tests.installing import readme
 from tests.installing.debian import HOST_SUITE, create_system
 
 
@@ -14,5 +13,5 @@ def system(request: pytest.FixtureRequest) -> Iterator[Path]:
     """The disk of a new Debian server, to which the package has been copied."""
     require_debian()
     with workspace() as directory:
-        create_system(directory / "system", request.param, readme.INSTALL)
+        create_system(directory / "system", request.param)
         yield directory / "system"

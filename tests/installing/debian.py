@@ -7,16 +7,18 @@ from __future__ import annotations
 
 import hashlib
 import os
+import re
 import shlex
 import shutil
 import ssl
 import subprocess
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from tests.engines.debian_packages import debian_mirror
-from tests.engines.releases import REPOSITORY, once
+from tests.engines.namespaces import workspace
+from tests.engines.releases import REPOSITORY, once, released
 
 HOST_SUITE = "bookworm"
 BASES = REPOSITORY / "build" / "debian"
@@ -40,6 +42,14 @@ _SETTINGS = {
     # Otherwise wireguard-tools recommends a kernel, whose initramfs takes minutes.
     "etc/apt/preferences.d/no-kernel": "Package: linux-image-* wireguard-dkms\nPin: version *\nPin-Priority: -1\n",
 }
+_OFFLINE = {
+    "etc/apt/apt.conf.d/offline": 'Binary::apt::APT::Keep-Downloaded-Packages "true";\nAcquire::Retries "0";\n',
+    "etc/pip.conf": "[global]\nno-index = true\nfind-links = /srv/wheels\n",
+}
+_DOWNLOAD_WHEELS = """
+/usr/bin/python3 -m venv {0}/tools
+{0}/tools/bin/pip --quiet download --only-binary :all: --requirement {1}/requirements-agent.lock --dest {0}/wheels
+"""
 
 
 def run(*command: str | Path) -> str:
@@ -68,15 +78,17 @@ def write_files(root: Path, files: Mapping[str, str], mode: int = 0o644) -> None
         (root / name).chmod(mode)
 
 
-def create_system(root: Path, suite: str, apt_commands: Sequence[str]) -> None:
-    """Create a system with this checkout's package in /root, on which ``apt_commands`` work without a network."""
+def create_system(root: Path, suite: str) -> None:
+    """Create a bare system with this checkout's package in /root. Its caches let apt and pip work without a network."""
+    builder = root.with_name("builder")
     with ThreadPoolExecutor() as pool:
-        package = pool.submit(_make_package, root.with_name("builder"), suite)
+        package = pool.submit(_make_package, builder, suite, REPOSITORY)
         _copy_base(suite, root)
+        _run_in(root, "apt-get update --error-on=any", "apt-get install --yes --download-only docker.io")
         shutil.copy(package.result(), root / "root")
-    downloads = (f"{command} --yes --download-only" for command in apt_commands)
-    _run_in(root, "cd /root", "apt-get update --error-on=any", *downloads)
-    write_files(root, {"etc/apt/apt.conf.d/keep": 'Binary::apt::APT::Keep-Downloaded-Packages "true";\n'})
+    shutil.move(builder / "wheels", root / "srv")
+    _run_in(root, "apt-get install --yes --download-only python3-venv sudo /root/gary_*.deb")
+    write_files(root, _OFFLINE)
     (root / "usr/sbin/policy-rc.d").unlink()
     (root / "etc/resolv.conf").write_text("")
 
@@ -109,27 +121,42 @@ def _bootstrap(root: Path, suite: str) -> None:
     )
 
 
-def _make_package(directory: Path, suite: str) -> Path:
-    """Build the package on its own Debian release, as docs/start.md describes."""
+def _make_package(directory: Path, suite: str, source: Path) -> Path:
+    """Build the package on its own Debian release, as docs/operating/installing.md describes."""
     if suite == HOST_SUITE:
-        run("make", "-C", REPOSITORY, "package", "PYTHON=/usr/bin/python3", f"DIST={directory}")
+        run("make", "-C", source, "package", "PYTHON=/usr/bin/python3", f"DIST={directory}")
+        run("sh", "-ec", _DOWNLOAD_WHEELS.format(directory, source))
     else:
         _copy_base(suite, directory)
-        _make_package_in(directory)
+        _make_package_in(directory, source)
     (package,) = directory.glob("*.deb")
     return package
 
 
-def _make_package_in(root: Path) -> None:
+def _make_package_in(root: Path, source: Path) -> None:
     """Build the package with this machine's pip index and CAs, and leave it at the top of ``root``."""
-    for name in run("git", "-C", REPOSITORY, "ls-files").splitlines():
-        (root / "checkout" / name).parent.mkdir(parents=True, exist_ok=True)
-        shutil.copy(REPOSITORY / name, root / "checkout" / name)
+    shutil.copytree(source, root / "checkout", ignore=shutil.ignore_patterns(".*", "build", "tests", "__pycache__"))
     shutil.copy(os.environ.get("PIP_CERT") or ssl.get_default_verify_paths().cafile, root / "host-ca.pem")
     index = f"PIP_INDEX_URL={shlex.quote(url)}" if (url := os.environ.get("PIP_INDEX_URL")) else ""
     _run_in(
         root,
         "apt-get update --error-on=any",
         "apt-get install --yes --no-install-recommends make python3 python3-venv",
-        f"PIP_CERT=/host-ca.pem {index} make -C /checkout package DIST=/",
+        f"export PIP_CERT=/host-ca.pem {index}",
+        "make -C /checkout package DIST=/",
+        _DOWNLOAD_WHEELS.format("", "/checkout"),
     )
+
+
+def released_package(version: str, system: Path) -> Path:
+    """Return the package of a past release for ``system``. It is cached until ``make clean``."""
+    suite = re.search(r"VERSION_CODENAME=(\w+)", (system / "usr/lib/os-release").read_text())[1]
+    cache = BASES / f"gary-{version}-{suite}"
+
+    def build() -> None:
+        with workspace() as directory:
+            shutil.copy(_make_package(directory / "builder", suite, released(version).directory), cache)
+
+    once(cache, build)
+    (package,) = cache.glob("*.deb")
+    return package

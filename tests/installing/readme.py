@@ -7,7 +7,7 @@ import yaml
 from tests.engines.releases import REPOSITORY
 
 _TEXT = (REPOSITORY / "README.md").read_text()
-_FOR_HOSTS = re.search(r"On real hosts .*?```console\n(.*?)```", _TEXT, re.DOTALL)[1]
+_FOR_HOSTS = re.search(r"## Start.*?```console\n(.*?)```", _TEXT, re.DOTALL)[1]
 
-*INSTALL, INVITE, JOIN, DEPLOY = (line.split("#")[1].strip() for line in _FOR_HOSTS.splitlines())
+SETUP, DEPLOY = (line[2:] for line in _FOR_HOSTS.splitlines() if line.startswith("$ gary "))
 FAILOVER = yaml.safe_load(re.search(r"two more lines.*?```yaml\n(.*?)```", _TEXT, re.DOTALL)[1])

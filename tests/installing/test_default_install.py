@@ -5,23 +5,29 @@ The tests share the hosts. Each deploys its own application, and judges it by wh
 
 import contextlib
 import itertools
+import shutil
 import time
 
 import pytest
 import yaml
 
+from gary import __version__
 from tests.engines.bank import IMAGE, POSTGRESQL, Session
-from tests.engines.clients import asking
+from tests.engines.clients import asking, web_page
 from tests.engines.engines import image_archive
 from tests.engines.hosts import in_parallel
+from tests.engines.namespaces import address
 from tests.engines.outside import in_namespace
 from tests.engines.requirement import postgresql, require_btrfs
 from tests.installing import readme
 from tests.installing.booted_hosts import booted_hosts
+from tests.installing.debian import released_package
+from tests.installing.laptop import laptop_for
 
 pytestmark = [pytest.mark.engine, pytest.mark.booted, pytest.mark.timeout(2400)]
 
 NOTICED_S = 30.0
+INSTALL = "apt install --no-install-recommends ./gary_*.deb"
 DATABASE = POSTGRESQL.service("data:/data")
 MIGRATION = {
     "image": IMAGE,
@@ -34,21 +40,23 @@ _numbers = itertools.count(1)
 class Shop:
     """An application with the PostgreSQL service ``db``. ``commits``: the ID, time and run of each acknowledged row."""
 
-    def __init__(self, hosts, client):
+    def __init__(self, hosts, laptop):
         self.name = f"shop{next(_numbers)}"
         self.hosts = hosts
         self.first = hosts[0]
         self.commits = []
-        self._client = client
+        self.laptop = laptop
+        self._client = laptop.machine
         self._ids = itertools.count(1)
 
     def write(self, services, top=None):
         file = {"name": self.name, "services": services, "volumes": {"data": {}}, **(top or {})}
         self.first.write("compose.yaml", yaml.safe_dump(file))
+        (self.laptop.home / "compose.yaml").write_text(yaml.safe_dump(file))
 
-    def deploy(self, services, top=None):
+    def deploy(self, services, top=None, source=None):
         self.write(services, top)
-        self.first.run(readme.DEPLOY)
+        (source or self.laptop).run(readme.DEPLOY)
         self.query("CREATE TABLE IF NOT EXISTS orders (id INTEGER);")
 
     def _try(self, sql):
@@ -104,17 +112,12 @@ class Shop:
 @pytest.fixture(scope="module")
 def cluster(system):
     require_btrfs()
-    with booted_hosts(system, 3) as (hosts, client):
-        in_parallel(lambda host: [host.run(f"yes | {command}") for command in readme.INSTALL], hosts)
-        in_parallel(lambda host: host.until("gary nodes"), hosts)
-        first, *others = hosts
-        for host in others:
-            first.run(readme.INVITE)
-            host.write("token", first.run("cat token"))
-            host.run(readme.JOIN)
+    with booted_hosts(system, 3) as (hosts, client), laptop_for(hosts, client) as laptop:
+        first, began_at = hosts[0], time.monotonic()
+        print(laptop.answering(readme.SETUP, {"Continue?": "y"}), f"set up in {time.monotonic() - began_at:.0f} s")
         (first.root / "root/image.tar").write_bytes(image_archive(*postgresql()))
         first.run(f"docker import image.tar {IMAGE}")
-        yield hosts, client
+        yield hosts, laptop
 
 
 @pytest.fixture
@@ -145,7 +148,7 @@ def test_an_upgrade_restarts_no_database_and_a_reboot_of_its_host_loses_no_write
     with shop.under_load():
         shop.wait_for_copies()
         home = shop.home()
-        home.run(f"{readme.INSTALL[-1]} --reinstall --yes")
+        home.run(f"{INSTALL} --reinstall --yes")
         home.until("gary nodes")
         shop.wait_for_copies()
         assert shop.lost("upgrade") == []
@@ -163,7 +166,7 @@ def test_removing_the_package_and_stopping_docker_lose_no_write(shop):
     shop.deploy({"db": DATABASE | readme.FAILOVER})
     with shop.under_load():
         for stop, start in (
-            ("apt remove --yes gary", f"{readme.INSTALL[-1]} --yes"),
+            ("apt remove --yes gary", f"{INSTALL} --yes"),
             ("systemctl stop docker.socket docker", "systemctl start docker"),
         ):
             shop.first.until(f"gary status {shop.name} | grep -cw current | grep -x 2")
@@ -185,7 +188,7 @@ def test_builds_schedules_moves_backups_and_ssh_need_no_other_package(shop):
     report = {"build": "report", "command": ["true"], "x-gary": {"schedule": "@monthly", "timezone": "Europe/Berlin"}}
     backup = {"repository": f"/srv/{name}", "secret": "backup"}
     top = {"x-gary": {"backup": backup}, "secrets": {"backup": {"file": "backup.env"}}}
-    shop.deploy({"db": DATABASE, "report": report}, top)
+    shop.deploy({"db": DATABASE, "report": report}, top, first)
     assert "built" in first.run(f"gary run {name}/report -- sh -ec 'ping -c 1 db; cat /built'").split()
 
     home = shop.query("INSERT INTO orders VALUES (1);")[0]
@@ -196,7 +199,8 @@ def test_builds_schedules_moves_backups_and_ssh_need_no_other_package(shop):
     assert shop.rows() == {1}
 
     target = next(host for host in shop.hosts[1:] if host is not home)
-    target.write(".ssh/authorized_keys", first.run("ssh-keygen -q -N '' -f .ssh/id_ed25519; cat .ssh/*.pub"))
+    key = first.run("ssh-keygen -q -N '' -f .ssh/id_ed25519; cat .ssh/*.pub")
+    target.run(f"echo {key} >> .ssh/authorized_keys")
     first.run(f"ssh-keyscan {target} > .ssh/known_hosts; gary --host ssh://root@{target} move {name}/db --to {target}")
     assert (shop.home(), shop.rows()) == (target, {1})
 
@@ -238,3 +242,65 @@ def test_private_networks_work_once_a_missing_package_is_installed(shop):
     web = {"image": IMAGE, "command": ["sleep", "1000"], "stop_signal": "SIGKILL"}
     shop.deploy({"db": DATABASE | there, "web": web | here})
     shop.first.until(f"gary exec {shop.name}/web -- ping -c 1 -W 2 db")
+
+
+def leftovers(host):
+    return host.run("""
+        findmnt --list --noheadings --output TARGET | grep gary || true
+        pgrep --list-name 'gary|wireguard-go|postgres|docker-proxy' || true
+        { nft list tables; iptables --list-rules; } | grep '^table.*gary\\|GARY-' || true
+        ip -brief link show type veth | grep gary || true
+        find /usr/bin /usr/lib /run /etc/systemd -maxdepth 3 -name '*gary*'
+    """)
+
+
+def test_an_uninstall_leaves_no_mount_and_a_new_setup_brings_the_data_back(shop, system):
+    laptop, (package,) = shop.laptop, system.glob("root/gary_*.deb")
+    shop.deploy({"db": DATABASE | readme.FAILOVER})
+    shop.wait_for_copies()
+    shop.query("INSERT INTO orders VALUES (1);")
+    assert all("/groups" in leftovers(host) for host in shop.hosts)
+
+    assert f"These applications stop: {shop.name}" in laptop.run("gary uninstall --yes")
+    assert [leftovers(host) for host in shop.hosts] == ["", "", ""]
+    assert laptop.gary("context ls") == {"contexts": []}
+
+    assert "joining" not in laptop.run(f"{readme.SETUP} --package {package} --yes")
+    assert shop.rows() == {1}
+
+
+def test_an_upgrade_from_0_14_under_load_loses_no_request(cluster, system):
+    """This test comes last, because it replaces the cluster."""
+    (hosts, laptop), (package,) = cluster, system.glob("root/gary_*.deb")
+    first, *others = hosts
+    laptop.run("gary uninstall --yes")
+    for host in hosts:
+        shutil.copy(released_package("0.14.0", system), host.root / "old.deb")
+    in_parallel(lambda host: host.run("rm -r /var/lib/gary; apt install --yes --no-install-recommends /old.deb"), hosts)
+    in_parallel(lambda host: host.until("gary nodes"), hosts)
+    for host in others:
+        host.run(f"echo {first.gary('invite')['token']} | gary join --token-file -")
+    shop = Shop(hosts, laptop)
+    web = {
+        "image": IMAGE,
+        "command": ["sh", "-c", "mkdir /www; echo shop > /www/index.html; exec httpd -f -h /www"],
+        "stop_signal": "SIGKILL",
+        "ports": [{"target": 80, "published": 8080, "mode": "ingress"}],
+        "deploy": {"replicas": 2},
+    }
+    shop.deploy({"db": DATABASE | readme.FAILOVER, "web": web}, source=first)
+    shop.wait_for_copies()
+    assert "add --upgrade" in laptop.run(f"{readme.SETUP} --yes", exit_code=5)
+
+    with shop.under_load(), contextlib.ExitStack() as stack:
+        pages = (web_page(address(host.number), 8080, b"shop\n") for host in hosts)
+        clients = [stack.enter_context(asking(laptop.machine, "page", page)) for page in pages]
+        shop.wait_for_commits()
+        print(laptop.run(f"{readme.SETUP} --upgrade --package {package} --yes"))
+        assert {node["version"] for node in laptop.gary("upgrade --finish")["nodes"]} == {__version__}
+        assert shop.lost("upgrade from 0.14") == []
+    ids = [id for id, _, _ in shop.commits]
+    assert ids == list(range(1, len(ids) + 1)), "no insert has failed"
+    assert [client.failures for client in clients] == [[], [], []]
+    print(f"{sum(client.answered for client in clients)} pages")
+    assert len({run for _, _, run in shop.commits}) == 1

@@ -129,6 +129,8 @@ def _cursor_after(words: Sequence[str], cursor: _Cursor) -> _Cursor:
                 cursor.choice = replace(cursor.choice, socket=Path(word))
             elif "--host" in cursor.option.opts:
                 cursor.choice = replace(cursor.choice, hosts=[*cursor.choice.hosts, word])
+            elif "--context" in cursor.option.opts:
+                cursor.choice = replace(cursor.choice, context=word)
             cursor.option = None
         elif word.startswith("-"):
             with_value = (option for option in cursor.parameters("option") if not option.is_flag)

@@ -40,6 +40,11 @@ class SshAddress:
     sockets: tuple[str, ...]
 
     @property
+    def machine(self) -> tuple[str, int | None]:
+        """What two addresses have in common if they differ only in the user or the socket."""
+        return self.name, self.port
+
+    @property
     def arguments(self) -> list[str]:
         """The arguments of ``ssh`` that select the host. Only the remote command may follow them."""
         port = ["-p", str(self.port)] if self.port else []
@@ -49,6 +54,18 @@ class SshAddress:
 def parse_addresses(values: Sequence[str]) -> list[SshAddress]:
     """Return the addresses in ``values``, each a list that is separated by commas. Raises ``BadInput``."""
     return [_parse(text) for text in dict.fromkeys(part.strip() for value in values for part in value.split(","))]
+
+
+def parse_destinations(values: Sequence[str]) -> list[SshAddress]:
+    """Like ``parse_addresses``, but as for ``ssh``, the scheme and the brackets around an IPv6 address are optional."""
+    return parse_addresses(
+        [part if "//" in part else _with_scheme(part) for value in values for part in value.split(",")]
+    )
+
+
+def _with_scheme(destination: str) -> str:
+    user, at, host = destination.rpartition("@")
+    return f"{SCHEME}{user}{at}{f'[{host}]' if host.count(':') > 1 and '[' not in host else host}"
 
 
 def _parse(text: str) -> SshAddress:

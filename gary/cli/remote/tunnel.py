@@ -77,7 +77,8 @@ class Tunnel:
         with contextlib.ExitStack() as cleanup:
             guard = _start_guard(directory, cancel)
             cleanup.callback(guard.communicate)
-            if master and _ssh([*master, "-O", "forward", *forwards], address).returncode == 0:
+            self._is_shared = bool(master) and _ssh([*master, "-O", "forward", *forwards], address).returncode == 0
+            if self._is_shared:
                 # This idle client keeps the master from expiring, and exits with it. It must not have the forwards
                 # itself: the master of OpenSSH 9.2 crashes when a proxy client leaves after a failed connection.
                 self._master = master
@@ -95,6 +96,17 @@ class Tunnel:
 
     def close(self) -> None:
         self._cleanup.close()
+
+    def start(self, command: str) -> subprocess.Popen[bytes]:
+        """Start a command line on the host without another login. Its three streams are pipes."""
+        pipe = subprocess.PIPE
+        ssh = ["ssh", *self._master, "-T", *self.address.arguments, command]
+        return subprocess.Popen(ssh, stdin=pipe, stdout=pipe, stderr=pipe)
+
+    def stop_sharing(self) -> None:
+        """Make later commands log in again. The user's master connection keeps the sessions that it has."""
+        if self._is_shared:
+            _ssh([*self._master, "-O", "stop"], self.address)
 
     def run_script(self, script: str) -> str:
         """Run a shell script on the host without another login, and return its output, which is empty on failure."""
@@ -167,7 +179,8 @@ def _stop(process: subprocess.Popen[bytes], guard: subprocess.Popen[str]) -> Non
 
 def _settings(address: SshAddress) -> dict[str, str]:
     """Return the settings that the user's configuration gives to the host. Their names are in lower case."""
-    done = _ssh(["-G"], address)
+    # In batch mode, Debian's ssh reports a ServerAliveInterval of 300 s that the user has not set.
+    done = _ssh(["-G", "-oBatchMode=no"], address)
     if done.returncode:
         reason = "; ".join(done.stderr.splitlines())
         raise AgentUnreachable(f"cannot connect to {address.written}: {reason}", "correct the configuration of ssh")

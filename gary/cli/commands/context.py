@@ -1,0 +1,98 @@
+"""``gary context``: name clusters, and choose the one that commands use."""
+
+from typing import Annotated
+
+import typer
+
+from gary.cli.agent_choice import warn_if_overridden
+from gary.cli.contexts import Contexts, load_contexts, save_contexts
+from gary.cli.exit_codes import reports_errors
+from gary.cli.options import AsJson, example
+from gary.cli.terminal import print_json, print_stdout, show
+from gary.errors import CommandError, ErrorCode
+from gary.shell_commands import shell_command
+
+Name = Annotated[str, typer.Argument(metavar="NAME", help="Name of the context.")]
+
+
+def add_to(app: typer.Typer) -> None:
+    group = typer.Typer(
+        help=(
+            "Choose the cluster that commands use.\n\nA context is a name for the hosts of one cluster. 'gary setup' "
+            "creates one. --host, --socket, their variables and an agent on this machine take precedence over the "
+            "current context."
+        ),
+        no_args_is_help=True,
+        suggest_commands=False,
+        rich_markup_mode=None,
+        epilog=example("gary context ls", "gary context use staging"),
+    )
+    group.command(epilog=example("gary context create staging root@node-1 root@node-2"))(create)
+    group.command(epilog=example("gary context ls"))(ls)
+    group.command(epilog=example("gary context use staging"))(use)
+    group.command(epilog=example("gary context rm staging"))(rm)
+    app.add_typer(group, name="context")
+
+
+@reports_errors
+def create(
+    name: Name,
+    hosts: Annotated[list[str], typer.Argument(metavar="[USER@]HOST[:PORT]...", help="Hosts of the cluster.")],
+    as_json: AsJson = False,
+) -> None:
+    """Remember the hosts of an existing cluster.
+
+    This does not connect to them. Commands use the first host whose agent answers.
+    """
+    from gary.cli.remote.addresses import parse_destinations
+
+    contexts = load_contexts()
+    if name in contexts.hosts:
+        hint = f"to change its hosts, remove it first: {shell_command('gary context rm {}', name)}"
+        raise CommandError(ErrorCode.NAME_TAKEN, f"the context {name!r} already exists", hint)
+    _save(contexts.with_hosts(name, [host.written for host in parse_destinations(hosts)]), f"created {name}", as_json)
+
+
+@reports_errors
+def ls(as_json: AsJson = False) -> None:
+    """List the contexts. The current one is marked with *."""
+    from gary.cli.output.cells import cell
+    from gary.cli.output.tables import TextTable
+
+    contexts = load_contexts()
+    if as_json:
+        print_json(_json(contexts))
+        return
+    table = TextTable("NAME", "HOSTS")
+    for name, hosts in sorted(contexts.hosts.items()):
+        table.add(cell(name) + (" *" if name == contexts.current else ""), list(map(cell, hosts)))
+    show(table if contexts.hosts else "no contexts; 'gary setup' and 'gary context create' add one")
+    warn_if_overridden(contexts.current)
+
+
+@reports_errors
+def use(name: Name, as_json: AsJson = False) -> None:
+    """Make a context the current one."""
+    _save(load_contexts().using(name), f"the current context is {name}", as_json)
+    warn_if_overridden(name)
+
+
+@reports_errors
+def rm(name: Name, as_json: AsJson = False) -> None:
+    """Forget a context. Its hosts are not changed."""
+    contexts = load_contexts()
+    contexts.hosts_of(name)
+    _save(contexts.with_hosts(name, ()), f"removed {name}", as_json)
+
+
+def _save(contexts: Contexts, outcome: str, as_json: bool) -> None:
+    save_contexts(contexts)
+    if as_json:
+        print_json(_json(contexts))
+    else:
+        print_stdout(outcome)
+
+
+def _json(contexts: Contexts) -> dict[str, object]:
+    rows = sorted(contexts.hosts.items())
+    return {"contexts": [{"name": name, "hosts": hosts, "current": name == contexts.current} for name, hosts in rows]}

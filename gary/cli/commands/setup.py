@@ -1,0 +1,125 @@
+"""``gary setup`` and ``gary uninstall``: install, upgrade and remove Gary on hosts, over ssh."""
+
+from ipaddress import ip_network
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from gary.cli.exit_codes import BadInput, reports_errors
+from gary.cli.options import CHOICE, AsJson, Yes, example
+
+Hosts = Annotated[
+    list[str] | None,
+    typer.Argument(
+        metavar="[[USER@]HOST[:PORT]]...",
+        help="Hosts to log in to with ssh, as root or as a user with sudo. Default: all hosts of the context.",
+        show_default=False,
+    ),
+]
+DryRun = Annotated[bool, typer.Option("--dry-run", help="Show the plan, and change nothing.")]
+ContextName = Annotated[
+    str | None,
+    typer.Option(
+        "--context",
+        metavar="NAME",
+        help="Name under which the cluster's hosts are remembered. Default: the current context, or 'default'.",
+    ),
+]
+
+
+def add_to(app: typer.Typer) -> None:
+    app.command(
+        epilog=example(
+            "gary setup root@node-1 root@node-2 root@node-3",
+            "gary setup admin@node-4 --dry-run",
+            "gary setup root@test-1 --context staging",
+            "gary setup --upgrade",
+        )
+    )(setup)
+    app.command(epilog=example("gary uninstall root@node-3", "gary uninstall --context staging"))(uninstall)
+
+
+@reports_errors
+def setup(
+    context: typer.Context,
+    hosts: Hosts = None,
+    name: ContextName = None,
+    subnet: Annotated[
+        str | None,
+        typer.Option(
+            metavar="CIDR",
+            help=(
+                "Subnet in which the hosts reach each other, such as a private network or a VPN. Default: that of the "
+                "address at which ssh reaches the first host."
+            ),
+        ),
+    ] = None,
+    upgrade: Annotated[
+        bool, typer.Option("--upgrade", help="Upgrade the hosts that run an older version, one at a time.")
+    ] = False,
+    force: Annotated[
+        bool, typer.Option("--force", help="Upgrade although the cluster has problems. A new problem still stops it.")
+    ] = False,
+    timeout_s: Annotated[
+        float,
+        typer.Option("--timeout", metavar="SECONDS", help="Maximum time to wait for an agent or a healthy cluster."),
+    ] = 120.0,
+    package: Annotated[
+        Path | None,
+        typer.Option(
+            metavar="FILE",
+            exists=True,
+            dir_okay=False,
+            help="Install this package from 'make package'. Default: each host builds its own, with files from PyPI.",
+        ),
+    ] = None,
+    dry_run: DryRun = False,
+    yes: Yes = False,
+    as_json: AsJson = False,
+) -> None:
+    """Install Gary on hosts over ssh, and join them into a cluster.
+
+    The command shows its plan and asks. It then tests the ports between the hosts, installs Docker where it is missing
+    and this version of Gary, joins the hosts, makes your key an admin of the cluster, and runs 'gary doctor'. Later
+    commands use these hosts.
+
+    Run it again to add a host, or to continue after an error. It refuses a host that belongs to another cluster, and
+    deletes no data. Hosts need Debian 12 or later, or Ubuntu 22.04 or later.
+    """
+    from gary.cli.setup.plan import Wishes
+    from gary.cli.setup.session import Session
+    from gary.cli.setup.setting_up import set_up
+
+    if force and not upgrade:
+        raise BadInput("--force needs --upgrade")
+    try:
+        network = None if subnet is None else ip_network(subnet, strict=False)
+    except ValueError as error:
+        raise BadInput(f"invalid subnet {subnet!r}: expected one such as 10.0.0.0/24") from error
+    with Session(context.meta[CHOICE], name, hosts or [], is_dry_run=dry_run, is_confirmed=yes, as_json=as_json) as run:
+        set_up(run, Wishes(network, upgrade, force, timeout_s, package))
+
+
+@reports_errors
+def uninstall(
+    context: typer.Context,
+    hosts: Hosts = None,
+    name: ContextName = None,
+    dry_run: DryRun = False,
+    yes: Yes = False,
+    as_json: AsJson = False,
+) -> None:
+    """Remove Gary from hosts over ssh, and keep their data.
+
+    If the cluster has other nodes, each host first leaves it, and moves its replicas and their data there. Gary's
+    containers on the hosts are stopped, and its package, mounts and firewall rules are removed.
+
+    Docker, volumes, /etc/gary and /var/lib/gary stay. After you uninstall a whole cluster, 'gary setup' brings it back
+    with its applications.
+    """
+    from gary.cli.setup.session import Session
+    from gary.cli.setup.uninstalling import uninstall_from
+
+    with Session(context.meta[CHOICE], name, hosts or [], is_dry_run=dry_run, is_confirmed=yes, as_json=as_json) as run:
+        uninstall_from(run)

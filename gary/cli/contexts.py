@@ -1,0 +1,92 @@
+"""The clusters that this user has named, each with its hosts, in ``contexts.json`` in the configuration directory."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Final
+
+from gary.cli.exit_codes import BadInput
+from gary.config import user_config_dir
+from gary.errors import CommandError, ErrorCode
+from gary.text_files import TextFileError, is_missing, read_text
+
+DEFAULT_NAME: Final = "default"
+_NAME: Final = re.compile(r"[A-Za-z0-9][\w.-]{0,63}", re.ASCII)
+
+
+@dataclass(frozen=True, slots=True)
+class Contexts:
+    """``hosts`` has the ``ssh://`` addresses of each context. ``current`` is one of the names, or empty."""
+
+    hosts: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    current: str = ""
+
+    def hosts_of(self, name: str) -> Sequence[str]:
+        """Raises ``CommandError`` if there is no such context."""
+        if name not in self.hosts:
+            raise CommandError(ErrorCode.NOT_FOUND, f"there is no context {name!r}", "'gary context ls' lists them")
+        return self.hosts[name]
+
+    def with_hosts(self, name: str, hosts: Sequence[str]) -> Contexts:
+        """Set a context's hosts. The first context becomes the current one, and one without hosts is removed."""
+        if hosts:
+            return Contexts({**self.hosts, checked_name(name): hosts}, self.current if self.hosts else name)
+        others = {other: hosts for other, hosts in self.hosts.items() if other != name}
+        return Contexts(others, "" if self.current == name else self.current)
+
+    def using(self, name: str) -> Contexts:
+        self.hosts_of(name)
+        return replace(self, current=name)
+
+
+def checked_name(name: str) -> str:
+    if not _NAME.fullmatch(name):
+        raise BadInput(
+            f"invalid context name {name!r}: expected up to 64 letters, digits, dots, dashes and underscores"
+        )
+    return name
+
+
+def load_contexts() -> Contexts:
+    """Raises ``BadInput`` if the file exists and cannot be used."""
+    if is_missing(file := _file()):
+        return Contexts()
+    hint = "correct the file, or move it away and run 'gary context create' again"
+    try:
+        stored = json.loads(read_text(file))
+    except TextFileError as error:
+        raise BadInput(f"cannot read the contexts: {file} {error}", hint=hint) from error
+    except (ValueError, RecursionError) as error:
+        raise BadInput(f"cannot read the contexts: {file} is not valid JSON", hint=hint) from error
+    match stored:
+        case {"current": str(current), "contexts": dict(hosts)} if all(map(_is_host_list, hosts.values())):
+            return Contexts(hosts, current)
+    raise BadInput(f"cannot read the contexts: expected 'current' and the lists of hosts in {file}", hint=hint)
+
+
+def save_contexts(contexts: Contexts) -> None:
+    """Replace the file atomically. Raises ``BadInput``."""
+    file = Path(os.path.realpath(_file()))
+    temporary = file.with_name(f"{file.name}.{os.getpid()}")
+    try:
+        file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        with temporary.open("w") as content:
+            json.dump({"current": contexts.current, "contexts": contexts.hosts}, content, indent=2)
+            content.flush()
+            os.fsync(content.fileno())
+        temporary.replace(file)
+    except OSError as error:
+        raise BadInput(f"cannot save the contexts in {file}: {error.strerror}") from error
+
+
+def _is_host_list(value: object) -> bool:
+    return isinstance(value, list) and bool(value) and all(isinstance(host, str) for host in value)
+
+
+def _file() -> Path:
+    return user_config_dir(os.environ) / "contexts.json"

@@ -1,0 +1,1 @@
+"""``gary setup`` and ``gary uninstall``: change hosts as root, through the user's ``ssh``."""

@@ -1,0 +1,144 @@
+"""What is known about a host, parsed from the output of ``inspect`` in ``host.sh``. No IO."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any, Final, NamedTuple
+
+from gary.config import DEFAULT_NETWORK_PORT, DEFAULT_PORT
+from gary.errors import CommandError, ErrorCode
+from gary.host_and_port import split_address
+from gary.text_files import TextFileError
+from gary.toml_files import parse_toml
+
+_GONE: Final = ("left", "expelled")
+
+
+class Port(NamedTuple):
+    protocol: str
+    number: int
+
+    def __str__(self) -> str:
+        return f"{self.protocol.upper()} {self.number}"
+
+
+@dataclass(frozen=True, slots=True)
+class Agent:
+    """A running agent. ``peers`` maps the IDs of the other nodes in its cluster, also dead ones, to their names."""
+
+    node: str
+    cluster: str
+    ip: str
+    peers: Mapping[str, str] = field(default_factory=dict)
+    deployments: tuple[str, ...] = ()
+
+    @property
+    def is_in_use(self) -> bool:
+        return bool(self.peers or self.deployments)
+
+
+@dataclass(frozen=True, slots=True)
+class HostFacts:
+    """``name`` is the node's name, and ``system`` the distribution with its version, such as ``debian 12``.
+
+    - ``lacks_docker``: it has no Docker, and its settings name no other engine.
+    - ``version``: that of the agent, or else of the ``gary`` command. Empty if neither works.
+    - ``package``: the version of the Debian package, in any state of installation.
+    - ``other_install``: a file of an installation that is not the package.
+    - ``fixed_ip``: the address in the settings, if there is one.
+    - ``ips``: the host's addresses with their devices, except for loopback, link-local and temporary ones.
+    - ``ports``: those that other nodes must reach, starting with the advertised one.
+    """
+
+    name: str
+    user: str = "root"
+    system: str = "debian 12"
+    has_systemd: bool = True
+    lacks_docker: bool = True
+    has_state: bool = False
+    version: str = ""
+    package: str = ""
+    other_install: str = ""
+    agent: Agent | None = None
+    ssh_ip: str = ""
+    fixed_ip: str = ""
+    ips: Mapping[str, str] = field(default_factory=dict)
+    ports: tuple[Port, ...] = ()
+    taken_ports: frozenset[Port] = frozenset()
+    socket_group: str = ""
+    groups: frozenset[str] = frozenset()
+
+    @property
+    def lacks_socket_access(self) -> bool:
+        return self.user != "root" and self.socket_group not in self.groups
+
+    @property
+    def python(self) -> str:
+        """The program and the Debian package of a Python that Gary supports."""
+        return "python3.11" if self.system == "ubuntu 22.04" else "python3"
+
+
+def split_facts(output: str) -> dict[str, str]:
+    parts = output.split("\0")
+    return {name: value.strip() for name, value in zip(parts[::2], parts[1::2], strict=False)}
+
+
+def parse_facts(output: str, user: str, ssh_ip: str) -> HostFacts:
+    """Raises ``CommandError`` if the host's settings or the output of one of its programs are invalid."""
+    found = split_facts(output)
+    try:
+        return _host(found, parse_toml(found["settings"].removeprefix("\ufeff")), user, ssh_ip)
+    except TextFileError as error:
+        raise CommandError(ErrorCode.REFUSED, f"{found['name']}: /etc/gary/gary.toml {error}") from error
+    except (ValueError, LookupError, TypeError, AttributeError) as error:
+        message = f"cannot inspect {found.get('name', 'a host')}: unexpected value: {error}"
+        raise CommandError(
+            ErrorCode.REFUSED, message, "check /etc/gary/gary.toml, and run 'gary doctor' there"
+        ) from error
+
+
+def _host(found: Mapping[str, str], settings: Mapping[str, Any], user: str, ssh_ip: str) -> HostFacts:
+    version, nodes, ps = (json.loads(found[name] or "{}") for name in ("version", "nodes", "ps"))
+    ip, port = split_address(settings.get("advertise") or settings.get("bind") or f"0.0.0.0:{DEFAULT_PORT}")
+    tcp = (port, port + 1, int(settings.get("content_port", port + 2)))
+    udp = int(settings.get("network_port", DEFAULT_NETWORK_PORT))
+    runtimes = settings.get("runtimes") or ["docker"]
+    status, _, package = found["package"].partition(" ")
+    return HostFacts(
+        name=version.get("name") or settings.get("name") or found["name"],
+        user=user,
+        system=found["system"],
+        has_systemd=bool(found["systemd"]),
+        lacks_docker=not (found["docker"] or settings.get("docker_host")) and "docker" in runtimes,
+        has_state=bool(found["state"]),
+        version=version.get("version", "") if status == "installed" or found["other_install"] else "",
+        package="" if status in ("not-installed", "config-files") else package,
+        other_install=found["other_install"].partition("\n")[0],
+        agent=_agent(version, nodes, ps) if "node" in version else None,
+        ssh_ip=ssh_ip.removeprefix("::ffff:"),
+        fixed_ip="" if ip in ("0.0.0.0", "::") else ip,
+        ips={
+            address["local"]: device["ifname"]
+            for device in json.loads(found["addresses"] or "[]")
+            for address in device.get("addr_info", ())
+            if address.get("scope") == "global" and not address.get("temporary")
+        },
+        ports=tuple(port for port in (*(Port("tcp", number) for number in tcp), Port("udp", udp)) if port.number),
+        taken_ports=frozenset(map(_listening_port, found["listening"].splitlines())),
+        socket_group=found["socket_group"],
+        groups=frozenset(found["groups"].split()),
+    )
+
+
+def _agent(version: Mapping[str, Any], nodes: Mapping[str, Any], ps: Mapping[str, Any]) -> Agent:
+    (own,) = (row for row in nodes["nodes"] if row.get("self"))
+    peers = {row["node"]: row["name"] for row in nodes["nodes"] if row is not own and row["status"] not in _GONE}
+    deployments = tuple(row["name"] for row in ps["deployments"])
+    return Agent(version["node"], version["cluster"], split_address(own["address"])[0], peers, deployments)
+
+
+def _listening_port(line: str) -> Port:
+    protocol, _state, _received, _sent, local, *_ = line.split()
+    return Port(protocol, int(local.rpartition(":")[2]))

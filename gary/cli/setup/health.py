@@ -1,0 +1,47 @@
+"""Waits until a cluster has no problems, between the hosts of an upgrade."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Collection, Iterator, Sequence
+from typing import Final
+
+from gary.cli.setup.session import Host, on_each
+from gary.errors import CommandError
+
+POLL_INTERVAL_S: Final = 1.0
+
+Problems = dict[str, str]
+"""The description of each problem, by a key that stays the same while the problem lasts."""
+
+
+def problems_of(hosts: Sequence[Host]) -> Problems:
+    """Return what any of ``hosts`` reports about the nodes, its applications, and itself."""
+    return {key: text for found in on_each(hosts, lambda host: list(_problems(host))) for key, text in found}
+
+
+def lasting_problems(hosts: Sequence[Host], accepted: Collection[str], timeout_s: float) -> list[str]:
+    """Wait until only ``accepted`` problems are left. Return the others that remain after ``timeout_s``."""
+    deadline = time.monotonic() + timeout_s
+    while (found := [text for key, text in problems_of(hosts).items() if key not in accepted]) and (
+        time.monotonic() < deadline
+    ):
+        time.sleep(POLL_INTERVAL_S)
+    return found
+
+
+def _problems(host: Host) -> Iterator[tuple[str, str]]:
+    try:
+        nodes, ps, doctor = (host.shell.gary(command) for command in ("nodes", "ps", "doctor"))
+    except CommandError as error:
+        yield f"agent {host.name}", error.message
+        return
+    for node in nodes["nodes"]:
+        if node["status"] not in ("alive", "left", "expelled"):
+            yield f"node {node['node']}", f"{node['name']} is {node['status']}"
+    for row in ps["deployments"]:
+        if row["state"] != "whole":
+            yield f"deployment {row['id']}", f"{row['name']} is {row['state']}"
+    for finding in doctor["findings"]:
+        if finding["verdict"] == "problem":
+            yield f"doctor {host.name} {finding['check']}", f"{host.name}: {finding['what']}"

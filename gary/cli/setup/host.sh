@@ -1,0 +1,193 @@
+# The functions that `gary setup` and `gary uninstall` call on a host. All but login run as root.
+# A function's name completes the error message "cannot ...".
+set -eu
+cd /
+umask 022
+export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/snap/bin LC_ALL=C.UTF-8
+export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
+# Root may have a context for another cluster.
+unset GARY_HOST GARY_CONTEXT
+export GARY_SOCKET=/run/gary/agent.sock
+[ -S $GARY_SOCKET ] || [ ! -S /var/lib/gary/agent.sock ] || GARY_SOCKET=/var/lib/gary/agent.sock
+log=/var/log/gary-setup.log
+work=/var/cache/gary-setup
+
+login() {
+    id -u
+    id -un
+    echo "${SSH_CONNECTION-}" | cut -d' ' -f3
+}
+
+# Prints a name and a command's output, each followed by a zero byte. Anything may be missing on a host.
+fact() {
+    printf '%s\0' "$1"
+    shift
+    "$@" 2>/dev/null || true
+    printf '\0'
+}
+
+inspect() {
+    fact name uname -n
+    fact system sh -c '. /etc/os-release; echo "$ID $VERSION_ID"'
+    fact systemd ls -d /run/systemd/system
+    fact docker sh -c 'command -v dockerd || ls -d /run/docker.sock /snap/bin/docker'
+    fact package dpkg-query --show --showformat='${db:Status-Status} ${Version}' gary
+    fact other_install ls -d /usr/local/bin/gary /etc/systemd/system/gary.service
+    fact state ls -A /var/lib/gary
+    fact settings cat /etc/gary/gary.toml
+    fact addresses ip -json address
+    fact listening ss --no-header --listening --numeric --tcp --udp
+    fact groups id -nG "$1"
+    fact socket_group stat -c %G $GARY_SOCKET
+    fact version gary version --json
+    fact nodes gary nodes --json
+    fact ps gary ps --json
+}
+
+look_up_routes() {
+    for target; do fact "$target" ip -json route get "$target"; done
+}
+
+inspect_the_firewall() {
+    fact ufw sh -c 'ufw status | grep -x "Status: active"'
+    fact firewalld sh -c 'firewall-cmd --state | grep -x running'
+    fact chains nft --json list chains
+}
+
+gary_json() {
+    secret=$1
+    shift
+    # The output has the error. A failed check of `gary doctor` is a result.
+    errors=$(printf %s "$secret" | gary "$@" --json 2>&1 >&3) || echo "$errors" >&2
+} 3>&1
+
+# Output goes to a file, so that a lost connection does not interrupt dpkg.
+logged() {
+    echo "--- $(date): $*" >>$log
+    start=$(wc -l <$log)
+    "$@" >>$log 2>&1 && return
+    tail -n "+$((start + 1))" $log | tail -n 5 >&2
+    echo "the full output is in $log" >&2
+    exit 1
+}
+
+# A new server often installs its security updates just now.
+apt_get() {
+    logged apt-get --yes -o DPkg::Lock::Timeout=600 -o Dpkg::Use-Pty=0 "$@"
+}
+
+install_python() {
+    # If another program has dpkg's lock or a repository is broken, the installation waits or gives the cause.
+    { dpkg --configure --pending; apt-get update; } >>$log 2>&1 || true
+    apt_get install --no-remove --no-upgrade --no-install-recommends ca-certificates "$@"
+}
+
+install_docker() {
+    apt_get install --no-remove docker.io
+}
+
+prepare_the_upload() {
+    rm -rf $work
+    mkdir $work
+}
+
+build_the_package() {
+    mkdir $work/code
+    tar --extract --gzip --no-same-owner --file $work/upload --directory $work/code
+    logged nice sh $work/code/gary/packaging/package.sh "/usr/bin/$1" $work
+    mv $work/gary_*.deb $work/upload
+}
+
+install_the_package() {
+    found=$(dpkg-deb --show --showformat='${Package} ${Version}' $work/upload)
+    [ "$found" = "gary $1" ] || { echo "the file contains $found, not gary $1" >&2; exit 1; }
+    mv $work/upload $work/gary.deb
+    apt_get install --no-remove --no-install-recommends --reinstall $work/gary.deb
+    rm -r $work
+}
+
+# The line comes first, where it belongs to no table.
+set_the_address() {
+    mkdir -p /etc/gary
+    touch /etc/gary/gary.toml
+    cp -p /etc/gary/gary.toml /etc/gary/gary.toml.new
+    { echo "advertise = \"$1\""; sed '1s/^\xef\xbb\xbf//' /etc/gary/gary.toml; } >/etc/gary/gary.toml.new
+    sync /etc/gary/gary.toml.new
+    mv /etc/gary/gary.toml.new /etc/gary/gary.toml
+    if systemctl is-active --quiet gary; then systemctl restart gary; fi
+}
+
+keep_the_agent_stopped() {
+    systemctl mask --runtime --quiet gary
+}
+
+start_the_agent() {
+    systemctl unmask --runtime --quiet gary
+    systemctl enable --now --quiet gary
+    end=$(($(date +%s) + $1))
+    until gary nodes >/dev/null 2>&1; do
+        [ "$(date +%s)" -lt $end ] || { journalctl --unit gary --lines 3 --output cat >&2; exit 1; }
+        [ ! -S /var/lib/gary/agent.sock ] || [ -S $GARY_SOCKET ] || GARY_SOCKET=/var/lib/gary/agent.sock
+        sleep 0.3
+    done
+}
+
+add_the_user_to_the_group() {
+    usermod --append --groups "$2" "$1"
+}
+
+stop_the_agent() {
+    # With this file, the agent hands nothing over to the other hosts, which stop too.
+    mkdir -p /run/systemd/system/gary.service.d
+    printf '[Service]\nExecStop=\n' >/run/systemd/system/gary.service.d/uninstall.conf
+    systemctl daemon-reload
+    if systemctl cat gary >/dev/null 2>&1; then systemctl stop gary; fi
+    rm /run/systemd/system/gary.service.d/uninstall.conf
+    rmdir --ignore-fail-on-non-empty /run/systemd/system/gary.service.d
+}
+
+# A committed image passes Gary's labels on to other containers, but those have other names.
+stop_the_containers() {
+    if [ -S /run/docker.sock ]; then
+        running=$(docker ps --filter label=gary.node --format '{{.Names}} {{.Label "gary.name"}}' | awk '$1 == $2 { print $1 }')
+        [ -z "$running" ] || logged docker stop $running
+    fi
+    processes=/sys/fs/cgroup/system.slice/gary.service/cgroup.procs
+    for signal in TERM KILL; do
+        for second in 1 2 3 4 5 6 7 8 9 10; do
+            pids=$(cat $processes 2>/dev/null) && [ -n "$pids" ] || return 0
+            [ $second != 1 ] || kill -s $signal $pids 2>/dev/null || true # One may have exited meanwhile.
+            sleep 1
+        done
+    done
+}
+
+remove_the_network() {
+    for namespace in $(ip netns list | grep -oE '^gary-[0-9]+\b'); do ip netns delete "$namespace"; done
+    if command -v nft >/dev/null; then
+        nft list tables | sed -n 's/^table [a-z0-9]* gary-.*/delete &/p' | nft --file -
+    fi
+    for iptables in iptables-nft iptables-legacy; do
+        command -v $iptables >/dev/null || continue
+        [ $iptables = iptables-nft ] || grep -qsx filter /proc/net/ip_tables_names || continue
+        for chain in $($iptables --list-rules | sed -n 's/^-N \(GARY-[0-9]*-.*\)/\1/p'); do
+            $iptables --list-rules | sed -n "s/^-A \(.* -j $chain\)\$/-D \1/p" | xargs -rL1 $iptables
+            $iptables --flush "$chain"
+            $iptables --delete-chain "$chain"
+        done
+    done
+}
+
+unmount_the_data() {
+    findmnt --list --noheadings --types btrfs --output SOURCE,TARGET | sed -n 's|^/dev/loop[0-9]* *||p' |
+        while read -r store; do
+            if [ -f "${store%/groups}/image.btrfs" ]; then umount "$store"; fi
+        done
+    rm -rf /run/gary-secrets-* /dev/shm/gary-secrets-*
+}
+
+remove_the_package() {
+    systemctl unmask --runtime --quiet gary
+    if dpkg-query --show gary >/dev/null 2>&1; then apt_get purge gary; fi
+    rm -rf $work
+}

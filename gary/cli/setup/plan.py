@@ -1,0 +1,129 @@
+"""Decides what ``gary setup`` does on each host, and which hosts it refuses. No IO."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass
+from ipaddress import IPv4Network, IPv6Network
+from pathlib import Path
+from typing import Final
+
+from gary import __version__
+from gary.cli.setup.facts import HostFacts
+from gary.errors import CommandError, ErrorCode
+
+_OLDEST_SYSTEMS: Final = {"debian": (12,), "ubuntu": (22, 4)}
+_BY_HAND: Final = "see docs/operating/installing.md"
+
+
+@dataclass(frozen=True, slots=True)
+class Wishes:
+    """The options of ``gary setup``."""
+
+    subnet: IPv4Network | IPv6Network | None = None
+    may_upgrade: bool = False
+    accepts_problems: bool = False
+    timeout_s: float = 120.0
+    package: Path | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class HostPlan:
+    """The changes to one host. ``joins`` is the name of the host whose cluster it joins, or empty."""
+
+    host: HostFacts
+    installs: bool
+    upgrades: bool
+    joins: str
+
+    @property
+    def installs_docker(self) -> bool:
+        """A node that has been running without Docker stays that way."""
+        return self.installs and self.host.lacks_docker
+
+    def steps(self) -> Iterator[str]:
+        host = self.host
+        if self.installs_docker:
+            yield "install Docker"
+        if self.installs:
+            yield f"install Gary {__version__}"
+        elif self.upgrades:
+            yield f"upgrade Gary from {host.version} to {__version__}"
+        if host.agent is None and (host.has_state or not self.installs):
+            yield "start the agent with its existing state"
+        if self.joins:
+            is_unknown = host.agent is None and host.has_state
+            yield f"join {self.joins}" + (", unless that state has a cluster or applications" if is_unknown else "")
+        if host.lacks_socket_access:
+            yield f"let {host.user} use the agent's socket, which gives root access"
+
+
+def founder_of(hosts: Sequence[HostFacts]) -> HostFacts:
+    """Return the host whose cluster the others join. Raises ``CommandError`` if one would lose its own."""
+    in_use = [(host, host.agent) for host in hosts if host.agent is not None and host.agent.is_in_use]
+    if not in_use:
+        return min(hosts, key=lambda host: (host.agent is None, not host.has_state))
+    (founder, own), *others = in_use
+    for host, agent in others:
+        if agent.cluster != own.cluster:
+            what = (
+                "is in another cluster" if agent.peers else f"has its own applications ({', '.join(agent.deployments)})"
+            )
+            hint = "leave this host out, or set it up as a separate cluster with --context NAME"
+            raise CommandError(ErrorCode.REFUSED, f"cannot join {host.name} to {founder.name}: it {what}", hint)
+    return founder
+
+
+def plan(hosts: Sequence[HostFacts], chosen: Collection[str], wishes: Wishes) -> dict[str, HostPlan]:
+    """Return the plans of the hosts with the ``chosen`` names. The others are not changed. Raises ``CommandError``."""
+    names = [host.name for host in hosts]
+    if repeated := next((name for name in names if names.count(name) > 1), None):
+        hint = "list each host once, and give each its own name with 'hostnamectl set-hostname NAME' there"
+        raise CommandError(ErrorCode.REFUSED, f"several hosts are named {repeated}", hint)
+    founder = founder_of(hosts)
+    return {host.name: _plan(host, founder, wishes) for host in hosts if host.name in chosen}
+
+
+def _plan(host: HostFacts, founder: HostFacts, wishes: Wishes) -> HostPlan:
+    is_member = host is founder or (host.agent is not None and host.agent.is_in_use)
+    upgrades = bool(host.version) and _numbers(host.version) < _numbers(__version__)
+    planned = HostPlan(host, not host.version, upgrades, "" if is_member else founder.name)
+    if refusal := next(_refusals(planned, wishes), None):
+        raise CommandError(ErrorCode.REFUSED, f"cannot set up {host.name}: {refusal[0]}", refusal[1])
+    return planned
+
+
+def _refusals(planned: HostPlan, wishes: Wishes) -> Iterator[tuple[str, str]]:
+    host = planned.host
+    newest = max(host.version, host.package, key=_numbers)
+    if _numbers(newest) > _numbers(__version__):
+        yield f"it has Gary {newest}, and this machine has {__version__}", "upgrade Gary on this machine first"
+    if planned.installs or planned.upgrades:
+        distribution, _, release = host.system.partition(" ")
+        oldest = _OLDEST_SYSTEMS.get(distribution)
+        if oldest is None or () < _numbers(release) < oldest:
+            yield f"it runs {host.system}, not Debian 12, Ubuntu 22.04 or later", f"install Gary by hand; {_BY_HAND}"
+        if host.other_install:
+            yield f"{host.other_install} is not from the Debian package", f"upgrade this host by hand; {_BY_HAND}"
+    if not host.has_systemd:
+        yield "it does not run systemd", f"install Gary by hand; {_BY_HAND}"
+    if planned.upgrades and not wishes.may_upgrade:
+        yield f"it has Gary {host.version}, and this machine has {__version__}", "to upgrade it, add --upgrade"
+    if not host.has_state and (taken := [str(port) for port in host.ports if port in host.taken_ports]):
+        hint = (
+            "Docker Swarm uses TCP 7946, and WireGuard often UDP 51820; stop that program, or choose other ports with "
+            "the settings bind and network_port in /etc/gary/gary.toml"
+        )
+        yield f"another program uses {', '.join(taken)}", hint
+
+
+def leavers(hosts: Sequence[HostFacts]) -> list[str]:
+    """Return the hosts that must leave their cluster before they are uninstalled, because it has other nodes."""
+    agents = {host.name: host.agent for host in hosts if host.agent is not None}
+    nodes = {agent.node for agent in agents.values()}
+    return [name for name, agent in agents.items() if agent.peers.keys() - nodes]
+
+
+def _numbers(version: str) -> tuple[int, ...]:
+    return tuple(map(int, re.findall(r"[0-9]{1,9}", version)))

@@ -1,0 +1,140 @@
+"""One run of ``gary setup`` or ``gary uninstall``: its logins, its context and its question."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Callable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextvars import copy_context
+from typing import Any, TypeVar
+
+from gary.cli.agent_choice import AgentChoice
+from gary.cli.contexts import DEFAULT_NAME, checked_name, load_contexts, save_contexts
+from gary.cli.exit_codes import AgentUnreachable, BadInput
+from gary.cli.output.cells import cell
+from gary.cli.output.tables import TextTable
+from gary.cli.remote.addresses import SshAddress, parse_destinations
+from gary.cli.setup.facts import HostFacts, parse_facts
+from gary.cli.setup.root_shell import RootShell
+from gary.cli.terminal import (
+    confirm,
+    is_interactive,
+    print_json,
+    print_stderr,
+    print_stdout,
+    progress_message,
+    show,
+)
+from gary.config import CONTEXT_VARIABLE
+from gary.errors import CommandError, ErrorCode, GaryError
+
+T = TypeVar("T")
+
+
+class Host:
+    """``is_chosen`` is false for a host of the context that the command uses, but does not change."""
+
+    facts: HostFacts
+
+    def __init__(self, shell: RootShell, *, is_chosen: bool) -> None:
+        self.shell = shell
+        self.is_chosen = is_chosen
+
+    @property
+    def name(self) -> str:
+        return self.facts.name
+
+    def inspect(self) -> None:
+        self.facts = parse_facts(self.shell.run("inspect", self.shell.user), self.shell.user, self.shell.ssh_ip)
+
+
+class Session(contextlib.ExitStack):
+    """``remembered`` are the hosts of the context. ``chosen`` are those that the user has listed, or else the same."""
+
+    def __init__(
+        self,
+        choice: AgentChoice,
+        name: str | None,
+        hosts: Sequence[str],
+        *,
+        is_dry_run: bool,
+        is_confirmed: bool,
+        as_json: bool,
+    ) -> None:
+        super().__init__()
+        if choice.hosts or choice.socket:
+            raise BadInput("this command takes its hosts as arguments, not with --host or --socket")
+        contexts = load_contexts()
+        self.context = checked_name(
+            name or choice.context or os.environ.get(CONTEXT_VARIABLE) or contexts.current or DEFAULT_NAME
+        )
+        self.remembered = parse_destinations(contexts.hosts.get(self.context, ()))
+        self.chosen = parse_destinations(hosts) or self.remembered
+        if not self.chosen:
+            raise BadInput(f"the context {self.context} has no hosts yet", hint="list them, as in root@node-1")
+        self.unreachable: list[SshAddress] = []
+        self.as_json = as_json
+        self._is_dry_run = is_dry_run
+        self._is_confirmed = is_confirmed
+
+    def log_in(self, *, with_remembered: bool) -> list[Host]:
+        """Log in to one host after the other, because ``ssh`` may prompt, and inspect them."""
+        chosen = {address.machine: address for address in self.chosen}
+        others = {address.machine: address for address in self.remembered if with_remembered}
+        hosts = []
+        for machine, address in (others | chosen).items():
+            try:
+                with progress_message(f"logging in to {address.name}"):
+                    shell = self.enter_context(contextlib.closing(RootShell(address)))
+            except AgentUnreachable as error:
+                if machine in chosen:
+                    raise
+                print_stderr(f"warning: {error.message}; continuing without it")
+                self.unreachable.append(address)
+            else:
+                hosts.append(Host(shell, is_chosen=machine in chosen))
+        with progress_message("inspecting the hosts"):
+            on_each(hosts, Host.inspect)
+        return hosts
+
+    def agree(self, rows: Sequence[Mapping[str, Any]], notes: Sequence[str]) -> bool:
+        """Show a plan, and ask. Return false for a dry run. Raises ``CommandError`` unless the user agrees."""
+        if not self.as_json:
+            columns = [name for name in ("host", "system", "ip") if name in rows[0]]
+            table = TextTable(*map(str.upper, columns), "STEPS", prose=("STEPS",), spare=("SYSTEM",))
+            for row in rows:
+                table.add(*(cell(row[name]) for name in columns), list(map(cell, row["steps"])) or "none")
+            show(table)
+            print_stdout("", *notes)
+        if self._is_dry_run:
+            if self.as_json:
+                print_json({"context": self.context, "dry_run": True, "hosts": rows})
+            return False
+        if not self._is_confirmed:
+            if not is_interactive():
+                raise CommandError(ErrorCode.REFUSED, "cannot ask without a terminal; nothing was changed", "add --yes")
+            confirm("Continue?")
+        return True
+
+    def remember(self, added: Sequence[SshAddress] = (), removed: Sequence[SshAddress] = ()) -> None:
+        """Update the context. A host that it already has keeps its place, and gets the new user name."""
+        contexts = load_contexts()
+        hosts = {host.machine: host for host in (*parse_destinations(contexts.hosts.get(self.context, ())), *added)}
+        gone = {host.machine for host in removed}
+        kept = [host.written for machine, host in hosts.items() if machine not in gone]
+        save_contexts(contexts.with_hosts(self.context, kept))
+
+
+def on_each(hosts: Sequence[Host], function: Callable[[Host], T]) -> list[T]:
+    """Call ``function`` for all hosts at once. When all calls have ended, raise the first error and print the rest."""
+    pool = ThreadPoolExecutor(len(hosts) or 1)
+    try:
+        calls = [pool.submit(copy_context().run, function, host) for host in hosts]
+        errors = [error for call in calls if (error := call.exception()) is not None]
+    finally:
+        pool.shutdown(wait=False)  # After Ctrl-C, the calls end when the connections are closed.
+    for error in errors[1:]:
+        if isinstance(error, GaryError):
+            print_stderr(f"gary: {error}")
+    return [call.result() for call in calls]

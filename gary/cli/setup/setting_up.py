@@ -1,0 +1,234 @@
+"""The steps of ``gary setup``, in order. Each looks at the hosts' state, so a second run continues the first."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import os
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+import typer
+
+from gary import __version__
+from gary import operations as ops
+from gary.cli.agent_choice import options_for_context
+from gary.cli.exit_codes import FAILED, BadInput, LongError
+from gary.cli.key_file import default_key_file, load_key
+from gary.cli.remote.client import RemoteClient
+from gary.cli.setup.facts import split_facts
+from gary.cli.setup.health import lasting_problems, problems_of
+from gary.cli.setup.own_code import own_code
+from gary.cli.setup.peer_addresses import choose_addresses, default_ip, destinations, is_fixed
+from gary.cli.setup.plan import HostPlan, Wishes, founder_of, plan
+from gary.cli.setup.port_test import check_ports
+from gary.cli.setup.progress import Steps
+from gary.cli.setup.session import Host, Session, on_each
+from gary.cli.terminal import print_json, print_stderr, print_stdout, progress_message, wrapped
+from gary.core.commands.node_names import counted
+from gary.errors import CommandError, ErrorCode
+from gary.host_and_port import join_address
+from gary.shell_commands import shell_command
+
+_UPLOAD: Final = "/var/cache/gary-setup/upload"
+
+
+def set_up(session: Session, wishes: Wishes) -> None:
+    load_key(default_key_file(os.environ))
+    hosts = session.log_in(with_remembered=True)
+    setup = _Setup(hosts, wishes)
+    if session.unreachable and not any(host.facts.agent and host.facts.agent.is_in_use for host in hosts):
+        message = f"cannot reach the cluster of the context {session.context}"
+        raise CommandError(ErrorCode.UNAVAILABLE, message, "to set up another cluster, add --context NAME")
+    rows = setup.rows()
+    notes = [
+        *(["Gary first tests the ports between the hosts."] if len(hosts) > 1 else []),
+        *(["It upgrades one host at a time, and stops at the first problem."] if setup.upgraded else []),
+        f"Your key becomes an admin of the cluster, and the hosts are remembered as the context {session.context}.",
+    ]
+    if not session.agree(rows, notes):
+        return
+    with Steps() as steps:
+        setup.install(steps)
+        setup.upgrade(steps)
+        setup.join(steps)
+        session.remember([host.shell.address for host in setup.chosen])
+        with steps.step("all hosts", "running the checks of doctor"):
+            findings = on_each(setup.chosen, _findings)
+    for host in (host for host in setup.chosen if host.facts.lacks_socket_access):
+        host.shell.require_new_login()
+    with progress_message("granting your key"):
+        is_finished = _grant_key(setup.chosen)
+    _report(session, [{**row, "findings": found} for row, found in zip(rows, findings, strict=True)], is_finished)
+
+
+class _Setup:
+    """Plans the changes. The constructor raises ``CommandError`` if it refuses a host."""
+
+    def __init__(self, hosts: Sequence[Host], wishes: Wishes) -> None:
+        self._hosts = hosts
+        self._wishes = wishes
+        self.chosen = [host for host in hosts if host.is_chosen]
+        self._plans = self._plan()
+        self.upgraded = [host for host in self.chosen if self._plans[host.name].upgrades]
+        facts = [host.facts for host in hosts]
+        targets = destinations(founder := founder_of(facts))
+        found = on_each(hosts, lambda host: split_facts(host.shell.run("look_up_routes", *targets)))
+        routes = {host.name: own for host, own in zip(hosts, found, strict=True)}
+        self._ips = choose_addresses(facts, founder, routes, wishes.subnet)
+        self._advertised = {
+            host.name: join_address(self._ips[host.name], host.ports[0].number)
+            for host in facts
+            if not is_fixed(host, routes[host.name]) and self._ips[host.name] != default_ip(routes[host.name])
+        }
+
+    def _plan(self) -> Mapping[str, HostPlan]:
+        return plan([host.facts for host in self._hosts], [host.name for host in self.chosen], self._wishes)
+
+    def rows(self) -> list[dict[str, Any]]:
+        return [
+            {
+                "host": host.name,
+                "ssh": host.shell.address.written,
+                "system": host.facts.system,
+                "ip": self._ips[host.name],
+                "steps": [
+                    *(["advertise this address in /etc/gary/gary.toml"] if host.name in self._advertised else []),
+                    *self._plans[host.name].steps(),
+                ],
+            }
+            for host in self.chosen
+        ]
+
+    def install(self, steps: Steps) -> None:
+        """Test the ports, and start an agent on every host that is not to be upgraded."""
+
+        def install_python(host: Host) -> None:
+            if host in self.upgraded or self._plans[host.name].installs:
+                with steps.step(host.name, "installing Python"):
+                    python = host.facts.python
+                    host.shell.run("install_python", python if self._wishes.package else f"{python}-venv")
+
+        def install_gary(host: Host) -> None:
+            if host.name in self._advertised:
+                host.shell.run("set_the_address", self._advertised[host.name])
+            if self._plans[host.name].installs_docker:
+                with steps.step(host.name, "installing Docker"):
+                    host.shell.run("install_docker")
+            if host in self.upgraded or self._plans[host.name].installs:
+                self._provide_package(host, steps)
+            if self._plans[host.name].installs:
+                with steps.step(host.name, f"installing Gary {__version__}"):
+                    host.shell.run("keep_the_agent_stopped")
+                    host.shell.run("install_the_package", __version__)
+
+        on_each(self.chosen, install_python)
+        if len(tested := [host for host in self._hosts if host.is_chosen or host.facts.agent]) > 1:
+            with steps.step("all hosts", "testing the ports"):
+                check_ports(tested, self._ips)
+        on_each(self.chosen, install_gary)
+        # The agents start together. Otherwise an early one with a copy of some data would take over from a late one.
+        on_each([host for host in self.chosen if host not in self.upgraded], lambda host: self._start(host, steps))
+
+    def _provide_package(self, host: Host, steps: Steps) -> None:
+        file = self._wishes.package
+        try:
+            content = own_code() if file is None else file.read_bytes()
+        except OSError as error:
+            raise BadInput(f"cannot read {error.filename}: {error.strerror}") from error
+        with steps.step(host.name, "uploading the package" if file else "building the package"):
+            host.shell.run("prepare_the_upload")
+            host.shell.upload(content, _UPLOAD)
+            if file is None:
+                host.shell.run("build_the_package", host.facts.python)
+
+    def _start(self, host: Host, steps: Steps) -> None:
+        with steps.step(host.name, "waiting for the agent"):
+            host.shell.run("start_the_agent", math.ceil(self._wishes.timeout_s))
+            host.inspect()
+
+    def upgrade(self, steps: Steps) -> None:
+        if not self.upgraded:
+            return
+        watched = [host for host in self._hosts if host.is_chosen or host.facts.agent]
+        with steps.step("all hosts", "checking that the cluster is healthy"):
+            accepted = problems_of(watched) if self._wishes.accepts_problems else {}
+            if problems := lasting_problems(watched, accepted, self._wishes.timeout_s):
+                raise _stopped("cannot start the upgrade: the cluster has problems", problems)
+        for index, host in enumerate(self.upgraded, 1):
+            with steps.step(host.name, f"upgrading to {__version__}"):
+                host.shell.run("install_the_package", __version__)
+            self._start(host, steps)
+            with steps.step(host.name, "waiting for a healthy cluster"):
+                problems = lasting_problems(watched, accepted, self._wishes.timeout_s)
+            if host.facts.version != __version__:
+                problems.append(f"the agent of {host.name} has the version {host.facts.version}")
+            if problems:
+                raise _stopped(f"stopped the upgrade after {host.name}, host {index} of {len(self.upgraded)}", problems)
+
+    def join(self, steps: Steps) -> None:
+        plans = self._plan()  # Only a running agent shows whether an existing state has a cluster.
+        founder = founder_of([host.facts for host in self._hosts]).agent
+        assert founder is not None
+        members = [host for host in self._hosts if host.facts.agent and host.facts.agent.cluster == founder.cluster]
+        for host in self.chosen:
+            if plans[host.name].joins:
+                with steps.step(host.name, "joining the cluster"):
+                    host.shell.gary("join", "--token-file", "-", secret=_invitation(members))
+            if host.facts.lacks_socket_access:
+                host.shell.run("add_the_user_to_the_group", host.facts.user, host.facts.socket_group)
+
+
+def _stopped(summary: str, problems: Sequence[str]) -> LongError:
+    fix = "Correct that and run the command again, or add --force to continue despite it."
+    return LongError(summary, *(f"  {problem}" for problem in problems), f"  {fix}")
+
+
+def _invitation(members: Sequence[Host]) -> str:
+    """Return a token from the first member that holds the CA key."""
+    *others, last = members
+    for member in others:
+        try:
+            return str(member.shell.gary("invite", "--expires", "10m")["token"])
+        except CommandError as error:
+            if error.code is not ErrorCode.ELSEWHERE:
+                raise
+    return str(last.shell.gary("invite", "--expires", "10m")["token"])
+
+
+def _findings(host: Host) -> list[Mapping[str, str]]:
+    return [finding for finding in host.shell.gary("doctor")["findings"] if finding["verdict"] != "ok"]
+
+
+def _grant_key(hosts: Sequence[Host]) -> bool:
+    """Reach each agent as later commands do, and grant the user's key. Return whether the upgrade is finished."""
+    key_file = default_key_file(os.environ)
+    with contextlib.ExitStack() as cleanup:
+        agents = [cleanup.enter_context(contextlib.closing(RemoteClient([h.shell.address], key_file))) for h in hosts]
+        states = [agent.call(ops.TRUST) for agent in agents]
+        wanted = {"key": load_key(key_file).public.hex(), "role": "admin", "expires_at": None}
+        if not any(wanted.items() <= grant.items() for state in states for grant in state["grants"]):
+            holder = next((agent for agent, state in zip(agents, states, strict=True) if state["vouches"]), agents[0])
+            holder.call(ops.GRANT_CLUSTER, operator=holder.credential(""), role="admin")
+        return bool(agents[0].call(ops.UPGRADE)["has_ended"])
+
+
+def _report(session: Session, rows: Sequence[Mapping[str, Any]], is_finished: bool) -> None:
+    findings = [(row["host"], finding) for row in rows for finding in row["findings"]]
+    has_problems = any(finding["verdict"] == "problem" for _, finding in findings)
+    if session.as_json:
+        print_json({"context": session.context, "dry_run": False, "hosts": rows, "upgrade_finished": is_finished})
+    else:
+        texts = [(name, "; ".join(filter(None, (f"{f['verdict']}: {f['what']}", f["remedy"])))) for name, f in findings]
+        for text in dict.fromkeys(text for _, text in texts):
+            print_stderr(*wrapped(f"{', '.join(name for name, own in texts if own == text)}: {text}"))
+        print_stdout(f"{counted(len(rows), 'host')} set up with Gary {__version__}{', with problems' * has_problems}")
+        options = options_for_context(session.context)
+        if not is_finished:
+            print_stdout(
+                f"when all works, enable the new features: {shell_command('gary {} upgrade --finish', options)}"
+            )
+        elif not has_problems:
+            print_stdout(f"to deploy an application: {shell_command('gary {} deploy compose.yaml', options)}")
+    if has_problems:
+        raise typer.Exit(FAILED)

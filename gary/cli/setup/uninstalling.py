@@ -1,0 +1,66 @@
+"""The steps of ``gary uninstall``."""
+
+from __future__ import annotations
+
+from gary.cli.setup.plan import leavers
+from gary.cli.setup.progress import Steps
+from gary.cli.setup.session import Host, Session, on_each
+from gary.cli.terminal import print_json, print_stdout
+from gary.core.commands.node_names import counted
+from gary.errors import CommandError, ErrorCode
+
+LEAVE_TIMEOUT_S = 3600
+
+
+def uninstall_from(session: Session) -> None:
+    hosts = session.log_in(with_remembered=False)
+    for host in hosts:
+        if host.facts.other_install:
+            message = f"cannot uninstall {host.name}: {host.facts.other_install} is not from the Debian package"
+            raise CommandError(ErrorCode.REFUSED, message, "remove Gary with the program that installed it")
+    leaving = leavers([host.facts for host in hosts])
+    rows = [
+        {
+            "host": host.name,
+            "ssh": host.shell.address.written,
+            "system": host.facts.system,
+            "steps": [
+                *(["move its replicas and their data away, and leave the cluster"] if host.name in leaving else []),
+                "stop Gary's containers",
+                "remove Gary's package, mounts and firewall rules",
+            ],
+        }
+        for host in hosts
+    ]
+    stopping = sorted(
+        {name for h in hosts if h.facts.agent and h.name not in leaving for name in h.facts.agent.deployments}
+    )
+    notes = [
+        *([f"These applications stop: {', '.join(stopping)}."] if stopping else []),
+        "Docker, volumes, /etc/gary and /var/lib/gary stay.",
+    ]
+    if not session.agree(rows, notes):
+        return
+    with Steps() as steps:
+
+        def stop_agent(host: Host) -> None:
+            with steps.step(host.name, "stopping the agent"):
+                host.shell.run("stop_the_agent")
+
+        def remove(host: Host) -> None:
+            with steps.step(host.name, "stopping the containers"):
+                host.shell.run("stop_the_containers")
+            with steps.step(host.name, "removing Gary"):
+                for function in ("remove_the_network", "unmount_the_data", "remove_the_package"):
+                    host.shell.run(function)
+
+        for host in (host for host in hosts if host.name in leaving):
+            with steps.step(host.name, "leaving the cluster"):
+                host.shell.gary("leave", "--move-data", "--timeout", str(LEAVE_TIMEOUT_S))
+        on_each(hosts, stop_agent)
+        on_each(hosts, remove)
+    session.remember(removed=[host.shell.address for host in hosts])
+    if session.as_json:
+        print_json({"context": session.context, "dry_run": False, "hosts": rows})
+    else:
+        print_stdout(f"removed Gary from {counted(len(hosts), 'host')}; the data is still there")
