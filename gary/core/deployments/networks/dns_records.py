@@ -50,7 +50,7 @@ def zone(state: State, view: ClusterView, network: str, services: Mapping[str, N
     hosts, domain = host_names_in(state, view, network), domain_of(state, network)
     names = with_domain(network_names(services.values(), hosts, network), domain)
     # Docker answers a reverse lookup with the container name followed by the network name.
-    preferred = [(f"{name}.{domain}", at) for connected in services.values() for name, at in _compose_names(connected)]
+    preferred = [(f"{name}.{domain}", at) for connected in services.values() for name, at in _reverse_names(connected)]
     canonical = {address: name for name, address in (*reversed(hosts), *preferred) if address in names.get(name, ())}
     return Zone(tuple(sorted(names.items())), tuple(sorted(canonical.items())))
 
@@ -119,6 +119,14 @@ def _compose_names(connected: NetworkService) -> Iterator[tuple[str, str]]:
     for replica in connected.replicas if connected.application else ():
         # In a shared network, a slot's name begins with the id of its application.
         yield compose_name(connected.application, f"{connected.service.name}/{index_of(replica.slot)}"), replica.address
+
+
+def _reverse_names(connected: NetworkService) -> Iterator[tuple[str, str]]:
+    """Yield the names for the addresses of a service and its replicas. Of several for one address, the last is best."""
+    yield connected.service.name, connected.virtual
+    if connected.application:
+        yield qualified_name(connected.application, connected.service.name), connected.virtual
+    yield from _compose_names(connected)
 
 
 def _grouped(named: Iterable[tuple[str, str]]) -> Names:

@@ -44,15 +44,17 @@ def test_a_service_has_the_names_that_compose_and_swarm_give_it() -> None:
     assert names["shop_web"] == names["web.shop_default"] == names["web"] == (network.virtual[0].address,)
     assert names["shop-web-2"] == names["shop-web-2.shop_default"] == (addresses["web/2"],)
     assert names["tasks.shop_web"] == tuple(addresses.values())
-    assert dict(network.hosts) == {addresses[f"web/{n}"]: f"shop-web-{n}.shop_default" for n in (1, 2)}
+    replicas = {addresses[f"web/{n}"]: f"shop-web-{n}.shop_default" for n in (1, 2)}
+    assert dict(network.hosts) == replicas | {network.virtual[0].address: "shop_web.shop_default"}
 
 
 def test_a_name_that_is_too_long_for_dns_is_left_out_and_the_reverse_name_still_resolves() -> None:
     name = "w" * LABEL_LENGTH_MAX
     network = running(service(name), slots=(f"{name}/1",)).network()
     assert max(len(label) for name, _ in network.names for label in name.split(".")) == LABEL_LENGTH_MAX
-    ((address, canonical),) = network.hosts
-    assert dict(network.names)[canonical] == (address,)
+    container, virtual = network.hosts
+    for address, canonical in (container, virtual):
+        assert dict(network.names)[canonical] == (address,)
 
 
 @pytest.mark.parametrize(
