@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import NamedTuple
 
 CONTROL_NAME = "control.sock"
@@ -9,6 +10,13 @@ CONTROL_NAME = "control.sock"
 COUNTERS = ("connections_refused", "requests_refused")
 
 Pairs = tuple[tuple[str, str], ...]
+
+_STICKY = re.compile(r"traefik\.http\.services\.[^.]+\.loadbalancer\.sticky\b", re.IGNORECASE)
+
+
+def is_sticky(service_labels: Pairs) -> bool:
+    """Whether these ``deploy.labels`` ask Traefik to keep each client on one replica."""
+    return any(_STICKY.match(name) for name, _ in service_labels)
 
 
 class ListedNetwork(NamedTuple):

@@ -1,7 +1,8 @@
 """Answer the read requests of Docker's API from a listing. No IO.
 
 The answers have the fields that Traefik, caddy-docker-proxy and Prometheus read. Each service has one task with its
-virtual IP address, because Swarm clients poll, and the address of a replica would be outdated in between.
+virtual IP address, because Swarm clients poll, and the address of a replica would be outdated in between. A sticky
+service has a task for each replica instead, because Traefik's cookie names the address of a task.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from typing import Any, Final
 
 from gary import __version__
-from gary.cluster_socket.base import ListedContainer, ListedService, Listing, Pairs
+from gary.cluster_socket.base import ListedContainer, ListedService, Listing, Pairs, is_sticky
 
 API_VERSION: Final = "1.44"
 """The oldest version that current Docker clients accept. Requests may name any version."""
@@ -130,8 +131,7 @@ class DockerApi:
         }
 
     def _tasks(self, service: ListedService) -> Iterator[Json]:
-        replicas = (each.addresses for each in self._listing.containers if _qualified(each) == _qualified(service))
-        for slot, addresses in enumerate([service.addresses] if service.addresses else replicas, 1):
+        for slot, addresses in enumerate(self._task_addresses(service), 1):
             attachments = [
                 {"Network": {"ID": _id(name), "Spec": {"Name": name}}, "Addresses": [self._with_prefix(name, at)]}
                 for name, at in self._with_aliases(addresses)
@@ -145,6 +145,14 @@ class DockerApi:
                 "DesiredState": "running",
                 "NetworksAttachments": attachments,
             }
+
+    def _task_addresses(self, service: ListedService) -> list[Pairs]:
+        """A sticky service without a healthy replica keeps its route, through its virtual IP address."""
+        virtual = [service.addresses] if service.addresses else []
+        if virtual and not is_sticky(service.labels):
+            return virtual
+        replicas = [each.addresses for each in self._listing.containers if _qualified(each) == _qualified(service)]
+        return replicas or virtual
 
     def _network(self, name: str) -> Json:
         addresses = {"Config": [{"Subnet": self._subnets[name]}]}

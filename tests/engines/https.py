@@ -56,7 +56,10 @@ def connect(client: Host, host: str, port: int, timeout_s: float) -> socket.sock
 
 
 class Browser:
-    """One keep-alive connection from ``client`` to the site ``name`` at ``ip``. It trusts only ``root``."""
+    """One keep-alive connection from ``client`` to the site ``name`` at ``ip``. It trusts only ``root``.
+
+    It sends back the last cookie that it got.
+    """
 
     def __init__(self, client: Host, ip: str, name: str, root: str, timeout_s: float = 10.0) -> None:
         self._connection = http.client.HTTPConnection(name)
@@ -66,11 +69,14 @@ class Browser:
             )
         self._connection.auto_open = False
         self.certificate = sock.getpeercert(binary_form=True)
+        self._headers: dict[str, str] = {}
 
     def get(self) -> str:
         """Return the first line of the page, or the status if it is not 200."""
-        self._connection.request("GET", "/")
+        self._connection.request("GET", "/", headers=self._headers)
         response = self._connection.getresponse()
+        if cookie := response.getheader("Set-Cookie"):
+            self._headers["Cookie"] = cookie.partition(";")[0]
         body = response.read().decode()
         return body.partition("\n")[0].removeprefix("# ") if response.status == 200 else str(response.status)
 

@@ -105,9 +105,11 @@ def sites(engines: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterato
         engines.deploy(hosts[0], edge)
         sites = Sites(engines, hosts, client, acme)
         sites.deploy("blog", "blog")
+        sites.deploy("cart", "cart")
         sites.deploy("shop", "one")
         sites.wait_for("shop", "one")
         sites.wait_for("blog", "blog")
+        sites.wait_for("cart", "cart")
         yield sites
     engines.reset()
     engines.is_used = False
@@ -118,6 +120,41 @@ def test_two_applications_that_both_have_a_web_are_served_over_https_at_one_addr
     assert sites.logged_clients() == {sites.client.ip}
     with sites.browser("shop") as browser:
         assert len({browser.get() for _ in range(4)}) == 2, "both replicas get requests"
+
+
+@contextlib.contextmanager
+def a_session_on_each_replica(sites: Sites) -> Iterator[dict[str, Browser]]:
+    """Yield a browser with a sticky cookie for each replica of ``cart``, by the replica's hostname."""
+    sessions: dict[str, Browser] = {}
+    with contextlib.ExitStack() as stack:
+
+        def has_both() -> bool:
+            browser = stack.enter_context(sites.browser("cart", 60.0))
+            if len(pages := {browser.get() for _ in range(4)}) == 1 and "cart-web" in (page := pages.pop()):
+                sessions[page.split()[1]] = browser
+            return len(sessions) == 2
+
+        sites.seconds_until(has_both, "both replicas have a session")
+        yield sessions
+
+
+def test_sticky_sessions_in_deploy_labels_keep_each_client_on_its_replica(sites: Sites) -> None:
+    with a_session_on_each_replica(sites) as sessions:
+        with ThreadPoolExecutor() as pool:
+            served = pool.map(lambda browser: {browser.get().split()[1] for _ in range(100)}, sessions.values())
+        assert list(served) == [{name} for name in sessions]
+
+
+@pytest.mark.soak
+def test_a_rolling_update_of_a_sticky_service_fails_no_request(sites: Sites) -> None:
+    with a_session_on_each_replica(sites) as sessions, ThreadPoolExecutor(1) as pool:
+        update, answers = pool.submit(sites.deploy, "cart", "basket"), Counter[str]()
+        while not update.done():
+            answers.update(browser.get().split()[0] for browser in sessions.values())
+            time.sleep(0.01)
+        update.result()
+        print(answers)
+        assert set(answers) == {"cart", "basket"}
 
 
 def test_the_proxy_cannot_write_or_read_anything_else_through_its_socket(sites: Sites) -> None:
@@ -131,7 +168,7 @@ def test_the_proxy_cannot_write_or_read_anything_else_through_its_socket(sites: 
         command = f"docker -H unix://{path} {' '.join(words)} 2>&1 || true"
         return host.machine.run(["sh", "-c", command])
 
-    names = ["blog-web-1", "blog-web-2", "edge-traefik-1", "shop-web-1", "shop-web-2"]
+    names = ["blog-web-1", "blog-web-2", "cart-web-1", "cart-web-2", "edge-traefik-1", "shop-web-1", "shop-web-2"]
     assert docker("ps", "--format={{.Names}}").split() == names
     assert "SAYS" not in docker("inspect", *names)
     assert "read-only" in docker("kill", "shop-web-1")
@@ -254,6 +291,24 @@ def test_kept_connections_through_the_proxy_recover_after_a_replicas_host_dies(s
         sites.seconds_until(lambda: all("-web" in each.get() for each in (shop, blog) * 4), "both sites answer")
     lost.power_on()
     lost.agent.start()
+    sites.seconds_until(lambda: sites.cluster.sees(lost, sites.hosts), "the host is back")
+
+
+@pytest.mark.soak
+def test_a_session_moves_to_another_replica_when_its_host_dies_and_the_others_stay(sites: Sites) -> None:
+    with a_session_on_each_replica(sites) as sessions:
+        others = (host for host in sites.hosts if host is not sites.proxy_host)
+        lost, name = next((host, each.name) for host in others for each in host.running() if each.name in sessions)
+        moved = sessions.pop(name)
+        ((kept_name, kept),) = sessions.items()
+        lost.power_off()
+
+        def has_moved() -> bool:
+            assert kept_name in kept.get()
+            return "cart-web" in moved.get()
+
+        sites.seconds_until(has_moved, "the session has another replica")
+    lost.boot()
     sites.seconds_until(lambda: sites.cluster.sees(lost, sites.hosts), "the host is back")
 
 

@@ -161,6 +161,17 @@ def test_an_update_always_lists_a_replica_never_two_versions_of_the_labels_and_d
     assert proxy.stops[0] - changed_s > 4.5
 
 
+def test_a_sticky_replica_runs_until_traefik_has_polled_and_applied_a_list_without_it():
+    proxy = Proxy()
+    sticky = (("traefik.http.services.shop.loadbalancer.sticky.cookie", "true"),)
+    proxy.deploy(site(service_labels=sticky), edge())
+    proxy.deploy(site(service_labels=sticky, replicas=1))
+    proxy.cluster.run(20.0)
+    unlisted_s = max(at for at, listing in proxy.listings if len(proxy.webs(listing)) == 2)
+    unlisted_s = min(at for at, _ in proxy.listings if at > unlisted_s)
+    assert proxy.stops[0] - unlisted_s > 15 + 2
+
+
 def test_the_proxy_is_recreated_if_its_socket_was_lost():
     proxy = Proxy()
     proxy.deploy(edge())

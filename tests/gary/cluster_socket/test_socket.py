@@ -137,6 +137,21 @@ def test_the_requests_of_caddy_docker_proxy_lead_to_one_address_for_each_contain
     ]
 
 
+@pytest.mark.parametrize(
+    ("label", "replicas", "expected"),
+    [
+        ("traefik.http.services.shop.loadbalancer.sticky.cookie", "12", ["10.130.0.1", "10.130.0.2"]),
+        ("traefik.http.services.shop.loadBalancer.sticky.cookie.name", "2", ["10.130.0.2"]),
+        ("traefik.http.services.shop.loadbalancer.sticky.cookie", "", ["10.130.14.1"]),
+        ("traefik.http.services.sticky.loadbalancer.server.port", "12", ["10.130.14.1"]),
+    ],
+)
+def test_the_tasks_of_a_sticky_service_are_its_replicas_if_it_has_any(label, replicas, expected):
+    service = ListedService("shop", "web", (("proxy", "10.130.14.1"),), ((label, "true"),))
+    tasks = DockerApi(Listing(NETWORKS, tuple(map(web, replicas)), (service,), ())).get(["tasks"], {})
+    assert [task["NetworksAttachments"][0]["Addresses"] for task in tasks] == [[f"{ip}/20"] for ip in expected]
+
+
 def test_filters_select_and_an_own_network_has_both_names(host):
     host.serve(listing(web("1"), web("2", "edge", "edge_back")))
     (found,) = host.get("/containers/json", label=["caddy", "com.docker.compose.project=edge"])

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
 
+from gary.cluster_socket.base import is_sticky
 from gary.core.deployments.documents.document_sync import Replication
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.address_keys import may_overlap
@@ -29,6 +30,8 @@ OVERLAP_DRAIN_S = 5.0
 """The drain time if the replacement already serves. No replica is missing, so requests get longer to finish."""
 PROXY_DRAIN_S = 5.0
 """The drain time if a proxy may send traffic to the container's own address. Traefik delays changes by up to 2 s."""
+STICKY_DRAIN_S = 20.0
+"""That time for a sticky service. Traefik's Swarm provider also polls for the replicas, every 15 s."""
 HEARING_S_MAX = 10.0
 """How long to wait for live members to acknowledge that a container was taken out of service."""
 ADDRESS_S_MAX = 30.0
@@ -93,7 +96,7 @@ class Drains:
             drain = former.get(container.id)
             duration_s = _duration_s(state, view, container)
             if drain is None and duration_s:
-                duration_s = max(duration_s, PROXY_DRAIN_S) if self._has_proxy() else duration_s
+                duration_s = max(duration_s, _proxy_drain_s(state, container)) if self._has_proxy() else duration_s
                 until_s = now + (ADDRESS_S_MAX if state.address_users else HEARING_S_MAX)
                 drain = _Drain(self._announce(until_s), until_s, duration_s)
             if drain is None:
@@ -157,6 +160,11 @@ def _duration_s(state: State, view: ClusterView, container: Container) -> float:
         return 0.0  # Gary sends it no traffic.
     replicas = (other for other in current_slots(state, view) if service_of(other) == service_of(slot))
     return DRAIN_S if any(_is_served(state, view, other) for other in replicas) else 0.0
+
+
+def _proxy_drain_s(state: State, container: Container) -> float:
+    service = state.services.get(service_of(container.labels.slot))
+    return STICKY_DRAIN_S if service is not None and is_sticky(service.service_labels) else PROXY_DRAIN_S
 
 
 def _is_served(state: State, view: ClusterView, slot: Slot) -> bool:
