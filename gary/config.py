@@ -2,7 +2,7 @@
 
 Each setting comes from the first of: a flag, an environment variable (``GARY_`` and the setting's name), ``gary.toml``,
 the default. ``resolve`` returns a complete ``AgentConfig``, or raises ``ConfigError`` with every problem and its
-source. Nothing here opens a connection. ``advertised_address`` only looks up a route in the kernel and sends nothing.
+source. Nothing here opens a connection. Some functions look up a route in the kernel, which sends nothing.
 """
 
 from __future__ import annotations
@@ -14,8 +14,8 @@ import pwd
 import re
 import socket
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, fields
-from ipaddress import IPv4Network
+from dataclasses import dataclass, fields, replace
+from ipaddress import IPv4Network, ip_address
 from pathlib import Path
 from typing import Any, Generic, TypeVar, cast
 
@@ -86,6 +86,9 @@ _NAME = re.compile(r"[A-Za-z0-9]([A-Za-z0-9._-]{0,62}[A-Za-z0-9])?")
 _LABEL_KEY = re.compile(r"[A-Za-z0-9]([A-Za-z0-9._/-]{0,126}[A-Za-z0-9])?")
 _PRIVATE_RANGES = ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16")
 _WILDCARDS = frozenset({"0.0.0.0", "::", ""})
+_FAR_IPV4, _FAR_IPV6 = "192.0.2.1", "2001:db8::1"
+"""Addresses that are reserved for documentation, so the default route leads to them."""
+_IPV6_ADDR_PREFERENCES, _IPV6_PREFER_SRC_PUBLIC = 72, 2  # linux/in6.h
 
 
 SOCKET_MODE = 0o660
@@ -108,7 +111,8 @@ class AgentConfig:
     - ``socket``: the path of the agent's Unix socket. None means ``agent.sock`` in the state directory.
     - ``socket_owner``, ``socket_group``: the user and group ids that may use the socket. None means the agent's own.
     - ``key_socket_group``: the group id that may use the key socket. None means that there is no key socket.
-    - ``bind``: the ``host:port`` for gossip probes. Bulk gossip traffic uses the next port.
+    - ``bind``: the ``host:port`` for gossip probes. Bulk gossip traffic uses the next port. If empty, ``with_bind``
+      chooses it when the agent starts.
     - ``advertise``: the ``host:port`` that other nodes connect to. If empty, ``advertised_address`` chooses it.
     - ``runtimes``: the names of the runtimes to use. Empty means ``process``, and ``docker`` if the engine responds.
     - ``docker_host``: a ``unix://``, ``tcp://`` or ``ssh://`` address.
@@ -141,7 +145,7 @@ class AgentConfig:
     socket: Path | None = None
     socket_owner: int | None = None
     socket_group: int | None = None
-    bind: str = f"0.0.0.0:{DEFAULT_PORT}"
+    bind: str = ""
     advertise: str = ""
     name: str = "node"
     labels: tuple[tuple[str, str], ...] = ()
@@ -280,6 +284,23 @@ def nearest_socket(own: Path, *others: Path) -> Path:
     return next(existing, None) or next(hidden, own)
 
 
+def with_bind(config: AgentConfig, last_advertised: str = "") -> AgentConfig:
+    """Return ``config`` with a ``bind`` address. The functions below need one.
+
+    The default is the wildcard of one IP version: that of ``advertise``, or else of the address that the node last
+    advertised, or else of the host's default route, IPv4 first. So a node does not change its version because it boots
+    before its DHCP server, or because a VPN adds a route.
+    """
+    if config.bind:
+        return config
+    known = config.advertise or last_advertised
+    try:
+        is_ipv6 = ip_address(split_address(known)[0]).version == 6
+    except ValueError:  # It is empty, or has a host name.
+        is_ipv6 = not source_address(_FAR_IPV4) and bool(source_address(_FAR_IPV6))
+    return replace(config, bind=join_address("::" if is_ipv6 else "0.0.0.0", DEFAULT_PORT))
+
+
 def advertised_address(config: AgentConfig) -> str:
     """Return the address that other nodes should use to reach this agent.
 
@@ -291,17 +312,28 @@ def advertised_address(config: AgentConfig) -> str:
     host, port = split_address(config.bind)
     if host not in _WILDCARDS:
         return config.bind
-    family, far = (socket.AF_INET6, "2001:db8::1") if ":" in host else (socket.AF_INET, "192.0.2.1")
-    with socket.socket(family, socket.SOCK_DGRAM) as probe:
-        try:
-            # These addresses are reserved for documentation. Connecting a UDP socket only looks up the route.
-            probe.connect((far, 9))
-        except OSError as error:
-            reason = (
-                f"cannot determine this host's address: no default route ({error}); set it with --advertise HOST:PORT"
-            )
-            raise ConfigError([ConfigProblem("--advertise", reason)]) from error
-        return join_address(probe.getsockname()[0], port)
+    version, far = ("IPv6", _FAR_IPV6) if ":" in host else ("IPv4", _FAR_IPV4)
+    if not (own := source_address(far)):
+        reason = f"cannot determine this host's address: no {version} default route; set it with --advertise HOST:PORT"
+        raise ConfigError([ConfigProblem("--advertise", reason)])
+    return join_address(own, port)
+
+
+def source_address(target: str) -> str:
+    """Return the address from which this host reaches the IP address ``target``, or an empty string if it has none.
+
+    A temporary IPv6 address is avoided, because it expires. A link-local one does not count.
+    """
+    is_ipv6 = ":" in target
+    try:
+        with socket.socket(socket.AF_INET6 if is_ipv6 else socket.AF_INET, socket.SOCK_DGRAM) as probe:
+            if is_ipv6:
+                probe.setsockopt(socket.IPPROTO_IPV6, _IPV6_ADDR_PREFERENCES, _IPV6_PREFER_SRC_PUBLIC)
+            probe.connect((target, 9))  # For UDP, this only looks up the route.
+            own: str = probe.getsockname()[0]
+    except OSError:  # There is no route, or the kernel has no IPv6.
+        return ""
+    return "" if is_ipv6 and ip_address(own).is_link_local else own
 
 
 def content_ports(config: AgentConfig) -> tuple[int, ...]:
@@ -577,7 +609,7 @@ _SETTINGS: tuple[_Setting[Any], ...] = (
     _Setting(
         "key_socket_group", "--key-socket-group", _id("group", lambda name: grp.getgrnam(name).gr_gid), _always(None)
     ),
-    _Setting("bind", "--bind", _gossip_address, _always(f"0.0.0.0:{DEFAULT_PORT}")),
+    _Setting("bind", "--bind", _gossip_address, _always("")),
     _Setting("advertise", "--advertise", _dialled_address, _always("")),
     _Setting("name", "--name", _node_name, _own_name),
     _Setting("labels", "--label", _labels, _always(())),

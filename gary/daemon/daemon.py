@@ -29,10 +29,10 @@ from gary.api.key_socket import KEY_SOCKET_LIMITS, KeySocketCommands
 from gary.api.metrics import Metrics, Value
 from gary.api.replies import Replies
 from gary.api.server import Api
-from gary.config import AgentConfig, content_ports, local_address
+from gary.config import AgentConfig, content_ports, local_address, with_bind
 from gary.core.agent import Agent, Settings
 from gary.core.boot import Boot, boot, refused
-from gary.core.clones.location import LocationRecord
+from gary.core.clones.location import LocationRecord, read_location
 from gary.core.effects import (
     Alarm,
     CreateContainer,
@@ -173,8 +173,10 @@ class Daemon:
 
     async def start(self) -> bool:
         """Start the agent, which then serves peers and API clients. Return False if ``finished`` was set first."""
+        stored = self._storage.load()
+        self._config = with_bind(self._config, last.location.advertised if (last := read_location(stored)) else "")
         here = locate(self._config, _boot_id())
-        check = IdentityCheck(self._config, self._storage, self._make_transport, self._load_runtimes, here)
+        check = IdentityCheck(self._config, self._storage, stored, self._make_transport, self._load_runtimes, here)
         if (checked := await check.run(self.finished)) is None:
             self._storage.close()
             return False

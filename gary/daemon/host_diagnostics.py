@@ -9,6 +9,7 @@ import stat
 from collections.abc import Iterator
 from pathlib import Path
 
+from gary.config import source_address
 from gary.core.io_requests import DiskFacts
 from gary.host_and_port import join_address, split_address
 
@@ -53,8 +54,9 @@ async def resolved(endpoint: str) -> str:
         found = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_DGRAM)
     except (ValueError, OSError):
         return endpoint
-    first = min(found, key=lambda info: info[0] != socket.AF_INET)  # Agents listen on IPv4 by default.
-    return join_address(str(first[4][0]), port)
+    addresses = (str(info[4][0]) for info in found)
+    # An agent with both IP versions listens on IPv4 by default.
+    return join_address(min(addresses, key=lambda ip: (not source_address(ip), ":" in ip)), port)
 
 
 async def dial(address: str, ports: int) -> list[str]:

@@ -6,7 +6,7 @@ import asyncio
 import errno
 import fcntl
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
 from dataclasses import replace
 from ipaddress import ip_address
@@ -33,7 +33,8 @@ def locate(config: AgentConfig, boot_id: str) -> Location:
     if ":" in host and any(each.is_floating and str(each.ip) == host for each in host_addresses()):
         reason = f"cannot determine this host's address: {host} is an application's floating address"
         raise ConfigError([ConfigProblem("--advertise", reason)])
-    return Location(advertised, _local_address(config), _machine(), boot_id)
+    local = _local_address(config)
+    return Location(advertised, local, _machine(is_ipv6=local.startswith("[")), boot_id)
 
 
 def _local_address(config: AgentConfig) -> str:
@@ -62,16 +63,22 @@ def is_on_host(address: str, *, or_can_bind: bool = False) -> bool | None:
     return True
 
 
-def _machine() -> str:
+def _machine(*, is_ipv6: bool) -> str:
     """Return the firmware's UUID and the MAC address of the default route's device, as far as the host has them."""
     found = []
     with suppress(OSError):
         found.append(Path("/sys/class/dmi/id/product_uuid").read_text().strip())
     with suppress(OSError, StopIteration), socket.socket(type=socket.SOCK_DGRAM) as kernel:
-        routes = map(bytes.split, Path("/proc/net/route").read_bytes().splitlines())
-        device = next(route[0] for route in routes if route[7] == b"00000000")
+        device = next(_default_route_devices(is_ipv6=is_ipv6))
         found.append(fcntl.ioctl(kernel, _GET_HARDWARE_ADDRESS, device.ljust(40, b"\0"))[18:24].hex())
     return " ".join(found)
+
+
+def _default_route_devices(*, is_ipv6: bool) -> Iterator[bytes]:
+    routes = map(bytes.split, Path("/proc/net/ipv6_route" if is_ipv6 else "/proc/net/route").read_bytes().splitlines())
+    if is_ipv6:  # The kernel lists its own unreachable default route on the loopback device.
+        return (route[-1] for route in routes if route[1] == b"00" and route[-1] != b"lo")
+    return (route[0] for route in routes if route[7] == b"00000000")
 
 
 def missing_address(config: AgentConfig, record: LocationRecord) -> str:

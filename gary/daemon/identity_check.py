@@ -44,13 +44,13 @@ class IdentityCheck:
         self,
         config: AgentConfig,
         storage: Storage,
+        stored: Stored,
         transport: TransportFactory,
         runtimes: Callable[[], Mapping[str, ContainerRuntime]],
         here: Location,
     ) -> None:
         self._config, self._storage, self._make_transport, self._runtimes = config, storage, transport, runtimes
-        self._here = here
-        self._stored = storage.load()
+        self._stored, self._here = stored, here
         self._identity: Boot = boot(self._stored, os.urandom)[0]
         self._saved = read_location(self._stored)
         self._progressed = asyncio.Event()

@@ -59,7 +59,8 @@ class Agent:
     """One ``gary agent`` process, and the ``gary`` CLI of the same version.
 
     ``directory`` is the state directory. It persists across restarts until ``wipe`` is called. With
-    ``detects_address``, the agent is not told its address, as in a default installation.
+    ``detects_address``, the agent is not told its address, as in a default installation. With
+    ``has_default_bind``, it is not told its port either.
     """
 
     def __init__(self, machine: Machine, engine: Engine, directory: Path, number: int, name: str) -> None:
@@ -70,6 +71,7 @@ class Agent:
         self._process: Process | None = None
         self.release = PRESENT
         self.detects_address = False
+        self.has_default_bind = False
         self.directory = directory
         self.log = directory.with_name(f"{directory.name}.log")
 
@@ -104,9 +106,10 @@ class Agent:
         self.release = release
         self.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         fixed_address = {"--bind": self.address, "--advertise": self.address}
+        addresses = {"--bind": f"0.0.0.0:{PORT}"} if self.detects_address else fixed_address
         options = {
             "--state-dir": str(self.directory),
-            **({"--bind": f"0.0.0.0:{PORT}"} if self.detects_address else fixed_address),
+            **({} if self.has_default_bind else addresses),
             "--name": self._name,
             "--runtime": "docker",
             "--docker-host": self._engine.url,

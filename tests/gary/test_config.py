@@ -27,6 +27,7 @@ from gary.config import (
     encode,
     nearest_socket,
     resolve,
+    with_bind,
 )
 from gary.daemon.log_format import configure_logging
 from gary.errors import ConfigError
@@ -37,7 +38,6 @@ from tests.examples import examples
 def test_defaults_apply_when_nothing_is_set(tmp_path: Path) -> None:
     config = resolve({"state_dir": str(tmp_path)}, {})
     assert config == AgentConfig(state_dir=tmp_path, name=socket.gethostname())
-    assert config.bind == "0.0.0.0:7946"
     assert config.control == ControlSocket(tmp_path / "agent.sock")
 
 
@@ -202,6 +202,23 @@ def test_the_address_to_advertise_is_the_one_that_was_given_or_bound(tmp_path: P
     bound = AgentConfig(state_dir=tmp_path, bind="127.0.0.1:7946")
     assert advertised_address(bound) == "127.0.0.1:7946"
     assert advertised_address(AgentConfig(state_dir=tmp_path, advertise="10.1.2.3:1")) == "10.1.2.3:1"
+
+
+@pytest.mark.parametrize(
+    ("bind", "advertise", "last_advertised", "expected"),
+    [
+        ("0.0.0.0:7946", "[2001:db8::1]:7946", "[2001:db8::1]:7946", "0.0.0.0:7946"),
+        ("", "[2001:db8::1]:7946", "10.0.0.1:7946", "[::]:7946"),
+        ("", "10.0.0.1:7946", "[2001:db8::1]:7946", "0.0.0.0:7946"),
+        ("", "", "[2001:db8::1]:7946", "[::]:7946"),
+        ("", "", "10.0.0.1:7946", "0.0.0.0:7946"),
+    ],
+)
+def test_the_default_bind_has_the_ip_version_of_the_advertised_address(
+    tmp_path: Path, bind: str, advertise: str, last_advertised: str, expected: str
+) -> None:
+    config = decode(encode(AgentConfig(state_dir=tmp_path, bind=bind, advertise=advertise)))
+    assert with_bind(config, last_advertised).bind == expected
 
 
 @pytest.fixture

@@ -44,7 +44,8 @@ async def join(here: CommandedNode, command: Command) -> Json:
         here.joining = None
     if failure is not None:
         code = ErrorCode.REFUSED if failure.reason is JoinFailure.SELF else ErrorCode.UNAVAILABLE
-        raise CommandError(code, *_join_error(failure.address, failure.reason, failure.detail))
+        message, hint = _join_error(failure.address, failure.reason, failure.detail)
+        raise CommandError(code, message, _ip_version_hint(here.swim.address, failure) or hint)
     here.events.tell("member", f"joined a cluster of {counted(len(here.cluster.alive), 'node')}")
     return _membership(here)
 
@@ -111,6 +112,17 @@ async def _enter(here: CommandedNode, token: Token, addresses: Sequence[str], en
         ended.fail(CommandError(ErrorCode.REFUSED, message, _REINVITE_HINT))
     except CommandError as error:
         ended.fail(error)
+
+
+def _ip_version_hint(own_address: str, failure: JoinFailed) -> str:
+    """Return a hint if the nodes did not reach each other, and only one of them has an IPv6 address."""
+    is_mixed = own_address.startswith("[") != failure.address.startswith("[")
+    if not is_mixed or failure.reason not in (JoinFailure.UNREACHABLE, JoinFailure.TIMEOUT):
+        return ""
+    return (
+        f"this node advertises {own_address}, and each node must reach the other; if a host has only IPv6, set "
+        "advertise to an IPv6 address on the other one and restart its agent"
+    )
 
 
 def _join_error(address: str, reason: JoinFailure, detail: str) -> tuple[str, str]:
