@@ -19,6 +19,7 @@ from gary.host_faults import HostFault
 from gary.network.base import NetworkFailed, bridge
 from gary.network.damage_watch import is_removal
 from gary.network.engine_rules import (
+    NFTABLES_BACKEND,
     Rules,
     active_tables,
     bridges_with_rules,
@@ -39,8 +40,6 @@ SETTLE_S: Final = 1.5
 """A reload takes several steps. After one of firewalld, Docker restores its rules itself."""
 RETRY_S: Final = 5.0
 RECHECK_S: Final = 30.0
-_NFTABLES_BACKEND: Final = "docker-bridges"
-"""The table that Docker 29 uses instead of iptables with ``firewall-backend: nftables``."""
 _IP_FORWARD: Final = Path("/proc/sys/net/ipv4/ip_forward")
 
 
@@ -110,7 +109,7 @@ class EngineWatch:
             return False
         self._restore_forwarding()
         chains = [entry["chain"] for entry in await _nft("chains") if "chain" in entry]
-        if own_tables := {chain["family"] for chain in chains if chain["table"] == _NFTABLES_BACKEND}:
+        if own_tables := {chain["family"] for chain in chains if chain["table"] == NFTABLES_BACKEND}:
             self._seen.clear()  # Docker deletes its iptables rules when it changes to that backend.
         rules = await self._restore_rules("iptables")
         active = active_tables(rules)
@@ -121,7 +120,7 @@ class EngineWatch:
         elif state != self._tested:  # The engine may not use iptables at all.
             self._test_error, self._tested = await self._engine.network_error(), state
         self._set(HostFault.ENGINE_NETWORKS_BROKEN, self._test_error or await self._restore_bridges(bridges, rules))
-        self._set(HostFault.FORWARDING_BLOCKED, await _forwarding_error(chains))
+        self._set(HostFault.FORWARDING_BLOCKED, await _forwarding_error(chains, uses_nftables=bool(own_tables)))
         return True
 
     def _set(self, fault: HostFault, error: str) -> None:
@@ -176,13 +175,14 @@ def _is_forwarding() -> bool:
     return _IP_FORWARD.read_text().strip() != "0"
 
 
-async def _forwarding_error(chains: Sequence[Mapping[str, Any]]) -> str:
+async def _forwarding_error(chains: Sequence[Mapping[str, Any]], *, uses_nftables: bool) -> str:
+    """With iptables, Docker fills its chains as it creates networks. With nftables, an empty one is a leftover."""
     if not _is_forwarding():
         return "net.ipv4.ip_forward is 0"
     for chain in chains:
         name = chain["family"], chain["table"], chain["name"]
         is_closed = (chain.get("hook"), chain.get("policy")) == ("forward", "drop") and name[0] in ("ip", "inet")
-        if is_closed and drops_new_connections(await _nft("chain", *name)):
+        if is_closed and drops_new_connections(await _nft("table", *name[:2]), name[2], follows_jumps=uses_nftables):
             return f"the nftables chain '{' '.join(name)}' drops all new connections"
     return ""
 

@@ -13,6 +13,9 @@ from typing import Any, Final
 Rules = Mapping[str, Sequence[str]]
 """The lines that declare chains and append rules, by table."""
 
+NFTABLES_BACKEND: Final = "docker-bridges"
+"""The table that Docker 29 uses instead of iptables with ``firewall-backend: nftables``."""
+
 _BRIDGE: Final = r"docker0|docker_gwbridge|br-[0-9a-f]{12}|gary-[0-9a-f]{8}"
 _DOCKERS: Final = re.compile(
     rf":DOCKER|-A DOCKER|-A (?:PREROUTING|FORWARD|OUTPUT|POSTROUTING) .*?(?:-j DOCKER|-[io] (?:{_BRIDGE}) )"
@@ -99,14 +102,22 @@ def _is_current(line: str, devices: Collection[str], addresses: Collection[str])
     return all(name in devices for name in _DEVICE.findall(line)) and (not container or container[1] in addresses)
 
 
-def drops_new_connections(listed_chain: Sequence[Mapping[str, Any]]) -> bool:
-    """Whether no rule of a chain from ``nft --json list chain`` can accept the first packet of a connection."""
-    rules = (entry["rule"]["expr"] for entry in listed_chain if "rule" in entry)
-    return not any(map(_may_accept_new, rules))
+def drops_new_connections(listed_table: Sequence[Mapping[str, Any]], chain: str, *, follows_jumps: bool) -> bool:
+    """Whether no rule of ``chain``, in ``nft --json list table``, can accept the first packet of a connection.
 
+    Without ``follows_jumps``, every jump may accept. The kernel allows no loop of jumps.
+    """
 
-def _may_accept_new(statements: Sequence[Mapping[str, Any]]) -> bool:
-    for match in (each["match"] for each in statements if "match" in each):
-        if match["left"] == {"ct": {"key": "state"}} and match["op"] != "!=" and "new" not in str(match["right"]):
+    def may_accept_new(statements: Sequence[Mapping[str, Any]]) -> bool:
+        if any(_excludes_new(each["match"]) for each in statements if "match" in each):
             return False
-    return any(each.keys() & {"accept", "jump", "goto", "vmap", "queue", "xt"} for each in statements)
+        if targets := [each[verb]["target"] for each in statements for verb in ("jump", "goto") if verb in each]:
+            return not (follows_jumps and drops_new_connections(listed_table, targets[0], follows_jumps=True))
+        return any(each.keys() & {"accept", "vmap", "queue", "xt"} for each in statements)
+
+    rules = (entry["rule"] for entry in listed_table if "rule" in entry)
+    return not any(may_accept_new(rule["expr"]) for rule in rules if rule["chain"] == chain)
+
+
+def _excludes_new(match: Mapping[str, Any]) -> bool:
+    return bool(match["left"] == {"ct": {"key": "state"}} and match["op"] != "!=" and "new" not in str(match["right"]))

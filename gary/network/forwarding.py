@@ -3,6 +3,9 @@
 Docker sets that chain's policy to DROP, and no nftables table can override a drop. Gary therefore uses iptables rules
 in a separate chain. The jump to that chain comes right after Docker's jumps. As for Docker's published ports, rules in
 ``DOCKER-USER`` apply, and rules that the operator or ufw appends do not. Docker only moves its jumps to the top.
+
+With its nftables backend, Docker has no jumps and sets no policy. Gary's jump then comes first, and a host needs no
+iptables.
 """
 
 from __future__ import annotations
@@ -15,6 +18,7 @@ from pathlib import Path
 from typing import Final
 
 from gary.network.base import NetworkFailed
+from gary.network.engine_rules import NFTABLES_BACKEND
 from gary.network.system_tools import missing, run
 
 _USER_CHAIN: Final = "DOCKER-USER"
@@ -38,7 +42,7 @@ class Forwarding:
 async def forward(wanted: Forwarding) -> None:
     """Update the host's iptables rules to match ``wanted``. Writes nothing if they match. Raises ``NetworkFailed``."""
     if shutil.which("iptables") is None:
-        if wanted.matches:
+        if wanted.matches and not await _has_nftables_backend():
             raise NetworkFailed(f"cannot open ingress ports: {missing('iptables')}")
         return
     await _update("iptables", wanted, await _listed("iptables"))
@@ -46,6 +50,10 @@ async def forward(wanted: Forwarding) -> None:
         listed = await _listed(other)
         if {f"-N {_USER_CHAIN}", f"-N {wanted.chain}"} & set(listed):
             await _update(other, wanted, listed)
+
+
+async def _has_nftables_backend() -> bool:
+    return f"table ip {NFTABLES_BACKEND}" in (await run("nft", "list", "tables")).splitlines()
 
 
 def has_legacy_filter() -> bool:

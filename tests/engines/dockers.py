@@ -25,6 +25,7 @@ class Docker:
 
     is_current: bool
     has_containerd_store: bool
+    has_iptables: bool = True
 
     @property
     def environment(self) -> dict[str, str]:
@@ -36,7 +37,8 @@ class Docker:
     @property
     def settings(self) -> dict[str, object]:
         """The settings for this version's ``daemon.json``."""
-        return {"features": {"containerd-snapshotter": self.has_containerd_store}} if self.is_current else {}
+        features = {"features": {"containerd-snapshotter": self.has_containerd_store}} if self.is_current else {}
+        return {"iptables": self.has_iptables, **features}
 
 
 CURRENT = Docker(is_current=True, has_containerd_store=True)

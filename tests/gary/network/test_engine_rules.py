@@ -65,12 +65,21 @@ def test_the_removal_of_a_network_is_no_flush() -> None:
     assert was_flushed(BEFORE, now, DEVICES)
 
 
+def rule(chain: str, *statements: object) -> dict[str, object]:
+    return {"rule": {"chain": chain, "expr": list(statements)}}
+
+
 def test_a_chain_that_accepts_only_replies_drops_new_connections() -> None:
     def accepting(key: str, value: object) -> dict[str, object]:
-        return {
-            "rule": {"expr": [{"match": {"op": "in", "left": {"ct": {"key": key}}, "right": value}}, {"accept": None}]}
-        }
+        return rule("forward", {"match": {"op": "in", "left": {"ct": {"key": key}}, "right": value}}, {"accept": None})
 
     replies = accepting("state", ["established", "related"])
-    assert drops_new_connections([replies])
-    assert not drops_new_connections([replies, accepting("status", "dnat")])
+    assert drops_new_connections([replies], "forward", follows_jumps=False)
+    assert not drops_new_connections([replies, accepting("status", "dnat")], "forward", follows_jumps=False)
+
+
+def test_a_followed_jump_accepts_connections_only_if_its_target_does() -> None:
+    table = [rule("FORWARD", {"jump": {"target": "DOCKER-USER"}}), rule("INPUT", {"accept": None})]
+    assert drops_new_connections(table, "FORWARD", follows_jumps=True)
+    assert not drops_new_connections([*table, rule("DOCKER-USER", {"accept": None})], "FORWARD", follows_jumps=True)
+    assert not drops_new_connections(table, "FORWARD", follows_jumps=False)

@@ -41,10 +41,15 @@ def test_without_ports_only_this_agents_rules_are_removed() -> None:
     assert changes([*listed(JUMP), *CHAIN], nothing)[-2:] == [f"-D FORWARD {JUMP}", "-X GARY-INGRESS"]
 
 
-async def test_iptables_is_required_only_on_a_host_with_ingress_ports(
+async def test_iptables_is_required_only_for_ingress_ports_and_not_with_dockers_nftables_backend(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
     await forward(replace(WANTED, matches=()))
+    nft = tmp_path / "nft"
+    nft.write_text("#!/bin/sh\necho table ip filter\n")
+    nft.chmod(0o755)
     with pytest.raises(NetworkFailed, match=r"cannot open ingress ports: .*apt install iptables"):
         await forward(WANTED)
+    nft.write_text("#!/bin/sh\necho table ip docker-bridges\n")
+    await forward(WANTED)
