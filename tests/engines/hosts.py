@@ -148,7 +148,7 @@ class Host:
         self.machine.run(["iptables", "-I", "INPUT", "-s", address(other.number), *loss, "-j", "DROP"])
 
     def enable_firewall(self) -> None:
-        """Drop all incoming and forwarded packets, as ufw does, except for the ports that ``docs/start.md`` lists."""
+        """Drop all incoming and forwarded packets, as ufw does, except for the ports that the firewall guide lists."""
         self.machine.run(["sh", "-ec", _FIREWALL])
 
     def lose_nothing(self) -> None:

@@ -87,7 +87,7 @@ def create_system(root: Path, suite: str) -> None:
         _run_in(root, "apt-get update --error-on=any", "apt-get install --yes --download-only docker.io")
         shutil.copy(package.result(), root / "root")
     shutil.move(builder / "wheels", root / "srv")
-    _run_in(root, "apt-get install --yes --download-only python3-venv sudo /root/gary_*.deb")
+    _run_in(root, "cd", "apt-get install --yes --download-only python3-venv sudo ./gary_*.deb")
     write_files(root, _OFFLINE)
     (root / "usr/sbin/policy-rc.d").unlink()
     (root / "etc/resolv.conf").write_text("")

@@ -69,7 +69,7 @@ def test_the_printed_rules_open_a_firewall_and_nat_is_recognized(scene):
     assert f"node-3 at {address(3)} is not reachable from node-1 on TCP 7947, UDP 51820;" in output
     assert "node-1 at" not in output
     assert "NAT" not in output
-    third.run("\n".join(line for line in output.splitlines() if line.startswith("    ")))
+    third.run("\n".join(line for line in output.splitlines() if line.startswith("    nft")))
     (laptop.home / "other.deb").write_text("not a package")
     assert "cannot install the package on node-1" in laptop.run(
         "gary setup --package other.deb root@node-1 root@node-3 --yes", exit_code=1
@@ -97,7 +97,7 @@ def test_hosts_with_only_ipv6_are_set_up_with_sudo_and_remembered(scene):
     laptop.run("ssh admin@node-2 true > /dev/null 2>&1")  # This master connection lacks the socket's group.
     assert "cannot become root on node-2" in laptop.run(f"{setup} admin@node-2 --yes", exit_code=5)
 
-    screen = laptop.answering(f"{setup} admin@node-2 root@fd00::1", {"sudo password": "secret", "Continue?": "y"})
+    screen = laptop.answering(f"{setup} admin@node-2 root@fd00::1", {"[sudo] password": "secret", "Continue?": "y"})
     print(screen)
     assert "secret" not in screen
     assert [node["address"] for node in laptop.gary("nodes")["nodes"]] == ["[fd00::1]:7946", "[fd00::2]:7946"]
@@ -114,14 +114,14 @@ def test_a_host_with_its_own_cluster_is_refused_and_joins_once_it_is_empty(scene
     assert "it has its own applications (own)" in laptop.run(f"{setup} root@node-3 --yes", exit_code=5)
     hosts[2].run("systemctl stop gary")
     assert "it has its own applications (own)" in laptop.run(f"{setup} root@node-3 --yes", exit_code=5)
-    laptop.run("gary --context other remove own --yes; gary context rm other")
+    laptop.run("gary --context other remove own; gary context rm other")
 
     hosts[0].run("systemctl stop ssh")
     assert "continuing without it" in laptop.run(f"{setup} root@node-3 --yes")
     hosts[0].run("systemctl start ssh")
     assert len(laptop.gary("nodes")["nodes"]) == len(laptop.gary("context ls")["contexts"][0]["hosts"]) == 3
     assert [row["steps"] for row in laptop.gary("setup --yes")["hosts"]] == [[], [], []]
-    assert len(hosts[0].gary("grant --list")["grants"]) <= 2
+    assert hosts[0].run("journalctl -u gary | grep -c 'now has the role admin'") == "1"
 
 
 def test_an_uninstalled_host_hands_over_its_replicas(scene):

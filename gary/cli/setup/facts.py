@@ -43,6 +43,7 @@ class Agent:
 class HostFacts:
     """``name`` is the node's name, and ``system`` the distribution with its version, such as ``debian 12``.
 
+    - ``is_chosen``: false for a host of the context that the command uses, but does not change.
     - ``lacks_docker``: it has no Docker, and its settings name no other engine.
     - ``version``: that of the agent, or else of the ``gary`` command. Empty if neither works.
     - ``package``: the version of the Debian package, in any state of installation.
@@ -53,6 +54,7 @@ class HostFacts:
     """
 
     name: str
+    is_chosen: bool = True
     user: str = "root"
     system: str = "debian 12"
     has_systemd: bool = True

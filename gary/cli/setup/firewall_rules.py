@@ -32,10 +32,9 @@ def firewall_rules(firewall: Mapping[str, str], peers: Sequence[str], ports: Seq
             rule = f"{family} saddr {{{sources}}} {protocol} dport {{{listed}}} accept"
             yield shell_command("nft insert rule {} {}", chain, rule)
         if not chains:
-            program = "ip6tables" if is_ipv6 else "iptables"
-            yield shell_command(
-                "{} -I INPUT -s {} -p {} -m multiport --dports {} -j ACCEPT", program, sources, protocol, listed
-            )
+            match = {"-s": sources, "-p": protocol}
+            rule = shell_command("iptables -I INPUT {} -m multiport --dports {} -j ACCEPT", match, listed)
+            yield rule.replace("ip", family, 1)
     yield "# Add the rules to the file that is loaded at boot too."
 
 

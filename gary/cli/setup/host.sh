@@ -66,7 +66,7 @@ logged() {
     echo "--- $(date): $*" >>$log
     start=$(wc -l <$log)
     "$@" >>$log 2>&1 && return
-    tail -n "+$((start + 1))" $log | tail -n 5 >&2
+    tail -n "+$((start + 1))" $log | tail -n 7 >&2
     echo "the full output is in $log" >&2
     exit 1
 }
@@ -117,12 +117,25 @@ set_the_address() {
     if systemctl is-active --quiet gary; then systemctl restart gary; fi
 }
 
+# Adds lines to the agent's unit until the next call or boot.
+override_the_unit() {
+    directory=/run/systemd/system/gary.service.d
+    if [ $# != 0 ]; then
+        mkdir -p $directory
+        printf '%s\n' "$@" >$directory/setup.conf
+    elif [ -e $directory/setup.conf ]; then
+        rm $directory/setup.conf
+        rmdir --ignore-fail-on-non-empty $directory
+    fi
+    systemctl daemon-reload
+}
+
 keep_the_agent_stopped() {
-    systemctl mask --runtime --quiet gary
+    override_the_unit '[Unit]' ConditionPathExists=/run/gary-setup-has-not-finished
 }
 
 start_the_agent() {
-    systemctl unmask --runtime --quiet gary
+    override_the_unit
     systemctl enable --now --quiet gary
     end=$(($(date +%s) + $1))
     until gary nodes >/dev/null 2>&1; do
@@ -137,13 +150,9 @@ add_the_user_to_the_group() {
 }
 
 stop_the_agent() {
-    # With this file, the agent hands nothing over to the other hosts, which stop too.
-    mkdir -p /run/systemd/system/gary.service.d
-    printf '[Service]\nExecStop=\n' >/run/systemd/system/gary.service.d/uninstall.conf
-    systemctl daemon-reload
+    override_the_unit '[Service]' ExecStop= # It hands nothing over to the other hosts, which stop too.
     if systemctl cat gary >/dev/null 2>&1; then systemctl stop gary; fi
-    rm /run/systemd/system/gary.service.d/uninstall.conf
-    rmdir --ignore-fail-on-non-empty /run/systemd/system/gary.service.d
+    override_the_unit
 }
 
 # A committed image passes Gary's labels on to other containers, but those have other names.
@@ -187,7 +196,6 @@ unmount_the_data() {
 }
 
 remove_the_package() {
-    systemctl unmask --runtime --quiet gary
     if dpkg-query --show gary >/dev/null 2>&1; then apt_get purge gary; fi
     rm -rf $work
 }

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from ipaddress import IPv4Network, IPv6Network
 from pathlib import Path
@@ -59,9 +59,23 @@ class HostPlan:
             yield f"let {host.user} use the agent's socket, which gives root access"
 
 
+def involved(hosts: Sequence[HostFacts], *, has_other_hosts: bool) -> list[HostFacts]:
+    """Return the chosen hosts, and those of the context that are still in its cluster.
+
+    ``has_other_hosts``: the context has hosts that are not chosen. Raises ``CommandError`` if it is then unknown which
+    cluster the context means.
+    """
+    others = [host for host in hosts if not host.is_chosen and host.agent is not None]
+    members = [host for host in others if host.agent and host.agent.is_in_use] or others[:1]
+    if has_other_hosts and not members and not any(host.agent and host.agent.peers for host in hosts):
+        message = "cannot find the cluster of the context: no agent of its other hosts answers"
+        raise CommandError(ErrorCode.UNAVAILABLE, message, "to set up another cluster, add --context NAME")
+    return [host for host in hosts if host.is_chosen or host in members]
+
+
 def founder_of(hosts: Sequence[HostFacts]) -> HostFacts:
     """Return the host whose cluster the others join. Raises ``CommandError`` if one would lose its own."""
-    in_use = [(host, host.agent) for host in hosts if host.agent is not None and host.agent.is_in_use]
+    in_use = [(host, host.agent) for host in hosts if host.agent and (host.agent.is_in_use or not host.is_chosen)]
     if not in_use:
         return min(hosts, key=lambda host: (host.agent is None, not host.has_state))
     (founder, own), *others = in_use
@@ -75,14 +89,14 @@ def founder_of(hosts: Sequence[HostFacts]) -> HostFacts:
     return founder
 
 
-def plan(hosts: Sequence[HostFacts], chosen: Collection[str], wishes: Wishes) -> dict[str, HostPlan]:
-    """Return the plans of the hosts with the ``chosen`` names. The others are not changed. Raises ``CommandError``."""
+def plan(hosts: Sequence[HostFacts], wishes: Wishes) -> dict[str, HostPlan]:
+    """Return the plans of the chosen hosts by name. Raises ``CommandError``."""
     names = [host.name for host in hosts]
     if repeated := next((name for name in names if names.count(name) > 1), None):
         hint = "list each host once, and give each its own name with 'hostnamectl set-hostname NAME' there"
         raise CommandError(ErrorCode.REFUSED, f"several hosts are named {repeated}", hint)
     founder = founder_of(hosts)
-    return {host.name: _plan(host, founder, wishes) for host in hosts if host.name in chosen}
+    return {host.name: _plan(host, founder, wishes) for host in hosts if host.is_chosen}
 
 
 def _plan(host: HostFacts, founder: HostFacts, wishes: Wishes) -> HostPlan:

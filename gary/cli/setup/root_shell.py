@@ -84,7 +84,7 @@ class RootShell:
             self._sudo = 'sudo -k -S -p "" '
             for _ in range(PASSWORD_ATTEMPTS):
                 with messages_paused():
-                    password = getpass.getpass(f"sudo password of {self.user} on {self.address.name}: ")
+                    password = getpass.getpass(f"[sudo] password for {self.user} on {self.address.name}: ")
                 self._password = password.encode(errors="surrogateescape") + b"\n"
                 if not (refusal := self._sudo_refusal()):
                     break

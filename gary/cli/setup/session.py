@@ -7,6 +7,7 @@ import os
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
+from dataclasses import replace
 from typing import Any, TypeVar
 
 from gary.cli.agent_choice import AgentChoice
@@ -33,8 +34,6 @@ T = TypeVar("T")
 
 
 class Host:
-    """``is_chosen`` is false for a host of the context that the command uses, but does not change."""
-
     facts: HostFacts
 
     def __init__(self, shell: RootShell, *, is_chosen: bool) -> None:
@@ -46,7 +45,8 @@ class Host:
         return self.facts.name
 
     def inspect(self) -> None:
-        self.facts = parse_facts(self.shell.run("inspect", self.shell.user), self.shell.user, self.shell.ssh_ip)
+        found = parse_facts(self.shell.run("inspect", self.shell.user), self.shell.user, self.shell.ssh_ip)
+        self.facts = replace(found, is_chosen=self.is_chosen)
 
 
 class Session(contextlib.ExitStack):
@@ -73,7 +73,6 @@ class Session(contextlib.ExitStack):
         self.chosen = parse_destinations(hosts) or self.remembered
         if not self.chosen:
             raise BadInput(f"the context {self.context} has no hosts yet", hint="list them, as in root@node-1")
-        self.unreachable: list[SshAddress] = []
         self.as_json = as_json
         self._is_dry_run = is_dry_run
         self._is_confirmed = is_confirmed
@@ -91,7 +90,6 @@ class Session(contextlib.ExitStack):
                 if machine in chosen:
                     raise
                 print_stderr(f"warning: {error.message}; continuing without it")
-                self.unreachable.append(address)
             else:
                 hosts.append(Host(shell, is_chosen=machine in chosen))
         with progress_message("inspecting the hosts"):

@@ -20,7 +20,7 @@ from gary.cli.setup.facts import split_facts
 from gary.cli.setup.health import lasting_problems, problems_of
 from gary.cli.setup.own_code import own_code
 from gary.cli.setup.peer_addresses import choose_addresses, default_ip, destinations, is_fixed
-from gary.cli.setup.plan import HostPlan, Wishes, founder_of, plan
+from gary.cli.setup.plan import HostPlan, Wishes, founder_of, involved, plan
 from gary.cli.setup.port_test import check_ports
 from gary.cli.setup.progress import Steps
 from gary.cli.setup.session import Host, Session, on_each
@@ -36,10 +36,9 @@ _UPLOAD: Final = "/var/cache/gary-setup/upload"
 def set_up(session: Session, wishes: Wishes) -> None:
     load_key(default_key_file(os.environ))
     hosts = session.log_in(with_remembered=True)
-    setup = _Setup(hosts, wishes)
-    if session.unreachable and not any(host.facts.agent and host.facts.agent.is_in_use for host in hosts):
-        message = f"cannot reach the cluster of the context {session.context}"
-        raise CommandError(ErrorCode.UNAVAILABLE, message, "to set up another cluster, add --context NAME")
+    has_other_hosts = bool({host.machine for host in session.remembered} - {host.machine for host in session.chosen})
+    kept = involved([host.facts for host in hosts], has_other_hosts=has_other_hosts)
+    setup = _Setup(hosts := [host for host in hosts if host.facts in kept], wishes)
     rows = setup.rows()
     notes = [
         *(["Gary first tests the ports between the hosts."] if len(hosts) > 1 else []),
@@ -83,7 +82,7 @@ class _Setup:
         }
 
     def _plan(self) -> Mapping[str, HostPlan]:
-        return plan([host.facts for host in self._hosts], [host.name for host in self.chosen], self._wishes)
+        return plan([host.facts for host in self._hosts], self._wishes)
 
     def rows(self) -> list[dict[str, Any]]:
         return [
@@ -123,9 +122,9 @@ class _Setup:
                     host.shell.run("install_the_package", __version__)
 
         on_each(self.chosen, install_python)
-        if len(tested := [host for host in self._hosts if host.is_chosen or host.facts.agent]) > 1:
+        if len(self._hosts) > 1:
             with steps.step("all hosts", "testing the ports"):
-                check_ports(tested, self._ips)
+                check_ports(self._hosts, self._ips)
         on_each(self.chosen, install_gary)
         # The agents start together. Otherwise an early one with a copy of some data would take over from a late one.
         on_each([host for host in self.chosen if host not in self.upgraded], lambda host: self._start(host, steps))
@@ -150,17 +149,16 @@ class _Setup:
     def upgrade(self, steps: Steps) -> None:
         if not self.upgraded:
             return
-        watched = [host for host in self._hosts if host.is_chosen or host.facts.agent]
         with steps.step("all hosts", "checking that the cluster is healthy"):
-            accepted = problems_of(watched) if self._wishes.accepts_problems else {}
-            if problems := lasting_problems(watched, accepted, self._wishes.timeout_s):
+            accepted = problems_of(self._hosts) if self._wishes.accepts_problems else {}
+            if problems := lasting_problems(self._hosts, accepted, self._wishes.timeout_s):
                 raise _stopped("cannot start the upgrade: the cluster has problems", problems)
         for index, host in enumerate(self.upgraded, 1):
             with steps.step(host.name, f"upgrading to {__version__}"):
                 host.shell.run("install_the_package", __version__)
             self._start(host, steps)
             with steps.step(host.name, "waiting for a healthy cluster"):
-                problems = lasting_problems(watched, accepted, self._wishes.timeout_s)
+                problems = lasting_problems(self._hosts, accepted, self._wishes.timeout_s)
             if host.facts.version != __version__:
                 problems.append(f"the agent of {host.name} has the version {host.facts.version}")
             if problems:
