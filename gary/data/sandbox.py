@@ -3,6 +3,10 @@
 The program has its own mount, process and network namespaces, no ``/proc``, and only capabilities that apply to files
 which it can reach by name. Files are given as open descriptors, so a symbolic link cannot redirect a mount. The program
 and its children are killed when the *thread* that started them ends.
+
+bubblewrap is started through its dynamic loader. AppArmor chooses a profile by the path that is executed, and Ubuntu's
+profile for ``/usr/bin/bwrap`` denies all capabilities in the sandbox, even to root. The loader grants nothing:
+bubblewrap keeps the privileges and the profile of the agent.
 """
 
 from __future__ import annotations
@@ -11,6 +15,7 @@ import asyncio
 import os
 import shutil
 import signal
+import struct
 import subprocess
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -31,12 +36,20 @@ _PACKAGES: Final = {
     "find": "findutils",
     "cmp": "diffutils",
     "ssh": "openssh-client",
+    "unshare": "util-linux",
 }
 _PROGRAMS: Final = "/programs"
 _TO_READ: Final = ("DAC_OVERRIDE",)
-_TO_WRITE: Final = ("DAC_OVERRIDE", "CHOWN", "FOWNER", "FSETID", "SETFCAP", "MKNOD")
+TO_WRITE: Final = ("DAC_OVERRIDE", "CHOWN", "FOWNER", "FSETID", "SETFCAP", "MKNOD")
 """Device files can be created but not opened, because bubblewrap mounts everything with ``nodev``."""
+TO_RECEIVE_SNAPSHOTS: Final = ("SYS_ADMIN", "SYS_CHROOT")
 _MESSAGE_LENGTH_MAX: Final = 500
+_ELF_64_LITTLE_ENDIAN: Final = b"\x7fELF\x02\x01"
+_ELF_HEADER: Final = struct.Struct("<32xQ14xHH")
+"""The offset of the program headers, the size of one, and their number."""
+_ELF_PROGRAM_HEADER: Final = struct.Struct("<I4xQ16xQ")
+"""The type of a segment, and its offset and size in the file."""
+_PT_INTERP: Final = 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,7 +85,8 @@ class Sandbox:
 
         Raises ``DataError`` if a program is missing.
         """
-        return [find_program("bwrap"), *self._isolation(), *self._mounts(), "--", *arguments]
+        bwrap = find_program("bwrap")
+        return [*_loader(bwrap), bwrap, *self._isolation(), *self._mounts(), "--", *arguments]
 
     @property
     def options(self) -> dict[str, Any]:
@@ -108,7 +122,7 @@ class Sandbox:
         yield from ("--hostname", self.hostname)
         yield from () if self.has_network else ("--unshare-net",)
         yield from ("--cap-drop", "ALL")
-        for_files = _TO_WRITE if any(bind.is_writable for bind in self.binds) else _TO_READ
+        for_files = TO_WRITE if any(bind.is_writable for bind in self.binds) else _TO_READ
         for capability in (*for_files, *self.capabilities):
             yield from ("--cap-add", f"CAP_{capability}")
 
@@ -137,8 +151,13 @@ def find_program(name: str) -> str:
     """Return the path of a program. Raises ``DataError``, which names the package, if it is not installed."""
     found = shutil.which(name) or shutil.which(name, path=_SYSTEM_PATH)
     if found is None:
-        raise DataError(f"{name} is not installed; install the package {_PACKAGES.get(name, name)}")
+        raise DataError(f"{name} is not installed; install the package {package_of(name)}")
     return str(Path(found).resolve())
+
+
+def package_of(program: str) -> str:
+    """Return the name of the Debian package that has ``program``."""
+    return _PACKAGES.get(program, program)
 
 
 def require(programs: Sequence[str]) -> None:
@@ -153,6 +172,21 @@ def error_text(output: bytes) -> str:
     """Return the start of a program's error output as one line. File names in it may contain any bytes."""
     lines = output.decode(errors="replace").strip().splitlines()
     return printable("; ".join(lines))[:_MESSAGE_LENGTH_MAX]
+
+
+def _loader(program: str) -> list[str]:
+    """Return the dynamic loader that a 64-bit program names. A script or a static program has none."""
+    try:
+        code = Path(program).read_bytes()
+        if code.startswith(_ELF_64_LITTLE_ENDIAN):
+            first, step, count = _ELF_HEADER.unpack_from(code)
+            for number in range(count):
+                kind, offset, size = _ELF_PROGRAM_HEADER.unpack_from(code, first + number * step)
+                if kind == _PT_INTERP:
+                    return [os.fsdecode(code[offset : offset + size].partition(b"\0")[0])]
+    except (OSError, struct.error) as error:
+        raise DataError(f"cannot read {program}: {error}; install its package again") from error
+    return []
 
 
 async def _beginning(stream: asyncio.StreamReader | None) -> bytes:

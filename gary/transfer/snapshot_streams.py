@@ -20,7 +20,7 @@ from typing import IO, Any, Final
 from gary.data import paths, send_stream
 from gary.data.errors import DataError
 from gary.data.read_ahead import read_changes_ahead
-from gary.data.sandbox import Bind, Sandbox, error_text, find_program, kill
+from gary.data.sandbox import TO_RECEIVE_SNAPSHOTS, Bind, Sandbox, error_text, find_program, kill
 from gary.data.store_directory import copy_for_sending
 from gary.data.store_disks import free_bytes, used_bytes
 from gary.transfer.errors import DiskFull, TransferFailed
@@ -114,7 +114,7 @@ def receive(request: ReceiveSnapshot, count: Count) -> int:
         connection = dial(source.host, source.ticket, request.key, SILENCE_S_MAX, send_stream_2=is_recent)
         stack.enter_context(closing(connection))
         snapshots = Bind(stack.enter_context(paths.opened(directory.parent)), "/snapshots", is_writable=True)
-        sandbox = Sandbox(("btrfs", "zstd"), (snapshots,), capabilities=("SYS_ADMIN", "SYS_CHROOT"))
+        sandbox = Sandbox(("btrfs", "zstd"), (snapshots,), capabilities=TO_RECEIVE_SNAPSHOTS)
         command = sandbox.command("sh", "-c", _RECEIVE, directory.name)
         receiver = _Program(command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, **sandbox.options)
         stack.enter_context(closing(receiver))
