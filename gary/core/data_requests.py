@@ -34,8 +34,8 @@ class DataOwner:
 class CheckDataHost(DataIoRequest[int]):
     """Request to check that this host can copy data. Returns the free bytes for volumes, less the host's reserve.
 
-    It fails, and names the package, if a program is missing. It also fails if the engine does not share the agent's
-    files.
+    It fails, and names the fix, if a program is missing or the sandbox does not work. It also fails if the engine does
+    not share the agent's files.
     """
 
 

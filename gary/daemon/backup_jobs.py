@@ -44,6 +44,7 @@ from gary.daemon.live_host import LiveHost
 from gary.data import paths
 from gary.data.errors import DataError
 from gary.data.sandbox import Bind
+from gary.data.sandbox_check import check_copying
 from gary.data.staging import Stage
 from gary.runtime.errors import RuntimeFailure
 from gary.spec.repositories import Backend
@@ -168,6 +169,7 @@ class BackupJobs:
             job.repository = await asyncio.to_thread((await self._data.locator()).host_path, address)
         elif reason := self._policy.objection(HostUse(resources=(f"repository:{address}",))):
             raise DataError(f"cannot use the repository: {reason}")
+        await check_copying()
         for directory in (self._root, job.directory, job.directory / "work"):
             directory.mkdir(0o700, exist_ok=True)
         return Restic(access.repository, job.directory / "work", job.repository)

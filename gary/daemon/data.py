@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -45,7 +44,7 @@ class HostData:
     async def answer(self, request: DataIoRequest[object]) -> object:
         """Execute a request about data, and return its result or an ``IoFailure`` for ``Agent.answered``."""
         if isinstance(request, CheckReplicationHost):
-            return await asyncio.to_thread(_replication_problems)
+            return await _replication_problems()
         if not isinstance(request, DataRequest):
             return await self._answer_about_snapshot_or_backup(request)
         if isinstance(request, FindData) and request.snapshot is not None:
@@ -118,9 +117,9 @@ class HostData:
         return self._host
 
 
-def _replication_problems() -> tuple[str, ...]:
-    """Check each package by itself, so that one deploy names all that are missing."""
-    from gary.data import sandbox
+async def _replication_problems() -> tuple[str, ...]:
+    """Check each package by itself, so that one deploy names all that are missing. Then try them in the sandbox."""
+    from gary.data import sandbox, sandbox_check
     from gary.data.errors import DataError
 
     problems = []
@@ -129,4 +128,10 @@ def _replication_problems() -> tuple[str, ...]:
             sandbox.require(programs)
         except DataError as error:
             problems.append(str(error))
-    return tuple(dict.fromkeys(problems))
+    if problems:
+        return tuple(dict.fromkeys(problems))
+    try:
+        await sandbox_check.check_receiving("rsync")
+    except DataError as error:
+        return (str(error),)
+    return ()

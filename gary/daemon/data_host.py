@@ -9,7 +9,6 @@ import asyncio
 import shutil
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
-from pathlib import Path
 from weakref import WeakValueDictionary
 
 from gary.config import AgentConfig
@@ -35,6 +34,7 @@ from gary.daemon.volume_holds import VolumeHolds
 from gary.data import paths, sandbox
 from gary.data.base import DataMount, FoundData
 from gary.data.errors import DataError
+from gary.data.sandbox_check import check_copying
 from gary.data.staging import CopyRecords, mount_key, short_hash
 from gary.data.usage import has_hard_links, measure
 from gary.runtime.base import ContainerRuntime
@@ -114,17 +114,13 @@ class DataHost:
         return self._runtime()[1].volume_store()
 
     async def _check(self) -> int:
-        sandbox.require(("rsync",))
-        with paths.opened(Path("/usr")) as probe:
-            try:
-                await sandbox.Sandbox(("rsync",), (sandbox.Bind(probe, "/probe"),)).run("rsync", "--version")
-            except DataError as error:
-                raise DataError(f"cannot run rsync in bubblewrap: {error}; upgrade both packages") from error
+        await check_copying("rsync")
         return await self.staging.free_bytes()
 
     async def _find(
         self, owner: DataOwner, mounts: tuple[DataMount, ...], may_be_shared: bool
     ) -> tuple[FoundData, ...]:
+        await check_copying()
         locator = await self.locator()
         found = []
         for mount in sorted({*mounts, *locator.anonymous_mounts(owner)}):

@@ -24,10 +24,11 @@ from gary.core.snapshot_requests import anonymous_volumes_of
 from gary.daemon.data_host import DataHost
 from gary.daemon.data_locations import DataLocator, slots_of
 from gary.daemon.data_staging import Staging, check_destination, new_stage
-from gary.data import disk_roots, paths, rsync, sandbox
+from gary.data import disk_roots, paths, rsync
 from gary.data.base import DataKind, DataMount, FoundData
 from gary.data.errors import DataError
 from gary.data.live_data import Entry, LiveData, Origin, covers
+from gary.data.sandbox_check import check_copying
 from gary.data.staging import Copy, CopyRecords, Stage
 from gary.data.usage import measure
 from gary.mounts.network_storage import is_on_network
@@ -98,7 +99,7 @@ class Importer:
 
         The volumes are held, because the import would take a pruned one for a new one.
         """
-        sandbox.require(("rsync",))
+        await check_copying("rsync")
         check_parents(owner, mounts)
         locator = await self._host.locator()
         originals = await self.originals(locator, owner, {*mounts, *locator.anonymous_mounts(owner)})
@@ -145,7 +146,7 @@ class Importer:
         """Copy ``originals`` into their entries' stages, durably, for ``finish``. A failure leaves no stage."""
         if not originals:
             return {}
-        sandbox.require(("rsync",))
+        await check_copying("rsync")
         locator, entries = await self._check(originals), []
         try:
             for original in originals:
@@ -188,7 +189,7 @@ class Importer:
 
     async def export(self, live: LiveData, owner: DataOwner, owned: Collection[str]) -> None:
         """See ``ExportData``."""
-        sandbox.require(("rsync",))
+        await check_copying("rsync")
         locator = await self._host.locator()
         check_unused(locator, live)
         await self.recover(locator, live, owner)

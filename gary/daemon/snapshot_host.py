@@ -26,6 +26,7 @@ from gary.daemon.content import HostContent
 from gary.daemon.write_check import write_error
 from gary.data import paths
 from gary.data.errors import DataError
+from gary.data.sandbox_check import check_receiving
 from gary.data.snapshots import PulledSnapshot, Store, WriteCheck
 from gary.data.store_directory import StoreDirectory
 from gary.data.store_disks import ImageDisk
@@ -46,12 +47,23 @@ class SnapshotHost:
     def __init__(self, config: AgentConfig, content: HostContent) -> None:
         self._stores = Stores(config)
         self._content = content
+        self._can_receive = False
         # A check that waited for a thread behind slow copies would look like a disk that hangs.
         self._check_threads = ThreadPoolExecutor(_CHECKS_AT_ONCE, "store-check")
 
     async def open(self, store: Store) -> StoreDirectory:
-        """Create and mount a store if necessary. Raises ``DataError`` or ``OSError``."""
+        """Create and mount a store if necessary. Raises ``DataError`` or ``OSError``.
+
+        A host that cannot receive snapshots creates no store. It still opens those that it has, which need no sandbox.
+        """
+        if not self._can_receive and not await asyncio.to_thread(self._stores.has, store):
+            await self._check_receiving()
         return await asyncio.to_thread(self._stores.open, store)
+
+    async def _check_receiving(self) -> None:
+        if not self._can_receive:
+            await check_receiving()
+            self._can_receive = True
 
     async def answer(self, request: SnapshotRequest | ListStores) -> object:
         try:
@@ -116,6 +128,7 @@ class SnapshotHost:
         return await self._content.open_cache().copy_data(admit)
 
     async def _pull(self, directory: StoreDirectory, request: PullSnapshot) -> int:
+        await self._check_receiving()
         await asyncio.to_thread(self._stores.replace_damaged_image, request.store)
         if await asyncio.to_thread(
             lambda: directory.has(request.name) and request.name not in directory.integrity.damaged

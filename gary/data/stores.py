@@ -51,6 +51,10 @@ class Stores:
             self._opened.add(store)
         return directory
 
+    def has(self, store: Store) -> bool:
+        """Whether the store was created, and not removed since."""
+        return exists(self._record(store))
+
     def remove(self, store: Store) -> None:
         """Remove a store that has no data, and the application's image with its last store. Or a damaged image."""
         if not exists(self._root):

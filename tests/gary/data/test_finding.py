@@ -12,6 +12,7 @@ import pytest
 from gary.core.data_requests import CheckDataHost, CheckReplicationHost, FindData, OfferData
 from gary.data.base import FoundData
 from gary.spec import Mount, MountType
+from tests.engines.requirement import require_btrfs
 from tests.gary.data.hosts import ANONYMOUS, COPY, VOLUME, Host, path_mount, shell, write
 
 pytestmark = pytest.mark.long
@@ -97,8 +98,9 @@ async def test_the_directories_of_the_agent_and_the_engine_are_never_copied(sour
 async def test_a_host_names_each_package_that_it_lacks_for_replication(
     source: Host, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    missing = {"btrfs", "mkfs.btrfs", "zstd"}
-    monkeypatch.setattr(shutil, "which", lambda name, path=None: None if name in missing else f"/bin/{name}")
+    require_btrfs()
+    missing, which = {"btrfs", "mkfs.btrfs", "zstd"}, shutil.which
+    monkeypatch.setattr(shutil, "which", lambda name, path=None: None if name in missing else which(name, path=path))
     assert await source.data.answer(CheckReplicationHost()) == (
         "btrfs is not installed; install the package btrfs-progs",
         "zstd is not installed; install the package zstd",
