@@ -247,7 +247,7 @@ def test_private_networks_work_once_a_missing_package_is_installed(shop):
 def leftovers(host):
     return host.run("""
         findmnt --list --noheadings --output TARGET | grep gary || true
-        pgrep --list-name 'gary|wireguard-go|postgres|docker-proxy' || true
+        ps -eo comm | grep -E 'gary|wireguard-go|postgres|docker-proxy' || true
         { nft list tables; iptables --list-rules; } | grep '^table.*gary\\|GARY-' || true
         ip -brief link show type veth | grep gary || true
         find /usr/bin /usr/lib /run /etc/systemd -maxdepth 3 -name '*gary*'

@@ -26,12 +26,12 @@ class Port(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Agent:
-    """A running agent. ``peers`` maps the IDs of the other nodes in its cluster, also dead ones, to their names."""
+    """A running agent. ``peers`` are the IDs of the other nodes in its cluster, also of dead ones."""
 
     node: str
     cluster: str
     ip: str
-    peers: Mapping[str, str] = field(default_factory=dict)
+    peers: frozenset[str] = frozenset()
     deployments: tuple[str, ...] = ()
 
     @property
@@ -136,7 +136,8 @@ def _host(found: Mapping[str, str], settings: Mapping[str, Any], user: str, ssh_
 
 def _agent(version: Mapping[str, Any], nodes: Mapping[str, Any], ps: Mapping[str, Any]) -> Agent:
     (own,) = (row for row in nodes["nodes"] if row.get("self"))
-    peers = {row["node"]: row["name"] for row in nodes["nodes"] if row is not own and row["status"] not in _GONE}
+    known = (row["node"] for row in nodes["nodes"] if row is not own and row["status"] not in _GONE)
+    peers = frozenset((*known, *nodes.get("unseen", ())))
     deployments = tuple(row["name"] for row in ps["deployments"])
     return Agent(version["node"], version["cluster"], split_address(own["address"])[0], peers, deployments)
 

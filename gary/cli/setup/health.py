@@ -1,15 +1,17 @@
-"""Waits until a cluster has no problems, between the hosts of an upgrade."""
+"""Waits until a cluster has no problems: between the hosts of an upgrade, and at the end of a setup."""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Collection, Iterator, Sequence
-from typing import Final
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from typing import Final, TypeVar
 
 from gary.cli.setup.session import Host, on_each
 from gary.errors import CommandError
 
 POLL_INTERVAL_S: Final = 1.0
+SETTLE_S: Final = 45.0
+T = TypeVar("T")
 
 Problems = dict[str, str]
 """The description of each problem, by a key that stays the same while the problem lasts."""
@@ -22,10 +24,21 @@ def problems_of(hosts: Sequence[Host]) -> Problems:
 
 def lasting_problems(hosts: Sequence[Host], accepted: Collection[str], timeout_s: float) -> list[str]:
     """Wait until only ``accepted`` problems are left. Return the others that remain after ``timeout_s``."""
+    return _poll(lambda: [text for key, text in problems_of(hosts).items() if key not in accepted], bool, timeout_s)
+
+
+def lasting_findings(host: Host) -> list[Mapping[str, str]]:
+    """Return the warnings and problems of ``gary doctor``. A problem has some time to end, as after a start."""
+    return _poll(
+        lambda: [finding for finding in host.shell.gary("doctor")["findings"] if finding["verdict"] != "ok"],
+        lambda findings: any(finding["verdict"] == "problem" for finding in findings),
+        SETTLE_S,
+    )
+
+
+def _poll(read: Callable[[], T], is_bad: Callable[[T], bool], timeout_s: float) -> T:
     deadline = time.monotonic() + timeout_s
-    while (found := [text for key, text in problems_of(hosts).items() if key not in accepted]) and (
-        time.monotonic() < deadline
-    ):
+    while is_bad(found := read()) and time.monotonic() < deadline:
         time.sleep(POLL_INTERVAL_S)
     return found
 

@@ -136,7 +136,7 @@ def leavers(hosts: Sequence[HostFacts]) -> list[str]:
     """Return the hosts that must leave their cluster before they are uninstalled, because it has other nodes."""
     agents = {host.name: host.agent for host in hosts if host.agent is not None}
     nodes = {agent.node for agent in agents.values()}
-    return [name for name, agent in agents.items() if agent.peers.keys() - nodes]
+    return [name for name, agent in agents.items() if agent.peers - nodes]
 
 
 def _numbers(version: str) -> tuple[int, ...]:

@@ -17,7 +17,7 @@ from gary.cli.exit_codes import FAILED, BadInput, LongError
 from gary.cli.key_file import default_key_file, load_key
 from gary.cli.remote.client import RemoteClient
 from gary.cli.setup.facts import split_facts
-from gary.cli.setup.health import lasting_problems, problems_of
+from gary.cli.setup.health import lasting_findings, lasting_problems, problems_of
 from gary.cli.setup.own_code import own_code
 from gary.cli.setup.peer_addresses import choose_addresses, default_ip, destinations, is_fixed
 from gary.cli.setup.plan import HostPlan, Wishes, founder_of, involved, plan
@@ -53,7 +53,7 @@ def set_up(session: Session, wishes: Wishes) -> None:
         setup.join(steps)
         session.remember([host.shell.address for host in setup.chosen])
         with steps.step("all hosts", "running the checks of doctor"):
-            findings = on_each(setup.chosen, _findings)
+            findings = on_each(setup.chosen, lasting_findings)
     for host in (host for host in setup.chosen if host.facts.lacks_socket_access):
         host.shell.require_new_login()
     with progress_message("granting your key"):
@@ -192,10 +192,6 @@ def _invitation(members: Sequence[Host]) -> str:
             if error.code is not ErrorCode.ELSEWHERE:
                 raise
     return str(last.shell.gary("invite", "--expires", "10m")["token"])
-
-
-def _findings(host: Host) -> list[Mapping[str, str]]:
-    return [finding for finding in host.shell.gary("doctor")["findings"] if finding["verdict"] != "ok"]
 
 
 def _grant_key(hosts: Sequence[Host]) -> bool:

@@ -35,7 +35,11 @@ async def nodes(here: CommandedNode, command: Command) -> Json:
     for row in host_problem_rows(here):
         problems.setdefault(row["node"], []).append(row)
     described = (_describe(here, member, problems.get(member.node, [])) for member in members)
-    return {"nodes": [*described, *expelled]}
+    # Since its start, the agent has heard nothing of these peers from its disk.
+    unseen = sorted(
+        node for node in here.enrolment.peers if not here.cluster.knows(node) and node not in here.cluster.left
+    )
+    return {"nodes": [*described, *expelled], **({"unseen": unseen} if unseen else {})}
 
 
 def _conditions(here: CommandedNode, member: Member, problems: list[Json]) -> Json | None:

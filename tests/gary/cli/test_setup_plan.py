@@ -15,6 +15,7 @@ from gary.cli.setup.firewall_rules import firewall_rules
 from gary.cli.setup.peer_addresses import ELSEWHERE, choose_addresses
 from gary.cli.setup.plan import Wishes, involved, leavers, plan
 from gary.errors import CommandError
+from tests.simulations.support import cluster_of
 
 PORTS = (Port("tcp", 7946), Port("tcp", 7947), Port("tcp", 7948), Port("udp", 51820))
 FACTS = "name system systemd docker package other_install state settings addresses listening groups socket_group"
@@ -22,7 +23,7 @@ BARE = dict.fromkeys([*FACTS.split(), "version", "nodes", "ps"], "") | {"name": 
 
 
 def running(name, cluster="one", peers=(), deployments=(), ip="10.0.0.1", **more):
-    agent = Agent(name, cluster, ip, {peer: peer for peer in peers}, deployments)
+    agent = Agent(name, cluster, ip, frozenset(peers), deployments)
     return HostFacts(name, **{"version": __version__, "has_state": True, "lacks_docker": False, "agent": agent, **more})
 
 
@@ -103,6 +104,16 @@ def test_hosts_leave_only_if_their_cluster_has_other_nodes():
 def test_the_settings_of_a_host_decide_its_ports_and_address():
     host = parsed(settings='\ufeffadvertise = "[fd00::1]:8000"\r\nnetwork_port = 0\r\nname = "b"\r\n')
     assert (host.name, host.fixed_ip, [port.number for port in host.ports]) == ("b", "fd00::1", [8000, 8001, 8002])
+
+
+def test_a_node_that_restarts_while_its_peers_are_down_is_still_in_use():
+    cluster = cluster_of(2, seed=1)
+    first, second = cluster.hosts
+    cluster.kill(second)
+    cluster.restart(first)
+    cluster.run(30.0)
+    found = {name: json.dumps(cluster.answer(first, name)) for name in ("version", "nodes", "ps")}
+    assert parsed(**found).agent.peers == {second.node}
 
 
 def test_an_interrupted_installation_is_repeated():
