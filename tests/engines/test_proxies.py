@@ -125,6 +125,8 @@ def test_two_applications_that_both_have_a_web_are_served_over_https_at_one_addr
 @contextlib.contextmanager
 def a_session_on_each_replica(sites: Sites) -> Iterator[dict[str, Browser]]:
     """Yield a browser with a sticky cookie for each replica of ``cart``, by the replica's hostname."""
+    agent = sites.proxy_host.agent
+    sites.seconds_until(lambda: agent.ask("/v1/deployments/cart")["state"] == "whole", "cart is whole")
     sessions: dict[str, Browser] = {}
     with contextlib.ExitStack() as stack:
 
