@@ -67,13 +67,11 @@ class AgentRestartGrace:
         self._probe(member.address, node, cluster.missing_since(node))
 
     def _affected_deployments(self, node: NodeId) -> list[DeploymentId]:
-        """Return the deployments and shared networks in which ``node`` last reported a healthy container."""
+        """Return the deployments and shared networks in which ``node`` has containers, and so may have connections."""
+        return [id for id, deployment in self._deployments.items() if _health_of_containers(deployment.state, node)]
 
-        def was_healthy(state: State) -> bool:
-            is_guest = any(guest.node == node and guest.is_healthy for guest in state.guests)
-            return is_guest or any(promise.state is PromiseState.HEALTHY for promise in state.promises_of(node))
-
-        return [id for id, deployment in self._deployments.items() if was_healthy(deployment.state)]
+    def _was_serving(self, node: NodeId) -> bool:
+        return any(any(_health_of_containers(deployment.state, node)) for deployment in self._deployments.values())
 
     def _probe(self, address: str, node: NodeId, since_s: float) -> None:
         if self._is_missing(node, since_s):
@@ -87,7 +85,7 @@ class AgentRestartGrace:
         is_refused = any(failure.endswith(REFUSED) for failure in failures)
         # During the wait, a port that accepts connections again also shows that the host is up.
         is_up = is_refused or (not failures and node in cluster.awaited)
-        if is_up and left_s > 0:
+        if is_up and left_s > 0 and (node in cluster.awaited or self._was_serving(node)):
             if node not in cluster.awaited:
                 cluster.wait_for(node)
                 name = cluster.display_name(node)
@@ -115,6 +113,12 @@ class AgentRestartGrace:
     def _evaluate_all(self, node: NodeId) -> None:
         for id in self._affected_deployments(node):
             self._evaluate(id)
+
+
+def _health_of_containers(state: State, node: NodeId) -> list[bool]:
+    """Return whether each container of ``node`` was healthy when it last reported."""
+    promises = (promise.state is PromiseState.HEALTHY for promise in state.promises_of(node))
+    return [*promises, *(guest.is_healthy for guest in state.guests if guest.node == node)]
 
 
 def _host_of(address: str) -> str:

@@ -210,3 +210,18 @@ def test_networks_are_removed_after_the_last_container_of_a_removed_application(
         cluster.run(0.01)
     assert not cluster.running()
     assert [network_of(each).applied for each in cluster.hosts] == [Wanted()] * 3
+
+
+def test_connections_to_a_host_are_reset_if_it_dies_while_none_of_its_replicas_is_healthy() -> None:
+    cluster = running(Spec("shop", (Service("web", image="web", mode=Mode.GLOBAL),)), hosts=2)
+    survivor, victim = cluster.hosts
+
+    def states() -> set[str]:
+        return {slot["state"] for slot in cluster.answer(survivor, "status", {"app": "shop"})["slots"]}
+
+    cluster.kill(victim)
+    cluster.start(victim)
+    assert cluster.run_until(lambda: "starting" in states(), 30.0)
+    cluster.kill(victim)
+    cluster.run(10.0)
+    assert [peer.is_lost for peer in network_of(survivor).applied.peers] == [True]

@@ -109,11 +109,12 @@ def test_the_settings_of_a_host_decide_its_ports_and_address():
 def test_a_node_that_restarts_while_its_peers_are_down_is_still_in_use():
     cluster = cluster_of(2, seed=1)
     first, second = cluster.hosts
+    peer = second.node
     cluster.kill(second)
     cluster.restart(first)
     cluster.run(30.0)
     found = {name: json.dumps(cluster.answer(first, name)) for name in ("version", "nodes", "ps")}
-    assert parsed(**found).agent.peers == {second.node}
+    assert parsed(**found).agent.peers == {peer}
 
 
 def test_an_interrupted_installation_is_repeated():
