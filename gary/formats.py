@@ -51,6 +51,8 @@ VOLUME_LOCATIONS: Final = 7
 """Nodes that read this format keep track of a volume that goes to another service."""
 SECRET_TOKENS: Final = 7
 """Nodes that read this format replace the origin of an external secret when a key loses access to it."""
+NOTIFICATIONS: Final = 7
+"""Nodes that read this format send notifications."""
 AUTOMATIC: Final = 3
 """The highest format that every document gets once the cluster has settled on it. A later one needs a spec that uses
 it."""

@@ -25,6 +25,8 @@ ONE_OFF_INDEX = "0"
 """The index in the slot of a container of ``gary run``. Replicas are numbered from 1."""
 ONE_OFF_SUFFIX = "-run"
 """In such a slot, this and a number follow the name of the service."""
+RECEIVER_NAME = r"[a-z0-9][a-z0-9-]{0,31}"
+"""The pattern of the name of a receiver of notifications."""
 PSEUDONYM_MARK = "~"
 _PSEUDONYM_CACHE_SIZE = 4096
 _RENDEZVOUS_CACHE_SIZE = 256

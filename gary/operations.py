@@ -218,6 +218,19 @@ RELAY = Operation(
 )
 SIGNED_COMMAND = Operation("order", {_NODE: "signed_commands:SignedCommands.carry_out"})
 
+# Notifications
+
+_RECEIVER = (Field("url", text(2048)), Field("name", text(64), None), Field("heartbeat", flag, False))
+ADD_RECEIVER = Operation("add_receiver", {_CLUSTER_ADMIN: "notifications:add"}, "POST /v1/receivers", *_RECEIVER)
+RECEIVERS = Operation("receivers", {_CLUSTER_ADMIN: "notifications:receivers"}, "GET /v1/receivers", traits=_NO_EVENT)
+REMOVE_RECEIVER = Operation(
+    "remove_receiver", {_CLUSTER_ADMIN: "notifications:remove"}, "DELETE /v1/receivers/{name}", Field("name", text(64))
+)
+TEST_RECEIVERS = Operation(
+    "test_receivers", {_CLUSTER_ADMIN: "notifications:test"}, "POST /v1/receivers/test", _RECEIVER[1]
+)
+SHARE_NOTICES = Operation("share_notices", {_NODE: "notifications:merge_notices"}, "", Field("notices", array))
+
 # The state of deployments
 
 PS = Operation(

@@ -125,6 +125,7 @@ class Cluster:
         kill = partial(self.kill, with_host=False)
         self.driver = Driver(self.clock, self.network, self.lan, self.rng, self.counters, kill)
         self.provider = self.driver.provider
+        self.receivers = self.driver.receivers
         self.transfer_service = self.driver.transfer_service
         self.registry = self.transfer_service.registry
         for _ in range(count):

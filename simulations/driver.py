@@ -49,6 +49,7 @@ from gary.core.io_requests import (
     ListVolumes,
     MeasureLogs,
     MeasureUsage,
+    NotificationRequest,
     ProbeTunnel,
     RemoveVolume,
     SendJoinRequest,
@@ -75,6 +76,7 @@ from simulations.content.transfer_workers import TransferWorkers
 from simulations.host import WALL_S, AnyAgent, Host, HungRequest
 from simulations.lan import Lan, Provider
 from simulations.network import SILENT, Endpoint, Network
+from simulations.receivers import Receivers
 
 _pack_time: Final = struct.Struct("<d").pack
 INSPECT_S = 0.002
@@ -143,6 +145,7 @@ class Driver:
     ) -> None:
         self.ended: Callable[[Host, Exception], None] | None = None
         self.transfer_service = TransferWorkers(clock, network, counters)
+        self.receivers = Receivers()
         self.provider = Provider(clock)
         self._clock = clock
         self._network = network
@@ -513,6 +516,9 @@ class Driver:
                 self._answer(host, life, DIAL_TIMEOUT_S if reason == SILENT else DIAL_S, number, failures)
             case AddressRequest():
                 self._lan.ask(host, question, partial(self._answer, host, life, 0.0, number))
+            case NotificationRequest():
+                delay_s, answer = self.receivers.answer(host, question, self._clock.now)
+                self._answer(host, life, delay_s, number, answer)
             case StartCanary():
                 error = host.engine.start_error or host.canary_error
                 is_away = host.engine.is_down or host.engine_hangs

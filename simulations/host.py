@@ -59,6 +59,7 @@ class Host:
     - ``unwritten``: pending writes, which complete by ``written_at``.
     - ``content_store``: images and blobs. ``files``: files that containers mount. ``data``: what they wrote.
     - ``lacks_btrfs``: the host cannot keep snapshots. ``fails_transfers``: other hosts cannot pull them.
+    - ``free_disk_share``: how much of its disk is reported as free.
     - ``is_joining``: the operator is trying to join it to the cluster.
 
     Container engine:
@@ -137,6 +138,7 @@ class Host:
     files: Files = field(default_factory=Files)
     data: HostData = field(default_factory=HostData)
     lacks_btrfs: bool = False
+    free_disk_share: float = 0.5
     fails_transfers: bool = False
     is_joining: bool = False
     fences: dict[str, Fence] = field(default_factory=dict)

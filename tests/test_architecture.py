@@ -38,6 +38,8 @@ ONLY_IN = {
     "matplotlib": ("simulations/plots.py",),
     "joblib": ("simulations/trials.py",),
     "cronsim": ("gary/spec/schedules.py",),
+    "apprise": ("gary/daemon/notifier.py",),
+    "requests": ("gary/daemon/notifier.py",),
     "dask": ("simulations/trials.py",),
 }
 """The files that may import each third-party package. A path that ends with a slash includes everything under it."""
@@ -176,6 +178,7 @@ def test_the_agent_process_does_not_load_modules_that_it_does_not_need() -> None
         *("aiohttp.web_app", "aiohttp.web_urldispatcher", "html.entities", "gary.engine.containers"),
         *("gary.core.replication.participant", "gary.daemon.fence", "gary.daemon.snapshot_host"),
         *("gary.core.commands.doctor.facts", "gary.core.commands.placement_facts"),
+        *("apprise", "requests", "gary.core.notifications", "gary.daemon.notifications"),
     }
     code = (
         "import importlib, sys; from gary.daemon import launch; launch.load(); "

@@ -35,6 +35,7 @@ GROUPS = {
     "Monitor and troubleshoot": {
         "stats": "Show the CPU and memory usage of replicas and hosts.",
         "events": "Show cluster and application events.",
+        "notify": "Get a message when the cluster needs attention.",
         "dashboard": "Show the cluster in a browser.",
         "doctor": "Check this host for problems and suggest fixes.",
         "what-if": "Predict what happens if a host dies now.",

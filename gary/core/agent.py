@@ -42,6 +42,7 @@ from gary.core.host_shutdown import HostShutdown
 from gary.core.node import Node
 from gary.core.node_profile import Profile
 from gary.core.replication.history import kept_snapshots
+from gary.core.stored_records import read_notices
 from gary.core.trust.state import TrustState
 from gary.host_faults import HostFault
 from gary.identity import DeploymentId, NodeId
@@ -121,6 +122,7 @@ class Agent:
         here.supply.start(lost, has_run_before=here.boot_epoch > 1 or bool(self._stored.set_aside))
         here.moves.start()
         here.trust.start()
+        here.follow_receivers(read_notices(self._stored.records[Table.NODE]))
         self._original.start()
         here.write_upgrade()
         if not self._full_disk.reason:

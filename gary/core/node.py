@@ -9,6 +9,7 @@ from __future__ import annotations
 import random
 from collections import Counter
 from collections.abc import Callable, Collection, Sequence
+from typing import TYPE_CHECKING
 
 from crdt import CorruptReplica, Replica
 from gary import formats
@@ -64,6 +65,9 @@ from gary.identity import DeploymentId, NodeId
 from gary.storage.base import DropDocument, Stored, StoredDocument, Table, Write
 from gossip import PROFILES, Advertisement, JoinFailed, Peer, Status, Swim, SwimConfig
 from gossip import Effect as SwimEffect
+
+if TYPE_CHECKING:
+    from gary.core.notifications.manager import NotificationManager
 
 ABANDONED_GRACE_S = 10.0
 PARTED_MAX = 1024
@@ -246,6 +250,7 @@ class Node:
             lambda: {g.local.deployment.id for g in self.replicator.all_groups() if g.local.is_converting},
         )
         self.addresses = AddressManager(self)
+        self.notifications: NotificationManager | None = None
         self._told_too_old = RateLimit(TOO_OLD_AGAIN_S)
 
     # Effects
@@ -389,6 +394,17 @@ class Node:
         """Announce to peers that this node's certificates, CA keys or trust ledger have changed."""
         self.swim.show(self.standing.ledger.digest)
         self.advertising.publish()
+        self.follow_receivers()
+
+    def follow_receivers(self, stored_notices: bytes = b"") -> None:
+        """Send notifications to the receivers in the ledger. An agent that never has any loads no code for that."""
+        receivers = self.standing.ledger.receivers()
+        if self.notifications is None and (receivers or stored_notices):
+            from gary.core.notifications.manager import NotificationManager
+
+            self.notifications = NotificationManager(self, stored_notices)
+        if self.notifications is not None:
+            self.notifications.set_receivers(receivers)
 
     @property
     def is_expelled(self) -> bool:

@@ -10,6 +10,7 @@ The records, by table and name:
                  peer_names         [[node, name], ...]: the last known names of the peers
                  host_boot          [boot id, host epoch, epoch]: the kernel boot in which the agent last started
                  drained            present while an operator has drained the node
+                 notices            [notice, ...]: what the receivers of notifications were told (``notices``)
     peer         <node>             the peer's last known address
     tombstone    <deployment>       [instance, ...]: the permanently removed instances
     trust        root               [public key, certificate] of the cluster's first root CA
@@ -46,6 +47,7 @@ from gary.storage.base import DeleteRecord, PutRecord, Table, Write
 
 _SEED, _EPOCH, _CLUSTER, _SECRET, _IDS, _SETTLED = "seed", "epoch", "cluster", "secret", "ids", "settled"
 _PEER_NAMES, _HOST_BOOT, _DRAINED = "peer_names", "host_boot", "drained"
+_NOTICES = "notices"
 _HOMES, _FAILURE, _GROUP = "homes/", "failure/", "group/"
 _ROOT, _TLS, _ROOT_SECRET, _STATEMENT, _INVITATION = "root", "tls", "secret/", "statement/", "invitation/"
 
@@ -129,6 +131,14 @@ def read_drained(records: Records) -> bool:
 
 def put_drained(*, is_drained: bool) -> Write:
     return _put(Table.NODE, _DRAINED, True) if is_drained else DeleteRecord(Table.NODE, _DRAINED)
+
+
+def read_notices(records: Records) -> bytes:
+    return records.get(_NOTICES, b"")
+
+
+def put_notices(notices: Sequence[object]) -> Write:
+    return _put(Table.NODE, _NOTICES, notices) if notices else DeleteRecord(Table.NODE, _NOTICES)
 
 
 def put_cluster(cluster: bytes, secret: bytes) -> list[Write]:

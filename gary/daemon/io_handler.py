@@ -22,6 +22,7 @@ from gary.core.io_requests import (
     ListVolumes,
     MeasureLogs,
     MeasureUsage,
+    NotificationRequest,
     ProbePort,
     ProbeTunnel,
     RemoveVolume,
@@ -42,6 +43,7 @@ from gossip import GossipError, Transport, TransportFactory
 
 if TYPE_CHECKING:
     from gary.daemon.fence import Fences
+    from gary.daemon.notifications import Notifications
 
 CLEANUP_WAIT_S = 0.5
 """How long a change to the networks waits for the engines to remove unused ones."""
@@ -70,6 +72,7 @@ class IoHandler:
         self._network = network
         self._endpoints = Endpoints()
         self._fences: Fences | None = None
+        self._notifications: Notifications | None = None
         self._cleaned_for: Wanted | None = None
         """The last applied network configuration, unless the engines still have networks to remove for it."""
         self._cleanup: asyncio.Task[list[str]] | None = None
@@ -119,6 +122,11 @@ class IoHandler:
                     from gary.daemon import floating_addresses
 
                     return await floating_addresses.answer(request)
+                case NotificationRequest():
+                    from gary.daemon.notifications import Notifications
+
+                    self._notifications = self._notifications or Notifications(self._state_dir, self._runtimes)
+                    return await self._notifications.answer(request)
                 case _:
                     return await self._issuer.ask(request)
         except (IssuerFailed, JoinConnectionFailed, GossipError, NetworkFailed, RuntimeFailure) as error:

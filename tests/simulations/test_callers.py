@@ -22,11 +22,12 @@ _DEPLOY = f"""
 _ADMIN = f"{_DEPLOY} grant grant_role promote read_backup release remove remove_snapshot restore restore_snapshot"
 _SIGNED = "filtered_logs hello previous_logs staying summary"
 _CLUSTER = "admit drain expel plan_expulsion rotate undrain"
-_CLUSTER_ADMIN = f"{_CLUSTER} backups deploy events grant_cluster read_backup resolve restore trust"
+_NOTIFY = "add_receiver receivers remove_receiver test_receivers"
+_CLUSTER_ADMIN = f"{_CLUSTER} {_NOTIFY} backups deploy events grant_cluster read_backup resolve restore trust"
 _NO_KEY = "holders host_stats nodes ps relay version"
 _NODES = """
     check_addresses check_replication clock data_capacity dial_back drain_node local_events local_host_stats
-    lock_repository_creation order search_paths version
+    lock_repository_creation order search_paths share_notices version
 """
 PERMITTED = {
     "socket": f"""
@@ -54,6 +55,7 @@ PERMITTED = {
 }
 ROLES = [str(role) for role in Role]
 AFTER_0_14 = {
+    *_NOTIFY.split(),
     "check_addresses",
     "end_run",
     "export_ca",
@@ -62,6 +64,7 @@ AFTER_0_14 = {
     "grant_role",
     "lock_repository_creation",
     "plan_expulsion",
+    "share_notices",
 }
 _REFUSAL = re.compile(
     "unknown operation|may not request|only members of the deployment|is not authorized for|key socket"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 from collections import Counter
 from collections.abc import Callable, Sequence
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from gary.core.advertising import Advertising, Settings
 from gary.core.backups.manager import BackupManager
@@ -41,6 +41,9 @@ from gary.errors import CommandError
 from gary.identity import DeploymentId, NodeId
 from gary.storage.base import Write
 from gossip import JoinFailed, Swim
+
+if TYPE_CHECKING:
+    from gary.core.notifications.manager import NotificationManager
 
 
 class LogReader(Protocol):
@@ -90,6 +93,7 @@ class CommandedNode(Protocol):
     replicator: ReplicationManager
     addresses: AddressManager
     backups: BackupManager
+    notifications: NotificationManager | None
 
     @property
     def is_expelled(self) -> bool:

@@ -24,6 +24,14 @@ RESIGNS_SINCE = 7
 """Nodes that read this format report their faults, and know ``Intent``."""
 
 
+class Takeover(NamedTuple):
+    """A failover from ``former_home`` at the Unix time ``at_s``, to a snapshot that was ``lost_s`` old."""
+
+    former_home: NodeId
+    at_s: int
+    lost_s: int
+
+
 @dataclass(frozen=True, slots=True)
 class GroupEntry:
     """A home's entry in the deployment's document. It reports the result of the protocol to all members.
@@ -31,7 +39,7 @@ class GroupEntry:
     ``slots`` begins with the group's name. ``turn``: that of the home records that were written with the entry.
     ``witness``: a node that the home invites so that it can become a voter. ``sources``: the volumes and paths in
     the store; None from Gary 0.14. ``has_no_others``: false if that version has used the store, because it left a
-    volume there when its mount was removed.
+    volume there when its mount was removed. ``takeover``: the failover that has made this node the home.
     """
 
     group: str
@@ -41,6 +49,7 @@ class GroupEntry:
     witness: NodeId = ""
     sources: tuple[str, ...] | None = None
     has_no_others: bool = False
+    takeover: Takeover | None = None
 
     @property
     def nodes(self) -> frozenset[NodeId]:
@@ -219,16 +228,16 @@ def decode_record(fields: object) -> Record:
 
 
 def encode_entry(entry: GroupEntry) -> list[object]:
-    volumes = entry.sources, entry.has_no_others
-    return [entry.group, entry.slots, entry.turn, encode_record(entry.record), entry.witness, *volumes]
+    later = entry.sources, entry.has_no_others, entry.takeover
+    return [entry.group, entry.slots, entry.turn, encode_record(entry.record), entry.witness, *later]
 
 
 def decode_entry(author: str, fields: object) -> GroupEntry:
     match fields:
         case [str(group), slots, turn, record, witness, *later]:
-            volumes = _sources(later), later[1:2] == [True]
+            rest = _sources(later), later[1:2] == [True], _takeover(later[2:])
             entry = GroupEntry(
-                group, _slots(slots), _number(turn), decode_record(record), _optional_node(witness), *volumes
+                group, _slots(slots), _number(turn), decode_record(record), _optional_node(witness), *rest
             )
             if entry.slots and entry.record.home == author:
                 return entry
@@ -320,6 +329,13 @@ def _sources(trailing: Sequence[object]) -> tuple[str, ...] | None:
 
 def _time(trailing: Sequence[object]) -> float | None:
     return trailing[0] if trailing and isinstance(trailing[0], float) and math.isfinite(trailing[0]) else None
+
+
+def _takeover(trailing: Sequence[object]) -> Takeover | None:
+    match trailing:
+        case [[former_home, at_s, lost_s, *_], *_]:
+            return Takeover(_optional_node(former_home), _number(at_s), _number(lost_s))
+    return None
 
 
 def _job_term(fields: object) -> tuple[str, Term]:

@@ -33,7 +33,7 @@ from gary.core.failover.protocol import (
     step_down,
     win,
 )
-from gary.core.failover.records import Intent, Kind, Stage, name_of
+from gary.core.failover.records import Intent, Kind, Stage, Takeover, name_of
 from gary.core.replication.document_entry import publish
 from gary.core.replication.grades import Grade
 from gary.core.replication.lease import Lease
@@ -327,7 +327,7 @@ class Candidacy:
         return max([0 if effective is None else effective.clock, *(each.position.term.force + 1 for each in snapshots)])
 
     def _become_home(self, voter: Voter, how: str) -> None:
-        group, saved = self._group, self._group.saved
+        group, saved, takeover = self._group, self._group.saved, None
         if saved.voter.live is None:
             base = group.store.find(group.store.newest)
             assert base is not None
@@ -337,13 +337,15 @@ class Candidacy:
             saved = replace(saved, stage=Stage.STARTING, start_from=base.position, sources=sources)
             is_handed_over = group.record.successor and reaches_minimum(group.record, base.position)
             group.continued_terms = {group.record.term} if is_handed_over else set()
+            if not (is_handed_over or self.is_promoting):
+                takeover = Takeover(group.record.home, max(0, int(group.here.clock.wall_s())), math.ceil(age_s))
         else:
             group.continued_terms.add(saved.voter.live)
         if saved.voter.live is None or self._lease.has_expired:
             self._lease.begin()
         is_fenced = saved.is_fenced or len(voter.record.all_voters) > 1
         group.save(replace(saved, voter=voter, slots=group.slots, is_fenced=is_fenced))
-        publish(group)
+        publish(group, takeover=takeover)
         group.send(group.record.nodes, Kind.QUERY)
         self.election, self._due_since, self.waiting = None, None, ""
         if self.promotion is not None and not self.promotion.is_over:

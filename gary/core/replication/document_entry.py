@@ -9,13 +9,13 @@ from gary.core.deployments.data.data_moves import services_of
 from gary.core.deployments.data.home_records import take_home
 from gary.core.deployments.data.replicated_groups import GroupSpec, can_continue, is_released, stored_sources, turn_of
 from gary.core.deployments.documents.document import Draft
-from gary.core.failover.records import GroupEntry
+from gary.core.failover.records import GroupEntry, Takeover
 from gary.core.replication.participant import Participant
 from gary.identity import NodeId, index_of
 from gary.spec import sources
 
 
-def publish(group: Participant, witness: NodeId = "") -> None:
+def publish(group: Participant, witness: NodeId = "", takeover: Takeover | None = None) -> None:
     """Write the entry of this node's record, unless the document has it. A new minimum alone is not written."""
     here, deployment, state, spec, record = group.here, group.deployment, group.state, group.spec, group.record
     before, draft = state.group_entries.get(group.id), deployment.document.draft()
@@ -33,7 +33,9 @@ def publish(group: Participant, witness: NodeId = "") -> None:
         if group.saved.sources is None or stored != set(group.saved.sources):
             group.save(replace(group.saved, sources=tuple(sorted(stored))))
     has_no_others = before is None or before.record.is_ended or before.has_no_others
-    entry = GroupEntry(group.id, group.slots, turn, record, witness, tuple(sorted(stored)), has_no_others)
+    if before is not None and before.record.home == record.home:
+        takeover = takeover or before.takeover
+    entry = GroupEntry(group.id, group.slots, turn, record, witness, tuple(sorted(stored)), has_no_others, takeover)
     if before is None or _essentials(before) != _essentials(entry):
         draft.report_group(entry)
     if draft:

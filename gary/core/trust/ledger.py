@@ -1,4 +1,4 @@
-"""The trust ledger: all CA rotations, node expulsions and operator grants that the cluster's root CAs have signed.
+"""The trust ledger: all CA rotations, expulsions, grants and receivers that the cluster's root CAs have signed.
 
 Ledgers merge in any order, unless they have retirements that contradict each other. Nodes with the same statements
 trust the same CAs, refuse the same expelled nodes and accept the same operators:
@@ -12,7 +12,7 @@ trust the same CAs, refuse the same expelled nodes and accept the same operators
   the retirement lists it. Others are removed, whenever they arrived. That includes the retirement of a rival CA: owner
   and thief have the same old key, so a node can only keep the first one that it hears.
 - A valid expulsion is final, regardless of its author. Two nodes that expel each other are both out.
-- A revocation is final for the grants that it names. If a retirement removes it, it still counts on this node.
+- A revocation is final for what it names. If a retirement removes it, it still counts on this node.
 - A statement that only a newer Gary can read is stored and forwarded, but has no effect.
 """
 
@@ -27,7 +27,9 @@ from gary.core.trust.ledger_entries import (
     ClusterGrant,
     Expulsion,
     OperatorAdmission,
+    Receiver,
     Retirement,
+    Revocable,
     Revocation,
     Root,
     Rotation,
@@ -212,7 +214,7 @@ class Ledger:
     def has_room_for(self, statement: Statement, count: int = 1) -> bool:
         """Whether this node may sign ``count`` statements of this kind; see ``GRANTS_UNTIL``."""
         limit = STATEMENTS_MAX if isinstance(statement, Rotation) else REMOVALS_UNTIL
-        is_grant = isinstance(statement, OperatorAdmission | ClusterGrant)
+        is_grant = isinstance(statement, Revocable)
         return len(self._by_id) + count <= (GRANTS_UNTIL if is_grant else limit)
 
     def trusted(self, wall_s: float) -> tuple[Root, ...]:
@@ -274,12 +276,18 @@ class Ledger:
                     self._operators.setdefault(each.operator, []).append(each)
         return self._operators
 
+    def receivers(self) -> dict[str, Receiver]:
+        """Return the receivers of notifications that are not removed, by their ``grant_id`` in hex."""
+        statements = (signed.statement for signed in self._by_id.values())
+        found = {grant_id(each): each for each in statements if isinstance(each, Receiver)}
+        return {id.hex(): found[id] for id in sorted(found.keys() - _revoked(self.stored.values()))} if found else {}
+
     def revocations_to_repeat(self) -> list[Revocation]:
         """Return the removed revocations that other nodes need, because they name a grant that is valid there."""
         if not self._removed_revocations:
             return []
         statements = (signed.statement for signed in self._by_id.values())
-        valid = {grant_id(each) for each in statements if isinstance(each, OperatorAdmission | ClusterGrant)}
+        valid = {grant_id(each) for each in statements if isinstance(each, Revocable)}
         valid -= _revoked(self._by_id.values())
         needed = []
         for signed in self._removed_revocations.values():

@@ -1,4 +1,4 @@
-"""Signed entries of the trust ledger: CA rotations, node expulsions and operator grants.
+"""Signed entries of the trust ledger: CA rotations, node expulsions, operator grants and receivers of notifications.
 
 A root CA signs each statement, and every node verifies it. A statement is msgpack ``[kind, field, ...]``. It is sent
 and stored with the signing CA's public key and the signature, which also covers the cluster id.
@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 import msgpack
@@ -25,6 +25,7 @@ from gary.roles import Role
 ID_SIZE_BYTES = 16
 CERTIFICATE_LENGTH_MAX = 4096
 STATEMENT_SIZE_BYTES_MAX = 16 * 1024
+URL_LENGTH_MAX = 2048
 RETIREMENT_IDS_MAX = 400
 """How many statement and node IDs fit in one part of a retirement."""
 _PURPOSE = b"gary statement 1\0"
@@ -105,8 +106,23 @@ class ClusterGrant:
 
 
 @dataclass(frozen=True, slots=True)
+class Receiver:
+    """A statement that nodes send their notifications, or else a heartbeat, to ``url``, which is a secret."""
+
+    name: str
+    url: str = field(repr=False)
+    is_heartbeat: bool
+    by: NodeId
+    at_s: int
+    nonce: bytes
+
+
+@dataclass(frozen=True, slots=True)
 class Revocation:
-    """A statement that ends the admissions and grants of ``operator`` whose ``grant_id`` is in ``grants``, for ever."""
+    """A statement that ends the admissions and grants of ``operator`` whose ``grant_id`` is in ``grants``, for ever.
+
+    With an empty ``operator``, it ends receivers.
+    """
 
     operator: bytes
     grants: tuple[bytes, ...]
@@ -129,14 +145,15 @@ class Retirement:
     key_holders: tuple[NodeId, ...]
 
 
-Statement = Rotation | Expulsion | OperatorAdmission | ClusterGrant | Revocation | Retirement
+Revocable = OperatorAdmission | ClusterGrant | Receiver
+Statement = Rotation | Expulsion | Revocable | Revocation | Retirement
 
 
 @dataclass(frozen=True, slots=True)
 class Signed:
     """A ledger statement with its signed encoding ``raw``. ``statement`` is None if only a newer Gary can read it."""
 
-    raw: bytes
+    raw: bytes = field(repr=False)
     signer: bytes
     statement: Statement | None
 
@@ -149,7 +166,7 @@ def root_name(public: bytes) -> str:
     return f"gary root {public.hex()[:16]}"
 
 
-def grant_id(statement: OperatorAdmission | ClusterGrant) -> bytes:
+def grant_id(statement: Revocable) -> bytes:
     """Return the ID by which a revocation names a grant. It stays the same if another CA signs the grant again."""
     return hashlib.sha256(msgpack.packb(_fields(statement))).digest()[:ID_SIZE_BYTES]
 
@@ -198,6 +215,8 @@ def _fields(statement: Statement) -> list[Any]:
             return ["admission", operator, by, at_s]
         case ClusterGrant(operator, watchword, role, expires_s, by, at_s, nonce):
             return ["grant", operator, watchword, role.value, expires_s, by, at_s, nonce]
+        case Receiver(name, url, is_heartbeat, by, at_s, nonce):
+            return ["receiver", name, url, is_heartbeat, by, at_s, nonce]
         case Revocation(operator, grants, by, at_s):
             return ["revocation", operator, grants, by, at_s]
         case Retirement(part, parts, kept, members, key_holders):
@@ -225,9 +244,11 @@ def _known(fields: Any) -> Statement | None:
         case ["grant", operator, bytes(watchword), role, expires_s, by, at_s, bytes(nonce)]:
             key = _sized(operator, PUBLIC_SIZE_BYTES)
             return ClusterGrant(key, watchword, Role(role), _time(expires_s), _node(by), _time(at_s), nonce)
-        case ["revocation", operator, [*grants], by, at_s]:
+        case ["receiver", name, url, bool(is_heartbeat), by, at_s, bytes(nonce)]:
+            return Receiver(_text(name, 64), _text(url, URL_LENGTH_MAX), is_heartbeat, _node(by), _time(at_s), nonce)
+        case ["revocation", bytes(operator), [*grants], by, at_s]:
             ids = tuple(_sized(id, ID_SIZE_BYTES) for id in grants)
-            return Revocation(_sized(operator, PUBLIC_SIZE_BYTES), ids, _node(by), _time(at_s))
+            return Revocation(operator and _sized(operator, PUBLIC_SIZE_BYTES), ids, _node(by), _time(at_s))
         case ["retirement", int(part), int(parts), [*kept], [*members], [*key_holders]] if 0 <= part < parts:
             ids = tuple(_sized(id, ID_SIZE_BYTES) for id in kept)
             return Retirement(part, parts, ids, tuple(map(_node, members)), tuple(map(_node, key_holders)))

@@ -26,7 +26,15 @@ from gary.core.trust.join_request import (
     seal_answer,
 )
 from gary.core.trust.ledger import Pin
-from gary.core.trust.ledger_entries import ClusterGrant, Expulsion, OperatorAdmission, Revocation, Rotation, Signed
+from gary.core.trust.ledger_entries import (
+    ClusterGrant,
+    Expulsion,
+    OperatorAdmission,
+    Receiver,
+    Revocation,
+    Rotation,
+    Signed,
+)
 from gary.core.trust.ledger_sync import LedgerSync
 from gary.core.trust.node_interface import TrustNode
 from gary.core.trust.rate_limit import RateLimit
@@ -271,6 +279,10 @@ class Trust:
                 )
             case ClusterGrant(operator, role=role):
                 self._node.events.tell("trust", f"the key {operator.hex()} now has the role {role} for the cluster")
+            case Receiver(name):
+                self._node.events.tell("notify", f"the receiver {name} was added")
+            case Revocation(b""):
+                self._node.events.tell("notify", "a receiver was removed")
             case Revocation(operator):
                 self._node.events.tell("trust", f"the cluster grant of the key {operator.hex()} was revoked")
         self._node.check_access()

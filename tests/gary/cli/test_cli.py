@@ -887,7 +887,7 @@ def test_the_table_has_every_command_that_a_module_registers() -> None:
     assert {*typer.main.get_group(registered).commands, "demo"} == MODULES.keys()
 
 
-@pytest.mark.parametrize("group", ["", "network", "secret"])
+@pytest.mark.parametrize("group", ["", "network", "notify", "secret"])
 def test_the_help_lists_each_command_once_with_a_whole_sentence_on_one_line_of_80_columns(group: str) -> None:
     root = typer.main.get_group(app)
     commands = (root.commands[group] if group else root).commands  # type: ignore[attr-defined]

@@ -1,0 +1,1 @@
+"""Tell people about problems of the cluster, through the receivers that an admin has added."""

@@ -1,0 +1,73 @@
+"""Find the problems of hosts that are worth a message. No IO."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Sequence
+
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.health.problems import host_problems
+from gary.core.notifications.io_requests import DiskSpace
+from gary.core.notifications.node_interface import NotifyingNode
+from gary.core.notifications.notices import Alert, Kind, Subject
+from gary.identity import NodeId
+
+LOST_S = 12.0
+FAULT_S = 30.0
+UNSEEN_S = 60.0
+"""How long an agent that has just started waits for its first news of a peer."""
+PLANNED_S = 600.0
+"""How long a host may stay down after an orderly shutdown."""
+FREE_SHARE_MIN = 0.1
+FREE_BYTES_ENOUGH = 10 * 1024**3
+"""A large disk is not nearly full while it has this much room."""
+
+
+def name_of(here: NotifyingNode, node: NodeId) -> str:
+    return here.cluster.display_name(node) if here.cluster.profile(node) else here.enrolment.name_of(node)
+
+
+def patience_for(here: NotifyingNode, node: NodeId) -> float:
+    """Return how long ``node`` may be down without an alarm."""
+    profile = here.cluster.profile(node)
+    if node in here.cluster.awaited or (profile is not None and not profile.room.accepting):
+        return PLANNED_S
+    return LOST_S if here.cluster.knows(node) else UNSEEN_S
+
+
+def is_gone(here: NotifyingNode, node: NodeId) -> bool:
+    """Whether ``node`` has left or was expelled, or its host is back with a new ID."""
+    cluster, name = here.cluster, name_of(here, node)
+    return node in cluster.left or (node not in cluster.alive and name in map(cluster.display_name, cluster.alive))
+
+
+def of_hosts(here: NotifyingNode) -> Iterator[Alert]:
+    """Yield the alerts that every node can see. A drained host is under maintenance, and has none."""
+    cluster = here.cluster
+    for node in cluster.away():
+        if not is_gone(here, node):
+            detail = "Other hosts take over what they can. Check its power, its network and its agent."
+            patience_s = math.inf if cluster.is_drained(node) else patience_for(here, node)
+            yield Alert(
+                Subject(Kind.LOST, "", node), f"{name_of(here, node)} is down", detail, "Run: gary nodes", patience_s
+            )
+    view = cluster.view(State())
+    for node in sorted({*view.faults, *view.unreachable}):
+        name = cluster.display_name(node)
+        for problem in host_problems(node, view, cluster.display_name):
+            subject, title = Subject(Kind.FAULT, "", node, problem.code), f"{name} is broken: {problem.cause}"
+            patience_s = math.inf if cluster.is_drained(node) else FAULT_S
+            yield Alert(subject, title, f"On that host, {problem.fix}.", f"Run on {name}: gary doctor", patience_s)
+
+
+def of_disks(node: NodeId, name: str, disks: Sequence[DiskSpace]) -> Iterator[Alert]:
+    for disk in disks:
+        if disk.free_bytes < min(FREE_SHARE_MIN * disk.total_bytes, FREE_BYTES_ENOUGH):
+            left, command = f"{disk.free_bytes / 1024**3:.1f} of {disk.total_bytes / 1024**3:.1f} GiB", "df -h"
+        elif disk.free_files < FREE_SHARE_MIN * disk.total_files:
+            left, command = f"{disk.free_files} of {disk.total_files} inodes", "df -i"
+        else:
+            continue
+        detail = f"{disk.path} has {left} free. Make room, but do not prune volumes: stopped services need theirs."
+        title, action = f"a disk of {name} is nearly full", f"Run on {name}: {command}"
+        yield Alert(Subject(Kind.DISK, "", node), title, detail, action, is_local=True)

@@ -1,0 +1,51 @@
+"""The IO requests for notifications. The reason of a failure never contains a part of the URL."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+
+from gary.core.io_requests import NotificationRequest
+
+SEND_TIMEOUT_S = 20.0
+
+
+@dataclass(frozen=True, slots=True)
+class Message:
+    """Plain text for a person. ``is_alarm`` is false for good news."""
+
+    title: str
+    body: str
+    is_alarm: bool
+
+
+@dataclass(frozen=True, slots=True)
+class CheckUrl(NotificationRequest[str]):
+    """Request to validate the URL of a receiver, without contacting it. Returns why it is invalid, or nothing."""
+
+    url: str = field(repr=False)
+    is_heartbeat: bool
+
+
+@dataclass(frozen=True, slots=True)
+class SendMessage(NotificationRequest[None]):
+    """Request to send ``message``, or without one a heartbeat. It ends within ``SEND_TIMEOUT_S``."""
+
+    url: str = field(repr=False)
+    message: Message | None
+
+
+@dataclass(frozen=True, slots=True)
+class DiskSpace:
+    """The file system of ``path``. ``total_files`` is 0 if it has no limit on inodes."""
+
+    path: str
+    free_bytes: int
+    total_bytes: int
+    free_files: int = 0
+    total_files: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class MeasureDisks(NotificationRequest[Sequence[DiskSpace]]):
+    """Request to measure the file systems of the agent's state and of the engines' data."""

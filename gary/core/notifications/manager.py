@@ -1,0 +1,315 @@
+"""Look for problems regularly, send the news to each receiver, and share the notices. See ``notices``."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from itertools import islice
+
+from gary import formats
+from gary import operations as ops
+from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.scheduling.assignment import live_members
+from gary.core.notifications import application_alerts, host_alerts
+from gary.core.notifications.io_requests import DiskSpace, MeasureDisks, SendMessage
+from gary.core.notifications.node_interface import NotifyingNode
+from gary.core.notifications.notices import (
+    Alert,
+    Kind,
+    News,
+    Notice,
+    Sightings,
+    Subject,
+    decode_notices,
+    due_at,
+    encode_notice,
+    is_expired,
+    message_of,
+    notice_of,
+)
+from gary.core.stored_records import put_notices, unpack
+from gary.core.tasks import TaskFailed
+from gary.core.trust.ledger_entries import Receiver
+from gary.errors import CommandError
+from gary.identity import DeploymentId, NodeId
+from gossip.backoff import Backoff
+
+LOOK_S = 2.0
+SLOW_S = 60.0
+"""The interval of heartbeats, of measuring the disks, and of reading a deployment again that has not changed."""
+WATCHERS = 5
+"""How many nodes report on hosts. These are the live ones with the lowest IDs."""
+HEARTBEAT_SENDERS = 2
+RETRY = Backoff(5.0, 300.0)
+ATTEMPTS_MAX = 288
+"""A node gives up on its news after about a day."""
+NOTICES_MAX = 4096
+"""The limit for each receiver."""
+SHARED_AT_ONCE = 128
+SHARE_TIMEOUT_S = 5.0
+
+_Rows = dict[tuple[str, Subject], Notice]
+
+
+@dataclass(slots=True)
+class Delivery:
+    """What one receiver was told by any node, and this node's attempts to reach it. ``error`` is that of the last."""
+
+    receiver: Receiver
+    told: dict[Subject, Notice] = field(default_factory=dict)
+    told_at: float = -math.inf
+    is_sending: bool = False
+    failures: int = 0
+    retry_at: float = 0.0
+    error: str = ""
+
+
+class NotificationManager:
+    """This node's part in notifications. Without receivers it has no timer. ``stored`` is from ``read_notices``."""
+
+    def __init__(self, here: NotifyingNode, stored: bytes) -> None:
+        self.deliveries: dict[str, Delivery] = {}
+        self._node = here
+        self._stored = stored
+        self._sightings = Sightings()
+        self._timer = 0
+        self._started_at = self._slow_at = here.clock.now
+        self._disks: Sequence[DiskSpace] | None = None
+        self._is_measuring = False
+        self._watchers: tuple[int, list[NodeId]] = -1, []
+        self._members: dict[DeploymentId, list[NodeId]] = {}
+        self._alerts: dict[DeploymentId, tuple[object, tuple[int, int], list[Alert]]] = {}
+        self._saved: _Rows | None = None if stored else {}
+        self._is_saving = False
+        self._shared: dict[tuple[NodeId, int], _Rows] = {}
+        """The notices that each peer has confirmed since its agent started."""
+        self._sharing: set[NodeId] = set()
+
+    def set_receivers(self, receivers: Mapping[str, Receiver]) -> None:
+        here, stored, self._stored = self._node, self._stored, b""
+        self.deliveries = {id: self.deliveries.get(id) or Delivery(each) for id, each in receivers.items()}
+        try:
+            for id, subject, notice in decode_notices(unpack(stored) if stored else []):
+                if id in self.deliveries:
+                    self._record(self.deliveries[id], subject, notice)
+        except ValueError:
+            here.events.tell("storage", "cannot read which notifications were sent; some may be repeated")
+        if not self._timer:
+            self._timer = here.clock.after(LOOK_S, self._look)
+
+    def merge(self, sender: NodeId, rows: object) -> bool:
+        """Take a peer's notices, and return whether all concern both nodes. Raises ``ValueError``."""
+        here, notices = self._node, list(decode_notices(rows))
+        valid = [
+            (self.deliveries[id], subject, notice)
+            for id, subject, notice in notices
+            if id in self.deliveries and {sender, here.node}.issubset(self._audience(subject))
+        ]
+        for delivery, subject, notice in valid:
+            if subject not in delivery.told or notice > delivery.told[subject]:
+                self._record(delivery, subject, notice)
+                delivery.told_at = here.clock.now
+        return len(valid) == len(notices)
+
+    def _record(self, delivery: Delivery, subject: Subject, notice: Notice) -> None:
+        delivery.told[subject] = notice
+        if len(delivery.told) > NOTICES_MAX:
+            self._node.counters["notices_dropped"] += 1
+            del delivery.told[min(delivery.told, key=lambda each: (bool(delivery.told[each].title), each))]
+
+    def _look(self, now: float) -> None:
+        here = self._node
+        if here.is_expelled:
+            self.deliveries = {}
+        self._timer = here.clock.after(LOOK_S, self._look) if self.deliveries else 0
+        self._forget()
+        if self.deliveries and now >= self._slow_at:
+            self._slow_at = now + SLOW_S
+            self._send_heartbeats()
+            self._measure_disks()
+        if deliveries := [each for each in self.deliveries.values() if not each.receiver.is_heartbeat]:
+            told = dict.fromkeys(
+                subject for each in deliveries for subject, notice in each.told.items() if notice.title
+            )
+            self._sightings.update(self._find_alerts(), filter(self._can_judge, told), now)
+        for delivery in (each for each in deliveries if not each.is_sending):
+            news = self._sightings.news(delivery.told, now)
+            if now >= max(delivery.retry_at, due_at(news, delivery.told_at, self._turn)):
+                here.tasks.start(self._send(delivery, news))
+        self._save_and_share()
+
+    # Who knows what
+
+    def _audience(self, subject: Subject) -> list[NodeId]:
+        """Return the nodes that report on ``subject``, in the order of their turns.
+
+        For an application, these are its members (rule 2), or after its removal its last members.
+        """
+        here, id = self._node, subject.deployment
+        if not id:
+            return (
+                sorted({*self._find_watchers(), subject.node}) if subject.kind == Kind.DISK else self._find_watchers()
+            )
+        if (deployment := here.deployments.get(id)) is not None and not deployment.state.is_removed:
+            return self._members.get(id, [])
+        is_removed = deployment is not None or id in here.tombstones
+        return self._members.get(id, [here.node]) if is_removed and subject.kind != Kind.FAILOVER else []
+
+    def _find_watchers(self) -> list[NodeId]:
+        cluster = self._node.cluster
+        if self._watchers[0] != cluster.revision:
+            self._watchers = cluster.revision, list(islice(filter(self._can_send, sorted(cluster.alive)), WATCHERS))
+        return self._watchers[1]
+
+    def _can_send(self, node: NodeId) -> bool:
+        return self._node.cluster.reads(node) >= formats.NOTIFICATIONS
+
+    def _turn(self, subject: Subject) -> int:
+        return sum(node < self._node.node and node in self._node.cluster.alive for node in self._audience(subject))
+
+    def _forget(self) -> None:
+        """Drop the notices that have expired, and everything about the applications that this node has left."""
+        here = self._node
+        for deployment in here.deployments.values():
+            self._read(deployment)
+        for delivery in self.deliveries.values():
+            delivery.told = {
+                subject: notice
+                for subject, notice in delivery.told.items()
+                if here.node in self._audience(subject) and not is_expired(subject, notice, here.clock.wall_s())
+            }
+        known = {*here.deployments, *(subject.deployment for each in self.deliveries.values() for subject in each.told)}
+        self._members = {id: members for id, members in self._members.items() if id in known}
+        self._alerts = {id: found for id, found in self._alerts.items() if id in here.deployments}
+
+    # Finding problems
+
+    def _read(self, deployment: Deployment) -> None:
+        """Find the deployment's members and the alerts in its document, unless nothing has changed."""
+        here, id, state = self._node, deployment.id, deployment.state
+        version = here.cluster.revision, int(here.clock.now // SLOW_S)
+        if (known := self._alerts.get(id)) is not None and known[0] is state and known[1] == version:
+            return
+        is_application = state.spec is not None and not state.is_shared_resource
+        self._alerts[id] = (
+            state,
+            version,
+            list(application_alerts.of_document(here, deployment)) if is_application else [],
+        )
+        if is_application:
+            self._members[id] = list(filter(self._can_send, live_members(state, deployment.view())))
+
+    def _find_alerts(self) -> Iterator[Alert]:
+        here = self._node
+        if here.node in self._find_watchers():
+            yield from host_alerts.of_hosts(here)
+        yield from host_alerts.of_disks(here.node, here.cluster.display_name(here.node), self._disks or ())
+        for id, deployment in here.deployments.items():
+            if here.node in self._members.get(id, ()) and self._is_up_to_date(deployment):
+                yield from self._alerts[id][2]
+                yield from application_alerts.of_copies(here, deployment)
+
+    def _is_up_to_date(self, deployment: Deployment) -> bool:
+        """Whether this node's document can be trusted. A node that cannot save it does not sync it."""
+        here = self._node
+        is_stuck = here.node in here.cluster.faults and here.node in deployment.view().unwritable
+        return deployment.replication.is_synced and not is_stuck
+
+    def _can_judge(self, subject: Subject) -> bool:
+        """Whether this node would have an alert for ``subject`` if the problem still existed."""
+        here, deployment = self._node, self._node.deployments.get(subject.deployment)
+        if subject.kind not in tuple(Kind) or here.clock.now < self._started_at + SLOW_S:
+            return False
+        if deployment is not None:
+            is_undecided = application_alerts.is_undecided(here.node, deployment.state, subject)
+            return self._is_up_to_date(deployment) and not is_undecided
+        if subject.deployment:
+            return True
+        if subject.kind == Kind.DISK and subject.node == here.node:
+            return self._disks is not None
+        is_visible = subject.kind != Kind.DISK and subject.node in here.cluster.alive
+        return is_visible or host_alerts.is_gone(here, subject.node)
+
+    def _measure_disks(self) -> None:
+        def measured(disks: Sequence[DiskSpace] | None) -> None:
+            self._disks, self._is_measuring = disks, False
+
+        if not self._is_measuring:
+            self._is_measuring = True
+            self._node.tasks.io(MeasureDisks()).then(measured, lambda reason: measured(None))
+
+    # Sending
+
+    def _send_heartbeats(self) -> None:
+        for delivery in self.deliveries.values():
+            if delivery.receiver.is_heartbeat and self._node.node in self._find_watchers()[:HEARTBEAT_SENDERS]:
+                self._node.tasks.start(self._attempt(delivery, SendMessage(delivery.receiver.url, None)))
+
+    async def _send(self, delivery: Delivery, news: Sequence[News]) -> None:
+        here = self._node
+        message = message_of(news, delivery.told, here.cluster.display_name(here.node))
+        if not await self._attempt(delivery, SendMessage(delivery.receiver.url, message)):
+            delivery.failures += 1
+            delivery.retry_at = here.clock.now + RETRY.nth(delivery.failures)
+            if delivery.failures < ATTEMPTS_MAX:
+                return
+            here.counters["notifications_dropped"] += 1
+            here.events.tell("notify", f"gave up on a message to the receiver {delivery.receiver.name}")
+        delivery.failures, delivery.told_at = 0, here.clock.now
+        for each in news:
+            self._record(delivery, each.subject, notice_of(each, delivery.told.get(each.subject), here.clock.wall_s()))
+        self._save_and_share()
+
+    async def _attempt(self, delivery: Delivery, request: SendMessage) -> bool:
+        here, before, delivery.is_sending = self._node, delivery.error, True
+        try:
+            await here.tasks.io(request)
+            delivery.error = ""
+        except TaskFailed as error:
+            delivery.error = error.message
+        delivery.is_sending = False
+        here.counters["notifications_failed" if delivery.error else "notifications_sent"] += 1
+        if delivery.error and delivery.error != before:
+            here.events.tell("notify", f"cannot send to the receiver {delivery.receiver.name}: {delivery.error}")
+        return not delivery.error
+
+    # Keeping the notices
+
+    def _save_and_share(self) -> None:
+        """Peers do not wait for the disk, because a node must be able to report that its disk is full."""
+        here = self._node
+        rows = {(id, subject): notice for id, each in self.deliveries.items() for subject, notice in each.told.items()}
+        if rows != self._saved and not self._is_saving:
+            self._saved, self._is_saving = rows, True
+            here.persist([put_notices(_encoded(rows))], self._end_saving)
+        wanted: dict[tuple[NodeId, int], _Rows] = {}
+        for key, notice in rows.items():
+            for node in self._audience(key[1]):
+                if node != here.node and (epoch := here.cluster.alive.get(node)) is not None:
+                    wanted.setdefault((node, epoch), {})[key] = notice
+        before, self._shared = self._shared, {}
+        for peer, own in wanted.items():
+            confirmed = self._shared[peer] = {key: notice for key, notice in before.get(peer, {}).items() if key in own}
+            lacking = dict(islice((row for row in own.items() if confirmed.get(row[0]) != row[1]), SHARED_AT_ONCE))
+            if lacking and peer[0] not in self._sharing:
+                here.tasks.start(self._share(peer, lacking))
+
+    def _end_saving(self, now: float) -> None:
+        self._is_saving = False
+
+    async def _share(self, peer: tuple[NodeId, int], rows: _Rows) -> None:
+        here, (node, _) = self._node, peer
+        self._sharing.add(node)
+        try:
+            reply = await here.tasks.call(node, ops.SHARE_NOTICES, {"notices": _encoded(rows)}, SHARE_TIMEOUT_S)
+        except CommandError:
+            here.counters["notices_unshared"] += 1
+        else:
+            if reply.get("accepted") is True:
+                self._shared.get(peer, {}).update(rows)
+        self._sharing.discard(node)
+
+
+def _encoded(rows: _Rows) -> list[object]:
+    return [encode_notice(id, subject, notice) for (id, subject), notice in rows.items()]

@@ -1,0 +1,39 @@
+"""The interface that notifications need from the local node. ``gary.core.node.Node`` implements it."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from typing import Protocol
+
+from gary.core.clock import Clock
+from gary.core.cluster import Cluster
+from gary.core.deployments.deployment import Deployment
+from gary.core.enrolment import Enrolment
+from gary.core.events import EventLog
+from gary.core.networking import Networking
+from gary.core.replication.manager import ReplicationManager
+from gary.core.tasks import Tasks
+from gary.core.tombstones import Tombstones
+from gary.core.write_queue import After
+from gary.identity import DeploymentId, NodeId
+from gary.storage.base import Write
+
+
+class NotifyingNode(Protocol):
+    node: NodeId
+    counters: Counter[str]
+    clock: Clock
+    events: EventLog
+    tasks: Tasks
+    cluster: Cluster
+    enrolment: Enrolment
+    deployments: dict[DeploymentId, Deployment]
+    tombstones: Tombstones
+    networks: Networking
+    replicator: ReplicationManager
+
+    @property
+    def is_expelled(self) -> bool: ...
+
+    def persist(self, writes: Sequence[Write], after: After = ...) -> None: ...

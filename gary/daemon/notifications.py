@@ -1,0 +1,74 @@
+"""Execute the core's requests for notifications. Each message gets its own short-lived process, ``notifier``."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+from asyncio.subprocess import DEVNULL, PIPE
+from collections.abc import Iterable, Mapping
+from dataclasses import asdict
+from pathlib import Path
+from typing import Any
+
+from gary.child_processes import start_module
+from gary.core.io_requests import IoFailure, NotificationRequest
+from gary.core.notifications.io_requests import SEND_TIMEOUT_S, CheckUrl, DiskSpace, SendMessage
+from gary.runtime.base import CheckedRuntime, ContainerRuntime
+
+PROCESSES_MAX = 16
+"""Enough for a message and a test to every receiver."""
+
+
+class Notifications:
+    def __init__(
+        self, state_dir: Path, runtimes: Mapping[str, ContainerRuntime], timeout_s: float = SEND_TIMEOUT_S
+    ) -> None:
+        self._state_dir = state_dir
+        self._runtimes = runtimes
+        self._timeout_s = timeout_s
+        self._running = 0
+
+    async def answer(self, request: NotificationRequest[Any]) -> object:
+        if isinstance(request, CheckUrl):
+            return await self._run({"action": "check", **asdict(request)})
+        if isinstance(request, SendMessage):
+            error = await self._run({"action": "send", "is_heartbeat": request.message is None, **asdict(request)})
+            return IoFailure(error) if error and isinstance(error, str) else error or None
+        roots = (each.data_root for each in self._runtimes.values() if isinstance(each, CheckedRuntime))
+        try:
+            return await asyncio.to_thread(_measure, [self._state_dir, *map(Path, filter(None, roots))])
+        except OSError as failure:
+            return IoFailure(str(failure))
+
+    async def _run(self, job: Mapping[str, object]) -> str | IoFailure:
+        """Return the notifier's error, or an empty string. Its stderr is dropped, because it may contain the URL."""
+        if self._running >= PROCESSES_MAX:
+            return IoFailure("too many messages are being sent")
+        self._running, child = self._running + 1, None
+        try:
+            async with asyncio.timeout(self._timeout_s):
+                child = await start_module("gary.daemon.notifier", stdin=PIPE, stdout=PIPE, stderr=DEVNULL)
+                output, _ = await child.communicate(json.dumps(job).encode())
+        except TimeoutError:
+            return IoFailure(f"no response within {self._timeout_s:g} s")
+        except (OSError, ImportError) as error:
+            return IoFailure(f"cannot start a process: {error}")
+        finally:
+            self._running -= 1
+            if child is not None and child.returncode is None:
+                child.kill()
+                await child.wait()
+        if child.returncode:
+            hint = "if Gary was just upgraded, restart the agent"
+            return IoFailure(f"the sending process exited with code {child.returncode}; {hint}")
+        return output.decode(errors="replace")
+
+
+def _measure(paths: Iterable[Path]) -> list[DiskSpace]:
+    """An engine's directory may be in another mount namespace, or closed to the agent's user."""
+    systems = ((path, os.statvfs(path)) for path in paths if os.access(path, os.F_OK))
+    return [
+        DiskSpace(str(path), fs.f_bavail * fs.f_frsize, fs.f_blocks * fs.f_frsize, fs.f_favail, fs.f_files)
+        for path, fs in systems
+    ]

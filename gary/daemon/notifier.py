@@ -1,0 +1,147 @@
+"""The process that checks a receiver's URL, or sends one message or heartbeat to it.
+
+It reads its job as JSON from standard input, and prints the error, if any. The libraries put URLs and tokens into
+their errors and logs, so only status codes and the system's own error texts are passed on.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import os
+import re
+import signal
+import smtplib
+import ssl
+import sys
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any
+from urllib.parse import urlsplit
+
+import requests
+
+if TYPE_CHECKING:
+    from apprise import NotifyBase
+
+WEB = ("http", "https")
+SERVICES = (
+    *("ntfy", "ntfys", "slack", "mailto", "mailtos", "json", "jsons", "form", "forms", "discord", "tgram", "pover"),
+    *("gotify", "gotifys", "matrix", "matrixs", "mmost", "mmosts", "rocket", "rockets", "zulip", "gchat"),
+    *("workflow", "workflows", "signal", "signals", "pagerduty"),
+)
+"""The schemes of Apprise that are allowed. Some others run programs, or write to the host's desktop or log."""
+_FORBIDDEN = re.compile(r"template|pgp.*|wkd|optional")
+"""The options of those services that read or write local files, or that hide a failure."""
+REQUEST_TIMEOUT_S = 15.0
+LIFETIME_S = 60
+"""The agent kills this process much earlier, unless the agent has died."""
+
+
+class InvalidUrl(Exception):
+    """The message contains no part of the URL."""
+
+
+class _Cause(logging.Handler):
+    """Apprise only logs why it has failed. This keeps the first cause that is safe to show."""
+
+    text = ""
+
+    def emit(self, record: logging.LogRecord) -> None:
+        if (error := sys.exception()) is not None:
+            self.text = self.text or _describe(error)
+        elif status := re.search(r"\berror=([1-5][0-9][0-9])\b", record.getMessage()):
+            self.text = self.text or f"HTTP status {status[1]}"
+
+
+def run(job: Mapping[str, Any]) -> str:
+    """Do the job, and return the error or an empty string."""
+    url, message = job["url"], job.get("message")
+    try:
+        service = _service_for(url, is_heartbeat=job["is_heartbeat"])
+    except InvalidUrl as error:
+        return str(error)
+    if job["action"] == "check":
+        return ""
+    return _send_to_web(url, message) if service is None else _send_to_service(service, job["message"])
+
+
+def _service_for(url: str, *, is_heartbeat: bool) -> NotifyBase | None:
+    """Return Apprise's service for ``url``, or None for a plain web address. Raises ``InvalidUrl``."""
+    scheme, separator, _ = url.lower().partition("://")
+    if not separator or scheme not in (WEB if is_heartbeat else (*WEB, *SERVICES)):
+        raise InvalidUrl(f"expected a scheme from {', '.join(WEB if is_heartbeat else (*WEB, *sorted(SERVICES)))}")
+    try:
+        service = None if is_heartbeat else _parse(url)
+        if service is None and scheme in WEB:
+            requests.Request("GET", url).prepare()
+            _ = urlsplit(url).port
+            return None
+    except (ValueError, TypeError, requests.RequestException) as error:
+        raise InvalidUrl(f"it is not a valid {scheme} URL") from error
+    if service is None:
+        raise InvalidUrl(f"it is not a valid {scheme} URL")
+    return service
+
+
+def _parse(url: str) -> NotifyBase | None:
+    """Apprise also knows the web addresses that services such as Slack give to their users."""
+    from apprise import Apprise, plugins
+
+    parts = plugins.url_to_dict(url)  # type: ignore[no-untyped-call]
+    if parts is None or parts["schema"] not in SERVICES:
+        return None
+    if any(map(_FORBIDDEN.fullmatch, parts.get("qsd", ()))):
+        raise InvalidUrl("the options template, pgp, pgppub, pgpprv, wkd and optional are not allowed")
+    return Apprise.instantiate(parts)
+
+
+def _send_to_service(service: NotifyBase, message: Mapping[str, Any]) -> str:
+    from apprise import Apprise
+
+    cause = _Cause(logging.WARNING)
+    logging.getLogger("apprise").addHandler(cause)
+    is_sent = Apprise(service).notify(message["body"], message["title"], _type_of(message), body_format="text")
+    return "" if is_sent else cause.text or "the service did not accept the message"
+
+
+def _send_to_web(url: str, message: Mapping[str, Any] | None) -> str:
+    """Post a message in the form of Apprise's ``json://``, or get the URL for a heartbeat."""
+    body = message and {"title": message["title"], "message": message["body"], "type": _type_of(message)}
+    try:
+        with requests.request(
+            "POST" if body else "GET", url, json=body, timeout=REQUEST_TIMEOUT_S, allow_redirects=False, stream=True
+        ) as response:
+            return "" if 200 <= response.status_code < 300 else f"HTTP status {response.status_code}"
+    except (requests.RequestException, ValueError) as error:
+        return _describe(error)
+
+
+def _type_of(message: Mapping[str, Any]) -> str:
+    return "failure" if message["is_alarm"] else "success"
+
+
+def _describe(error: BaseException) -> str:
+    """Describe the innermost cause of ``error`` that the system or a mail server has reported."""
+    if (inner := error.__cause__ or error.__context__) is not None:
+        return _describe(inner)
+    match error:
+        case smtplib.SMTPResponseException():
+            return f"SMTP status {error.smtp_code}"
+        case smtplib.SMTPRecipientsRefused():
+            return "the mail server refused the recipient"
+        case ssl.SSLCertVerificationError():
+            return "the server's TLS certificate is not trusted"
+        case ssl.SSLError():
+            return "the TLS handshake failed"
+        case TimeoutError():
+            return "the connection timed out"
+        case OSError(errno=int(), strerror=str(text)):
+            return text.lower()
+    return f"the request failed with {type(error).__name__}"
+
+
+if __name__ == "__main__":
+    signal.alarm(LIFETIME_S)
+    if trusted := ssl.get_default_verify_paths().cafile:  # Unlike the bundled list, it has the host's private CAs.
+        os.environ.setdefault("REQUESTS_CA_BUNDLE", trusted)
+    sys.stdout.write(run(json.load(sys.stdin)))

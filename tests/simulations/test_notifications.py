@@ -1,0 +1,421 @@
+"""Which messages complete agents send when things go wrong, and that they send none when things are planned."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from dataclasses import replace
+
+import pytest
+
+from gary.core.notifications import manager
+from gary.errors import CommandError
+from gary.host_faults import HostFault
+from gary.runtime.memory import Behaviour
+from gary.spec import BackupMethod, FailureAction, Healthcheck, Partition, Update
+from gary.storage.base import Table
+from simulations.cluster import Cluster
+from simulations.host import Host
+from simulations.receivers import Received
+from tests.simulations import test_backups, test_schedules
+from tests.simulations.replicated import Replicated, database
+from tests.simulations.support import Safely, app, cluster_of, first_of, growth, per_host, replace_with_release, settled
+
+pytestmark = pytest.mark.long
+
+URL, OTHER_URL = "ntfys://push.test/canary-topic", "https://hooks.test/canary-token"
+QUIET_S = 90.0
+"""Longer than any delay of a message about an unplanned problem."""
+
+
+class Phone:
+    """Adds a receiver to the cluster, and reads what arrives there."""
+
+    def __init__(self, cluster: Cluster, url: str = URL) -> None:
+        self.cluster, self._url, self._read = cluster, url, 0
+        self.name = cluster.answer(cluster.hosts[0], "add_receiver", {"url": url})["name"]
+
+    def unread(self) -> list[Received]:
+        return [each for each in self.cluster.receivers.received if each.url == self._url][self._read :]
+
+    def during(self, seconds: float) -> list[str]:
+        """Run the cluster, and return the titles of the new messages."""
+        self.cluster.run(seconds)
+        found = self.unread()
+        self._read += len(found)
+        return [each.message.title for each in found]
+
+    def next(self, within_s: float) -> str:
+        """Wait for the next message, and return its title and body."""
+        assert self.cluster.run_until(self.unread, within_s, 0.5), "no message has arrived"
+        message = self.unread()[0].message
+        self._read += 1
+        return f"{message.title}\n{message.body}"
+
+    def until(self, text: str, within_s: float) -> str:
+        until = self.cluster.clock.now + within_s
+        while text not in (found := self.next(until - self.cluster.clock.now)):
+            pass
+        return found
+
+
+@pytest.fixture
+def cluster() -> Iterator[Cluster]:
+    cluster, safely = cluster_of(3, 1), Safely(b"shop")
+    cluster.watch(safely)
+    yield cluster
+    assert safely.violations == []
+
+
+def by_turn(cluster: Cluster) -> list[Host]:
+    return sorted(cluster.live(), key=lambda host: host.node)
+
+
+def place_of(cluster: Cluster, slot: str) -> Host:
+    return next(host for host in cluster.hosts if host.name in cluster.running()[slot])
+
+
+def stored(host: Host) -> bytes:
+    return host.storage.load().records[Table.NODE].get("notices", b"")
+
+
+# Hosts
+
+
+@pytest.mark.parametrize("victim", first_of(0, 2))
+def test_a_lost_host_makes_one_message_within_30_s_and_one_when_it_is_back(cluster: Cluster, victim: int) -> None:
+    phone, host = Phone(settled(cluster, app(3))), by_turn(cluster)[victim]
+    cluster.kill(host)
+    assert re.fullmatch(f"{host.name} is down\n.*\nRun: gary nodes\n\nSent by Gary on n.", phone.next(25.0))
+    assert phone.during(QUIET_S) == []
+    cluster.start(host)
+    assert phone.during(QUIET_S) == [f"Resolved: {host.name} is down"]
+
+
+def test_the_end_is_told_although_the_sender_has_died(cluster: Cluster) -> None:
+    phone, (sender, _, host) = Phone(cluster), by_turn(cluster)
+    cluster.kill(host)
+    assert phone.next(25.0).endswith(sender.name)
+    cluster.run(2.0)
+    cluster.kill(sender)
+    cluster.start(host)
+    assert phone.during(QUIET_S) == [f"{sender.name} is down", f"Resolved: {host.name} is down"]
+
+
+def test_the_only_node_remembers_what_it_has_told_when_it_restarts() -> None:
+    cluster = cluster_of(1, 1)
+    phone, (host,) = Phone(cluster), cluster.hosts
+    host.free_disk_share = 0.02
+    assert "a disk of n0 is nearly full\n/ has 1.0 of 50.0 GiB free" in phone.next(70.0)
+    cluster.run(2.0)
+    cluster.restart(host)
+    assert phone.during(2 * QUIET_S) == []
+    host.free_disk_share = 0.5
+    cluster.restart(host)
+    assert phone.during(2 * QUIET_S) == ["Resolved: a disk of n0 is nearly full"]
+
+
+def test_the_last_survivor_reports_all_others_in_one_message(cluster: Cluster) -> None:
+    phone, (*lost, _) = Phone(cluster), by_turn(cluster)
+    cluster.run(2.0)
+    for host in lost:
+        cluster.kill(host)
+    assert phone.during(QUIET_S) == [f"{min(host.name for host in lost)} is down (and 1 more)"]
+
+
+def test_a_large_cluster_sends_each_message_once() -> None:
+    cluster = cluster_of(manager.WATCHERS + 3, 1)
+    phone, (first, *_, last) = Phone(cluster), by_turn(cluster)
+    last.free_disk_share = 0.01
+    cluster.kill(first)
+    assert sorted(phone.during(QUIET_S)) == [f"a disk of {last.name} is nearly full", f"{first.name} is down"]
+    cluster.answer(last, "expel", {"node": first.name})
+    assert phone.during(QUIET_S) == [f"Resolved: {first.name} is down"]
+
+
+def test_a_broken_host_is_reported_and_does_not_count_as_repaired_when_it_dies(cluster: Cluster) -> None:
+    phone, host, fault = Phone(cluster), cluster.hosts[1], HostFault.DATA_UNWRITABLE
+    cluster.act(host, lambda agent, now: agent.host_checked(fault, "I/O error", "test", now))
+    message = phone.next(45.0)
+    assert message.startswith(f"n1 is broken: {fault.cause}\nOn that host, {fault.fix}.\nRun on n1: gary doctor")
+    cluster.kill(host)
+    assert phone.during(QUIET_S) == ["n1 is down"]
+    cluster.start(host)
+    assert phone.during(QUIET_S) == ["Resolved: n1 is down (and 1 more)"]
+
+
+def test_a_flapping_host_makes_few_messages_and_the_last_one_is_true() -> None:
+    cluster = cluster_of(2, 1)
+    phone, host, titles = Phone(cluster), cluster.hosts[1], []
+    for _ in range(8):
+        cluster.kill(host)
+        titles += phone.during(40.0)
+        cluster.start(host)
+        titles += phone.during(60.0)
+    assert titles + phone.during(QUIET_S) == ["n1 is down", "Resolved: n1 is down"] * 2
+
+
+def test_planned_work_raises_no_alarm(cluster: Cluster) -> None:
+    phone, (first, second, third) = Phone(cluster), cluster.hosts
+    for host in cluster.hosts:
+        host.engine.behave("slow", Behaviour(healthy_after_s=25.0))
+    settled(cluster, app(3))
+    cluster.deploy(first, app(3, image="slow", healthcheck=Healthcheck(("CMD", "true"))))
+    cluster.run(QUIET_S)
+    for host in cluster.hosts:
+        cluster.stop(host)
+        cluster.run(30.0)
+        cluster.start(host)
+        cluster.run(5.0)
+    cluster.command(second, "drain", {}, wait_s=120.0)
+    cluster.kill(second)
+    cluster.shut_down(third)
+    cluster.run(2 * QUIET_S)
+    assert third.agent is None
+    cluster.start(third)
+    cluster.answer(first, "stop", {"app": "shop"})
+    assert phone.during(QUIET_S) == []
+
+
+def test_a_host_that_stays_off_after_a_shutdown_is_reported_after_ten_minutes() -> None:
+    cluster = cluster_of(2, 1)
+    phone = Phone(cluster)
+    cluster.shut_down(cluster.hosts[1])
+    assert (phone.during(590.0), phone.during(60.0)) == ([], ["n1 is down"])
+
+
+# Applications
+
+
+@pytest.mark.parametrize(("seed", "victim"), first_of((1, 0), (2, 1), (3, 3)))
+def test_the_death_of_one_of_four_hosts_with_100_applications_makes_at_most_five_messages(
+    seed: int, victim: int
+) -> None:
+    """The messages about ended problems count too, until the host returns. Its return makes at most three more."""
+    cluster = cluster_of(4, seed, has_private_networks=True)
+    kinds = [app(1)] * 6 + [app(2), database(Partition.HOLD, None), database(Partition.HOLD, None), database()]
+    for number in range(100):
+        assert cluster.deploy(cluster.hosts[number % 4], replace(kinds[number % 10], name=f"a{number}")).error is None
+        cluster.run(0.2)
+    phone, host = Phone(cluster), by_turn(cluster)[victim]
+    assert phone.during(30.0) == []
+    cluster.kill(host)
+    cluster.run(150.0)
+    text = "\n".join(f"{each.message.title}\n{each.message.body}" for each in phone.unread())
+    assert len(phone.during(0.0)) <= 5
+    assert all(part in text for part in (f"{host.name} is down", "failed over", "is degraded"))
+    cluster.start(host)
+    titles = phone.during(QUIET_S)
+    assert 1 <= len(titles) <= 3
+    assert all(title.startswith("Resolved: ") for title in titles)
+
+
+def test_only_members_tell_about_an_application_and_forget_it_after_its_removal(cluster: Cluster) -> None:
+    phone, (outsider, *members) = Phone(cluster), by_turn(cluster)
+    cluster.answer(outsider, "drain", {})
+    for host in members:
+        host.engine.behave("img", Behaviour(ends_after_s=3.0, exit_code=1))
+    cluster.deploy(members[0], app(1, resilience=2))
+    message = phone.next(QUIET_S)
+    assert re.match("shop is degraded\nOn n., web is failing: .*\nRun: gary status shop\n", message)
+    assert message.endswith(members[0].name)
+    assert phone.during(QUIET_S) == []
+    assert [b"shop" in stored(host) for host in (outsider, *members)] == [False, True, True]
+    cluster.answer(members[0], "remove", {"app": "shop"})
+    assert phone.during(QUIET_S) == ["Resolved: shop is degraded"]
+    assert not any(word in stored(host) for host in members for word in (b"shop", b"web"))
+
+
+def test_a_replica_that_no_host_can_run_is_reported(cluster: Cluster) -> None:
+    phone = Phone(cluster)
+    cluster.deploy(cluster.hosts[0], app(4, per_node_max=1))
+    assert re.match("shop is degraded\nNo host can run web/.", phone.next(QUIET_S))
+
+
+def test_a_failover_is_reported_once_with_the_lost_seconds_and_a_move_is_not() -> None:
+    it = Replicated(4)
+    cluster, first = it.cluster, it.deploy(database())
+    phone = Phone(cluster)
+    cluster.run(30.0)
+    cluster.answer(first, "move", {"app": "shop", "slot": "web/1"})
+    home = it.until_served(but=first)
+    assert phone.during(QUIET_S) == []
+    cluster.kill(home)
+    killed_at, successor = cluster.clock.now, it.until_served(but=home)
+    down_s = cluster.clock.now - killed_at
+    found = re.match(r"shop/web/1 failed over and lost up to (\d+) s of writes\n(.*) at ", phone.until("over", 60.0))
+    assert found[2] == f"{successor.name} took over from {home.name}"
+    assert down_s - 3 <= int(found[1]) <= down_s + 12
+    cluster.restart(successor)
+    assert phone.during(2 * QUIET_S) == []
+    assert it.safely.violations == []
+
+
+def test_the_next_home_ends_the_message_about_a_late_copy() -> None:
+    it = Replicated(3)
+    cluster, home = it.cluster, it.deploy(database())
+    phone = Phone(cluster)
+    cluster.run(20.0)
+    home.fails_transfers = True
+    assert "Run: gary status shop" in phone.until("a copy of shop/web/1 is late", 2 * QUIET_S)
+    assert phone.during(QUIET_S) == []
+    cluster.kill(home)
+    cluster.run(20.0)
+    cluster.answer(cluster.live()[0], "promote", {"app": "shop", "slot": "web/1"})
+    assert "Resolved" in phone.until("a copy of shop/web/1 is late", 2 * QUIET_S)
+
+
+def test_damaged_data_is_reported() -> None:
+    it = Replicated(3)
+    cluster, home = it.cluster, it.deploy(database(Partition.HOLD))
+    phone, stores = Phone(cluster), cluster.transfer_service.stores
+    cluster.run(20.0)
+    stores.damage(home)
+    stores.blocks[next(iter(home.data.stores.values()))].read_errors += 1
+    assert phone.next(QUIET_S).startswith(f"the data of shop/web/1 on {home.name} is damaged\n")
+
+
+def test_an_update_that_was_rolled_back_is_reported_until_the_next_deploy(cluster: Cluster) -> None:
+    settings = {"update": Update(failure_action=FailureAction.ROLLBACK), "healthcheck": Healthcheck(("CMD", "true"))}
+    phone = Phone(settled(cluster, app(2, **settings)))
+    for host in cluster.hosts:
+        host.engine.behave("bad", Behaviour(healthy_after_s=-1.0, ends_after_s=3.0))
+    cluster.deploy(cluster.hosts[0], app(2, image="bad", **settings))
+    expected = "the update of shop/web failed\nGary rolled it back.*\nRun: gary logs shop/web --previous\n"
+    assert re.match(expected, phone.next(QUIET_S))
+    cluster.deploy(cluster.hosts[0], app(2, image="good", **settings))
+    assert phone.during(QUIET_S) == ["Resolved: the update of shop/web failed"]
+
+
+def test_a_failed_backup_is_reported_until_one_succeeds() -> None:
+    it = test_backups.Site(test_backups.shop(replace(test_backups.DUMPING, backup=BackupMethod(("false",), ("load",)))))
+    phone = Phone(it.cluster)
+    with pytest.raises(CommandError):
+        it.backup()
+    assert re.match("the backup of shop failed\n.*cannot dump db/1.*\n.*: gary backup shop\n", phone.next(30.0))
+    settled(it.cluster, test_backups.shop(test_backups.DUMPING))
+    it.backup()
+    assert phone.during(2 * QUIET_S) == ["Resolved: the backup of shop failed"]
+
+
+def test_a_job_that_keeps_failing_is_reported_once_until_a_run_succeeds(cluster: Cluster) -> None:
+    phone = Phone(cluster)
+    for exit_code, title in ((3, "the job shop/job failed"), (0, "Resolved: the job shop/job failed")):
+        for host in cluster.hosts:
+            host.engine.behave("job", Behaviour(ends_after_s=2.0, exit_code=exit_code))
+        cluster.deploy(cluster.hosts[0], test_schedules.shop(test_schedules.MINUTELY))
+        assert phone.during(2 * QUIET_S) == [title]
+
+
+def test_replicas_that_a_reboot_has_piled_up_are_reported_until_a_rebalance() -> None:
+    cluster = settled(cluster_of(2, 1), app(2))
+    phone, (host, rebooted) = Phone(cluster), cluster.hosts
+    cluster.shut_down(rebooted)
+    assert (phone.during(400.0), per_host(cluster)) == ([], {"n0": 2})
+    cluster.start(rebooted)
+    assert re.match("all 2 replicas of shop/web run on n0\n.*\nRun: gary rebalance shop\n", phone.next(330.0))
+    cluster.answer(host, "rebalance", {"app": "shop"})
+    assert phone.during(QUIET_S) == ["Resolved: all 2 replicas of shop/web run on n0"]
+
+
+# Receivers
+
+
+def test_a_dead_receiver_delays_no_other_and_gets_the_news_when_it_is_back(cluster: Cluster) -> None:
+    dead, phone, sender = Phone(cluster, OTHER_URL), Phone(cluster), by_turn(cluster)[0]
+    cluster.receivers.unreachable.add(OTHER_URL)
+    lost = by_turn(cluster)[2]
+    cluster.kill(lost)
+    assert (phone.during(20.0), dead.during(QUIET_S)) == ([f"{lost.name} is down"], [])
+    assert 2 <= sender.agent.counters["notifications_failed"] <= 4
+    assert [row["error"] for row in cluster.answer(sender, "receivers")["receivers"]] == ["no response", None]
+    cluster.receivers.unreachable.clear()
+    assert (dead.during(QUIET_S), phone.during(0.0)) == ([f"{lost.name} is down"], [])
+
+
+def test_a_node_gives_up_on_a_receiver_at_last(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(manager, "ATTEMPTS_MAX", 3)
+    cluster = cluster_of(1, 1)
+    phone, (host,) = Phone(cluster), cluster.hosts
+    cluster.receivers.unreachable.add(URL)
+    host.free_disk_share = 0.0
+    phone.during(400.0)
+    assert (host.agent.counters["notifications_failed"], host.agent.counters["notifications_dropped"]) == (3, 1)
+
+
+def test_the_next_node_sends_if_the_first_cannot_reach_the_receiver(cluster: Cluster) -> None:
+    phone, (first, second, lost) = Phone(cluster), by_turn(cluster)
+    cluster.receivers.unreachable.add(first.name)
+    cluster.kill(lost)
+    assert phone.next(30.0).endswith(second.name)
+    cluster.receivers.unreachable.clear()
+    assert phone.during(QUIET_S) == []
+
+
+def test_nodes_that_were_away_or_join_later_follow_the_list_of_receivers(cluster: Cluster) -> None:
+    removed, (first, second, away) = Phone(cluster, OTHER_URL), cluster.hosts
+    cluster.run(2.0)
+    cluster.kill(away)
+    phone = Phone(cluster)
+    cluster.answer(second, "remove_receiver", {"name": removed.name})
+    cluster.start(away)
+    cluster.start(new := cluster.add())
+    assert cluster.join(new, first).error is None
+    cluster.answer(first, "rotate", {"urgent": True})
+    cluster.run(10.0)
+    for host in (away, new):
+        cluster.restart(host)
+        assert [row["name"] for row in cluster.answer(host, "receivers")["receivers"]] == [phone.name]
+    cluster.run(5.0)
+    cluster.kill(first)
+    cluster.kill(second)
+    assert (phone.during(40.0), removed.during(0.0)) == (["n0 is down (and 1 more)"], [])
+
+
+def test_heartbeats_continue_while_one_host_is_left(cluster: Cluster) -> None:
+    cluster.answer(cluster.hosts[0], "add_receiver", {"url": OTHER_URL, "heartbeat": True})
+    *others, last = by_turn(cluster)
+    cluster.run(10.0)
+    for host in others:
+        cluster.kill(host)
+    cluster.run(2 * manager.SLOW_S)
+    senders = [each.sender for each in cluster.receivers.received]
+    assert sorted(senders[:2]) + senders[2:] == [*sorted(host.name for host in others), last.name, last.name]
+    assert {each.message for each in cluster.receivers.received} == {None}
+
+
+def test_a_receiver_costs_no_traffic_or_writes_and_without_one_nothing_is_left(cluster: Cluster) -> None:
+    assert [host.agent.here.notifications for host in cluster.hosts] == [None] * 3
+    phone, (host, _, lost) = Phone(settled(cluster, app(2))), cluster.hosts
+    lost.free_disk_share = 0.0
+    assert len(phone.during(QUIET_S)) == 1
+    assert growth(cluster, 60.0) == []
+    assert stored(host)
+    cluster.answer(host, "remove_receiver", {"name": phone.name})
+    cluster.run(10.0)
+    assert [(stored(each), each.agent.here.notifications._timer) for each in cluster.hosts] == [(b"", 0)] * 3
+
+
+def test_an_expelled_node_sends_nothing(cluster: Cluster) -> None:
+    phone = Phone(cluster)
+    cluster.answer(cluster.hosts[0], "expel", {"node": "n1"})
+    assert phone.during(QUIET_S) == []
+
+
+def test_a_node_of_0_14_keeps_the_receivers_for_later_and_takes_no_turn() -> None:
+    cluster = cluster_of(3, 1, upgraded_from="0.14.0")
+    old, new, lost = by_turn(cluster)
+    replace_with_release(cluster, old, "0.14.0")
+    cluster.run(10.0)
+    settled(cluster, app(3), new)
+    answer = cluster.answer(new, "add_receiver", {"url": URL})
+    assert answer["warnings"] == [f"no notifications come from {old.name} until Gary is upgraded there"]
+    cluster.run(5.0)
+    cluster.kill(lost)
+    cluster.run(20.0)
+    assert [each.sender for each in cluster.receivers.received] == [new.name]
+    assert (sum(per_host(cluster).values()), old.agent.counters["requests_refused"]) == (3, 0)
+    cluster.kill(new)
+    old.release = ""
+    cluster.restart(old)
+    assert len(cluster.answer(old, "receivers")["receivers"]) == 1
