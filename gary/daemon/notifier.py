@@ -30,6 +30,8 @@ SERVICES = (
     *("workflow", "workflows", "signal", "signals", "pagerduty"),
 )
 """The schemes of Apprise that are allowed. Some others run programs, or write to the host's desktop or log."""
+_SERVICE_HOSTS = ("hooks.slack.com", "discord.com", "discordapp.com", "ntfy.sh", "chat.googleapis.com")
+"""Apprise understands the web addresses that these services give to their users."""
 _FORBIDDEN = re.compile(r"template|pgp.*|wkd|optional")
 """The options of those services that read or write local files, or that hide a failure."""
 REQUEST_TIMEOUT_S = 15.0
@@ -42,7 +44,7 @@ class InvalidUrl(Exception):
 
 
 class _Cause(logging.Handler):
-    """Apprise only logs why it has failed. This keeps the first cause that is safe to show."""
+    """Apprise only logs why it has failed. This keeps the part of the cause that is safe to show."""
 
     text = ""
 
@@ -50,7 +52,7 @@ class _Cause(logging.Handler):
         if (error := sys.exception()) is not None:
             self.text = self.text or _describe(error)
         elif status := re.search(r"\berror=([1-5][0-9][0-9])\b", record.getMessage()):
-            self.text = self.text or f"HTTP status {status[1]}"
+            self.text = f"HTTP status {status[1]}"
 
 
 def run(job: Mapping[str, Any]) -> str:
@@ -71,11 +73,10 @@ def _service_for(url: str, *, is_heartbeat: bool) -> NotifyBase | None:
     if not separator or scheme not in (WEB if is_heartbeat else (*WEB, *SERVICES)):
         raise InvalidUrl(f"expected a scheme from {', '.join(WEB if is_heartbeat else (*WEB, *sorted(SERVICES)))}")
     try:
-        service = None if is_heartbeat else _parse(url)
-        if service is None and scheme in WEB:
+        if scheme in WEB and (is_heartbeat or urlsplit(url).hostname not in _SERVICE_HOSTS):
             requests.Request("GET", url).prepare()
-            _ = urlsplit(url).port
             return None
+        service = _parse(url)
     except (ValueError, TypeError, requests.RequestException) as error:
         raise InvalidUrl(f"it is not a valid {scheme} URL") from error
     if service is None:
@@ -84,22 +85,22 @@ def _service_for(url: str, *, is_heartbeat: bool) -> NotifyBase | None:
 
 
 def _parse(url: str) -> NotifyBase | None:
-    """Apprise also knows the web addresses that services such as Slack give to their users."""
-    from apprise import Apprise, plugins
+    from apprise import Apprise, AppriseAsset, plugins
 
     parts = plugins.url_to_dict(url)  # type: ignore[no-untyped-call]
     if parts is None or parts["schema"] not in SERVICES:
         return None
     if any(map(_FORBIDDEN.fullmatch, parts.get("qsd", ()))):
         raise InvalidUrl("the options template, pgp, pgppub, pgpprv, wkd and optional are not allowed")
-    return Apprise.instantiate(parts)
+    return Apprise.instantiate(parts, AppriseAsset(app_id="Gary", app_desc="Gary", app_url="", image_url_mask=""))
 
 
 def _send_to_service(service: NotifyBase, message: Mapping[str, Any]) -> str:
     from apprise import Apprise
 
-    cause = _Cause(logging.WARNING)
-    logging.getLogger("apprise").addHandler(cause)
+    cause, log = _Cause(), logging.getLogger("apprise")
+    log.setLevel(logging.DEBUG)
+    log.addHandler(cause)
     is_sent = Apprise(service).notify(message["body"], message["title"], _type_of(message), body_format="text")
     return "" if is_sent else cause.text or "the service did not accept the message"
 

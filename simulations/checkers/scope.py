@@ -82,6 +82,8 @@ class Scope(Checker):
                     for word in self._canaries.found_in(repr(write).encode()):
                         if word in FORMS or (host.agent is not None and not self._may_see(host, host.node, word)):
                             self.found(cluster, f"{host.name} stored {word!r} with the state of a replicated group")
+                case PutRecord(Table.NODE, "notices"):
+                    self._check_output(cluster, host, "the record of sent notifications", repr(write))
                 case PutRecord(Table.DEPLOYMENT, id) if host.agent is not None and id in host.agent.deployments:
                     self._check_stored(cluster, host, id)  # A deploy that waits for other members' upgrades.
                 case _:

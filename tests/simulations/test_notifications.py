@@ -120,7 +120,7 @@ def test_the_last_survivor_reports_all_others_in_one_message(cluster: Cluster) -
     cluster.run(2.0)
     for host in lost:
         cluster.kill(host)
-    assert phone.during(QUIET_S) == [f"{min(host.name for host in lost)} is down (and 1 more)"]
+    assert phone.during(QUIET_S) == [f"{min(host.name for host in lost)} is down (and 1 other problem)"]
 
 
 def test_a_large_cluster_sends_each_message_once() -> None:
@@ -141,7 +141,7 @@ def test_a_broken_host_is_reported_and_does_not_count_as_repaired_when_it_dies(c
     cluster.kill(host)
     assert phone.during(QUIET_S) == ["n1 is down"]
     cluster.start(host)
-    assert phone.during(QUIET_S) == ["Resolved: n1 is down (and 1 more)"]
+    assert phone.during(QUIET_S) == ["Resolved: n1 is down (and 1 other problem)"]
 
 
 def test_a_flapping_host_makes_few_messages_and_the_last_one_is_true() -> None:
@@ -187,27 +187,30 @@ def test_a_host_that_stays_off_after_a_shutdown_is_reported_after_ten_minutes() 
 # Applications
 
 
-@pytest.mark.parametrize(("seed", "victim"), first_of((1, 0), (2, 1), (3, 3)))
+@pytest.mark.parametrize(("victim", "replicated"), first_of((0, False), (0, True), (1, True), (3, True)))
 def test_the_death_of_one_of_four_hosts_with_100_applications_makes_at_most_five_messages(
-    seed: int, victim: int
+    victim: int, replicated: bool
 ) -> None:
-    """The messages about ended problems count too, until the host returns. Its return makes at most three more."""
-    cluster = cluster_of(4, seed, has_private_networks=True)
-    kinds = [app(1)] * 6 + [app(2), database(Partition.HOLD, None), database(Partition.HOLD, None), database()]
+    """Every message counts, also those about problems that end: until the host is back and all is well again."""
+    cluster = cluster_of(4, 1 + victim, has_private_networks=replicated)
+    held = database(Partition.HOLD, None)
+    kinds = [*[app(1)] * 5, app(2), held, held, database() if replicated else held]
     for number in range(100):
-        assert cluster.deploy(cluster.hosts[number % 4], replace(kinds[number % 10], name=f"a{number}")).error is None
-        cluster.run(0.2)
+        assert cluster.deploy(cluster.hosts[number // 25], replace(kinds[number % 9], name=f"a{number}")).error is None
+        cluster.run(0.1)
     phone, host = Phone(cluster), by_turn(cluster)[victim]
-    assert phone.during(30.0) == []
+    assert phone.during(15.0) == []
     cluster.kill(host)
-    cluster.run(150.0)
-    text = "\n".join(f"{each.message.title}\n{each.message.body}" for each in phone.unread())
-    assert len(phone.during(0.0)) <= 5
-    assert all(part in text for part in (f"{host.name} is down", "failed over", "is degraded"))
+    cluster.run(QUIET_S + 60.0 * replicated)
     cluster.start(host)
-    titles = phone.during(QUIET_S)
-    assert 1 <= len(titles) <= 3
-    assert all(title.startswith("Resolved: ") for title in titles)
+    cluster.run(QUIET_S)
+    text = "\n".join(f"{each.message.title}\n{each.message.body}" for each in phone.unread())
+    titles = phone.during(0.0)
+    assert len(titles) <= 5, titles
+    assert all(part in text for part in (f"{host.name} is down", "is degraded", *["failed over"] * replicated))
+    assert titles[-1].startswith("Resolved: ")
+    (delivery,) = host.agent.here.notifications.deliveries.values()
+    assert {subject.kind for subject, notice in delivery.told.items() if notice.title} <= {"failover"}
 
 
 def test_only_members_tell_about_an_application_and_forget_it_after_its_removal(cluster: Cluster) -> None:
@@ -228,7 +231,7 @@ def test_only_members_tell_about_an_application_and_forget_it_after_its_removal(
 
 def test_a_replica_that_no_host_can_run_is_reported(cluster: Cluster) -> None:
     phone = Phone(cluster)
-    cluster.deploy(cluster.hosts[0], app(4, per_node_max=1))
+    cluster.deploy(cluster.hosts[0], app(4, replicas_per_node_max=1))
     assert re.match("shop is degraded\nNo host can run web/.", phone.next(QUIET_S))
 
 
@@ -243,7 +246,7 @@ def test_a_failover_is_reported_once_with_the_lost_seconds_and_a_move_is_not() -
     cluster.kill(home)
     killed_at, successor = cluster.clock.now, it.until_served(but=home)
     down_s = cluster.clock.now - killed_at
-    found = re.match(r"shop/web/1 failed over and lost up to (\d+) s of writes\n(.*) at ", phone.until("over", 60.0))
+    found = re.search(r"shop/web/1 failed over and lost up to (\d+) s of writes\n(.*) at ", phone.until("failed", 60.0))
     assert found[2] == f"{successor.name} took over from {home.name}"
     assert down_s - 3 <= int(found[1]) <= down_s + 12
     cluster.restart(successor)
@@ -288,7 +291,8 @@ def test_an_update_that_was_rolled_back_is_reported_until_the_next_deploy(cluste
 
 
 def test_a_failed_backup_is_reported_until_one_succeeds() -> None:
-    it = test_backups.Site(test_backups.shop(replace(test_backups.DUMPING, backup=BackupMethod(("false",), ("load",)))))
+    failing = replace(test_backups.DUMPING, backup=BackupMethod(dump=("false",), load=("load",)))
+    it = test_backups.Site(test_backups.shop(failing))
     phone = Phone(it.cluster)
     with pytest.raises(CommandError):
         it.backup()
@@ -328,7 +332,7 @@ def test_a_dead_receiver_delays_no_other_and_gets_the_news_when_it_is_back(clust
     cluster.kill(lost)
     assert (phone.during(20.0), dead.during(QUIET_S)) == ([f"{lost.name} is down"], [])
     assert 2 <= sender.agent.counters["notifications_failed"] <= 4
-    assert [row["error"] for row in cluster.answer(sender, "receivers")["receivers"]] == ["no response", None]
+    assert [row["failure"] for row in cluster.answer(sender, "receivers")["receivers"]] == ["no response", None]
     cluster.receivers.unreachable.clear()
     assert (dead.during(QUIET_S), phone.during(0.0)) == ([f"{lost.name} is down"], [])
 
@@ -369,7 +373,7 @@ def test_nodes_that_were_away_or_join_later_follow_the_list_of_receivers(cluster
     cluster.run(5.0)
     cluster.kill(first)
     cluster.kill(second)
-    assert (phone.during(40.0), removed.during(0.0)) == (["n0 is down (and 1 more)"], [])
+    assert (phone.during(40.0), removed.during(0.0)) == (["n0 is down (and 1 other problem)"], [])
 
 
 def test_heartbeats_continue_while_one_host_is_left(cluster: Cluster) -> None:

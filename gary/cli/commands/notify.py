@@ -96,7 +96,9 @@ def list_receivers(context: typer.Context, as_json: AsJson = False) -> None:
     table = TextTable("NAME", "URL", "GETS", "ADDED", "LAST ERROR", prose=("LAST ERROR",))
     for row in rows_of(answer, "receivers"):
         gets, added = "heartbeats" if row.get("heartbeat") else "messages", local_time(row.get("added_at"))
-        table.add(cell(row.get("name")), f"{cell(row.get('scheme'))}://***", gets, added, cell(row.get("error") or "-"))
+        table.add(
+            cell(row.get("name")), f"{cell(row.get('scheme'))}://***", gets, added, cell(row.get("failure") or "-")
+        )
     show(table)
 
 
@@ -137,9 +139,9 @@ def send_test(
         print_json(answer)
     else:
         for result in results:
-            outcome = f"cannot send from {host}: {result['error']}" if result["error"] else f"sent from {host}"
+            outcome = f"cannot send from {host}: {result['failure']}" if result["failure"] else f"sent from {host}"
             print_stdout(f"{result['name']}: {outcome}")
-    if any(result["error"] for result in results):
+    if any(result["failure"] for result in results):
         raise typer.Exit(FAILED)
 
 

@@ -76,8 +76,8 @@ async def test(here: CommandedNode, command: Command) -> Json:
         try:
             await here.tasks.io(SendMessage(receiver.url, None if receiver.is_heartbeat else message))
         except TaskFailed as error:
-            return {"name": receiver.name, "error": error.message}
-        return {"name": receiver.name, "error": None}
+            return {"name": receiver.name, "failure": error.message}
+        return {"name": receiver.name, "failure": None}
 
     if not (chosen := _named(here, command["name"])):
         raise CommandError(ErrorCode.NOT_FOUND, "the cluster has no receivers", "add one with 'gary notify add'")
@@ -116,12 +116,12 @@ def _scheme(url: str) -> str:
 
 
 def _row(here: CommandedNode, receiver: Receiver) -> Json:
-    """``error`` is that of this node's last attempt."""
+    """``failure`` is that of this node's last attempt."""
     deliveries = () if here.notifications is None else here.notifications.deliveries.values()
     return {
         "name": receiver.name,
         "scheme": _scheme(receiver.url),
         "heartbeat": receiver.is_heartbeat,
         "added_at": receiver.at_s,
-        "error": next((each.error for each in deliveries if each.receiver == receiver), "") or None,
+        "failure": next((each.error for each in deliveries if each.receiver == receiver), "") or None,
     }

@@ -21,6 +21,8 @@ from gossip.backoff import Backoff
 
 TURN_S = 10.0
 """How long each node leaves to the one before it."""
+GATHER_S = 2.0
+"""Problems with one cause are noticed at slightly different times, but should share a message."""
 PAUSE_S, HOST_PAUSE_S = 30.0, 5.0
 """News about applications, and about hosts, waits this long after the last message, so that more shares the next."""
 CLEAR = Backoff(30.0, 3600.0, 4.0)
@@ -131,7 +133,7 @@ def due_at(news: Iterable[News], last_message_at: float, turn_of: Callable[[Subj
     def of(each: News) -> float:
         turn = 0 if each.alert is not None and each.alert.is_local else turn_of(each.subject)
         pause_s = PAUSE_S if each.subject.deployment or each.alert is None else HOST_PAUSE_S
-        return max(each.since, last_message_at + pause_s) + turn * TURN_S
+        return max(each.since + GATHER_S, last_message_at + pause_s) + turn * TURN_S
 
     return min(map(of, news), default=math.inf)
 
@@ -160,8 +162,8 @@ def message_of(news: Sequence[News], told: Notices, sender: str) -> Message:
         return counts[alert.subject.kind], order[alert.subject.kind]
 
     alerts = sorted(sorted((each.alert for each in news if each.alert), key=lambda alert: alert.title), key=rank)
-    endings = sorted((each.subject for each in news if each.alert is None), key=lambda each: bool(each.deployment))
-    titles, ended = [_short(alert.title) for alert in alerts], [told[subject].title for subject in endings]
+    endings = sorted((order[each.subject.kind], told[each.subject].title) for each in news if each.alert is None)
+    titles, ended = [_short(alert.title) for alert in alerts], [printable(title) for _, title in endings]
     parts = [
         "\n".join([title] * (len(news) > 1) + [_short(alert.detail), printable(alert.action)])
         for title, alert in zip(titles, alerts[:DETAILED_MAX], strict=False)
@@ -171,13 +173,14 @@ def message_of(news: Sequence[News], told: Notices, sender: str) -> Message:
     if ended:
         parts.append("\n".join(["Resolved:", *_listed(ended)]) if len(news) > 1 else "This problem has ended.")
     first, *others = titles or ended
-    title = f"{'' if titles else 'Resolved: '}{first}{f' (and {len(others)} more)' if others else ''}"
+    more = f" (and {len(others)} other problem{'s' * (len(others) > 1)})" if others else ""
+    title = f"{'' if titles else 'Resolved: '}{first}{more}"
     return Message(title, "\n\n".join([*parts, f"Sent by Gary on {printable(sender)}"]), bool(titles))
 
 
 def _listed(titles: Sequence[str]) -> list[str]:
     more = [f"and {len(titles) - NAMED_MAX} more"] if len(titles) > NAMED_MAX else []
-    return [f"- {printable(title)}" for title in (*titles[:NAMED_MAX], *more)]
+    return [f"- {title}" for title in (*titles[:NAMED_MAX], *more)]
 
 
 def _short(text: str) -> str:
