@@ -8,18 +8,22 @@ from dataclasses import replace
 
 import pytest
 
+from gary import operations as ops
 from gary.core.notifications import manager
-from gary.errors import CommandError
+from gary.core.trust.keys import KeyPair
+from gary.errors import CommandError, ErrorCode, error_in
 from gary.host_faults import HostFault
 from gary.runtime.memory import Behaviour
 from gary.spec import BackupMethod, FailureAction, Healthcheck, Partition, Update
 from gary.storage.base import Table
+from gary.storage.memory import MemoryStorage
 from simulations.cluster import Cluster
 from simulations.host import Host
 from simulations.receivers import Received
 from tests.simulations import test_backups, test_schedules
 from tests.simulations.replicated import Replicated, database
 from tests.simulations.support import Safely, app, cluster_of, first_of, growth, per_host, replace_with_release, settled
+from tests.simulations.test_starting_in_trouble import boot_with_full_disk
 
 pytestmark = pytest.mark.long
 
@@ -142,6 +146,23 @@ def test_a_broken_host_is_reported_and_does_not_count_as_repaired_when_it_dies(c
     assert phone.during(QUIET_S) == ["n1 is down"]
     cluster.start(host)
     assert phone.during(QUIET_S) == ["Resolved: n1 is down (and 1 other problem)"]
+
+
+def test_a_host_that_returns_with_a_new_id_is_not_down_any_more(cluster: Cluster) -> None:
+    phone, (first, host, _) = Phone(cluster), cluster.hosts
+    cluster.kill(host)
+    assert phone.during(40.0) == ["n1 is down"]
+    host.storage = MemoryStorage()
+    cluster.start(host)
+    assert cluster.join(host, first).error is None
+    assert phone.during(QUIET_S) == ["Resolved: n1 is down"]
+
+
+def test_an_agent_that_starts_on_a_full_disk_reports_that_and_not_its_peers(cluster: Cluster) -> None:
+    phone, host = Phone(cluster), cluster.hosts[1]
+    cluster.run(3.0)
+    boot_with_full_disk(cluster, host)
+    assert sorted(phone.during(2 * QUIET_S)) == [f"n1 is broken: {HostFault.STATE_UNWRITABLE.cause}", "n1 is down"]
 
 
 def test_a_flapping_host_makes_few_messages_and_the_last_one_is_true() -> None:
@@ -398,6 +419,31 @@ def test_a_receiver_costs_no_traffic_or_writes_and_without_one_nothing_is_left(c
     cluster.answer(host, "remove_receiver", {"name": phone.name})
     cluster.run(10.0)
     assert [(stored(each), each.agent.here.notifications._timer) for each in cluster.hosts] == [(b"", 0)] * 3
+
+
+def test_a_url_is_added_once_and_names_and_their_number_are_limited() -> None:
+    cluster = cluster_of(1, 1)
+
+    def add(url: str, name: str | None = None) -> str:
+        reply = cluster.command(cluster.hosts[0], "add_receiver", {"url": url, "name": name})
+        assert "canary" not in repr(reply)
+        return reply.item["name"] if reply.error is None else error_in(reply.error).code
+
+    assert [add(URL), add(URL), add(f"{URL}2")] == ["ntfys", "ntfys", "ntfys-2"]
+    assert [add("canary"), add(OTHER_URL, URL)] == [ErrorCode.BAD_REQUEST] * 2
+    assert add(OTHER_URL, "ntfys") == ErrorCode.CONFLICT
+    assert [add(f"{OTHER_URL}{number}") for number in range(7)][-2:] == ["https-6", ErrorCode.REFUSED]
+
+
+def test_an_admin_of_the_cluster_manages_receivers_through_the_key_socket(cluster: Cluster) -> None:
+    host, key = cluster.hosts[0], KeyPair(b"k" * 32)
+    cluster.answer(host, "grant_cluster", {"operator": cluster.operator(host, key).credential(""), "role": "admin"})
+    cluster.run(2.0)
+    admin = cluster.operator(host, key, key_socket=True)
+    assert next(admin.command(ops.ADD_RECEIVER, {"url": URL}))["added"]
+    cluster.run(2.0)
+    assert next(admin.command(ops.TEST_RECEIVERS, {}))["results"] == [{"name": "ntfys", "failure": None}]
+    assert "canary" not in repr([each.agent.events for each in cluster.hosts])
 
 
 def test_an_expelled_node_sends_nothing(cluster: Cluster) -> None:

@@ -128,9 +128,9 @@ def send_test(
     ] = None,
     as_json: AsJson = False,
 ) -> None:
-    """Send a test message from one node, and show each receiver's result.
+    """Send a test message, and show each receiver's result.
 
-    Exits with 1 if a receiver did not accept it.
+    The node that answers sends it. Exits with 1 if a receiver did not accept it.
     """
     with progress_message("sending a test message"):
         answer = client(context).call(ops.TEST_RECEIVERS, name=_valid(name))
@@ -146,10 +146,8 @@ def send_test(
 
 
 def _read_url() -> str:
-    if sys.stdin is None:
-        return ""
-    if sys.stdin.isatty():
-        return str(typer.prompt("URL", hide_input=True, err=True)).strip()
+    if sys.stdin is None or sys.stdin.isatty():
+        raise BadInput("expected a URL, as an argument or from a file or a pipe", hint="gary notify add < FILE")
     return sys.stdin.buffer.read(_INPUT_BYTES_MAX).decode(errors="surrogateescape").strip()
 
 

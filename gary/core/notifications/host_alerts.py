@@ -10,6 +10,7 @@ from gary.core.deployments.health.problems import host_problems
 from gary.core.notifications.io_requests import DiskSpace
 from gary.core.notifications.node_interface import NotifyingNode
 from gary.core.notifications.notices import Alert, Kind, Subject
+from gary.host_faults import HostFault
 from gary.identity import NodeId
 
 LOST_S = 12.0
@@ -35,17 +36,20 @@ def patience_for(here: NotifyingNode, node: NodeId) -> float:
     return LOST_S if here.cluster.knows(node) else UNSEEN_S
 
 
-def is_gone(here: NotifyingNode, node: NodeId) -> bool:
-    """Whether ``node`` has left or was expelled, or its host is back with a new ID."""
-    cluster, name = here.cluster, name_of(here, node)
-    return node in cluster.left or (node not in cluster.alive and name in map(cluster.display_name, cluster.alive))
+def gone_nodes(here: NotifyingNode) -> frozenset[NodeId]:
+    """Return the nodes that have left or were expelled, and those whose host is back with a new ID."""
+    away = list(filter(None, map(here.swim.member, here.cluster.away())))
+    in_use = {member.address for member in here.swim.members() if member.status.live} if away else set()
+    return here.cluster.left | {member.node for member in away if member.address in in_use}
 
 
 def of_hosts(here: NotifyingNode) -> Iterator[Alert]:
     """Yield the alerts that every node can see. A drained host is under maintenance, and has none."""
-    cluster = here.cluster
+    cluster, gone = here.cluster, gone_nodes(here)
+    # An agent that has started on a full disk contacts no peers, so it knows nothing about them.
+    is_offline = HostFault.STATE_UNWRITABLE in cluster.faults.get(here.node, ())
     for node in cluster.away():
-        if not is_gone(here, node):
+        if node not in gone and (cluster.knows(node) or not is_offline):
             detail = "Other hosts take over what they can. Check its power, its network and its agent."
             patience_s = math.inf if cluster.is_drained(node) else patience_for(here, node)
             yield Alert(

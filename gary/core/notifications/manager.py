@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
@@ -54,11 +53,14 @@ _Rows = dict[tuple[str, Subject], Notice]
 
 @dataclass(slots=True)
 class Delivery:
-    """What one receiver was told by any node, and this node's attempts to reach it. ``error`` is that of the last."""
+    """What one receiver was told by any node, and this node's attempts to reach it. ``error`` is that of the last.
+
+    ``told_at``: when this node last heard of a message. At first, peers need time to share their notices.
+    """
 
     receiver: Receiver
+    told_at: float
     told: dict[Subject, Notice] = field(default_factory=dict)
-    told_at: float = -math.inf
     is_sending: bool = False
     failures: int = 0
     retry_at: float = 0.0
@@ -88,7 +90,9 @@ class NotificationManager:
 
     def set_receivers(self, receivers: Mapping[str, Receiver]) -> None:
         here, stored, self._stored = self._node, self._stored, b""
-        self.deliveries = {id: self.deliveries.get(id) or Delivery(each) for id, each in receivers.items()}
+        self.deliveries = {
+            id: self.deliveries.get(id) or Delivery(each, here.clock.now) for id, each in receivers.items()
+        }
         try:
             for id, subject, notice in decode_notices(unpack(stored) if stored else []):
                 if id in self.deliveries:
@@ -132,10 +136,12 @@ class NotificationManager:
             told = dict.fromkeys(
                 subject for each in deliveries for subject, notice in each.told.items() if notice.title
             )
-            self._sightings.update(self._find_alerts(), filter(self._can_judge, told), now)
+            gone = host_alerts.gone_nodes(here)
+            self._sightings.update(self._find_alerts(), (each for each in told if self._can_judge(each, gone)), now)
         for delivery in (each for each in deliveries if not each.is_sending):
-            news = self._sightings.news(delivery.told, now)
-            if now >= max(delivery.retry_at, due_at(news, delivery.told_at, self._turn)):
+            if not (news := self._sightings.news(delivery.told, now)):
+                delivery.failures, delivery.retry_at = 0, now
+            elif now >= max(delivery.retry_at, due_at(news, delivery.told_at, self._turn)):
                 here.tasks.start(self._send(delivery, news))
         self._save_and_share()
 
@@ -216,7 +222,7 @@ class NotificationManager:
         is_stuck = here.node in here.cluster.faults and here.node in deployment.view().unwritable
         return deployment.replication.is_synced and not is_stuck
 
-    def _can_judge(self, subject: Subject) -> bool:
+    def _can_judge(self, subject: Subject, gone: frozenset[NodeId]) -> bool:
         """Whether this node would have an alert for ``subject`` if the problem still existed."""
         here, deployment = self._node, self._node.deployments.get(subject.deployment)
         if subject.kind not in tuple(Kind) or here.clock.now < self._started_at + SLOW_S:
@@ -229,7 +235,7 @@ class NotificationManager:
         if subject.kind == Kind.DISK and subject.node == here.node:
             return self._disks is not None
         is_visible = subject.kind != Kind.DISK and subject.node in here.cluster.alive
-        return is_visible or host_alerts.is_gone(here, subject.node)
+        return is_visible or subject.node in gone
 
     def _measure_disks(self) -> None:
         def measured(disks: Sequence[DiskSpace] | None) -> None:

@@ -18,6 +18,7 @@ from gary.core.tombstones import Tombstones
 from gary.core.write_queue import After
 from gary.identity import DeploymentId, NodeId
 from gary.storage.base import Write
+from gossip import Swim
 
 
 class NotifyingNode(Protocol):
@@ -26,6 +27,7 @@ class NotifyingNode(Protocol):
     clock: Clock
     events: EventLog
     tasks: Tasks
+    swim: Swim
     cluster: Cluster
     enrolment: Enrolment
     deployments: dict[DeploymentId, Deployment]

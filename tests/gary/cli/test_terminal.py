@@ -37,6 +37,7 @@ MAY_WRITE = {
     "gary/cli/images/building.py": "hands the terminal to docker buildx",
     "gary/compose/__main__.py": "prints a page of the documentation",
     "gary/daemon/certificates.py": "a pipe to the agent",
+    "gary/daemon/notifier.py": "a pipe to the agent",
     "gary/cluster_socket/process.py": "a traceback for the agent's log",
     "gary/transfer/worker.py": "a pipe to the agent",
     "gary/mounts/write_secrets_and_files.py": "prints to a file",
