@@ -887,7 +887,7 @@ def test_the_table_has_every_command_that_a_module_registers() -> None:
     assert {*typer.main.get_group(registered).commands, "demo"} == MODULES.keys()
 
 
-@pytest.mark.parametrize("group", ["", "network", "secret"])
+@pytest.mark.parametrize("group", ["", "network", "notify", "secret"])
 def test_the_help_lists_each_command_once_with_a_whole_sentence_on_one_line_of_80_columns(group: str) -> None:
     root = typer.main.get_group(app)
     commands = (root.commands[group] if group else root).commands  # type: ignore[attr-defined]
@@ -907,7 +907,7 @@ def test_the_help_imports_no_command() -> None:
 
 def test_every_command_has_help_with_an_example_and_supports_json() -> None:
     _, *sections = reference().split("\n## `gary ")
-    assert len(sections) == 58
+    assert len(sections) == 63
     without_json = ("agent", "completion", "exec", "run", "cp", "port-forward")
     for section in sections:
         name = section.partition("`")[0]
