@@ -21,6 +21,8 @@ PROXY_TOOLS := build/proxy-tools/bin
 DOCKER := current
 ON_ENGINES := engine
 ENGINE_TESTS :=
+# The tests of one file share their hosts.
+BOOTED = tests/installing --numprocesses 2 --dist loadfile $(ARGS)
 SOAK := $(addprefix soak-,properties simulations mutations seeds data moves hosts chaos networks upgrades package kernels classic old-docker pythons lowest)
 SOAK_EDIT_PARTS := $(addprefix soak-edits-,1 2 3 4)
 SOAK += $(SOAK_EDIT_PARTS) soak-real-edits
@@ -89,8 +91,8 @@ long: $(STAMP) ## Run the slower tests that need no container engine, such as th
 engines: $(STAMP) ## Run the tests on real container engines, with DOCKER=current, classic or installed; needs root
 	GARY_TEST_DOCKER=$(DOCKER) $(PYTEST) -m "$(ON_ENGINES) and not (booted or soak)" --ignore tests/chaos $(ENGINE_TESTS) --numprocesses 2 $(ARGS)
 
-booted: $(STAMP) ## Run the tests on hosts that boot Debian 12 and install the package; needs root
-	$(PYTEST) -m "booted and not soak" tests/installing $(ARGS)
+booted: $(STAMP) ## Run the tests on hosts that boot Debian 12 and are set up over ssh; needs root
+	$(PYTEST) -m "booted and not soak" $(BOOTED)
 
 simulations: compiled ## Run the long simulation tests and the first known seeds
 	$(PYTEST) -m "long and not soak" tests/simulations --numprocesses auto $(ARGS)
@@ -162,7 +164,7 @@ soak-upgrades: ## Upgrades from every release, and downgrades
 	$(SOAK_PYTEST) -m soak $(SOAK_UPGRADES)
 
 soak-package: ## The tests of `make booted` on Debian 13
-	$(PYTEST) -m "booted and soak" tests/installing $(ARGS)
+	$(PYTEST) -m "booted and soak" $(BOOTED)
 
 soak-kernels: ## Debian's kernels under QEMU, firewalld and ufw
 	$(SOAK_PYTEST) -m soak $(SOAK_KERNELS)

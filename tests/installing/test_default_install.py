@@ -7,6 +7,7 @@ import contextlib
 import itertools
 import shutil
 import time
+from functools import partial
 
 import pytest
 import yaml
@@ -19,8 +20,9 @@ from tests.engines.hosts import in_parallel
 from tests.engines.namespaces import address
 from tests.engines.outside import in_namespace
 from tests.engines.requirement import postgresql, require_btrfs
+from tests.inboxes import mail_server, webhook
 from tests.installing import readme
-from tests.installing.booted_hosts import booted_hosts
+from tests.installing.booted_hosts import CLIENT, booted_hosts
 from tests.installing.debian import released_package
 from tests.installing.laptop import laptop_for
 
@@ -131,16 +133,28 @@ def shop(cluster):
     shop.first.run(f"gary remove {shop.name}")
 
 
-def test_a_database_fails_over_with_two_lines_when_its_host_loses_power(shop):
+def test_a_database_fails_over_with_two_lines_when_its_host_loses_power_and_a_message_says_so(shop):
     shop.deploy({"db": DATABASE | readme.FAILOVER})
-    with shop.under_load():
+    server, opener = address(CLIENT), partial(in_namespace, shop.laptop.machine.network)
+    with shop.under_load(), webhook(server, opener) as hook, mail_server(server, opener) as mail:
+        shop.laptop.run(f"""
+            gary notify add --name hook http://{server}:{hook.port}/
+            gary notify add --name mail 'mailto://{server}:{mail.port}?from=gary@example.org&to=you@example.org'
+        """)
         shop.wait_for_commits()
         copied_at = time.monotonic()
         shop.wait_for_copies()
         shop.deploy({"db": DATABASE | readme.FAILOVER, "migrate": MIGRATION})
-        shop.home().power_off()
+        home, lost_at = shop.home(), time.monotonic()
+        home.power_off()
         assert all(at > copied_at for at in shop.lost("power loss"))
         assert shop.query("SELECT count(*) FROM pg_tables WHERE tablename = 'migrated';")[2] == ["1"]
+        letters = [
+            shop.home().eventually(partial(inbox.find, f"{home} is down"), "a message") for inbox in (hook, mail)
+        ]
+        print(f"messages after {[round(letter.at - lost_at, 1) for letter in letters]} s")
+        assert max(letter.at for letter in letters) - lost_at < NOTICED_S
+    shop.laptop.run("gary notify remove hook; gary notify remove mail")
 
 
 def test_an_upgrade_restarts_no_database_and_a_reboot_of_its_host_loses_no_write(shop):

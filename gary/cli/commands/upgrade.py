@@ -25,8 +25,8 @@ def upgrade(
 ) -> None:
     """Show or finish the cluster's upgrade to a new Gary version.
 
-    Upgrade the nodes one at a time: install the new version and restart the agent. Until you run --finish, the new
-    version's features stay disabled, and you can downgrade any node in the same way.
+    'gary setup --upgrade' upgrades the nodes one at a time. By hand, install the new version and restart the agent.
+    Until you run --finish, the new version's features stay disabled, and you can downgrade any node by hand.
     """
     agent = client(context)
     if finish:

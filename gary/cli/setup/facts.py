@@ -33,6 +33,7 @@ class Agent:
     ip: str
     peers: frozenset[str] = frozenset()
     deployments: tuple[str, ...] = ()
+    dead_peers: frozenset[str] = frozenset()
 
     @property
     def is_in_use(self) -> bool:
@@ -139,7 +140,8 @@ def _agent(version: Mapping[str, Any], nodes: Mapping[str, Any], ps: Mapping[str
     known = (row["node"] for row in nodes["nodes"] if row is not own and row["status"] not in _GONE)
     peers = frozenset((*known, *nodes.get("unseen", ())))
     deployments = tuple(row["name"] for row in ps["deployments"])
-    return Agent(version["node"], version["cluster"], split_address(own["address"])[0], peers, deployments)
+    dead = peers - {row["node"] for row in nodes["nodes"] if row["status"] in ("alive", "suspect")}
+    return Agent(version["node"], version["cluster"], split_address(own["address"])[0], peers, deployments, dead)
 
 
 def _listening_port(line: str) -> Port:

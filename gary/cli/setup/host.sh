@@ -54,12 +54,13 @@ inspect_the_firewall() {
     fact chains nft --json list chains
 }
 
-gary_json() {
+# A command that fails has its error in the output.
+run_gary() {
     secret=$1
     shift
-    # The output has the error. A failed check of `gary doctor` is a result.
-    errors=$(printf %s "$secret" | gary "$@" --json 2>&1 >&3) || echo "$errors" >&2
-} 3>&1
+    output=$(printf %s "$secret" | gary "$@" --json) || [ -n "$output" ]
+    printf '%s\n' "$output"
+}
 
 # Output goes to a file, so that a lost connection does not interrupt dpkg.
 logged() {

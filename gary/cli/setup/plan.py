@@ -133,10 +133,10 @@ def _refusals(planned: HostPlan, wishes: Wishes) -> Iterator[tuple[str, str]]:
 
 
 def leavers(hosts: Sequence[HostFacts]) -> list[str]:
-    """Return the hosts that must leave their cluster before they are uninstalled, because it has other nodes."""
+    """Return the hosts that must leave their cluster before they are uninstalled, because it has other live nodes."""
     agents = {host.name: host.agent for host in hosts if host.agent is not None}
     nodes = {agent.node for agent in agents.values()}
-    return [name for name, agent in agents.items() if agent.peers - nodes]
+    return [name for name, agent in agents.items() if agent.peers - agent.dead_peers - nodes]
 
 
 def _numbers(version: str) -> tuple[int, ...]:

@@ -66,7 +66,7 @@ class RootShell:
 
     def gary(self, *arguments: str, secret: str = "") -> Any:
         """Run ``gary`` with ``secret`` as its input, and return the last line of its JSON output."""
-        lines = self.run("gary_json", secret, *arguments).splitlines()
+        lines = self.run("run_gary", secret, *arguments).splitlines()
         try:
             answer = json.loads(lines[-1])
         except (IndexError, ValueError) as error:
@@ -76,7 +76,7 @@ class RootShell:
         return answer
 
     def upload(self, content: bytes, path: str) -> None:
-        self._finish(shell_command("dd status=none bs=1M of={}", path), content, "upload a file")
+        self._finish(shlex.join(("sh", "-c", f"cat > {shlex.quote(path)}")), content, "upload a file")
 
     def _use_sudo(self) -> None:
         self._sudo = "sudo -n "

@@ -95,10 +95,11 @@ def test_a_supported_system_gets_a_supported_python(system, python):
     assert (steps(host)["a"][0], host.python) == ("install Docker", python)
 
 
-def test_hosts_leave_only_if_their_cluster_has_other_nodes():
+def test_hosts_leave_only_if_their_cluster_has_other_live_nodes():
     a, b = running("a", peers="bc"), running("b", peers="ac")
     assert leavers([a, b]) == ["a", "b"]
     assert leavers([a, b, running("c", peers="ab")]) == []
+    assert leavers([replace(host, agent=replace(host.agent, dead_peers=frozenset("c"))) for host in (a, b)]) == []
 
 
 def test_the_settings_of_a_host_decide_its_ports_and_address():
@@ -114,7 +115,8 @@ def test_a_node_that_restarts_while_its_peers_are_down_is_still_in_use():
     cluster.restart(first)
     cluster.run(30.0)
     found = {name: json.dumps(cluster.answer(first, name)) for name in ("version", "nodes", "ps")}
-    assert parsed(**found).agent.peers == {peer}
+    agent = parsed(**found).agent
+    assert agent.peers == agent.dead_peers == {peer}
 
 
 def test_an_interrupted_installation_is_repeated():
