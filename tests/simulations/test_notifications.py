@@ -448,6 +448,7 @@ def test_an_admin_of_the_cluster_manages_receivers_through_the_key_socket(cluste
 
 def test_an_expelled_node_sends_nothing(cluster: Cluster) -> None:
     phone = Phone(cluster)
+    cluster.run(3.0)
     cluster.answer(cluster.hosts[0], "expel", {"node": "n1"})
     assert phone.during(QUIET_S) == []
 
