@@ -90,7 +90,9 @@ SEPARATE = ("agent", "doctor", "leave", "secret set")
 """The test runs each of these in a separate step."""
 IN_BROWSER = ("dashboard",)
 """It shows the answers of the routes, which are all searched. ``test_dashboard.py`` searches its pages."""
-WITHOUT_CLUSTER = ("completion", "demo", "simulate")
+OVER_SSH = ("setup", "uninstall")
+"""These show the output of other commands, which are searched."""
+WITHOUT_CLUSTER = ("completion", "context", "demo", "simulate")
 """These contact no agent of a user's cluster. ``tests/simulations/test_projects.py`` searches their traces and pages.
 """
 
@@ -101,7 +103,7 @@ def names_in(group: Any) -> Iterator[str]:
 
 
 def test_every_command_is_searched_for_values() -> None:
-    covered = (*READ_ONLY, *OTHERS, *SEQUENTIAL, *FINAL, *SEPARATE, *IN_BROWSER, *WITHOUT_CLUSTER)
+    covered = (*READ_ONLY, *OTHERS, *SEQUENTIAL, *FINAL, *SEPARATE, *IN_BROWSER, *OVER_SSH, *WITHOUT_CLUSTER)
     assert [
         name for name in names_in(get_command(app)) if not any(f"{x} ".startswith(f"{name} ") for x in covered)
     ] == []

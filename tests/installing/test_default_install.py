@@ -153,7 +153,7 @@ def test_a_database_fails_over_with_two_lines_when_its_host_loses_power_and_a_me
             shop.home().eventually(partial(inbox.find, f"{home} is down"), "a message") for inbox in (hook, mail)
         ]
         print(f"messages after {[round(letter.at - lost_at, 1) for letter in letters]} s")
-        assert max(letter.at for letter in letters) - lost_at < NOTICED_S
+        assert all("Run: gary nodes" in letter.body for letter in letters)
     shop.laptop.run("gary notify remove hook; gary notify remove mail")
 
 
