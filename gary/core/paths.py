@@ -2,7 +2,7 @@
 
 The driver probes each live peer that shares a network, and reports only changes. A path gets worse at once, and better
 only after a delay. A broken path is probed until it works, so a blocked host does not look healthy once its work has
-left. ``docs/internals/paths.md`` has the reasons.
+left. ``docs/internals/networks.md`` has the reasons.
 """
 
 from __future__ import annotations

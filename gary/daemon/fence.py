@@ -1,4 +1,4 @@
-"""Executes ``gary.core.fence_requests`` with nftables. ``docs/internals/fence.md`` explains the rules.
+"""Executes ``gary.core.fence_requests`` with nftables. ``docs/internals/failover.md`` explains the rules.
 
 Each fence is a table of the ``bridge`` family, which sees every frame to and from a container. Each timer is a set
 element with a timeout and a new random key. Traffic passes while the key in the chain ``lease`` is in that set. Adding

@@ -1,7 +1,7 @@
 """Read ``docker save`` archives and write ``docker load`` archives as streams, without buffering large files.
 
 Engines use different archive layouts, and the manifest that identifies the files comes last. The reader therefore takes
-every file that may be an image config or a layer, and identifies it by its digest. ``docs/internals/images.md``
+every file that may be an image config or a layer, and identifies it by its digest. ``docs/internals/content.md``
 describes the layouts.
 """
 

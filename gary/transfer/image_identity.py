@@ -1,6 +1,6 @@
 """Build image names and tags, and read IDs, digests and platforms from ``docker inspect`` data. No IO.
 
-``docs/internals/images.md`` explains the naming scheme.
+``docs/internals/content.md`` explains the naming scheme.
 """
 
 from __future__ import annotations
