@@ -30,9 +30,8 @@ from simulations.lifeguard_report import (
 )
 from simulations.report.text import summary
 from simulations.run import Run
-from simulations.scenarios.library import find, names
+from simulations.scenarios.library import find
 from simulations.scenarios.reader import key_of
-from simulations.units import format_duration
 from tests.docs_tour import with_block
 from tests.routes import ROUTES
 
@@ -115,21 +114,12 @@ def lifeguard(part: Callable[[Sequence[Result]], str]) -> Callable[[], str]:
     return lambda: part(from_json(LIFEGUARD.read_text(encoding="utf-8")))
 
 
-def scenarios() -> str:
-    """Return the table of built-in simulation scenarios."""
-    rows = ["| scenario | hosts | time | what happens |", "| --- | ---: | --- | --- |"]
-    for name in names():
-        scenario = find(name).read()
-        rows.append(f"| `{name}` | {scenario.nodes} | {format_duration(scenario.for_s)} | {scenario.about} |")
-    return "\n".join(rows) + "\n"
-
-
 def faults() -> str:
-    """Return the table of the simulator's fault kinds and their parameters."""
-    rows = ["| `kind` | effect | parameters |", "| --- | --- | --- |"]
+    """Return the list of the simulator's fault kinds and their parameters."""
+    rows = []
     for name, kind in KINDS.items():
         parameters = ", ".join(f"`{key_of(field.name)}`" for field in fields(kind.make))  # type: ignore[arg-type]
-        rows.append(f"| `{name}` | {kind.make.about} | {parameters} |")
+        rows.append(f"- `{name}`: {kind.make.about}" + (f" ({parameters})" if parameters else ""))
     return "\n".join(rows) + "\n"
 
 
@@ -147,8 +137,8 @@ def example_run() -> str:
 BLOCKS: dict[str, tuple[tuple[str, Callable[[], str]], ...]] = {
     "reference/config.md": (("settings", settings),),
     "reference/api.md": (("routes", routes), ("statuses", statuses)),
-    "operating/simulating.md": (("run", example_run), ("scenarios", scenarios), ("faults", faults)),
-    "internals/lifeguard.md": (
+    "operating/simulating.md": (("run", example_run), ("faults", faults)),
+    "measurements.md": (
         ("accuracy", lifeguard(accuracy_markdown)),
         ("cost", lifeguard(cost_markdown)),
         ("verdicts", lifeguard(verdicts_markdown)),

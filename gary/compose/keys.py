@@ -521,8 +521,9 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
             "a host that serves the published ports. With `claim`, it may be a DNS name."
         ),
         "claim": Supported(
-            "The service whose command [directs the address to a host](../operating/claim-commands.md), where ARP "
-            "cannot. That service has no replicas."
+            "The service whose command "
+            "[directs the address to a host](../operating/floating-addresses.md#claim-commands), "
+            "where ARP cannot. That service has no replicas."
         ),
         "entries": Supported(
             "Constraints, written as in `placement`, that select the nodes that listen on the ports with `mode: "
@@ -534,7 +535,8 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         ),
         "exclude_data": Supported(
             "Volumes and bind mounts that the service can do without on another host, each by its source or its path "
-            "in the container. They are not [replicated](../operating/replicated-data.md), moved or backed up."
+            "in the container. They are not [replicated](../operating/replication.md#which-data-is-replicated), "
+            "moved or backed up."
         ),
         "share_data": Supported(
             "`true`: all replicas use the same volumes and directories, so they run on one node. By default, each "

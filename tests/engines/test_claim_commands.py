@@ -30,7 +30,7 @@ from tests.engines.requirement import require_programs
 
 pytestmark = pytest.mark.engine
 
-PAGE = Path(__file__).parents[2] / "docs/operating/claim-commands.md"
+PAGE = Path(__file__).parents[2] / "docs/operating/floating-addresses.md"
 PATIENCE_S = 90.0
 OUTSIDE = address(CLIENT_NUMBER)
 NAME = "shop.example.com"
