@@ -196,6 +196,14 @@ def confirm(question: str) -> None:
         raise CommandError(ErrorCode.REFUSED, "cancelled; nothing was changed")
 
 
+def ask_password(prompt: str) -> str:
+    """Read a line from the terminal without showing it."""
+    from getpass import getpass
+
+    with _prompting:
+        return getpass(printable(prompt))
+
+
 @contextlib.contextmanager
 def progress_message(message: str) -> Iterator[None]:
     """Print ``message`` on stderr if the ``with`` block takes longer than ``PROGRESS_DELAY_S``."""

@@ -124,7 +124,7 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
             "use them in lower case, with `-` in place of `.`. The name `witness` is reserved."
         ),
         "version": Supported("Obsolete and ignored, with a warning, as in Compose."),
-        "volumes": Supported("Named volumes. Each is stored on the node that runs the container, and never moves."),
+        "volumes": Supported("Named volumes. Each is stored on the node that runs the container."),
         "x-gary": Supported("Gary-specific settings for the application."),
         "networks": Supported(
             "Private networks, which span all nodes. A service that lists no networks joins `default`, which does "

@@ -27,7 +27,7 @@ cat file; echo more >> file
 chmod 2700 file; test -g file || { echo "chmod: cannot set the setgid bit" >&2; exit 1; }
 """
 """Devices and file capabilities are left out. Most data has neither, and root in LXC may be unable to make devices."""
-_ADMINISTER: Final = "unshare --uts chroot / true"
+_ADMINISTER: Final = "unshare -u chroot / true"
 """``btrfs receive`` needs a store, which the host may not have yet. This needs the same capabilities."""
 _ALLOW: Final = "allow them for the agent only, in its systemd unit or the AppArmor or SELinux policy"
 

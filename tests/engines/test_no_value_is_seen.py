@@ -92,7 +92,7 @@ IN_BROWSER = ("dashboard",)
 """It shows the answers of the routes, which are all searched. ``test_dashboard.py`` searches its pages."""
 OVER_SSH = ("setup", "uninstall")
 """These show the output of other commands, which are searched."""
-WITHOUT_CLUSTER = ("completion", "context", "demo", "simulate")
+WITHOUT_CLUSTER = ("completion", "context create", "context ls", "context use", "context rm", "demo", "simulate")
 """These contact no agent of a user's cluster. ``tests/simulations/test_projects.py`` searches their traces and pages.
 """
 

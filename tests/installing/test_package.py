@@ -69,6 +69,9 @@ def _installs(debian: BootedHost) -> None:
     assert int(debian.run("du -sB1 /usr/lib/gary").split()[0]) < SIZE_BYTES_MAX
     debian.run("bash -ec '. /usr/share/bash-completion/completions/gary; complete -p gary'")
     debian.run("cd /usr/share; grep '^#compdef gary' zsh/vendor-completions/_gary; test -s fish/*/gary.fish")
+    pack = "import sys, gary.cli.setup.own_code as c; sys.stdout.buffer.write(c.own_code())"
+    packed = debian.run(f"/usr/lib/gary/bin/python -Bc '{pack}' | tar -tz").split()
+    assert {"gary/cli/setup/host.sh", "gary/packaging/package.sh"} <= set(packed), "an installed Gary can set up hosts"
     debian.run("gary simulate --nodes 3 --deployments 1 --for 5s --report run.html; grep -q Checks run.html")
 
 

@@ -62,9 +62,15 @@ def setup(
         bool, typer.Option("--force", help="Upgrade although the cluster has problems. A new problem still stops it.")
     ] = False,
     timeout_s: Annotated[
-        float,
-        typer.Option("--timeout", metavar="SECONDS", help="Maximum time to wait for an agent or a healthy cluster."),
-    ] = 120.0,
+        int,
+        typer.Option(
+            "--timeout",
+            metavar="SECONDS",
+            min=1,
+            max=86_400,
+            help="Maximum time to wait for an agent or a healthy cluster.",
+        ),
+    ] = 120,
     package: Annotated[
         Path | None,
         typer.Option(

@@ -24,7 +24,7 @@ class Wishes:
     subnet: IPv4Network | IPv6Network | None = None
     may_upgrade: bool = False
     accepts_problems: bool = False
-    timeout_s: float = 120.0
+    timeout_s: int = 120
     package: Path | None = None
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import getpass
 import json
 import shlex
 import subprocess
@@ -14,7 +13,7 @@ from gary.cli.exit_codes import AgentUnreachable
 from gary.cli.remote.addresses import SshAddress
 from gary.cli.remote.client import LAST_TIMEOUT_S
 from gary.cli.remote.tunnel import Tunnel
-from gary.cli.terminal import is_interactive, messages_paused
+from gary.cli.terminal import ask_password, is_interactive
 from gary.errors import CommandError, ErrorCode, error_in
 from gary.shell_commands import shell_command
 
@@ -83,8 +82,7 @@ class RootShell:
         if (refusal := self._sudo_refusal()) and is_interactive() and self._has_sudo():
             self._sudo = 'sudo -k -S -p "" '
             for _ in range(PASSWORD_ATTEMPTS):
-                with messages_paused():
-                    password = getpass.getpass(f"[sudo] password for {self.user} on {self.address.name}: ")
+                password = ask_password(f"[sudo] password for {self.user} on {self.address.name}: ")
                 self._password = password.encode(errors="surrogateescape") + b"\n"
                 if not (refusal := self._sudo_refusal()):
                     break

@@ -110,8 +110,9 @@ class Session(contextlib.ExitStack):
                 print_json({"context": self.context, "dry_run": True, "hosts": rows})
             return False
         if not self._is_confirmed:
-            if not is_interactive():
-                raise CommandError(ErrorCode.REFUSED, "cannot ask without a terminal; nothing was changed", "add --yes")
+            if self.as_json or not is_interactive():
+                message = f"cannot ask {'with --json' if self.as_json else 'without a terminal'}; nothing was changed"
+                raise CommandError(ErrorCode.REFUSED, message, "add --yes")
             confirm("Continue?")
         return True
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import math
 import os
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
@@ -143,7 +142,7 @@ class _Setup:
 
     def _start(self, host: Host, steps: Steps) -> None:
         with steps.step(host.name, "waiting for the agent"):
-            host.shell.run("start_the_agent", math.ceil(self._wishes.timeout_s))
+            host.shell.run("start_the_agent", self._wishes.timeout_s)
             host.inspect()
 
     def upgrade(self, steps: Steps) -> None:
