@@ -8,6 +8,7 @@ import os
 from asyncio.subprocess import DEVNULL, PIPE
 from collections.abc import Iterable, Mapping
 from dataclasses import asdict
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
@@ -18,6 +19,11 @@ from gary.runtime.base import CheckedRuntime, ContainerRuntime
 
 PROCESSES_MAX = 16
 """Enough for a message and a test to every receiver."""
+LIBRARIES = (
+    *("apprise", "certifi", "charset_normalizer", "idna", "markdown", "oauthlib", "requests", "requests_oauthlib"),
+    *("urllib3", "yaml"),
+)
+"""What only the notifier imports."""
 
 
 class Notifications:
@@ -28,6 +34,8 @@ class Notifications:
         self._runtimes = runtimes
         self._timeout_s = timeout_s
         self._running = 0
+        for name in LIBRARIES:
+            find_spec(name)  # This pins its code without loading it, so that messages still go out during an upgrade.
 
     async def answer(self, request: NotificationRequest[Any]) -> object:
         if isinstance(request, CheckUrl):

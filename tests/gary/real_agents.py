@@ -145,6 +145,7 @@ class RealAgent:
     def environment(self) -> dict[str, str]:
         """Return the environment for the agent and for the CLI commands that are run against it."""
         kept = {name: value for name, value in os.environ.items() if not name.startswith("GARY_")}
+        kept.pop("XDG_CONFIG_HOME", None)
         return kept | {"HOME": str(self.directory / "home"), "TMPDIR": str(self.directory / "tmp"), "NO_COLOR": "1"}
 
     def _end(self, number: signal.Signals) -> None:

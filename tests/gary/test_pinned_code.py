@@ -19,6 +19,7 @@ import pytest
 from gary import operations as ops
 from gary.cli.client import UnixConnection
 from tests.gary.real_agents import REPOSITORY, RealAgent
+from tests.inboxes import webhook
 
 NEW_VERSION = "raise SystemExit('the new version was loaded')\n"
 APPLICATION = """
@@ -119,6 +120,7 @@ def test_all_code_of_the_agent_and_its_child_processes_loads_after_an_upgrade(in
     of_the_client = ("gary.cli", "gary.compose", "gary.packaging", "gary.samples")
     names = [".".join(file.relative_to(installed).with_suffix("").parts) for file in installed.glob("gary/*/**/*.py")]
     names = [name for name in names if not name.startswith(of_the_client) and not name.endswith(("__", "testing"))]
+    names.remove("gary.daemon.notifier")  # Its libraries are pinned once there is a receiver; see the next test.
     assert "gary.core.replication.group" in names
     (installed / "names.json").write_text(json.dumps(names))
     ended = run_pinned(
@@ -134,6 +136,25 @@ def test_all_code_of_the_agent_and_its_child_processes_loads_after_an_upgrade(in
         """,
     )
     assert ended.returncode == 0, ended.stderr
+
+
+@pytest.mark.long
+def test_an_agent_with_a_receiver_still_sends_messages_after_an_upgrade(installed: Path) -> None:
+    with webhook() as hook:
+        ended = run_pinned(
+            installed,
+            """
+            from gary.core.notifications.io_requests import Message, SendMessage
+            from gary.daemon import launch, notifications
+            launch.load()
+            sender = notifications.Notifications(None, {})
+            """,
+            f"""
+            message = SendMessage("json://127.0.0.1:{hook.port}/", Message("node-1 is down", "Run: gary nodes", True))
+            sys.exit(asyncio.run(sender.answer(message)))
+            """,
+        )
+    assert hook.find("node-1 is down"), ended.stderr
 
 
 @pytest.fixture
