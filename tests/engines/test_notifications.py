@@ -58,8 +58,9 @@ def test_a_power_loss_is_reported_within_30_s_by_webhook_and_mail_and_no_url_lea
             assert letter.at - lost_at < MESSAGE_S
             assert "Run: gary nodes" in letter.body
             assert found(secrets, letter.to.encode())
+    failure = b"cannot send to the receiver dead: connection refused"
+    hosts.eventually(lambda: any(failure in host.agent.log.read_bytes() for host in survivors), 60.0, "it is logged")
     for host in survivors:
         outputs |= {f"{where} of {host}": data for where, data in host_data(host, since_s)}
         outputs[f"log of {host}"] = host.agent.log.read_bytes()
-    assert any(b"cannot send to the receiver dead: connection refused" in data for data in outputs.values())
     assert {where: seen for where, data in outputs.items() if (seen := found(secrets, data))} == {}

@@ -47,6 +47,8 @@ class Scene:
     second: Host
     bare: Host
     laptop: Host
+    earlier: frozenset[int] = frozenset()
+    """The laptop's processes from before these tests. Other tests have used it as a host."""
 
     def command(self, *words: str, prefix: tuple[str, ...] = (), **variables: str) -> list[str]:
         environment = {
@@ -79,7 +81,7 @@ class Scene:
     def processes(self, program: str) -> list[int]:
         """Return the laptop's processes whose program name starts with ``program``."""
         found = []
-        for pid in self.laptop.machine.processes():
+        for pid in set(self.laptop.machine.processes()) - self.earlier:
             with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # It has just exited.
                 if Path(f"/proc/{pid}/comm").read_text().startswith(program):
                     found.append(pid)
@@ -143,7 +145,7 @@ def shared(engines: Cluster) -> Iterator[Scene]:
         for host in (first, second, bare):
             servers.enter_context(ssh.serving(host, settings="KexAlgorithms curve25519-sha256"))
         servers.enter_context(ssh.serving(first, NO_FORWARDING_PORT, "AllowStreamLocalForwarding no"))
-        yield Scene(engines, ssh, Path(home), first, second, bare, laptop)
+        yield Scene(engines, ssh, Path(home), first, second, bare, laptop, frozenset(laptop.machine.processes()))
     engines.reset()
     engines.is_used = False
 
