@@ -11,7 +11,7 @@ from gary.core.cluster import Cluster as ClusterState
 from gary.core.deployments.documents.state import PromiseState
 from gary.core.effects import Effect
 from gary.core.snapshot_requests import DeleteSnapshots, ExportData, SnapshotRequest
-from gary.core.stored_records import put_waiting
+from gary.core.stored_records import put_notices, put_waiting
 from gary.spec import Constraint, Partition, Spec
 from gary.spec.replication import Replicate
 from simulations.checkers.base import Checker
@@ -200,6 +200,17 @@ def test_only_a_member_may_store_a_deploy_that_waits() -> None:
     for host in (home, outsider):
         world.safely.wrote(world.cluster, host, [put_waiting(id, "1", b"shop")])
     assert world.safely.violations == [f"{outsider.name} stored b'shop' on disk outside a deployment's document"]
+
+
+def test_only_a_member_may_store_a_notice_that_names_an_application() -> None:
+    world = Replicated(4)
+    home = world.deploy(database(HOLD, ONE_COPY))
+    world.cluster.run(5.0)
+    outsider = next(host for host in world.cluster.hosts if not host.agent.deployments)
+    for host in (home, outsider):
+        world.safely.wrote(world.cluster, host, [put_notices(["shop is degraded"])])
+    (violation,) = world.safely.violations
+    assert violation.startswith(f"the record of sent notifications of {outsider.name} reveals b'shop'")
 
 
 def test_abandoning_data_on_a_host_that_never_served_allows_no_loss() -> None:
