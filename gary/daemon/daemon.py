@@ -360,6 +360,7 @@ class Daemon:
             task.cancel()
         await asyncio.gather(*self._tasks, *self._logs.values(), return_exceptions=True)
         self._inputs.close()
+        self._io.close()
         await self._transport.close()
         await self._issuer.close()
         await self._data.close()

@@ -12,6 +12,7 @@ import hashlib
 import json
 import re
 import secrets
+import socket
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from ipaddress import AddressValueError, IPv4Address
@@ -19,8 +20,11 @@ from pathlib import Path
 from typing import Final, assert_never
 
 from gary.core.fence_requests import ActivateLease, CloseFence, FenceRequest, PrepareLease, RemoveFence
+from gary.daemon.fence_renewals import Ruleset, new_lease, new_timer
 from gary.network.base import NetworkFailed, Taken, network_at
 from gary.network.devices import taken
+from gary.network.kernel_events import IPV4_ADDRESSES_AND_ROUTES, LINKS, subscribe
+from gary.network.netfilter import drain
 from gary.network.system_tools import ip, run, table_removal
 
 TIMEOUT_MIN_S: Final = 0.1
@@ -28,6 +32,7 @@ TIMEOUT_MIN_S: Final = 0.1
 GATHER_S: Final = 0.02
 """How long a request waits for others. A run of ``nft`` costs about as much for one fence as for many."""
 _KEY_BITS: Final = 31
+_DEVICE_EVENTS: Final = LINKS | IPV4_ADDRESSES_AND_ROUTES
 _PLAIN_NAME: Final = re.compile(r"[\w.-]+", re.ASCII)
 """Device names that need no escaping in nftables."""
 
@@ -83,6 +88,7 @@ add rule bridge {table} lease meta mark & 0 | {key} @timers accept
 class _Timer:
     number: int
     key: int
+    timeout_ms: int
 
 
 @dataclass(slots=True, eq=False)
@@ -110,7 +116,12 @@ class Fences:
         self._prepared: dict[str, _Timer] = {}
         """The only timer of each table that may be activated. Earlier ones expire unused."""
         self._filters: dict[str, str] = {}
-        """The last activated filter of each table. Every request writes it again, in case of a firewall flush."""
+        """The last activated filter of each table. Each run of ``nft`` writes it again, in case of a firewall flush."""
+        self._intact: dict[str, tuple[str, ...]] = {}
+        """The addresses of each table whose filter is still right: no device has changed since its activation, and no
+        other program has changed any rules. That holds for as long as they have the ``_generation``."""
+        self._generation = 0
+        self._kernel: tuple[Ruleset, socket.socket] | None = None
         self._pending: list[_Pending] = []
         self._lock = asyncio.Lock()
 
@@ -142,6 +153,10 @@ class Fences:
                 if not sets.get("timers") and not _networks_of(addresses, (await _devices()).routes):
                     await self._commit({table: RemoveFence(table)})
 
+    def close(self) -> None:
+        for each in self._kernel or ():
+            each.close()
+
     async def _execute(self, batch: Sequence[_Pending]) -> None:
         try:
             await self._commit({each.table: each.request for each in batch})
@@ -157,6 +172,49 @@ class Fences:
 
     async def _commit(self, requests: Mapping[str, FenceRequest]) -> None:
         """Execute one request for each table, all in one transaction."""
+        try:
+            ruleset, device_events = self._kernel = self._kernel or (Ruleset(), subscribe(_DEVICE_EVENTS))
+            if drain(device_events):
+                self._intact.clear()
+            if await self._renew(ruleset, requests):
+                return
+            before = await asyncio.to_thread(ruleset.generation)
+            await self._write(requests)
+            after = await asyncio.to_thread(ruleset.generation)
+        except OSError as error:
+            self._intact.clear()
+            raise NetworkFailed(f"cannot change a fence: {error}") from error
+        if before != self._generation:
+            self._intact.clear()
+        self._generation = after
+        for table, request in requests.items():
+            if isinstance(request, ActivateLease):
+                self._intact[table] = request.addresses
+            elif not isinstance(request, PrepareLease):
+                self._intact.pop(table, None)
+        if after != before + 1:
+            self._intact.clear()
+
+    async def _renew(self, ruleset: Ruleset, requests: Mapping[str, FenceRequest]) -> bool:
+        """Try to execute the requests without ``nft``. That works if they only renew the leases of intact fences."""
+        messages: list[bytes] = []
+        timers: dict[str, _Timer] = {}
+        for table, request in requests.items():
+            if isinstance(request, PrepareLease) and table in self._intact:
+                timers[table] = self._new_timer(table, request)
+                messages.append(new_timer(table, timers[table].key, timers[table].timeout_ms))
+            elif isinstance(request, ActivateLease) and self._intact.get(table) == request.addresses:
+                messages.append(new_lease(table, self._key(table, request.number)))
+            else:
+                return False
+        if not await asyncio.to_thread(ruleset.commit, messages, self._generation):
+            self._intact.clear()
+            return False
+        self._generation += 1
+        self._prepared |= timers
+        return True
+
+    async def _write(self, requests: Mapping[str, FenceRequest]) -> None:
         commands: list[str] = []
         timers: dict[str, _Timer] = {}
         filters: dict[str, str] = {}
@@ -164,10 +222,9 @@ class Fences:
         for table, request in requests.items():
             rules = self._filters.get(table, "")
             match request:
-                case PrepareLease(_, number, timeout_s):
-                    timers[table] = _Timer(number, secrets.randbits(_KEY_BITS))
-                    commands += rules, _timer(table, timers[table].key, timeout_s)
-                    self._prepared.pop(table, None)
+                case PrepareLease():
+                    timer = timers[table] = self._new_timer(table, request)
+                    commands += rules, _TIMER.format(table=table, key=timer.key, timeout_ms=timer.timeout_ms)
                 case ActivateLease(_, number, addresses):
                     lease = _LEASE.format(table=table, key=self._key(table, number))
                     devices = devices or await _devices()
@@ -188,6 +245,12 @@ class Fences:
         self._prepared |= timers
         self._filters = {table: rules for table, rules in (self._filters | filters).items() if rules}
 
+    def _new_timer(self, table: str, request: PrepareLease) -> _Timer:
+        if request.timeout_s < TIMEOUT_MIN_S:
+            raise NetworkFailed(f"invalid lease timeout {request.timeout_s:g} s: must be at least {TIMEOUT_MIN_S:g} s")
+        self._prepared.pop(table, None)
+        return _Timer(request.number, secrets.randbits(_KEY_BITS), int(request.timeout_s * 1e3))
+
     def _key(self, table: str, number: int) -> int:
         timer = self._prepared.get(table)
         if timer is None or timer.number != number:
@@ -198,12 +261,6 @@ class Fences:
         """List this agent's tables, including those that it made before a restart."""
         names = (line.split()[2] for line in (await run("nft", "list", "tables", "bridge")).splitlines())
         return [name for name in names if name.startswith(self._prefix)]
-
-
-def _timer(table: str, key: int, timeout_s: float) -> str:
-    if timeout_s < TIMEOUT_MIN_S:
-        raise NetworkFailed(f"invalid lease timeout {timeout_s:g} s: must be at least {TIMEOUT_MIN_S:g} s")
-    return _TIMER.format(table=table, key=key, timeout_ms=int(timeout_s * 1e3))
 
 
 def _digest(name: bytes) -> str:

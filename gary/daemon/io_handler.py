@@ -132,6 +132,10 @@ class IoHandler:
         except (IssuerFailed, JoinConnectionFailed, GossipError, NetworkFailed, RuntimeFailure) as error:
             return IoFailure(str(error))
 
+    def close(self) -> None:
+        if self._fences is not None:
+            self._fences.close()
+
     async def _change_fence(self, request: FenceRequest) -> None:
         if self._network is None and isinstance(request, PrepareLease):
             raise NetworkFailed("cannot fence containers: this host has no private networks; run 'gary doctor'")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import socket
 import struct
@@ -27,17 +28,35 @@ def request(kind: int, flags: int, body: bytes, protocol: int = NETLINK_NETFILTE
     """Send a request, and yield the kernel's response messages until the last. Raises ``OSError``."""
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, protocol) as kernel:
         kernel.settimeout(_TIMEOUT_S)
-        kernel.send(_HEADER.pack(_HEADER.size + len(body), kind, flags, 0, 0) + body)
+        kernel.send(message(kind, flags, body))
         while True:
             data = kernel.recv(_SIZE_BYTES)
             while data:
                 size, message_type, _, _, _ = _HEADER.unpack_from(data)
-                message, data = data[_HEADER.size : size], data[size:]
-                if message_type == _ERROR and (failure := -struct.unpack_from("=i", message)[0]):
+                response, data = data[_HEADER.size : size], data[size:]
+                if message_type == _ERROR and (failure := -struct.unpack_from("=i", response)[0]):
                     raise OSError(failure, f"the netlink request failed: {os.strerror(failure)}")
                 if message_type in (_ERROR, _DONE):
                     return
-                yield message
+                yield response
+
+
+def message(kind: int, flags: int, body: bytes) -> bytes:
+    return _HEADER.pack(_HEADER.size + len(body), kind, flags, 0, 0) + body
+
+
+def drain(kernel: socket.socket) -> bool:
+    """Discard the messages that wait on a non-blocking socket, and return whether there were any."""
+    has_any = False
+    while True:
+        try:
+            kernel.recv(1)
+        except BlockingIOError:
+            return has_any
+        except OSError as error:
+            if error.errno != errno.ENOBUFS:  # There were more than the socket could hold.
+                raise
+        has_any = True
 
 
 def attribute(kind: int, value: bytes) -> bytes:

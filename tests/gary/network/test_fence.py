@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
+import re
 import select
 import socket
 import time
@@ -257,6 +258,35 @@ def test_after_a_flush_the_next_request_restores_the_fence_without_its_lease(pai
     assert pair.is_closed
     assert agent.ask(ActivateLease("shop/db", 1002, (NEAR,))) == ""
     assert pair.is_open
+
+
+def test_renewals_run_no_program_until_rules_or_devices_change(pair: Pair) -> None:
+    agent, machine = pair.host.agent, pair.host.machine
+
+    def lease_rule_after_renewal(timeout_s: float = LONG_S) -> tuple[str, str]:
+        """Return the rule without its key, and the handle of a rule that each run of nft writes again."""
+        renew(agent, timeout_s)
+        listed = machine.run(["nft", "--handle", "list", *pair.tables()[0].split()])
+        return re.sub(r"0x\w+", "", re.findall(r".*@timers accept", listed)[0]), re.findall(r"drop # .*", listed)[0]
+
+    renew(agent, LONG_S)
+    seconds_until(lambda: lease_rule_after_renewal() == lease_rule_after_renewal())
+    rule, handle = lease_rule_after_renewal()
+    assert lease_rule_after_renewal(0.5) == (rule, handle)
+    time.sleep(0.5 + TICK_S)
+    assert pair.is_closed
+    assert lease_rule_after_renewal() == (rule, handle)
+    assert pair.is_open
+
+    machine.run(["nft", "flush", "chain", *pair.tables()[0].split()[1:], "fenced"])
+    assert lease_rule_after_renewal()[0] == rule
+    assert agent.ask(CloseFence("shop/db")) == ""
+    assert pair.is_closed
+
+    renew(agent, LONG_S)
+    pair.host.ip(f"link add name late master {BRIDGE} type veth peer name late-peer")
+    renew(agent, LONG_S)
+    assert '"late"' in machine.run(["nft", "list", "set", *pair.tables()[0].split()[1:], "own_ports"])
 
 
 def test_other_agents_and_equal_addresses_on_other_bridges_are_unaffected(pair: Pair) -> None:
