@@ -166,10 +166,13 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
     },
     REPLICATE: {
         "copies": Supported("How many other hosts keep a copy, from 1 to 5. Default: 2."),
-        "every": Supported("The time between two snapshots, at least `1s`. Default: `1m`."),
+        "every": Supported(
+            "A fixed time between two snapshots while the data changes, at least `1s`. Default: a snapshot follows "
+            "within seconds of a write, or within `1m` under heavy load."
+        ),
         "max_data_loss": Supported(
             "With `partition: failover`, an older copy does not take over automatically. It must be longer than "
-            "`every`. Default: three times `every`."
+            "`every`, or than `1m` without that. Default: three times as long."
         ),
         "size": Supported(
             "The space that the data can use at once, such as `50g`. Set it for a program that allocates large files."

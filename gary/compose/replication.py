@@ -95,9 +95,9 @@ def _replicate(node: Node, problems: Problems) -> Replicate | None:
     if max_data_loss_s <= every_s:
         reason = f"must be longer than every ({every_s:g}s), because a copy is that old before the next one is made"
         raise InvalidValue(entries["max_data_loss"].value.place, reason, "Remove it to allow three intervals")
-    return Replicate(
-        copies, every_s, max_data_loss_s, history_bytes, read("size", values.size_bytes, default.size_bytes)
-    )
+    size_bytes = read("size", values.size_bytes, default.size_bytes)
+    is_default_explicit = "every" in entries and every_s == default.every_s
+    return Replicate(copies, every_s, max_data_loss_s, history_bytes, size_bytes, is_default_explicit)
 
 
 def _interval_s(written: str) -> float:

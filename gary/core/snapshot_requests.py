@@ -2,7 +2,7 @@
 
 A request that changes a store answers once the change is durable, with the store's new contents. Every request may be
 repeated, also after the agent or the host has crashed. The core sends one at a time for each store, except for
-``OfferSnapshot`` and ``CheckStore``, and begins with ``OpenStore`` after each start of the agent.
+``OfferSnapshot``, ``CheckStore`` and ``WatchStore``, and begins with ``OpenStore`` after each start of the agent.
 """
 
 from __future__ import annotations
@@ -25,8 +25,9 @@ class ListStores(DataIoRequest[tuple[ListedStore, ...]]):
 class OpenStore(DataIoRequest[StoreContents]):
     """Request to create and mount the store if necessary, to grow it if it is getting full, and to list it.
 
-    It fails, and names the cause, if this host cannot keep snapshots. The home node repeats it every few seconds, so it
-    starts no program when there is nothing to do. ``size_bytes``: the space to reserve while it has live data.
+    It fails, and names the cause, if this host cannot keep snapshots. The home node repeats it every few seconds while
+    the data changes, so it starts no program when there is nothing to do. ``size_bytes``: the space to reserve while
+    it has live data.
     """
 
     store: Store
@@ -38,6 +39,18 @@ class CheckStore(DataIoRequest[WriteCheck]):
     """Request to write a block through to the store's disk. ``OpenStore`` reports a store that is full or missing."""
 
     store: Store
+
+
+@dataclass(frozen=True, slots=True)
+class WatchStore(DataIoRequest[bool]):
+    """Request to answer True as soon as the live data may differ from the snapshot ``name``.
+
+    False means that it was still the same at least ``duration_s`` after the request.
+    """
+
+    store: Store
+    name: str
+    duration_s: float
 
 
 @dataclass(frozen=True, slots=True)
@@ -181,6 +194,7 @@ class ScrubSnapshot(DataIoRequest[ScrubStep]):
 SnapshotRequest = (
     OpenStore
     | CheckStore
+    | WatchStore
     | CloseStore
     | ReserveSpace
     | ImportData

@@ -21,7 +21,9 @@ from gary.core.snapshot_requests import (
     SnapshotRequest,
     StartFromSnapshot,
     TakeSnapshot,
+    WatchStore,
 )
+from gary.daemon.change_watch import ChangeWatch
 from gary.daemon.content import HostContent
 from gary.daemon.write_check import write_error
 from gary.data import paths
@@ -48,6 +50,7 @@ class SnapshotHost:
         self._stores = Stores(config)
         self._content = content
         self._can_receive = False
+        self._changes = ChangeWatch()
         # A check that waited for a thread behind slow copies would look like a disk that hangs.
         self._check_threads = ThreadPoolExecutor(_CHECKS_AT_ONCE, "store-check")
 
@@ -78,6 +81,8 @@ class SnapshotHost:
             return await asyncio.to_thread(self._stores.remove, request.store)
         if isinstance(request, CheckStore):
             return await asyncio.get_running_loop().run_in_executor(self._check_threads, self._check, request.store)
+        if isinstance(request, WatchStore):
+            return await self._changes.wait(self._stores.find(request.store), request.name, request.duration_s)
         if isinstance(request, CloseStore):
             return await asyncio.to_thread(self._close, request.store)
         if isinstance(request, OfferSnapshot):

@@ -20,7 +20,7 @@ _ROOT_INODE: Final = 256
 _ROOT_TREE, _CHUNK_TREE = 1, 3
 _ORPHANS: Final = 2**64 - 5
 _LARGEST: Final = 2**64 - 1
-_ORPHAN_ITEM, _EXTENT_DATA, _ROOT_ITEM, _ROOT_REF, _CHUNK_ITEM = 48, 108, 132, 156, 228
+_ORPHAN_ITEM, _EXTENT_DATA, _ROOT_REF, _CHUNK_ITEM = 48, 108, 156, 228
 _CHUNKS: Final = 256
 _DATA_CHUNK: Final = 1
 _REGULAR_EXTENT: Final = 1
@@ -131,10 +131,9 @@ def nested(path: Path, id: int) -> dict[int, str]:
     return {key[2]: os.fsdecode(bytes(item[18:])) for key, item in found}
 
 
-def last_snapshot_transaction(path: Path, id: int) -> int:
-    """Return the transaction in which subvolume ``id`` was last the source or the result of a snapshot, or 0."""
-    found = _search(path, _ROOT_TREE, (id, _ROOT_ITEM, 0), (id, _ROOT_ITEM, _LARGEST))
-    return max(int.from_bytes(item[200:208], "little") for _, item in found)
+def has_changed(path: Path, after_transaction: int) -> bool:
+    """Whether a subvolume's tree is newer than a transaction. Writes that nothing has synced show after ``commit``."""
+    return any(_search(path, 0, (0, 0, 0), (_LARGEST, 255, _LARGEST), after_transaction + 1))
 
 
 def written_bytes(path: Path, after_transaction: int) -> tuple[int, int]:

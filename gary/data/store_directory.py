@@ -205,22 +205,39 @@ class StoreDirectory:
         path, live = self.snapshot(name), self._check_not_nested()
         self.make_room(0)
         btrfs.delete(path)
-        transaction = btrfs.last_snapshot_transaction(self.live, live.id)
+        last, transaction = self._last_record(live)
         btrfs.snapshot(self.live, path, is_read_only=False)
         self._check_not_nested()
-        if not transaction or (last := _read(path)) is None:
-            record = SnapshotRecord(name, note)
-        else:
-            new_bytes, _ = btrfs.written_bytes(path, transaction)
-            record = replace(last, name=name, note=note, written_bytes=last.written_bytes + new_bytes)
+        record = replace(last, name=name, note=note)
+        if last.measured_at:
+            record = replace(record, written_bytes=last.written_bytes + btrfs.written_bytes(path, transaction)[0])
         return record.measured(*btrfs.written_bytes(path, 0)) if record.is_size_outdated else record
 
+    def _last_record(self, live: btrfs.Subvolume) -> tuple[SnapshotRecord, int]:
+        """Return the record that the next snapshot continues, and the transaction up to which it counts the writes.
+
+        The live data gets a record if it has none. A snapshot then needs no inode of its own for one, whose number the
+        live data could give to another file.
+        """
+        if (inherited := _read(self.live)) is None:
+            (self.live / _RECORD).unlink(missing_ok=True)
+            _write(self.live, inherited := SnapshotRecord())
+        found = ((btrfs.subvolume(path), path) for path in map(self.snapshot, self._names()))
+        own = [(s.transaction, path) for s, path in found if s and s.is_complete and s.parent_uuid == live.uuid]
+        transaction, path = max(own, default=(live.transaction, self.live))
+        return _read(path) or inherited, transaction
+
     def commit_snapshot(self, record: SnapshotRecord) -> None:
+        """Complete a snapshot. It writes nothing to the live data, which would count as a change."""
         path = self.snapshot(record.name)
-        for subvolume in (self.live, path):
-            _write(subvolume, record)
+        _write(path, record)
         with self._deriving(record.name, LIVE):
             btrfs.seal(path)
+
+    def transaction_of(self, name: str) -> int:
+        """Return the transaction that has made snapshot ``name`` from the present live data, or 0 if none has."""
+        live, snapshot = btrfs.subvolume(self.live), btrfs.subvolume(self.snapshot(name))
+        return snapshot.transaction if live and snapshot and snapshot.parent_uuid == live.uuid else 0
 
     def delete(self, names: tuple[str, ...]) -> None:
         for name in names:
@@ -354,9 +371,9 @@ def _read(subvolume: Path) -> SnapshotRecord | None:
 
 
 def _write(subvolume: Path, record: SnapshotRecord) -> None:
-    path = subvolume / _RECORD
-    path.unlink(missing_ok=True)
-    with path.open("x") as file:
+    with os.fdopen(
+        os.open(subvolume / _RECORD, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW, 0o644), "w"
+    ) as file:
         json.dump(asdict(record), file)
         file.flush()
         os.fsync(file.fileno())

@@ -25,6 +25,7 @@ from gary.core.snapshot_requests import (
     SnapshotRequest,
     StartFromSnapshot,
     TakeSnapshot,
+    WatchStore,
     anonymous_volumes_of,
 )
 from gary.data.snapshots import (
@@ -52,6 +53,7 @@ from simulations.network import SILENT, Network
 CHANGE_S: Final = 0.05
 """The time before a change of a store takes effect, and again before it is answered. The agent may die in between."""
 STEP_S: Final = 0.25
+POLL_S: Final = 1.0
 FULL_PULL_S: Final = 3.0
 INCREMENTAL_PULL_S: Final = 0.5
 SILENCE_S: Final = 5.0
@@ -79,7 +81,10 @@ class Blocks:
 
 
 class SnapshotStores:
-    """The handlers of all hosts. ``failing`` and ``hanging``: the hosts whose disks do that to writes to stores."""
+    """The handlers of all hosts. ``failing`` and ``hanging``: the hosts whose disks do that to writes to stores.
+
+    A running container writes all the time, unless ``is_quiet`` is set.
+    """
 
     def __init__(self, clock: Clock, network: Network, counters: defaultdict[str, int]) -> None:
         self._clock = clock
@@ -89,6 +94,7 @@ class SnapshotStores:
         self.damaged_images: defaultdict[Host, list[Store]] = defaultdict(list)
         self.failing: set[Host] = set()
         self.hanging: set[Host] = set()
+        self.is_quiet = False
         self._aborted: set[tuple[Host, int, str]] = set()
         """The images, by host, boot and deployment, that stay unwritable until they are unmounted."""
         self._issuers: dict[str, Host] = {}
@@ -107,6 +113,7 @@ class SnapshotStores:
             ListStores: self._list,
             OpenStore: self._open,
             CheckStore: self._check,
+            WatchStore: self._watch_changes,
             CloseStore: self._close,
             RemoveStore: self._remove,
             OfferSnapshot: self._offer,
@@ -174,6 +181,18 @@ class SnapshotStores:
         yield CHANGE_S
         can_write = yield from self._can_write(host, request.store)
         return WriteCheck() if can_write else WriteCheck(IO_ERROR, host not in self.failing)
+
+    def _watch_changes(self, host: Host, request: WatchStore) -> Steps[bool]:
+        until = self._clock.now + request.duration_s
+        yield CHANGE_S
+        while True:
+            store = _opened(host, request.store)
+            live, (_, tree) = _live(store), _snapshot(store, request.name)
+            if not self.is_quiet and (self._runs(host, request.store) or live != tree):
+                return True
+            if self._clock.now >= until:
+                return False
+            yield POLL_S
 
     def _close(self, host: Host, request: CloseStore) -> Steps[None]:
         yield CHANGE_S

@@ -1,6 +1,6 @@
-"""Measures a replicated PostgreSQL: write speed, the cost of a round, a planned move, and a failover.
+"""Measures a PostgreSQL that is replicated with default settings: its speed, the cost of copies, a move, and failovers.
 
-    python -m tests.benchmarks.failover [--scale 57] [--every 60] [--rounds]
+    python -m tests.benchmarks.failover [--scale 57] [--against 0.14.0] [--large]
 
 The hosts are real engines that share this machine's CPUs and disk. pgbench runs on a fourth host. The default scale
 gives 1 GB. Needs root, the prerequisites of the engine tests, and disk space for several times the database.
@@ -11,33 +11,39 @@ from __future__ import annotations
 import argparse
 import contextlib
 import itertools
-import math
 import os
+import random
 import re
 import shutil
+import statistics
 import subprocess
 import tempfile
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from functools import partial
 from pathlib import Path
 
-from tests.benchmarks.measuring import children_cpu_s, cpu_s, resident_mb
+from gary.data import btrfs
+from tests.benchmarks.measuring import children_cpu_s, cpu_s
 from tests.engines.databases import BALANCES, IMAGE, POSTGRESQL
 from tests.engines.engines import image_archive
 from tests.engines.hosts import Cluster, Host, cluster, in_parallel
 from tests.engines.namespaces import address
+from tests.engines.releases import PRESENT, Release, released
 from tests.engines.requirement import postgresql
 
 TIMEOUT_S = 1800.0
-PEAK_S = 15
+PEAK_S = 20
+REPETITIONS = 3
+SETTLED_AGE_S = 10
 BYTES_PER_SCALE = 16 * 10**6
 DATABASE_SIZE = "SELECT pg_database_size('postgres')"
 
 
 class Database:
-    def __init__(self, hosts: Cluster) -> None:
-        self.hosts, self.servers, self.client = hosts, hosts.start_agents(3), hosts.hosts[3]
+    def __init__(self, hosts: Cluster, release: Release) -> None:
+        self.hosts, self.servers, self.client = hosts, hosts.start_agents(3, release=release), hosts.hosts[3]
         self.commits: list[tuple[float, int]] = []
         """The time and the number of each acknowledged row of the table ``marks``."""
         archive = image_archive(*postgresql())
@@ -77,10 +83,17 @@ class Database:
     def query(self, sql: str) -> str:
         return self.hosts.eventually(lambda: self.run("psql", "-Atc", sql).strip(), TIMEOUT_S, "PostgreSQL answers")
 
-    def has_copies(self, count: int = 2, within_s: float = math.inf) -> bool:
-        time.sleep(1.0)  # polling interval; a status request asks every member
-        (group,) = self.servers[0].agent.ask("/v1/deployments/shop")["replication"]
-        return sum(copy["age_s"] is not None and copy["age_s"] < within_s for copy in group["copies"]) == count
+    def wait_for_copies(self, count: int) -> None:
+        """Wait until the holders have had a recent copy twice, so that no round with earlier writes is left."""
+
+        def have_copies(since: float) -> bool:
+            time.sleep(1.0)  # polling interval; a status request asks every member
+            (group,) = self.home.agent.ask("/v1/deployments/shop")["replication"]
+            within_s = min(SETTLED_AGE_S, time.monotonic() - since)
+            return sum(copy["age_s"] is not None and copy["age_s"] < within_s for copy in group["copies"]) == count
+
+        for _ in range(2):
+            self.hosts.eventually(partial(have_copies, time.monotonic()), TIMEOUT_S, "the copies are recent")
 
     def peak_per_s(self) -> float:
         self.query("CHECKPOINT")
@@ -111,30 +124,17 @@ class Database:
             for thread in threads:
                 thread.join()
 
-    def outcome(self, since: float) -> str:
-        """Wait for new commits, check the balances, and describe the longest pause and the loss."""
+    def outcome(self, since: float) -> tuple[float, float]:
+        """Wait for new commits, and check the balances. Return the longest pause, and the seconds of lost writes."""
         count = len(self.commits)
         self.hosts.eventually(lambda: len(self.commits) > count + 4, TIMEOUT_S, "it commits again")
-        commits = list(self.commits)
+        commits, self.commits = list(self.commits), []
         present = set(map(int, self.query("SELECT number FROM marks").split()))
         _, *balances = self.query(BALANCES).split("|")
         assert len(set(balances)) == 1, balances
         down_s = max(b - a for (a, _), (b, _) in itertools.pairwise(commits) if b > since)
         lost = [at for at, number in commits if number not in present]
-        loss = f"the last {lost[-1] - lost[0]:.0f} s lost" if lost else "nothing lost"
-        return f"down for {down_s:.1f} s, {loss}; load {os.getloadavg()[0]:.1f}"
-
-
-def cost(database: Database, for_s: float) -> str:
-    """Return each host's traffic, and its agent's CPU time and memory. That leaves out the programs that it runs."""
-    hosts = sorted(database.servers, key=lambda host: not host.running())
-    before = [(host.bytes_carried(), cpu_s(host.agent.pid)) for host in hosts]
-    time.sleep(for_s)  # the measurement itself
-    return "; ".join(
-        f"{role}: {(host.bytes_carried() - carried) / 1e6:.1f} MB, agent {cpu_s(host.agent.pid) - used_s:.2f} CPU-s "
-        f"and {resident_mb(host.agent.pid):.1f} MB RSS"
-        for role, host, (carried, used_s) in zip(("home", "holder", "holder"), hosts, before, strict=True)
-    )
+        return down_s, lost[-1] - max(at for at, _ in commits if at < lost[0]) if lost else 0.0
 
 
 def process_tree_cpu_s(pid: int) -> float:
@@ -142,81 +142,111 @@ def process_tree_cpu_s(pid: int) -> float:
     children = [
         int(child) for task in Path(f"/proc/{pid}/task").iterdir() for child in (task / "children").read_text().split()
     ]
-    return sum(cpu_s(each) + children_cpu_s(each) for each in (pid, *children))
+    used_s = cpu_s(pid) + children_cpu_s(pid)
+    for child in children:
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # It has just exited.
+            used_s += total_cpu_s(child) + children_cpu_s(child)
+    return used_s
 
 
-def measure_rounds(hosts: Cluster, scale: int, every_s: int) -> Iterator[str]:
-    """Measure rounds with one holder and no lease: what all hosts use in an interval, less what they used before."""
-    database = Database(hosts)
-    database.deploy()
-    database.query("CREATE TABLE IF NOT EXISTS marks (number int)")
-    database.run("pgbench", "-iq", "-I", "dtgvp", f"-s{scale}")
-    database.query("CHECKPOINT")
-    others = [host for host in database.servers if not host.running()]
-
-    def totals() -> tuple[int, float]:
-        used_s = sum(process_tree_cpu_s(host.agent.pid) for host in database.servers)
-        return sum(host.bytes_carried() for host in others), used_s
-
-    def per_interval(count: int) -> tuple[float, float]:
-        before = totals()
-        time.sleep(count * every_s)  # the measurement itself
-        after = totals()
-        return (after[0] - before[0]) / count, (after[1] - before[1]) / count
-
-    def rounds() -> str:
-        hosts.eventually(lambda: database.has_copies(1, every_s / 2), TIMEOUT_S, "a round has ended")
-        time.sleep(every_s)  # let the round with the earlier writes pass
-        size_bytes, used_s = per_interval(2)
-        return f"{(size_bytes - plain_bytes) / 1e6:.1f} MB, {used_s - plain_s:.2f} CPU-s"
-
-    plain_bytes, plain_s = per_interval(1)
-    yield f"{int(database.query(DATABASE_SIZE)) / 1e6:.0f} MB of tables; {plain_s:.2f} CPU-s an interval without copies"
-    database.replicate(replicate={"every": f"{every_s}s", "copies": 1})
-    yield f"an idle round: {rounds()}"
-    with database.under_load():
-        yield f"a round under load: {rounds()}"
+def total_cpu_s(pid: int) -> float:
+    """Unlike ``cpu_s``, this includes the threads that have ended."""
+    user, system = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:13]
+    return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
 
 
-def measure(hosts: Cluster, scale: int, every_s: int) -> Iterator[str]:
-    database = Database(hosts)
-    database.deploy()
+def kernel_cpu_s() -> float:
+    """Return the CPU time of the kernel's threads, which all hosts share."""
+    return sum(cpu_s(int(pid)) for pid in Path("/proc/2/task/2/children").read_text().split()) + children_cpu_s(2)
+
+
+def usage(database: Database, for_s: float) -> dict[str, float]:
+    """Return what Gary's programs use on the home and on the busier holder."""
+    home = database.home
+    others = [host for host in database.servers if host is not home]
+
+    def totals() -> dict[str, list[float]]:
+        return {
+            "CPU of the home, %": [100 * process_tree_cpu_s(home.agent.pid)],
+            "CPU of a holder, %": [100 * process_tree_cpu_s(host.agent.pid) for host in others],
+            "CPU of the kernel's threads, all hosts, %": [100 * kernel_cpu_s()],
+            "traffic of a holder, MB/s": [host.bytes_carried() / 1e6 for host in others],
+            "writes to the home's image, MB/s": [written_mb(home)],
+            "writes to a holder's image, MB/s": [written_mb(host) for host in others],
+        }
+
+    before = totals()
+    time.sleep(for_s)  # the measurement itself
+    return {key: max(b - a for a, b in zip(before[key], after, strict=True)) / for_s for key, after in totals().items()}
+
+
+def written_mb(host: Host) -> float:
+    devices = (btrfs.device(mount).path.name for mount in host.replicated_mounts())
+    return sum(int(Path("/sys/block", name, "stat").read_text().split()[6]) * 512 / 1e6 for name in devices)
+
+
+def spread(values: Sequence[float]) -> str:
+    return " / ".join(f"{value:.4g}" for value in (min(values), statistics.median(values), max(values)))
+
+
+def measure(hosts: Cluster, release: Release, scale: int, *, is_large: bool) -> Iterator[str]:
+    """``is_large`` saves disk space: there is one holder, and no plain volume to compare with."""
+    database, copies = Database(hosts, release), 1 if is_large else 2
+    settings = {"replicate": {"copies": copies}, "partition": "failover"}
+    window_s = 20 if release is PRESENT else 60  # Released versions take a snapshot every minute.
+    database.deploy(**(settings if is_large else {}))
     database.query("CREATE TABLE IF NOT EXISTS marks (number int)")
     database.run("pgbench", "-iq", "-I", "dtGvp", f"-s{scale}")
-    plain = database.peak_per_s()
-    began, first = time.monotonic(), database.home
-    database.replicate(replicate={"every": f"{every_s}s"}, partition="failover")
-    size_mb = int(database.query(DATABASE_SIZE)) / 1e6
-    yield f"turning replication on for {size_mb:.0f} MB of tables: {time.monotonic() - began:.1f} s"
-    holders = [host for host in database.servers if host is not first]
-    hosts.eventually(database.has_copies, TIMEOUT_S, "the first copies are made")
-    replicated = database.peak_per_s()
-    yield f"peak rate: {replicated:.0f} a second, {replicated / plain:.0%} of a plain volume's {plain:.0f}"
+    yield f"{int(database.query(DATABASE_SIZE)) / 1e6:.0f} MB of tables"
+    if not is_large:
+        plain = [database.peak_per_s() for _ in range(REPETITIONS)]
+        yield f"peak rate on a plain volume: {spread(plain)}"
+        with database.under_load():
+            yield from (f"not replicated, {key}: {value:.3g}" for key, value in usage(database, 10).items() if value)
+        began = time.monotonic()
+        database.replicate(**settings)
+        database.query(DATABASE_SIZE)
+        yield f"turning replication on: {time.monotonic() - began:.1f} s"
+        database.wait_for_copies(copies)
+        peaks = [database.peak_per_s() for _ in range(REPETITIONS)]
+        yield f"peak rate: {spread(peaks)}, {statistics.median(peaks) / statistics.median(plain):.0%} of plain"
+    database.query("TRUNCATE marks; CHECKPOINT")
     with database.under_load():
-        time.sleep(every_s)  # let the snapshot with the writes of the peak run pass
-        yield f"{every_s} s under load: {cost(database, every_s)}"
-        since = time.monotonic()
-        first.agent.gary("move", "shop/db", "--to", holders[0].name, timeout_s=TIMEOUT_S)
-        moved_at = time.monotonic()
-        yield f"move, in {moved_at - since:.1f} s: {database.outcome(since)}"
-        # The first snapshot on the new home was taken at its start, so this is shortly before the next one.
-        time.sleep(max(0.0, moved_at + 0.85 * every_s - time.monotonic()))
-        holders[0].power_off_losing_writes()
-        yield f"power loss: {database.outcome(time.monotonic())}"
+        database.wait_for_copies(copies)
+        usages = [usage(database, window_s) for _ in range(REPETITIONS)]
+        yield from (f"{key}: {spread([each[key] for each in usages])}" for key in usages[0])
+        if not is_large:
+            since, home = time.monotonic(), database.home
+            target = next(host for host in database.servers if host is not home)
+            home.agent.gary("move", "shop/db", "--to", target.name, timeout_s=TIMEOUT_S)
+            yield "move: down for {:.1f} s, {:.1f} s lost".format(*database.outcome(since))
+        outcomes = []
+        for _ in range(REPETITIONS):
+            database.wait_for_copies(copies)
+            time.sleep(5 + random.uniform(0, window_s - 5))  # Any moment between two snapshots.
+            home = database.home
+            home.power_off_losing_writes()
+            outcomes.append(database.outcome(time.monotonic()))
+            home.boot()
+        yield f"power loss: down for {spread([down_s for down_s, _ in outcomes])} s"
+        yield f"power loss: {spread([lost_s for _, lost_s in outcomes])} s of writes lost"
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--scale", type=int, default=57, help="pgbench's scale")
-    parser.add_argument("--every", type=int, default=60, help="seconds between snapshots")
-    parser.add_argument("--rounds", action="store_true", help="measure the traffic and CPU time of a round instead")
+    parser.add_argument("--against", metavar="VERSION", help="also measure this release")
+    parser.add_argument("--large", action="store_true", help="need less disk space, and measure no peak rate or move")
     options = parser.parse_args()
-    needed_bytes = options.scale * BYTES_PER_SCALE * (6 if options.rounds else 15)
+    needed_bytes = options.scale * BYTES_PER_SCALE * (5 if options.large else 15)
     if shutil.disk_usage(tempfile.gettempdir()).free < needed_bytes:
         parser.error(f"this needs {needed_bytes / 1e9:.0f} GB in {tempfile.gettempdir()}")
-    with cluster(4) as hosts:
-        for line in (measure_rounds if options.rounds else measure)(hosts, options.scale, options.every):
-            print(line, flush=True)
+    releases = {"this checkout": PRESENT} | ({options.against: released(options.against)} if options.against else {})
+    for name, release in releases.items():
+        print(f"{name}; triples are the minimum / median / maximum", flush=True)
+        with cluster(4) as hosts:
+            for line in measure(hosts, release, options.scale, is_large=options.large):
+                print(f"  {line}", flush=True)
 
 
 if __name__ == "__main__":

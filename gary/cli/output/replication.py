@@ -42,7 +42,7 @@ def _heading(group: Answer) -> str:
 
 
 def _copies_table(group: Answer) -> RenderableType:
-    table = TextTable("COPY ON", "STATE", "TAKEN", "TRAFFIC", "VERIFIED", spare=("TRAFFIC", "VERIFIED"))
+    table = TextTable("COPY ON", "STATE", "AS OF", "TRAFFIC", "VERIFIED", spare=("TRAFFIC", "VERIFIED"))
     for copy in rows_of(group, "copies"):
         traffic = format_size(copy.get("bytes_per_minute"))
         taken, verified = age(copy.get("age_s")), age(copy.get("verified_age_s"))
@@ -126,8 +126,10 @@ def promotion_lines(app: str, plan: Answer) -> list[str]:
     what, target = f"{slots_of(plan)} of {app}", cell(plan.get("to"))
     if not (copy := as_mapping(plan.get("copy"))):
         return [f"{what} would continue on {target}, with the data that it has there"]
+    current = age(copy.get("current_age_s"))
+    unchanged = f", which still had every write {current}" if current not in ("", age(copy.get("age_s"))) else ""
     return [
-        f"the newest reachable copy of {what} is on {cell(copy.get('node_name'))}: {snapshot_phrase(copy)}",
+        f"the newest reachable copy of {what} is on {cell(copy.get('node_name'))}: {snapshot_phrase(copy)}{unchanged}",
         f"it would start on {target}, without what {cell(plan.get('old_home'))} has written since",
     ]
 

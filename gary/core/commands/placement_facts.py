@@ -134,7 +134,7 @@ def _group(here: CommandedNode, state: State, json: GroupJson, survey: Survey) -
     copies = [
         {
             "node": node,
-            "age_s": json.age_s(snapshot),
+            "age_s": json.age_s(survey, snapshot),
             "is_recent": mode is Partition.HEAL or reaches_minimum(record, snapshot.position),
             "fitness": _fitness(survey.fitness(here, state, node)),
         }

@@ -158,6 +158,7 @@ class Report:
     ``obstacle``: why it could not run the services now. ``since``: the term in which the job of a flush began.
     ``scrub`` is None from Gary 0.14, which does not scrub. ``is_leaving``: it waits to be replaced as a voter.
     ``has_failed_to_start``: it has recently given up the services because they did not start on its host.
+    ``current_s``: the last Unix time at which the live data was the same as ``newest``, or 0 if it does not know.
     """
 
     kind: Kind
@@ -173,6 +174,7 @@ class Report:
     is_leaving: bool = False
     intent: Intent = Intent.STAYS
     has_failed_to_start: bool = False
+    current_s: float = 0.0
 
 
 # Snapshots
@@ -289,6 +291,7 @@ def encode_report(report: Report) -> list[object]:
         report.is_leaving,
         report.intent.value,
         report.has_failed_to_start,
+        report.current_s,
     ]
 
 
@@ -302,7 +305,7 @@ def decode_report(fields: object) -> Report:
             scrub = _scrub(later[1]) if len(later) > 1 else None
             intent = next((each for each in Intent if later[3:4] == [each]), Intent.STAYS)
             rest = *texts, candidacy, since, scrub, later[2:3] == [True], intent, later[4:5] == [True]
-            return Report(Kind(kind), _number(number), _term(term), known, copy, *rest)
+            return Report(Kind(kind), _number(number), _term(term), known, copy, *rest, _time(later[5:]) or 0.0)
     raise ValueError("invalid report about a replicated group")
 
 

@@ -331,7 +331,7 @@ class Candidacy:
         if saved.voter.live is None:
             base = group.store.find(group.store.newest)
             assert base is not None
-            age_s = max(0.0, group.here.clock.wall_s() - base.taken_s)
+            age_s = group.store.age_s(base.position)
             group.tell(f"{how}; starting from a snapshot that is {age_s:.0f} s old")
             sources = None if is_replicating(group.state, group.id) else base.sources  # The entry may have new ones.
             saved = replace(saved, stage=Stage.STARTING, start_from=base.position, sources=sources)

@@ -106,6 +106,7 @@ class Group:
     def received(self, sender: NodeId, report: Report) -> None:
         local, election = self.local, report.election
         local.reports[sender] = report, local.now
+        local.store.note_current(report.newest, report.current_s)
         self._learn(report.record)
         local.was_confirmed |= report.record.home == local.here.node
         if not local.is_exiting and (informed := hear(local.voter, sender)) != local.voter:
@@ -304,7 +305,7 @@ class Group:
         if spec is None or record.home not in local.here.cluster.alive or not self._is_holder():
             return record.home
         _, heard_at = local.reports.get(record.home, (None, self._started_at))
-        if not local.is_due(heard_at + spec.settings.every_s + 2 * RENEW_S):
+        if not local.is_due(heard_at + spec.settings.every_s + 4 * RENEW_S):
             return record.home
         others = [node for node in sorted(record.holders - {local.here.node}) if node in local.here.cluster.alive]
         if local.is_due(self._asked_at + RENEW_S):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-from collections import deque
 from dataclasses import replace
 
 from gary.core.deployments.containers.outages import ENGINE_NOTICE_S
@@ -21,7 +20,9 @@ from gary.core.replication.operations import DATA_MISSING, Handover, Restoration
 from gary.core.replication.participant import Participant
 from gary.core.replication.recruiting import Recruiting
 from gary.core.replication.resignation import LAST_WRITES_S, NOTICE_S, Resignation
+from gary.core.replication.snapshot_schedule import SnapshotSchedule
 from gary.core.replication.transfers import Transfers
+from gary.core.replication.write_checks import CHECK_S, IDLE_CHECK_S
 from gary.core.snapshot_requests import (
     ExportData,
     ImportData,
@@ -57,11 +58,10 @@ class Home:
         self._group = group
         self._lease = lease
         self._transfers = transfers
-        self._taken: deque[tuple[Position, float]] = deque()
-        """The snapshots that are younger than ``max_data_loss``, with their times."""
-        self._has_read_times = self._had_stopped = False
+        self._schedule = SnapshotSchedule(group)
+        self._had_stopped = False
         self._open_by = group.now + OPEN_S_MAX
-        self._snapshot_at = self._check_at = self._announced_at = -math.inf
+        self._opened_at, self._announced_at = group.now - RENEW_S, -math.inf
 
     # What the containers may do
 
@@ -154,8 +154,7 @@ class Home:
         group.only_puller = handover.target if handover and is_stopped else ""
         is_copying = handover and not handover.is_over and handover.stopping_since is None
         group.scrubs_asked = {handover.target: handover.scrub_number} if handover and is_copying else {}
-        if group.store.contents is not None and not self._has_read_times:
-            self._read_times()
+        self._schedule.advance()
         self._flush_last_writes()
         if not is_candidate:
             self.resignation.advance()
@@ -211,7 +210,7 @@ class Home:
         if not copies or not reaches_minimum(record, max(copies)) or group.store.contents is None:
             return True
         within_s = math.inf if group.spec is None else group.spec.settings.max_data_loss_s / 3
-        return max(copies).sequence >= self._minimum(group.now + RENEW_S) or group.writes.confirm(within_s)
+        return max(copies).sequence >= self._schedule.minimum(group.now + RENEW_S) or group.writes.confirm(within_s)
 
     def _is_store_overdue(self) -> bool:
         """Whether opening the store hangs. The minimum cannot rise then, so the lease must end."""
@@ -219,26 +218,9 @@ class Home:
 
     def _raise_minimum(self) -> None:
         group = self._group
-        if group.store.contents is not None and not self._has_final_snapshot():
-            group.save_voter(revise(group.voter, replace(group.record, minimum=self._minimum(group.now))))
-
-    def _minimum(self, at: float) -> int:
-        group, record, spec = self._group, self._group.record, self._group.spec
-        since = math.inf if spec is None else at - spec.settings.max_data_loss_s
-        recent = (position for position, taken_at in self._taken if position.term == record.term and taken_at > since)
-        return max(record.minimum, (next(recent, None) or group.next_position(record.term)).sequence)
-
-    def _read_times(self) -> None:
-        """Recall when the snapshots from before the agent's start were taken, so that their copies stay usable.
-
-        The monotonic clock begins again at a boot, and the wall clock can be set back, so the greater age counts.
-        """
-        group, self._has_read_times = self._group, True
-        for each in group.store.snapshots:
-            if each.position.term == group.record.term and each.monotonic_s is not None:
-                ages_s = group.now - each.monotonic_s, group.here.clock.wall_s() - each.taken_s
-                if max(ages_s) >= 0:
-                    self._taken.append((each.position, group.now - max(ages_s)))
+        is_known = group.store.contents is not None and (not self._schedule.is_starting or group.is_due(self._open_by))
+        if is_known and not self._has_final_snapshot():
+            group.save_voter(revise(group.voter, replace(group.record, minimum=self._schedule.minimum(group.now))))
 
     def _has_final_snapshot(self) -> bool:
         """Whether the services are stopped and a snapshot has all their writes. That snapshot never gets too old."""
@@ -248,11 +230,6 @@ class Home:
         if handover is None or handover.stopping_since is None or handover.awaited is None:
             return False
         return handover.is_shutdown or not handover.is_over
-
-    def _forget_old_snapshots(self) -> None:
-        spec = self._group.spec
-        while self._taken and (spec is None or self._taken[0][1] + spec.settings.max_data_loss_s <= self._group.now):
-            self._taken.popleft()
 
     def _keep_record(self) -> None:
         group, lease, handover = self._group, self._lease, self.handover
@@ -290,7 +267,7 @@ class Home:
 
     def _prepared(self) -> None:
         group = self._group
-        self._snapshot_at = -math.inf
+        self._schedule.note_replaced()
         group.save(replace(group.saved, stage=Stage.READY, start_from=None))
         if self.restoration is not None and not self.restoration.is_over and self.restoration.kept is not None:
             self.restoration.end()
@@ -343,7 +320,7 @@ class Home:
             for hold in waiting:
                 hold.end(error)
         is_new_term = group.store.newest is None or group.store.newest.term != group.record.term
-        is_due = group.is_due(self._snapshot_at + spec.settings.every_s) and not contents.is_short_of_space
+        is_due = self._schedule.is_due(spec.settings) and not contents.is_short_of_space
         if (is_due and not self.resignation.stopped_for) or is_new_term or waiting:
             self._take_snapshot(waiting)
 
@@ -351,9 +328,8 @@ class Home:
         group, began_at = self._group, self._group.now
 
         def taken(position: Position) -> None:
-            self._snapshot_at, self._announced_at = began_at, -math.inf
-            self._forget_old_snapshots()
-            self._taken.append((position, began_at))
+            self._announced_at = -math.inf
+            self._schedule.note_taken(position, began_at)
             for hold in holds:
                 hold.position = position
             if handover is not None:
@@ -362,10 +338,14 @@ class Home:
         group.take_snapshot(group.record.term, taken)
 
     def _announce(self) -> None:
-        """Tell the record and the newest snapshot to the nodes that lack them."""
+        """Tell the record and the newest snapshot to the nodes that lack them.
+
+        While nothing changes, a node is told once in each interval that its copy is still current.
+        """
         group, behind = self._group, set()
+        since = -math.inf if group.spec is None else group.now - max(group.spec.settings.every_s, 2 * RENEW_S)
         for node in group.record.nodes - {group.here.node}:
-            report = group.report_of(node)
+            report = group.report_of(node, since)
             is_informed = report is not None and _without_minimum(report.record) == _without_minimum(group.record)
             lacks_copy = report is not None and node in group.record.holders and report.newest != group.store.newest
             if node in group.here.cluster.alive and (not is_informed or lacks_copy):
@@ -380,13 +360,13 @@ class Home:
             group.wake(group.now + pause_s)
 
     def _check_store(self) -> None:
-        """Let the store grow in time, and notice when it fails."""
-        group = self._group
-        group.writes.check()
+        """Let the store grow in time, and notice when it fails. Both are less urgent while nothing is written."""
+        group, is_idle = self._group, self._schedule.is_idle and not self.data_failure()
+        group.writes.check(IDLE_CHECK_S if is_idle else CHECK_S)
         group.wake(next_renewal_at(group.now))
-        is_due = group.store.contents is not None and group.is_due(self._check_at)
-        if is_due and group.store.is_ready_for(OpenStore):
-            self._check_at = next_renewal_at(group.now)
+        open_at = next_renewal_at(self._opened_at + IDLE_CHECK_S * is_idle)
+        if group.store.contents is not None and group.is_due(open_at) and group.store.is_ready_for(OpenStore):
+            self._opened_at = group.now
             group.store.open(group.saved.store, group.store.size_bytes)
 
     # Operations
@@ -439,7 +419,7 @@ class Home:
             operation.kept = position
 
         def imported() -> None:
-            self._snapshot_at = -math.inf
+            self._schedule.note_replaced()
             if not operation.is_over:
                 operation.end()
 

@@ -7,7 +7,7 @@ from gary.identity import NodeId
 
 
 class LateCopies:
-    """A copy is late if it is older than ``max_data_loss``, or has been missing for that long.
+    """A copy is late if it has lacked writes for ``max_data_loss``, or has been missing for that long.
 
     ``holders``: those whose copy is late. ``unplaced``: the late copies that have no holder, although there are enough
     nodes. Both are empty unless this node is the home.
@@ -29,8 +29,8 @@ class LateCopies:
         group, ages = self._group, {}
         for node in sorted(group.record.holders) if group.voter.is_home else ():
             report = group.report_of(node)
-            if report is not None and (snapshot := group.store.find(report.newest)) is not None:
-                ages[node] = max(0.0, group.here.clock.wall_s() - snapshot.taken_s)
+            if report is not None and group.store.find(report.newest) is not None:
+                ages[node] = group.store.age_s(report.newest)
         return ages
 
     def advance(self) -> None:

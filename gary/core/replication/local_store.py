@@ -46,6 +46,7 @@ class LocalStore:
         self._report = report
         self._record = record
         self._retries: dict[type, tuple[float, float]] = {}
+        self._current_s: dict[Position, float] = {}
 
     @property
     def is_busy(self) -> bool:
@@ -82,7 +83,20 @@ class LocalStore:
         return self.contents is not None and self.contents.has_live_data
 
     def find(self, position: Position | None) -> Snapshot | None:
-        return next((snapshot for snapshot in self.snapshots if snapshot.position == position), None)
+        return next((snapshot for snapshot in reversed(self.snapshots) if snapshot.position == position), None)
+
+    def current_s(self, position: Position | None) -> float:
+        """Return the last Unix time at which the live data is known to have been the same as a snapshot, or 0."""
+        snapshot = self.find(position)
+        return 0.0 if snapshot is None else max(snapshot.taken_s, self._current_s.get(snapshot.position, 0.0))
+
+    def age_s(self, position: Position | None) -> float:
+        """Return for how long a snapshot may have been missing writes."""
+        return max(0.0, self._node.clock.wall_s() - self.current_s(position))
+
+    def note_current(self, position: Position | None, at_s: float) -> None:
+        if position is not None and 0 < self.current_s(position) < at_s:
+            self._current_s[position] = at_s
 
     def is_ready_for(self, kind: type) -> bool:
         retry_at, _ = self._retries.get(kind, (0.0, 0.0))
@@ -150,3 +164,4 @@ class LocalStore:
             except ValueError:
                 self._node.counters["snapshots_unreadable"] += 1
         self.snapshots = tuple(sorted(readable, key=lambda snapshot: snapshot.position))
+        self._current_s = {position: at_s for position, at_s in self._current_s.items() if self.find(position)}

@@ -70,6 +70,7 @@ class Participant:
     - ``saved``: its state, which may not be on disk yet. ``durable``: what is.
     - ``reports``: each peer's last report, with the time at which it arrived.
     - ``only_puller``: the target of a move that has stopped the services. Other transfers would prolong the downtime.
+    - ``busy_until``: how long it shares this node's budget for snapshots with the other groups.
     - ``scrubs_asked``, by node, and ``scrub_passed``: see ``ScrubReport``.
     - ``wait_until``: when it may vote for a node other than its last grantee. ``grants_end_at``: the same, without
       the longer wait after a boot.
@@ -101,6 +102,7 @@ class Participant:
         self.continued_terms: set[Term] = set()
         self.is_resigning = self.is_exiting = self.was_confirmed = False
         self.only_puller: NodeId = ""
+        self.busy_until = -math.inf
         self.scrubs_asked: dict[NodeId, int] = {}
         self.scrub_passed = 0
         self._look_soon = look_soon
@@ -298,6 +300,7 @@ class Participant:
         )
         may_be_damaged = bool(self.store.damage or self.unverified_start)
         report = replace(report, is_leaving=self.here.advertising.is_leaving, has_failed_to_start=self.starts.is_blamed)
+        report = replace(report, current_s=self.store.current_s(newest))
         for node in sorted(nodes):
             if node != self.here.node and node in self.state.holders:
                 may_pull = not voter.is_home or self.only_puller in ("", node)

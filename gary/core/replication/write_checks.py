@@ -11,6 +11,7 @@ from gary.data.snapshots import WriteCheck
 from gary.host_faults import HostFault
 
 CHECK_S = 8.0
+IDLE_CHECK_S = 60.0
 HUNG_S = 20.0
 """A disk that takes this long for one small write has failed. A busy one is faster."""
 REMOUNT_S = 30.0

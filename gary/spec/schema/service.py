@@ -43,6 +43,7 @@ from gary.spec.readers import (
     instance_of,
     integer,
     list_of,
+    map_of,
     matching,
     number,
     one_of,
@@ -50,7 +51,7 @@ from gary.spec.readers import (
     set_of,
     word_of,
 )
-from gary.spec.replication import Replicate
+from gary.spec.replication import EVERY_S, Replicate
 from gary.spec.schedules import checked_schedule
 from gary.spec.schema.backups import read_backup_method
 from gary.spec.schema.mounts import DIGEST, read_files, read_mount
@@ -233,7 +234,7 @@ def _replicate(value: object, path: str) -> Replicate:
         raise SpecError(f"{path}.every_s", f"must be at least {limits.SNAPSHOT_INTERVAL_MIN_S:g}")
     if replicate.max_data_loss_s <= replicate.every_s:
         raise SpecError(f"{path}.max_data_loss_s", "must be greater than every_s")
-    return replicate
+    return replace(replicate, is_default_explicit=map_of(value, path).get("every_s") == EVERY_S)
 
 
 def _setting(setting: Setting) -> Read:

@@ -57,6 +57,7 @@ def replicas(count: int) -> Yaml:
     [
         (True, DEFAULT),
         ({}, DEFAULT),
+        ({"every": "1m"}, Replicate(is_default_explicit=True)),
         ({"every": "10s"}, Replicate(every_s=10, max_data_loss_s=30)),
         ({"copies": 5, "every": "1s", "max_data_loss": "1m", "history": "2g"}, Replicate(5, 1, 60, 2**31)),
     ],

@@ -37,8 +37,10 @@ class GroupJson:
         self._alive = here.cluster.alive
         self._now_s = here.clock.wall_s()
 
-    def age_s(self, snapshot: ListedSnapshot) -> int:
-        return max(0, round(self._now_s - snapshot.taken_s))
+    def age_s(self, survey: Survey, snapshot: ListedSnapshot) -> int:
+        """Return for how long a copy may have been missing writes, going by the member that knows best."""
+        same = (s for report in survey.reports.values() for s in report.snapshots if s.position == snapshot.position)
+        return max(0, round(self._now_s - max([snapshot.taken_s, *(each.current_s for each in same)])))
 
     def groups(self, surveys: Sequence[Survey]) -> list[Json]:
         """Return a row for each group. A former one is listed only while it has data."""
@@ -84,7 +86,7 @@ class GroupJson:
         if report is None:
             age_s = None if home is None else home.ages_s.get(node)
         else:
-            age_s = None if report.newest is None else self.age_s(report.newest)
+            age_s = None if report.newest is None else self.age_s(survey, report.newest)
         is_old = survey.spec is not None and (age_s is None or age_s > survey.spec.settings.max_data_loss_s)
         # The home cannot know the age of a copy that comes through another holder.
         is_relayed = home is not None and report is not None and not is_old and not report.errors
@@ -94,7 +96,7 @@ class GroupJson:
             "node_name": self.names(node),
             "is_reachable": report is not None,
             "age_s": age_s,
-            "bytes_per_minute": None if report is None else _bytes_per_minute(report),
+            "bytes_per_minute": None if report is None else _bytes_per_minute(report, self._now_s),
             "is_late": is_late,
             "problem": "" if report is None else "; ".join(report.errors),
             "is_damaged": report is not None and bool(report.damage),
@@ -205,7 +207,7 @@ class GroupJson:
         return {
             "id": snapshot.id,
             "taken_at": snapshot.taken_s,
-            "age_s": self.age_s(snapshot),
+            "age_s": max(0, round(self._now_s - snapshot.taken_s)),
             "size_bytes": snapshot.size_bytes,
             "is_damaged": snapshot.is_damaged,
         }
@@ -260,8 +262,8 @@ def needs_operator(row: Json) -> bool:
     return row["waiting"] is not None and row["waiting"]["needs_operator"]
 
 
-def _bytes_per_minute(report: MemberReport) -> int | None:
-    """Return the rate of the last pull, or None if that was the first one."""
+def _bytes_per_minute(report: MemberReport, now_s: float) -> int | None:
+    """Return the rate of the last pull, which falls while no other one follows, or None if that was the first one."""
     if len(report.snapshots) < 2 or (interval_s := report.snapshots[-1].taken_s - report.snapshots[-2].taken_s) < 0.01:
         return None
-    return round(60 * report.pulled_bytes / interval_s)
+    return round(60 * report.pulled_bytes / max(interval_s, now_s - report.snapshots[-1].taken_s))

@@ -28,13 +28,17 @@ MOVE, RESTORE, PROMOTION = "move", "restore", "promotion"
 
 @dataclass(frozen=True, slots=True)
 class ListedSnapshot:
-    """``kept_for``: why the member keeps it until an operator removes it, or an empty string."""
+    """``kept_for``: why the member keeps it until an operator removes it, or an empty string.
+
+    ``current_s``: see ``Report``.
+    """
 
     position: Position
     taken_s: float
     size_bytes: int
     kept_for: str
     is_damaged: bool = False
+    current_s: float = 0.0
 
     @property
     def id(self) -> str:
@@ -107,9 +111,16 @@ _PROGRESS: Json = {
     **dict.fromkeys(("id", "kind", "target", "step", "error", "kept"), str),
     **dict.fromkeys(("is_over", "has_stopped"), bool),
 }
+_SNAPSHOT: Json = {
+    **dict.fromkeys(("taken_s", "current_s"), float),
+    "position": object,
+    "size_bytes": int,
+    "kept_for": str,
+    "is_damaged": bool,
+}
 _REPORT: Json = {
     "record": object,
-    "snapshots": [{"position": object, "taken_s": float, "size_bytes": int, "kept_for": str, "is_damaged": bool}],
+    "snapshots": [_SNAPSHOT],
     "operations": [_PROGRESS],
     **dict.fromkeys(("is_home", "is_data_missing", "lacks_only_lease", "is_running", "awaits_home"), bool),
     **dict.fromkeys(("failure", "failing", "obstacle", "waiting", "damage"), str),
@@ -141,7 +152,7 @@ def decode(fields: object) -> MemberReport:
         record = decode_record(known["record"])
     except (KeyError, TypeError) as error:
         raise ValueError("invalid report: a field is missing or has the wrong type") from error
-    if not all(math.isfinite(snapshot.taken_s) for snapshot in snapshots):
+    if not all(math.isfinite(snapshot.taken_s + snapshot.current_s) for snapshot in snapshots):
         raise ValueError("invalid time of a snapshot")
     return MemberReport(**{**known, "record": record, "snapshots": snapshots, "operations": operations})
 
@@ -205,6 +216,7 @@ def _snapshots(group: Group) -> list[ListedSnapshot]:
             s.size_bytes,
             (s.reason or "writes that lost out in a failover") if s in kept else "",
             local.store.is_damaged(s.position),
+            float(local.store.current_s(s.position)),
         )
         for s in local.store.snapshots[-SNAPSHOTS_MAX:]
     ]

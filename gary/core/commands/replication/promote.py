@@ -108,7 +108,10 @@ async def begin(here: CommandedNode, command: Command, deployment: Deployment) -
 
 
 def _plan_row(survey: Survey, plan: PromotionPlan, json: GroupJson) -> Json:
-    copy = None if plan.snapshot is None else {**json.snapshot(plan.snapshot), "node_name": json.names(plan.source)}
+    copy = None
+    if plan.snapshot is not None:
+        copy = {**json.snapshot(plan.snapshot), "node_name": json.names(plan.source)}
+        copy["current_age_s"] = json.age_s(survey, plan.snapshot)
     return {
         "kind": PROMOTION,
         "step": "planned",

@@ -1,0 +1,140 @@
+"""Decide when the home takes its next snapshot, and which snapshots are recent enough to take over from.
+
+A snapshot is *current* for as long as the live data stays the same, and its age counts from the end of that time. So
+data that does not change needs no snapshots, and its copies do not get old.
+
+A *round* lasts from the beginning of a snapshot until the first holder has it. Its duration stands for what it costs
+in CPU time, disk writes and traffic, and decides how soon the next one may begin.
+"""
+
+from __future__ import annotations
+
+import math
+
+from gary.core.failover.protocol import RENEW_S, Position, reaches_minimum
+from gary.core.failover.records import Stage, name_of
+from gary.core.replication.participant import Participant
+from gary.core.snapshot_requests import WatchStore
+from gary.spec.replication import Replicate
+
+INTERVAL_S_MIN = 3.0
+SHARE = 1 / 3
+"""The share of the time that the rounds of all of a node's groups may take together."""
+BYTES_PER_S = 8e6
+"""The changes that those rounds may copy, before compression."""
+WATCH_S = 30.0
+"""How long one watch lasts if nothing changes."""
+NOTICE_S = 1.0
+"""How soon a watch notices a write."""
+OVERDUE_S = 5.0
+"""A watch that is this late may be stuck, and the data then counts as changed."""
+
+
+def interval_s(round_s: float, changed_bytes: int, busy_groups: int) -> float:
+    """Return the time from the beginning of a round to the next, if ``busy_groups`` share the budget equally."""
+    return max(INTERVAL_S_MIN, busy_groups * max(round_s / SHARE, changed_bytes / BYTES_PER_S))
+
+
+class SnapshotSchedule:
+    """``is_starting``: the agent has not found out yet whether the snapshot from before its start is current."""
+
+    def __init__(self, group: Participant) -> None:
+        self.is_starting = True
+        self._group = group
+        self._current_at: dict[Position, float] = {}
+        """When each recent snapshot was last known to be current, in the order of their positions."""
+        self._changed_since: Position | None = None
+        self._watched: Position | None = None
+        self._watch_ends_at = math.inf
+        self._began_at = self._rested_at = -math.inf
+        """When the last round began, and when the budget allows the next. That is infinite until the round ends."""
+        self._changed_bytes = 0
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether the live data is being watched, and has not changed for a moment."""
+        now = self._group.now
+        is_watched = self._watched not in (None, self._changed_since) and not self.is_starting
+        return is_watched and self._began_at + RENEW_S <= now < self._watch_ends_at + OVERDUE_S
+
+    def advance(self) -> None:
+        group, newest = self._group, self._group.store.newest
+        if group.store.contents is None or group.spec is None:
+            return
+        if self.is_starting and not self._current_at:
+            self._read_times()
+        is_ready = group.saved.stage is Stage.READY and group.store.has_live_data
+        if newest is None or newest.term != group.record.term or not is_ready:
+            self.is_starting = False
+            return
+        if self._watched is None and self._changed_since != newest:
+            self._watch(newest, 0.0 if self.is_starting else min(WATCH_S, group.spec.settings.max_data_loss_s / 3))
+        elif self.is_idle:  # This is for reports. The minimum waits for the watch's answer.
+            group.store.note_current(newest, group.here.clock.wall_s() - NOTICE_S)
+        if self._rested_at == math.inf:
+            self._end_round(newest)
+
+    def is_due(self, settings: Replicate) -> bool:
+        group, newest = self._group, self._group.store.newest
+        is_stuck = self._watched is not None and group.is_due(self._watch_ends_at + OVERDUE_S)
+        is_enough = newest not in (None, self._changed_since) and reaches_minimum(group.record, newest)
+        if is_enough and not is_stuck:
+            return False
+        latest_at = self._began_at + settings.every_s
+        return group.is_due(min(latest_at, self._rested_at) if settings.follows_changes else latest_at)
+
+    def minimum(self, at: float) -> int:
+        """Return the sequence number of the oldest snapshot that satisfies ``max_data_loss`` at the time ``at``."""
+        group, record, spec = self._group, self._group.record, self._group.spec
+        since = math.inf if spec is None else at - spec.settings.max_data_loss_s
+        recent = (each for each, until in self._current_at.items() if each.term == record.term and until > since)
+        return max(record.minimum, (next(recent, None) or group.next_position(record.term)).sequence)
+
+    def note_taken(self, position: Position, began_at: float) -> None:
+        group, snapshots = self._group, self._group.store.snapshots[-2:]
+        since = math.inf if group.spec is None else group.now - group.spec.settings.max_data_loss_s
+        self._current_at = {each: until for each, until in self._current_at.items() if until > since}
+        self._current_at[position] = self._began_at = began_at
+        self._changed_bytes = max(0, snapshots[-1].written_bytes - snapshots[0].written_bytes) if snapshots else 0
+        self._rested_at = math.inf
+
+    def note_replaced(self) -> None:
+        """Take the next snapshot at once, because other data has replaced the live data."""
+        self._changed_since, self._began_at = self._group.store.newest, -math.inf
+
+    def _watch(self, position: Position, duration_s: float) -> None:
+        group = self._group
+
+        def answered(has_changed: bool) -> None:
+            self._watched, self.is_starting = None, False
+            if position == group.store.newest and has_changed:
+                self._changed_since = position
+            elif position == group.store.newest and position != self._changed_since:
+                self._current_at[position] = self._watch_ends_at
+                group.store.note_current(position, self._watch_ends_at + group.here.clock.wall_offset_s)
+            group.wake(group.now)
+
+        self._watched, self._watch_ends_at = position, group.now + duration_s
+        # The snapshot that follows a failure reports its cause.
+        request = WatchStore(group.saved.store, name_of(position), duration_s)
+        group.here.questions.ask(request, answered, lambda _: answered(True))
+
+    def _end_round(self, newest: Position) -> None:
+        group = self._group
+        if any(report.newest == newest for report in map(group.report_of, group.record.holders) if report):
+            busy = sum(other is not group and other.busy_until > group.now for other in group.all_groups())
+            self._rested_at = self._began_at + interval_s(group.now - self._began_at, self._changed_bytes, 1 + busy)
+            latest_at = math.inf if group.spec is None else self._began_at + group.spec.settings.every_s
+            group.busy_until = min(self._rested_at, latest_at) + INTERVAL_S_MIN
+
+    def _read_times(self) -> None:
+        """Recall when the snapshots from before the agent's start were taken, so that their copies stay usable.
+
+        The monotonic clock begins again at a boot, and the wall clock can be set back, so the greater age counts.
+        """
+        group = self._group
+        for each in group.store.snapshots:
+            if each.position.term == group.record.term and each.monotonic_s is not None:
+                ages_s = group.now - each.monotonic_s, group.here.clock.wall_s() - each.taken_s
+                if max(ages_s) >= 0:
+                    self._current_at[each.position] = group.now - max(ages_s)

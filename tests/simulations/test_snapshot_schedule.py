@@ -1,0 +1,127 @@
+"""When a home takes snapshots: soon after a write, within a budget, and not while the data stays the same."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from gary.core.replication.snapshot_schedule import BYTES_PER_S, INTERVAL_S_MIN, SHARE, interval_s
+from gary.spec import Partition
+from gary.spec.replication import Replicate
+from simulations.content import snapshot_stores
+from tests.simulations.replicated import OFTEN, Replicated, database
+
+DEFAULT = Replicate()
+
+
+class World(Replicated):
+    def __init__(self, replicate=DEFAULT, partition=Partition.FAILOVER):
+        super().__init__(3)
+        self.stores = self.cluster.transfer_service.stores
+        self.taken = []
+        self.stores.watch(self._changed)
+        self.home = self.deploy(database(partition, replicate))
+        self.cluster.run(30.0)
+
+    def _changed(self, host, request):
+        if isinstance(request, snapshot_stores.TakeSnapshot):
+            self.taken.append(self.cluster.clock.now)
+
+    def taken_in(self, duration_s):
+        before = len(self.taken)
+        self.cluster.run(duration_s)
+        return len(self.taken) - before
+
+    def become_quiet(self):
+        self.stores.is_quiet = True
+        self.cluster.run(10.0)
+
+    def status(self):
+        host = next(host for host in self.cluster.live() if host is not self.home)
+        (group,) = self.cluster.answer(host, "status", {"app": "shop"})["replication"]
+        return group
+
+    def takeover(self):
+        self.cluster.kill(self.home)
+        new = self.until_served(25.0)
+        (group,) = new.agent.here.replicator.all_groups()
+        return group.local.state.group_entries[group.local.id].takeover
+
+
+@given(st.lists(st.tuples(st.floats(0, 100), st.integers(0, 10**10)), min_size=1, max_size=30))
+def test_the_rounds_of_all_groups_together_stay_within_the_budget(rounds):
+    intervals = [interval_s(round_s, size_bytes, len(rounds)) for round_s, size_bytes in rounds]
+    assert min(intervals) >= INTERVAL_S_MIN
+    assert sum(round_s / each for (round_s, _), each in zip(rounds, intervals, strict=True)) <= SHARE * 1.001
+    assert sum(size / each for (_, size), each in zip(rounds, intervals, strict=True)) <= BYTES_PER_S * 1.001
+
+
+def test_by_default_the_copies_of_a_busy_service_lack_at_most_five_seconds():
+    world = World()
+    for _ in range(10):
+        world.cluster.run(0.7)
+        assert all(copy["age_s"] <= 5 for copy in world.status()["copies"])
+    assert world.status()["max_data_loss_s"] == 180
+
+
+@pytest.mark.parametrize("replicate", [replace(DEFAULT, is_default_explicit=True), OFTEN])
+def test_an_explicit_interval_is_kept(replicate):
+    assert World(replicate).taken_in(2 * replicate.every_s) == 2
+
+
+def test_slow_rounds_and_large_changes_are_rarer_but_not_beyond_a_minute(monkeypatch):
+    world = World()
+    monkeypatch.setattr(snapshot_stores, "INCREMENTAL_PULL_S", 4.0)
+    assert world.taken_in(40.0) in (3, 4)
+    monkeypatch.setattr(snapshot_stores, "CHANGED_BYTES", 10**9)
+    world.cluster.run(15.0)
+    assert world.taken_in(120.0) == 2
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("replicate", "partition"), [(DEFAULT, Partition.FAILOVER), (OFTEN, Partition.HOLD)])
+def test_unchanged_data_needs_no_snapshot_and_no_write_and_is_never_late(replicate, partition):
+    world = World(replicate, partition)
+    world.become_quiet()
+    world.cluster.run(2 * replicate.max_data_loss_s)
+    writes = [host.storage.writes_count for host in world.cluster.hosts]
+    assert world.taken_in(2 * replicate.max_data_loss_s) == 0
+    assert [host.storage.writes_count for host in world.cluster.hosts] == writes
+    assert [(copy["is_late"], copy["age_s"] <= 5) for copy in world.status()["copies"]] == [(False, True)] * 2
+
+    world.stores.is_quiet = False
+    assert world.taken_in(1.5) == 1
+
+
+def test_an_unchanged_copy_takes_over_long_after_it_was_made_and_after_a_restart():
+    world = World(OFTEN)
+    world.become_quiet()
+    world.cluster.run(2 * OFTEN.max_data_loss_s)
+    world.cluster.stop(world.home)
+    world.cluster.start(world.home)
+    assert world.taken_in(2 * OFTEN.max_data_loss_s) == 0
+    assert world.takeover().lost_s <= 25
+
+
+def test_a_copy_of_data_that_has_changed_again_becomes_too_old():
+    world = World(OFTEN)
+    world.become_quiet()
+    world.cluster.run(2 * OFTEN.max_data_loss_s)
+    world.stores.is_quiet, world.home.fails_transfers = False, True
+    world.cluster.run(OFTEN.max_data_loss_s + 5)
+    assert world.status()["late_copies"] == 2
+    world.cluster.kill(world.home)
+    assert not world.cluster.run_until(world.serving, 40.0)
+
+
+def test_a_watch_that_hangs_does_not_stop_the_snapshots(monkeypatch):
+    world = World(OFTEN)
+    world.become_quiet()
+    monkeypatch.setattr(snapshot_stores, "POLL_S", 1000.0)
+    world.cluster.run(2.0)
+    world.stores.is_quiet = False
+    assert world.taken_in(OFTEN.max_data_loss_s) >= 1
+    assert world.status()["late_copies"] == 0
