@@ -10,11 +10,13 @@ from tests.engines.hosts import cluster
 from tests.engines.orders import PATIENCE_S, Orders
 from tests.engines.releases import PRESENT
 
+PROGRESS = re.compile(r"(?:^\w+/\d+ (?:starting|running|healthy|completed) on .*\n)+", re.MULTILINE)
+
 
 def scenes() -> Iterator[str]:
     with cluster(3) as hosts, hosts.own_directories() as directory:
         orders = Orders(hosts, directory)
-        yield _gary(orders, "deploy", str(orders.file))
+        yield PROGRESS.sub("…\n", _gary(orders, "deploy", str(orders.file)))
         yield _curl(orders, "PUT", "/orders/tea", "ordered")
         home = orders.host_of("db/1")
         home.power_off()

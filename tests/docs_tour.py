@@ -76,9 +76,7 @@ STEPS: tuple[Step, ...] = (
     Command("node-1", "nodes"),
     Command("node-1", "deploy shop.yaml"),
     Command("node-2", "ps"),
-    Command("node-2", "status shop"),
     Command("node-2", "promises shop"),
-    Command("node-2", "endpoints shop"),
     PowerCut("node-1"),
     Command("node-2", "status shop"),
     Command("node-2", "endpoints shop"),
@@ -87,7 +85,6 @@ STEPS: tuple[Step, ...] = (
     Command("node-4", "leave"),
     Command("node-3", "events shop"),
     Command("node-3", "remove shop"),
-    Command("node-3", "ps"),
 )
 GLIMPSE: tuple[Step, ...] = (
     Command("node-1", "deploy shop.yaml"),
