@@ -172,36 +172,6 @@ def cost(results: Sequence[Result]) -> list[list[str]]:
     return lines
 
 
-def verdicts_markdown(results: Sequence[Result]) -> str:
-    """Return a Markdown table of the expected results and whether each was met."""
-    lines = [[verdict.claim, verdict.found, _met(verdict)] for verdict in verdicts(results)]
-    return _markdown(("expected", "measured", "met"), lines)
-
-
-def origins_markdown(results: Sequence[Result]) -> str:
-    """Return a Markdown table of false positives by the duration of the stalls and the interval between them."""
-    trials = [result for result in results if result[0].interval_s]
-    places = sorted({(trial.duration_s, trial.interval_s) for trial, _ in trials})
-    lines = [
-        [
-            f"{duration_s:g} s",
-            f"{interval_s * 1000:g} ms",
-            *(
-                str(
-                    sum(
-                        outcome.false_positives
-                        for trial, outcome in trials
-                        if (trial.variant, trial.duration_s, trial.interval_s) == (variant, duration_s, interval_s)
-                    )
-                )
-                for variant in _names(trials)
-            ),
-        ]
-        for duration_s, interval_s in places
-    ]
-    return _markdown(("anomalous for", "healthy for", *_names(trials)), lines)
-
-
 def plots(results: Sequence[Result]) -> dict[str, str]:
     """Return SVG plots of false positives and messages against the number of stalling agents, keyed by file name."""
     from simulations.plots import lines  # Needs the optional matplotlib.
@@ -293,12 +263,6 @@ def _ordering(by_variant: dict[str, Row]) -> Verdict:
         return Verdict(claim, "no trials", holds=False, is_measured=False)
     suspicion, probe, buddy, plain = counts = [by_variant[name].false_positives for name in names]
     return Verdict(claim, ", ".join(map(str, counts)), suspicion * 3 < probe < buddy < plain, is_measured=any(counts))
-
-
-def _met(verdict: Verdict) -> str:
-    if not verdict.is_measured:
-        return "unknown"
-    return "yes" if verdict.holds else "**no**"
 
 
 def _percent(part: float, whole: float) -> str:

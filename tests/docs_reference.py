@@ -20,14 +20,7 @@ from gary.cli.app import app
 from gary.config import SETTING_NAMES, AgentConfig
 from gary.operations import Trait
 from simulations.faults.catalogue import KINDS
-from simulations.lifeguard_report import (
-    Result,
-    accuracy_markdown,
-    cost_markdown,
-    from_json,
-    origins_markdown,
-    verdicts_markdown,
-)
+from simulations.lifeguard_report import Result, accuracy_markdown, cost_markdown, from_json
 from simulations.report.text import summary
 from simulations.run import Run
 from simulations.scenarios.library import find
@@ -141,8 +134,6 @@ BLOCKS: dict[str, tuple[tuple[str, Callable[[], str]], ...]] = {
     "measurements.md": (
         ("accuracy", lifeguard(accuracy_markdown)),
         ("cost", lifeguard(cost_markdown)),
-        ("verdicts", lifeguard(verdicts_markdown)),
-        ("origins", lifeguard(origins_markdown)),
     ),
 }
 

@@ -12,7 +12,7 @@ import pytest
 
 from simulations import commands
 from simulations.lifeguard import GRIDS, VARIANTS, Outcome, Trial, run
-from simulations.lifeguard_report import from_json, percentile, plots, rows, to_json, verdicts, verdicts_markdown
+from simulations.lifeguard_report import from_json, percentile, plots, rows, to_json, verdicts
 from simulations.plots import lines
 
 INTERNALS = Path(__file__).parents[2] / "docs" / "internals"
@@ -148,7 +148,6 @@ def test_a_criterion_with_nothing_to_compare_is_not_met(
         for trial, outcome in paper_results()
     ]
     expected = [len(verdicts(paper_results())) - unmeasured - failed, unmeasured, failed]
-    assert [verdicts_markdown(results).count(f"| {met} |\n") for met in ("yes", "unknown", "**no**")] == expected
 
     (tmp_path / "results.json").write_text(to_json(results))
     assert commands.run(["lifeguard", "--from", str(tmp_path / "results.json")]) == (1 if failed else 0)
