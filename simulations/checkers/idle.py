@@ -7,8 +7,10 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import replace
 
+from gary.core.replication.snapshot_schedule import INTERVAL_S_MIN
 from gary.identity import service_of
 from gary.spec import Partition, Service
+from gary.spec.replication import Replicate
 from simulations.checkers.base import Checker
 from simulations.checkers.convergence import states_by_deployment
 from simulations.checkers.expected import expected_slots
@@ -23,6 +25,9 @@ WRITES_MAX = 2
 
 GROUP_BYTES_PER_S = 1_000.0
 """The traffic limit for the leases and snapshots of one replicated group, summed over all agents."""
+
+ROUND_BYTES = 3_000.0
+"""The additional limit for each copy of a snapshot that follows changes. A simulated service writes all the time."""
 
 
 class GossipSettled(Checker):
@@ -72,15 +77,23 @@ class IdleActivity(Checker):
         held = Counter(name for name, _ in sizes)
         # The voters of a group store a new minimum after each snapshot.
         voting = (service.replicate for service in groups if service.partition is Partition.FAILOVER)
-        minimums = sum(math.ceil(idle_s / settings.every_s) for settings in voting if settings is not None)
+        minimums = sum(math.ceil(idle_s / _interval_s(settings)) for settings in voting if settings is not None)
         for name, count in _writes(cluster).items():
             runs = sum(for_runs[id] for holder, id in sizes if holder == name)
             if count - writes.get(name, count) > WRITES_MAX + held[name] + minimums + runs:
                 self.found(cluster, f"{name} wrote to disk {count - writes[name]} times while the cluster was idle")
         agents = max(1, len(cluster.live()))
         rate = (cluster.network.sent["bytes"] - sent) / idle_s / agents
-        if rate > QUIET_BYTES_PER_S + len(groups) * GROUP_BYTES_PER_S / agents:
+        copies = sum(each.replicate.copies for each in groups if each.replicate and each.replicate.follows_changes)
+        if (
+            rate
+            > QUIET_BYTES_PER_S + (len(groups) * GROUP_BYTES_PER_S + copies * ROUND_BYTES / INTERVAL_S_MIN) / agents
+        ):
             self.found(cluster, f"agents sent {rate:.0f} bytes per second each while the cluster was idle")
+
+
+def _interval_s(settings: Replicate) -> float:
+    return INTERVAL_S_MIN if settings.follows_changes else settings.every_s
 
 
 def _changes_for_runs(cluster: Cluster, idle_s: float) -> dict[str, int]:

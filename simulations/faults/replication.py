@@ -17,7 +17,7 @@ from simulations.host import Host
 OFF: Final = "off"
 MODES: Final = (OFF, *(partition.value for partition in Partition))
 OFTEN: Final = Replicate(every_s=10.0, max_data_loss_s=30.0)
-"""The settings of generated services. Simulated runs are too short for the defaults."""
+"""The settings of generated services. Simulated runs are too short for the default ``max_data_loss``."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,7 +40,7 @@ class TransfersBlocked:
 
 @dataclass(frozen=True, slots=True)
 class SetReplication:
-    """Deploys ``app`` (default: a random one) with replication turned on or off.
+    """Deploys ``app`` (default: a random one) with replication turned on, with default settings, or off.
 
     ``mode``: ``off``, or a value of ``partition``. The default is a random one.
     """
@@ -55,7 +55,7 @@ class SetReplication:
         spec = known_spec(world, app, holders) if holders else None
         if spec is None or not any(map(_writes, spec.services)):
             return None
-        changed = with_replication(spec, self.mode or world.rng.choice(MODES))
+        changed = with_replication(spec, self.mode or world.rng.choice(MODES), Replicate())
         try:
             from_json(to_json(changed))
         except SpecError:
@@ -110,13 +110,13 @@ class RestoreSnapshot:
         return no_undo
 
 
-def with_replication(spec: Spec, mode: str) -> Spec:
+def with_replication(spec: Spec, mode: str, settings: Replicate = OFTEN) -> Spec:
     """Return ``spec`` with one of ``MODES`` for all services that write data."""
 
     def changed(service: Service) -> Service:
         if mode == OFF:
             return replace(service, replicate=None, partition=Partition.HOLD)
-        return replace(service, replicate=service.replicate or OFTEN, partition=Partition(mode))
+        return replace(service, replicate=service.replicate or settings, partition=Partition(mode))
 
     return replace(spec, services=tuple(changed(service) if _writes(service) else service for service in spec.services))
 

@@ -8,11 +8,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from gary.core.replication import snapshot_schedule
 from gary.core.replication.snapshot_schedule import BYTES_PER_S, INTERVAL_S_MIN, SHARE, interval_s
 from gary.spec import Partition
 from gary.spec.replication import Replicate
 from simulations.content import snapshot_stores
 from tests.simulations.replicated import OFTEN, Replicated, database
+from tests.simulations.support import growth
 
 DEFAULT = Replicate()
 
@@ -125,3 +127,12 @@ def test_a_watch_that_hangs_does_not_stop_the_snapshots(monkeypatch):
     world.stores.is_quiet = False
     assert world.taken_in(OFTEN.max_data_loss_s) >= 1
     assert world.status()["late_copies"] == 0
+
+
+@pytest.mark.long
+def test_the_checker_of_idle_clusters_finds_snapshots_that_exceed_the_budget(monkeypatch):
+    world = World()
+    world.cluster.run(DEFAULT.max_data_loss_s)
+    assert growth(world.cluster, 30.0) == []
+    monkeypatch.setattr(snapshot_schedule, "interval_s", lambda *_: 0.0)
+    assert ["bytes per second" in problem for problem in growth(world.cluster, 30.0)] == [True]
