@@ -161,7 +161,8 @@ class Candidacy:
         group, record, here = self._group, self._group.record, self._group.here
         if here.node in record.all_voters:
             is_asked = record.successor and here.node in (record.successor, record.home)
-            is_due = is_asked or (len(record.all_voters) > 1 and group.is_due(group.wait_until))
+            may_elect = len(record.all_voters) > 1 and not group.has_recent_grant()
+            is_due = is_asked or (may_elect and group.is_due(group.wait_until))
             return False if is_due else None
         responsible = record.successor or record.home
         is_down = responsible not in here.cluster.alive and responsible not in here.cluster.awaited

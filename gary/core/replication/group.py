@@ -68,6 +68,8 @@ from gary.spec.replication import Replicate
 
 THIN_AGAIN_S = 10.0
 CHECK_AGAIN_S = 300.0
+ADVANCE_S_MAX = 30.0
+"""A voter advances the group at least this often while the home renews its lease."""
 
 
 class Group:
@@ -88,7 +90,7 @@ class Group:
         self.late_copies = LateCopies(self.local)
         self._scrubs = Scrubs(self.local)
         self._thinned: tuple[tuple[str, ...], float] = (), 0.0
-        self._reminded_at = self._asked_at = self._checked_at = -math.inf
+        self._reminded_at = self._asked_at = self._checked_at = self._advanced_at = -math.inf
         self._started_at = here.clock.now
         self._reported = ""
         self._end_restart()
@@ -105,6 +107,7 @@ class Group:
 
     def received(self, sender: NodeId, report: Report) -> None:
         local, election = self.local, report.election
+        is_news = self._is_news(sender, report)
         local.reports[sender] = report, local.now
         local.store.note_current(report.newest, report.current_s)
         self._learn(report.record)
@@ -133,7 +136,16 @@ class Group:
         self.candidacy.counted(sender)
         if report.kind in (Kind.QUERY, Kind.RENEW, Kind.ELECT):
             local.send({sender}, answer, report.number)
-        local.wake(local.now)
+        if is_news:
+            local.wake(local.now)
+
+    def _is_news(self, sender: NodeId, report: Report) -> bool:
+        """Whether a report needs more than an answer. That of a usual renewal repeats the sender's last one."""
+        now = self.local.now
+        last = self.local.report_of(sender, since=now - 2 * RENEW_S)
+        if last is None or report.kind not in (Kind.RENEW, Kind.GRANT) or now >= self._advanced_at + ADVANCE_S_MAX:
+            return True
+        return replace(last, number=report.number, current_s=report.current_s) != report
 
     def _learn(self, record: Record) -> None:
         local, was_voter = self.local, self.local.here.node in self.local.record.all_voters
@@ -159,6 +171,7 @@ class Group:
     def advance(self, *, may_begin: bool) -> None:
         """Do what is due. ``may_begin``: no former group of the deployment still has live data here."""
         local = self.local
+        local.advances, self._advanced_at = local.advances + 1, local.now
         if (entry := local.state.group_entries.get(local.id)) is not None:
             self._learn(entry.record)
             if local.record.is_ended and local.record.home == local.here.node and not entry.record.is_ended:
@@ -223,7 +236,7 @@ class Group:
             return False
         if local.home_intent is not Intent.STAYS or local.awaited_scrub or record.home not in local.here.cluster.alive:
             return True
-        return local.here.node in record.all_voters and local.is_due(local.grants_end_at - WAIT_S / 2)
+        return local.here.node in record.all_voters and not local.has_recent_grant()
 
     def _is_holder(self) -> bool:
         local, record = self.local, self.local.record

@@ -160,10 +160,11 @@ class Home:
             self.resignation.advance()
         if not group.voter.is_home:
             return
+        was_fence_busy = self._lease.is_busy
         self._keep_lease(is_candidate=is_candidate)
         if group.deployment.replication.is_synced and group.is_durable and not is_candidate and not self.awaited_owners:
             if is_replicating(group.state, group.id) or group.deployment.replication.is_synced_with_all:
-                self._keep_record()
+                self._keep_record(was_fence_busy=was_fence_busy)
             if group.store.contents is not None and group.is_durable and is_replicating(group.state, group.id):
                 self._keep_data()
         elif group.state_failure and self._is_term_stored() and not is_candidate and not self.awaited_owners:
@@ -231,9 +232,9 @@ class Home:
             return False
         return handover.is_shutdown or not handover.is_over
 
-    def _keep_record(self) -> None:
+    def _keep_record(self, *, was_fence_busy: bool) -> None:
         group, lease, handover = self._group, self._lease, self.handover
-        leased = lease.record if group.saved.is_fenced and lease.is_held and not lease.is_busy else None
+        leased = lease.record if group.saved.is_fenced and lease.is_held and not was_fence_busy else None
         target = "" if handover is None or handover.is_over else handover.target
         group.save(replace(group.saved, slots=group.slots))
         self.recruiting.advance(leased, target)

@@ -1,4 +1,7 @@
-"""Renew the home's lease, and keep the kernel's fence in step with it."""
+"""Renew the home's lease, and keep the kernel's fence in step with it.
+
+A renewal that goes as usual changes nothing else, so its steps follow each other without advancing the group.
+"""
 
 from __future__ import annotations
 
@@ -98,14 +101,32 @@ class Lease:
         if renewal is None:
             if (group.is_due(self._renew_at) or self._is_outdated()) and may_begin():
                 self._prepare(before)
-        elif (group.is_durable or group.is_stored_enough) and holds_lease(group.voter, renewal.record, renewal.grants):
+        elif self._is_granted(renewal):
             self._activate(renewal)
         elif group.is_due(renewal.began_at + RENEWAL_S_MAX) and may_begin():
             self._prepare(before)
         elif group.is_due(renewal.sent_at + RESEND_S):
-            renewal.sent_at = group.now
-            group.send(renewal.record.all_voters - renewal.grants, Kind.RENEW, renewal.number)
-            group.wake(group.now + RESEND_S)
+            self._request_grants(renewal)
+
+    def _is_granted(self, renewal: _Renewal) -> bool:
+        group = self._group
+        return (group.is_durable or group.is_stored_enough) and holds_lease(group.voter, renewal.record, renewal.grants)
+
+    def _request_grants(self, renewal: _Renewal) -> None:
+        group = self._group
+
+        def check(now: float) -> None:
+            if self._renewal is renewal:
+                group.wake(now)
+
+        renewal.sent_at = group.now
+        group.send(renewal.record.all_voters - renewal.grants, Kind.RENEW, renewal.number)
+        group.here.clock.after(RESEND_S, check)
+
+    def _is_usual(self, renewal: _Renewal) -> bool:
+        """Whether the renewal only extends the present lease, and began so recently that the reasons for it hold."""
+        is_same = (self.record.term, self.record.voters) == (renewal.record.term, renewal.record.voters)
+        return is_same and self.is_held and not self.error and self._group.now < renewal.began_at + RESEND_S
 
     def _is_outdated(self) -> bool:
         record = self._group.record
@@ -120,6 +141,10 @@ class Lease:
             and upholds_minimum(renewal.record, report.record, report.newest)
         ):
             renewal.grants.add(node)
+            if self._is_usual(renewal) and self._is_granted(renewal):
+                self._activate(renewal)
+            else:
+                self._group.wake(self._group.now)
 
     def _prepare(self, before: Callable[[], None]) -> None:
         group, number = self._group, self._group.here.next_number()
@@ -130,7 +155,11 @@ class Lease:
             if group.voter.is_home and (voter := grant(group.voter, group.record.term)) is not None:
                 group.save_voter(voter)
                 before()
-                self._renewal = _Renewal(number, began_at, group.record, {group.here.node})
+                self._renewal = renewal = _Renewal(number, began_at, group.record, {group.here.node})
+                if self._is_usual(renewal) and len(renewal.record.all_voters) > 1:
+                    self._request_grants(renewal)
+                    return
+            group.wake(group.now)
 
         self._ask(PrepareLease(group.id, number, LEASE_S), prepared)
 
@@ -138,6 +167,8 @@ class Lease:
         addresses, self._renewal = self._wanted_addresses(), None
 
         def activated() -> None:
+            if not self._is_usual(renewal) or addresses != self.addresses:
+                self._group.wake(self._group.now)
             self.record, self.addresses, self.until = renewal.record, addresses, renewal.began_at + LEASE_S
             self.error = ""
 
@@ -148,6 +179,7 @@ class Lease:
 
         def closed() -> None:
             self._is_closed = True
+            self._group.wake(self._group.now)
 
         self._renewal, self.until = None, -math.inf
         if not self._is_closed and not self._is_busy and self._group.is_due(self._retry_at):
@@ -177,6 +209,7 @@ class Lease:
         def removed() -> None:
             self.addresses, self.until, self.error, self._is_closed = frozenset(), -math.inf, "", False
             self._group.save(replace(self._group.saved, is_fenced=self._group.record.voters != voters))
+            self._group.wake(self._group.now)
 
         self._renewal, voters = None, self._group.record.voters
         is_settled = self._group.is_durable or not self._group.durable.is_fenced
@@ -194,12 +227,13 @@ class Lease:
         return self._is_busy
 
     def _ask(self, request: FenceRequest, done: Callable[[], None]) -> None:
-        group = self._group
+        group, advances = self._group, self._group.advances
 
         def answered(_: None) -> None:
             self._is_busy = False
             done()
-            group.wake(group.now)
+            if group.advances != advances:  # It may have found the fence busy.
+                group.wake(group.now)
 
         def failed(reason: str) -> None:
             if reason != self.error:

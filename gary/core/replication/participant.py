@@ -70,6 +70,7 @@ class Participant:
     - ``saved``: its state, which may not be on disk yet. ``durable``: what is.
     - ``reports``: each peer's last report, with the time at which it arrived.
     - ``only_puller``: the target of a move that has stopped the services. Other transfers would prolong the downtime.
+    - ``advances``: how often the group has been advanced.
     - ``busy_until``: how long it shares this node's budget for snapshots with the other groups.
     - ``scrubs_asked``, by node, and ``scrub_passed``: see ``ScrubReport``.
     - ``wait_until``: when it may vote for a node other than its last grantee. ``grants_end_at``: the same, without
@@ -103,12 +104,14 @@ class Participant:
         self.is_resigning = self.is_exiting = self.was_confirmed = False
         self.only_puller: NodeId = ""
         self.busy_until = -math.inf
+        self.advances = 0
         self.scrubs_asked: dict[NodeId, int] = {}
         self.scrub_passed = 0
         self._look_soon = look_soon
         self._unwritten = 0
         self._unsent: dict[tuple[NodeId, Kind], Report] = {}
         self._wake_at = math.inf
+        self._is_watching_grants = False
         self._noted_specs: object = None
 
     @property
@@ -240,6 +243,19 @@ class Participant:
             self.wake(at)
         return self.now >= at - EARLY_S
 
+    def has_recent_grant(self) -> bool:
+        """Whether the home has renewed in time. The group is advanced when that ends, and not while grants go on."""
+
+        def check(now: float) -> None:
+            self._is_watching_grants = False
+            if not self.has_recent_grant():
+                self._look_soon()
+
+        if (left_s := self.grants_end_at - WAIT_S / 2 - self.now) > EARLY_S and not self._is_watching_grants:
+            self._is_watching_grants = True
+            self.here.clock.after(left_s, check)
+        return left_s > EARLY_S
+
     def has_waited(self, election: Election) -> bool:
         """Whether this voter's wait is over. An operator need not wait for a home that may be booting."""
         return self.is_due(self.wait_until) or (election.accepts_loss and self.is_due(self.grants_end_at))
@@ -296,11 +312,12 @@ class Participant:
             is_stalled = kind is Kind.RENEW or upholds_minimum(self.record, self.durable.voter.record, newest)
         voter = self.durable.voter if is_stalled else self.voter
         report = Report(
-            kind, number, voter.term, voter.record, newest, self.problem(), self.obstacle(), election, since
+            *(kind, number, voter.term, voter.record, newest, self.problem(), self.obstacle(), election, since),
+            is_leaving=self.here.advertising.is_leaving,
+            has_failed_to_start=self.starts.is_blamed,
+            current_s=self.store.current_s(newest),
         )
         may_be_damaged = bool(self.store.damage or self.unverified_start)
-        report = replace(report, is_leaving=self.here.advertising.is_leaving, has_failed_to_start=self.starts.is_blamed)
-        report = replace(report, current_s=self.store.current_s(newest))
         for node in sorted(nodes):
             if node != self.here.node and node in self.state.holders:
                 may_pull = not voter.is_home or self.only_puller in ("", node)
