@@ -2,5 +2,5 @@
 services:
   db:
     x-gary:
-      replicate: {every: 10s}
+      replicate: true
       partition: failover

@@ -392,6 +392,7 @@ class Agent:
             while here.outbox.looped:
                 self._gossip.inbox.deliver(here.node, here.outbox.looped.popleft())
             here.evaluate_touched()
+        here.replicator.flush()
         self._gossip.remember_peers_soon()
         return here.take_effects()
 

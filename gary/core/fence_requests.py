@@ -51,3 +51,10 @@ class RemoveFence(IoRequest[None]):
 
 
 FenceRequest = PrepareLease | ActivateLease | CloseFence | RemoveFence
+
+
+@dataclass(frozen=True, slots=True)
+class ChangeFences(IoRequest[tuple[str, ...]]):
+    """Request to execute several requests. The answer has the reason for each one's failure, or an empty string."""
+
+    requests: tuple[FenceRequest, ...]

@@ -22,6 +22,7 @@ from gary.core.messages import (
     Entrusted,
     Gone,
     GroupReport,
+    GroupReports,
     Invitation,
     LedgerStatements,
     MalformedMessage,
@@ -94,6 +95,9 @@ class Inbox:
                 here.trust.deliver(sender, message)
             case GroupReport():
                 here.replicator.received(sender, message)
+            case GroupReports(reports):
+                for report in reports:
+                    here.replicator.received(sender, report)
             case TooOld(id, format):
                 here.report_unsupported_format(id, format)
             case Sync(id) | Behind(id) | Snapshot(id) | Gone(id) | OrphanQuery(id) | Released(id) | Without(id):

@@ -288,6 +288,13 @@ class GroupReport:
     report: list[Any]
 
 
+@dataclass(frozen=True, slots=True)
+class GroupReports:
+    """Several reports for one node, in their order."""
+
+    reports: tuple[GroupReport, ...]
+
+
 Message = (
     Sync
     | Gone
@@ -315,6 +322,7 @@ Message = (
     | Entrusted
     | TooOld
     | GroupReport
+    | GroupReports
 )
 
 
@@ -325,6 +333,8 @@ def encode(message: Message) -> bytes:
             fields += [id, deployment, [_requirement_fields(needed) for needed in requirements]]
         case Offer(id, deployment, room):
             fields += [id, deployment, encode_resources(room)]
+        case GroupReports(reports):
+            fields.append([[each.deployment, each.group, each.report] for each in reports])
         case _:
             fields += [getattr(message, name) for name in message.__dataclass_fields__]
     packed: bytes = msgpack.packb(fields)
@@ -498,6 +508,10 @@ def _pairs(value: Any) -> tuple[tuple[str, str], ...]:
     return tuple((_text(first), _text(second)) for first, second in _list(value))
 
 
+def _group_reports(value: Any) -> tuple[GroupReport, ...]:
+    return tuple(GroupReport(_id(id), _text(group), _list(report)) for id, group, report, *_ in _list(value))
+
+
 _Reader = Callable[[Any], Any]
 """A function that converts a decoded msgpack value to a message field, and raises if the value is invalid."""
 _KINDS: dict[int, tuple[type[Message], tuple[_Reader, ...]]] = {
@@ -527,6 +541,7 @@ _KINDS: dict[int, tuple[type[Message], tuple[_Reader, ...]]] = {
     24: (TooOld, (_id, _number)),
     25: (More, (_number, _number)),
     26: (GroupReport, (_id, _text, _list)),
+    27: (GroupReports, (_group_reports,)),
 }
 """Each message class by its number on the wire, with the readers of its fields in order.
 

@@ -126,22 +126,27 @@ class Fences:
         self._lock = asyncio.Lock()
 
     async def answer(self, request: FenceRequest) -> None:
-        """Execute a request. Raises ``NetworkFailed``, after which no lease is longer than before.
+        """Execute a request. Raises ``NetworkFailed``, after which no lease is longer than before."""
+        (error,) = await self.answer_all((request,))
+        if error:
+            raise NetworkFailed(error)
+
+    async def answer_all(self, requests: Sequence[FenceRequest]) -> tuple[str, ...]:
+        """Execute requests, and return the reason for each one's failure, or an empty string.
 
         Requests that arrive together share a transaction. The failure of one does not affect the others.
         """
-        own = _Pending(self._prefix + _digest(request.fence.encode()), request)
-        self._pending.append(own)
+        own = [_Pending(self._prefix + _digest(request.fence.encode()), request) for request in requests]
+        self._pending += own
         try:
             await asyncio.sleep(GATHER_S)
             async with self._lock:
-                while own.error is None:
+                while any(each.error is None for each in own):
                     oldest = {each.table: each for each in reversed(self._pending) if each.error is None}
                     await self._execute(list(oldest.values()))
         finally:
-            self._pending.remove(own)
-        if own.error:
-            raise NetworkFailed(own.error)
+            self._pending = [each for each in self._pending if each not in own]
+        return tuple(each.error or "" for each in own)
 
     async def remove_unused(self) -> None:
         """Remove the fences that have no running timer and whose bridges are gone. Raises ``NetworkFailed``."""

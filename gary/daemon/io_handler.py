@@ -8,7 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from gary.core.fence_requests import ActivateLease, CloseFence, FenceRequest, PrepareLease, RemoveFence
+from gary.core.fence_requests import ActivateLease, ChangeFences, CloseFence, FenceRequest, PrepareLease, RemoveFence
 from gary.core.io_requests import (
     AddressRequest,
     AnswerNames,
@@ -116,8 +116,10 @@ class IoHandler:
                     assert self._network is not None
                     return await self._network.taken()
                 case PrepareLease() | ActivateLease() | CloseFence() | RemoveFence():
-                    await self._change_fence(request)
+                    await self._fences_for((request,)).answer(request)
                     return None
+                case ChangeFences(requests):
+                    return await self._fences_for(requests).answer_all(requests)
                 case AddressRequest():
                     from gary.daemon import floating_addresses
 
@@ -136,14 +138,14 @@ class IoHandler:
         if self._fences is not None:
             self._fences.close()
 
-    async def _change_fence(self, request: FenceRequest) -> None:
-        if self._network is None and isinstance(request, PrepareLease):
+    def _fences_for(self, requests: Sequence[FenceRequest]) -> Fences:
+        if self._network is None and any(isinstance(request, PrepareLease) for request in requests):
             raise NetworkFailed("cannot fence containers: this host has no private networks; run 'gary doctor'")
         if self._fences is None:
             from gary.daemon.fence import Fences
 
             self._fences = Fences(self._state_dir)
-        await self._fences.answer(request)
+        return self._fences
 
     async def _volumes(self, *, with_sizes: bool) -> VolumesSeen:
         found: dict[str, Sequence[Volume]] = {}

@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Callable
 from typing import Any, Final
 
-from gary.core.fence_requests import ActivateLease, CloseFence, FenceRequest, PrepareLease, RemoveFence
+from gary.core.fence_requests import ActivateLease, ChangeFences, CloseFence, FenceRequest, PrepareLease, RemoveFence
 from simulations.clock import Clock
 from simulations.content.data_copies import Steps
 from simulations.content.fences import Fence
@@ -24,33 +24,44 @@ class FenceWorkers:
         self._clock = clock
         self._counters = counters
         self._watching: list[Callable[[Host], None]] = []
-        self.handlers: dict[type, Callable[[Host, Any], Steps[object]]] = dict.fromkeys(
-            (PrepareLease, ActivateLease, CloseFence, RemoveFence), self._change
-        )
+        self.handlers: dict[type, Callable[[Host, Any], Steps[object]]] = {
+            ChangeFences: self._change_all,
+            **dict.fromkeys((PrepareLease, ActivateLease, CloseFence, RemoveFence), self._change),  # From Gary 0.14.
+        }
 
     def watch(self, see: Callable[[Host], None]) -> None:
         """Call ``see(host)`` each time one of the host's fences has changed."""
         self._watching.append(see)
 
     def _change(self, host: Host, request: FenceRequest) -> Steps[None]:
+        (error,) = yield from self._change_all(host, ChangeFences((request,)))
+        if error:
+            raise ContentFailed(error)
+
+    def _change_all(self, host: Host, batch: ChangeFences) -> Steps[tuple[str, ...]]:
         yield NFT_S + host.late_s / 2
+        errors = tuple(self._apply(host, request) for request in batch.requests)
+        for see in self._watching:
+            see(host)
+        yield NFT_S
+        return errors
+
+    def _apply(self, host: Host, request: FenceRequest) -> str:
         fence = host.fences.get(request.fence, Fence())
         match request:
             case PrepareLease(_, number, timeout_s):
                 if number == fence.active:
-                    raise ContentFailed(f"the lease timer {number} exists already")
+                    return f"the lease timer {number} exists already"
                 fence.timers = {} if fence.active is None else {fence.active: fence.ends_s}
                 fence.timers[number] = host.local_s(self._clock.now) + timeout_s
                 host.fences[request.fence] = fence
             case ActivateLease(_, number, addresses):
                 if number not in fence.timers:
-                    raise ContentFailed(f"the lease timer {number} is unknown")
+                    return f"the lease timer {number} is unknown"
                 fence.active, fence.addresses = number, addresses
                 self._counters["leases"] += 1
             case CloseFence():
                 fence.timers, fence.active = {}, None
             case RemoveFence():
                 host.fences.pop(request.fence, None)
-        for see in self._watching:
-            see(host)
-        yield NFT_S
+        return ""

@@ -122,6 +122,18 @@ def test_a_home_whose_disk_fails_is_replaced_and_later_keeps_a_copy(mode: Partit
     assert world.serving() == [new]
 
 
+@pytest.mark.parametrize(
+    ("fault", "within_s"),
+    [(break_network, 25.0), (stop_engine, 45.0), (lambda world, host: world.stores.failing.add(host), 110.0)],
+)
+def test_a_broken_home_also_passes_on_a_service_that_writes_nothing(fault, within_s: float) -> None:
+    world = World(replicate=Replicate())
+    world.stores.is_quiet = True
+    world.cluster.run(20.0)
+    fault(world, world.home)
+    assert world.until_served(within_s, but=world.home) in world.others
+
+
 def test_a_home_with_a_slow_disk_keeps_its_lease(monkeypatch: pytest.MonkeyPatch) -> None:
     world = World()
     monkeypatch.setattr(snapshot_stores, "CHANGE_S", 6.0)

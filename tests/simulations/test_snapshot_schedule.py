@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from gary.core.failover.protocol import RENEW_S
 from gary.core.replication import snapshot_schedule
 from gary.core.replication.snapshot_schedule import BYTES_PER_S, INTERVAL_S_MIN, SHARE, interval_s
 from gary.spec import Partition
@@ -136,3 +137,28 @@ def test_the_checker_of_idle_clusters_finds_snapshots_that_exceed_the_budget(mon
     assert growth(world.cluster, 30.0) == []
     monkeypatch.setattr(snapshot_schedule, "interval_s", lambda *_: 0.0)
     assert ["bytes per second" in problem for problem in growth(world.cluster, 30.0)] == [True]
+
+
+@pytest.mark.long
+def test_idle_groups_share_their_frames_and_are_rarely_advanced():
+    world, count, renewals = World(), 9, 20
+
+    def totals():
+        groups = (group for host in world.cluster.hosts for group in host.agent.here.replicator.all_groups())
+        advances = sum(group.local.advances for group in groups)
+        return world.cluster.counters["leases"], world.cluster.network.sent["frames"], advances
+
+    def idle_work():
+        world.become_quiet()
+        world.cluster.run(30.0)
+        before = totals()
+        world.cluster.run(renewals * RENEW_S)
+        return [after - first for first, after in zip(before, totals(), strict=True)]
+
+    _, frames_of_one, _ = idle_work()
+    for number in range(1, count):
+        assert world.cluster.deploy(world.home, replace(database(replicate=DEFAULT), name=f"app{number}")).error is None
+    leases, frames, advances = idle_work()
+    assert leases == pytest.approx(renewals * count, abs=count)
+    assert frames - frames_of_one < 2 * leases
+    assert advances < leases

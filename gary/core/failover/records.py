@@ -20,6 +20,8 @@ FLUSHES_SINCE = 7
 """Nodes that read this format answer ``Kind.FLUSH``."""
 LEAVING_SINCE = 7
 """Homes that read this format replace a voter whose report has ``is_leaving``."""
+BATCHES_SINCE = 7
+"""Nodes that read this format know ``GroupReports``."""
 RESIGNS_SINCE = 7
 """Nodes that read this format report their faults, and know ``Intent``."""
 

@@ -31,6 +31,7 @@ from gary.core.failover.protocol import (
     vote,
 )
 from gary.core.failover.records import Intent, Kind, Report, SavedGroup, Snapshot, Stage
+from gary.core.replication.batches import Batches
 from gary.core.replication.candidacy import Candidacy
 from gary.core.replication.document_entry import publish
 from gary.core.replication.history import kept_snapshots, replaced, surplus
@@ -80,8 +81,9 @@ class Group:
         saved: SavedGroup,
         look_soon: Callable[[], None],
         all_groups: Callable[[], Iterable[Participant]],
+        batches: Batches,
     ) -> None:
-        self.local = Participant(here, deployment, saved, look_soon, all_groups)
+        self.local = Participant(here, deployment, saved, look_soon, all_groups, batches)
         self.lease = Lease(self.local)
         self.transfers = Transfers(self.local)
         self.home = Home(self.local, self.lease, self.transfers)

@@ -39,6 +39,8 @@ CATCH_UP_S = 3.0
 """A move stops the services once the target has received a snapshot within this time, or after ``PASSES_MAX``."""
 PASSES_MAX = 4
 OPEN_S_MAX = 10.0
+IDLE_ADVANCE_S = 3 * RENEW_S
+"""A home advances a group with each renewal, and this much later if its data does not change."""
 STOPPED_S_MAX = 60.0
 """How long a move may keep the services stopped, in addition to their ``stop_grace_period``."""
 
@@ -160,11 +162,10 @@ class Home:
             self.resignation.advance()
         if not group.voter.is_home:
             return
-        was_fence_busy = self._lease.is_busy
         self._keep_lease(is_candidate=is_candidate)
         if group.deployment.replication.is_synced and group.is_durable and not is_candidate and not self.awaited_owners:
             if is_replicating(group.state, group.id) or group.deployment.replication.is_synced_with_all:
-                self._keep_record(was_fence_busy=was_fence_busy)
+                self._keep_record()
             if group.store.contents is not None and group.is_durable and is_replicating(group.state, group.id):
                 self._keep_data()
         elif group.state_failure and self._is_term_stored() and not is_candidate and not self.awaited_owners:
@@ -207,6 +208,8 @@ class Home:
     def _may_begin_renewal(self) -> bool:
         """A renewal that makes the last usable copy too old needs proof that this home can still write."""
         group, record = self._group, self._group.record
+        if self.data_failure():
+            return False
         copies = [r.newest for r in map(group.report_of, record.holders) if r is not None and r.newest is not None]
         if not copies or not reaches_minimum(record, max(copies)) or group.store.contents is None:
             return True
@@ -232,9 +235,9 @@ class Home:
             return False
         return handover.is_shutdown or not handover.is_over
 
-    def _keep_record(self, *, was_fence_busy: bool) -> None:
+    def _keep_record(self) -> None:
         group, lease, handover = self._group, self._lease, self.handover
-        leased = lease.record if group.saved.is_fenced and lease.is_held and not was_fence_busy else None
+        leased = lease.record if group.saved.is_fenced and lease.is_held and not lease.is_removing else None
         target = "" if handover is None or handover.is_over else handover.target
         group.save(replace(group.saved, slots=group.slots))
         self.recruiting.advance(leased, target)
@@ -344,7 +347,11 @@ class Home:
         While nothing changes, a node is told once in each interval that its copy is still current.
         """
         group, behind = self._group, set()
-        since = -math.inf if group.spec is None else group.now - max(group.spec.settings.every_s, 2 * RENEW_S)
+        since = (
+            -math.inf
+            if group.spec is None
+            else group.now - max(group.spec.settings.every_s - IDLE_ADVANCE_S, 2 * RENEW_S)
+        )
         for node in group.record.nodes - {group.here.node}:
             report = group.report_of(node, since)
             is_informed = report is not None and _without_minimum(report.record) == _without_minimum(group.record)
@@ -364,7 +371,7 @@ class Home:
         """Let the store grow in time, and notice when it fails. Both are less urgent while nothing is written."""
         group, is_idle = self._group, self._schedule.is_idle and not self.data_failure()
         group.writes.check(IDLE_CHECK_S if is_idle else CHECK_S)
-        group.wake(next_renewal_at(group.now))
+        group.wake(next_renewal_at(group.now + IDLE_ADVANCE_S * is_idle))
         open_at = next_renewal_at(self._opened_at + IDLE_CHECK_S * is_idle)
         if group.store.contents is not None and group.is_due(open_at) and group.store.is_ready_for(OpenStore):
             self._opened_at = group.now

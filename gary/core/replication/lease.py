@@ -50,7 +50,9 @@ class Lease:
         self._needed_since = group.now
         self._renew_at = self._postpone_at = -math.inf
         self._renewal: _Renewal | None = None
-        self._is_busy = False
+        self._allowed = 0, -math.inf
+        """The last advance of the group that has asked for renewals, and when that ends."""
+        self._running: type | None = None
         self._is_closed = False
         self._retry_at = 0.0
         # A home that resigns closes a fence even if it cannot store that.
@@ -94,17 +96,21 @@ class Lease:
         return current if self._group.has_stopped() else current | self.addresses
 
     def renew(self, before: Callable[[], None], may_begin: Callable[[], bool]) -> None:
-        """Take the next step of a renewal. ``before`` may update the record before grants are requested."""
+        """Take the next step of a renewal. ``before`` may update the record before grants are requested.
+
+        Further renewals begin by themselves for ``LEASE_S``, unless the group is advanced without this call.
+        """
         group, renewal = self._group, self._renewal
-        if self._is_busy or not group.is_due(self._retry_at):
+        self._allowed = group.advances, group.now + LEASE_S
+        if self.is_busy or not group.is_due(self._retry_at):
             return
         if renewal is None:
-            if (group.is_due(self._renew_at) or self._is_outdated()) and may_begin():
-                self._prepare(before)
+            if (group.now >= self._renew_at - EARLY_S or self._is_outdated()) and may_begin():
+                self._prepare(before, may_begin)
         elif self._is_granted(renewal):
             self._activate(renewal)
         elif group.is_due(renewal.began_at + RENEWAL_S_MAX) and may_begin():
-            self._prepare(before)
+            self._prepare(before, may_begin)
         elif group.is_due(renewal.sent_at + RESEND_S):
             self._request_grants(renewal)
 
@@ -115,13 +121,13 @@ class Lease:
     def _request_grants(self, renewal: _Renewal) -> None:
         group = self._group
 
-        def check(now: float) -> None:
+        def check() -> None:
             if self._renewal is renewal:
-                group.wake(now)
+                group.wake(group.now)
 
         renewal.sent_at = group.now
         group.send(renewal.record.all_voters - renewal.grants, Kind.RENEW, renewal.number)
-        group.here.clock.after(RESEND_S, check)
+        group.batches.call_at(group.now + RESEND_S, check)
 
     def _is_usual(self, renewal: _Renewal) -> bool:
         """Whether the renewal only extends the present lease, and began so recently that the reasons for it hold."""
@@ -146,7 +152,7 @@ class Lease:
             else:
                 self._group.wake(self._group.now)
 
-    def _prepare(self, before: Callable[[], None]) -> None:
+    def _prepare(self, before: Callable[[], None], may_begin: Callable[[], bool]) -> None:
         group, number = self._group, self._group.here.next_number()
         self._renewal, self._renew_at, self._is_closed = None, next_renewal_at(group.now), False
         began_at = group.now
@@ -161,7 +167,18 @@ class Lease:
                     return
             group.wake(group.now)
 
+        def renew_again() -> None:
+            advances, until = self._allowed
+            is_allowed = advances == group.advances and group.now < until and not group.is_dropped
+            if self._renew_at != next_renewal_at(began_at):
+                return
+            if is_allowed and self.is_held and self._renewal is None and not self.is_busy and may_begin():
+                self._prepare(before, may_begin)
+            else:
+                group.wake(group.now)
+
         self._ask(PrepareLease(group.id, number, LEASE_S), prepared)
+        group.batches.call_at(self._renew_at, renew_again)
 
     def _activate(self, renewal: _Renewal) -> None:
         addresses, self._renewal = self._wanted_addresses(), None
@@ -182,7 +199,7 @@ class Lease:
             self._group.wake(self._group.now)
 
         self._renewal, self.until = None, -math.inf
-        if not self._is_closed and not self._is_busy and self._group.is_due(self._retry_at):
+        if not self._is_closed and not self.is_busy and self._group.is_due(self._retry_at):
             self._ask(CloseFence(self._group.id), closed)
 
     def cut_off(self) -> None:
@@ -190,7 +207,7 @@ class Lease:
         group = self._group
         if self.addresses or len(group.record.all_voters) > 1 or not self._wanted_addresses():
             self.close()
-        elif not self._is_busy and group.is_due(self._retry_at):
+        elif not self.is_busy and group.is_due(self._retry_at):
             group.save(replace(group.saved, is_fenced=True))
             renewal = _Renewal(group.here.next_number(), group.now, group.record)
             self._ask(PrepareLease(group.id, renewal.number, LEASE_S), lambda: self._activate(renewal))
@@ -213,24 +230,36 @@ class Lease:
 
         self._renewal, voters = None, self._group.record.voters
         is_settled = self._group.is_durable or not self._group.durable.is_fenced
-        if not self._is_busy and is_settled and self._group.is_due(self._retry_at):
+        if not self.is_busy and is_settled and self._group.is_due(self._retry_at):
             self._ask(RemoveFence(self._group.id), removed)
+
+    def remove_for_good(self) -> None:
+        """Remove the fence of a group that this node has dropped."""
+        group = self._group
+        group.batches.change_fence(RemoveFence(group.id), lambda reason: group.tell(reason) if reason else None)
 
     def remove_leftover(self) -> None:
         """Remove the fence of an earlier term, once, for a new home that needs none. Its record may have been lost."""
-        if self._may_be_left_over and not self._is_busy and any(map(self.addresses_of, self._group.slots)):
+        if self._may_be_left_over and not self.is_busy and any(map(self.addresses_of, self._group.slots)):
             self.remove()
-            self._may_be_left_over = not self._is_busy  # A failure is not retried: the kernel may support no fences.
+            self._may_be_left_over = not self.is_busy  # A failure is not retried: the kernel may support no fences.
+
+    @property
+    def is_removing(self) -> bool:
+        return self._running is RemoveFence
 
     @property
     def is_busy(self) -> bool:
-        return self._is_busy
+        return self._running is not None
 
     def _ask(self, request: FenceRequest, done: Callable[[], None]) -> None:
         group, advances = self._group, self._group.advances
 
-        def answered(_: None) -> None:
-            self._is_busy = False
+        def ended(reason: str) -> None:
+            self._running = None
+            if reason:
+                failed(reason)
+                return
             done()
             if group.advances != advances:  # It may have found the fence busy.
                 group.wake(group.now)
@@ -238,8 +267,8 @@ class Lease:
         def failed(reason: str) -> None:
             if reason != self.error:
                 group.tell(reason)
-            self._is_busy, self.error, self._retry_at = False, reason, group.now + RENEW_S
+            self.error, self._retry_at = reason, group.now + RENEW_S
             group.wake(group.now)
 
-        self._is_busy = True
-        group.here.questions.ask(request, answered, failed)
+        self._running = type(request)
+        group.batches.change_fence(request, ended)

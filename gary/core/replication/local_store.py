@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 from gary.core.failover.protocol import NO_TERM, Position, Record, first_term
 from gary.core.failover.records import Snapshot, name_of, read_snapshot
@@ -16,7 +16,17 @@ from gossip.backoff import Backoff
 RETRY_S = 5.0
 RETRY_S_MAX = 15.0
 """Short enough that a repaired host is in use again within half a minute."""
+NOTICE_S = 1.0
+"""How soon a ``WatchStore`` answers after a write."""
 T = TypeVar("T")
+
+
+class Watch(NamedTuple):
+    """A ``WatchStore`` that has not been answered."""
+
+    position: Position
+    began_at: float
+    ends_at: float
 
 
 class LocalStore:
@@ -41,6 +51,7 @@ class LocalStore:
         self.running: type | None = None
         self.accepts_damage = self.may_have_imported = False
         self.size_bytes = 0
+        self.watched: Watch | None = None
         self._node = here
         self._wake = wake
         self._report = report
@@ -87,15 +98,20 @@ class LocalStore:
 
     def current_s(self, position: Position | None) -> float:
         """Return the last Unix time at which the live data is known to have been the same as a snapshot, or 0."""
-        snapshot = self.find(position)
-        return 0.0 if snapshot is None else max(snapshot.taken_s, self._current_s.get(snapshot.position, 0.0))
+        if (snapshot := self.find(position)) is None:
+            return 0.0
+        clock, watch = self._node.clock, self.watched
+        known_s = max(snapshot.taken_s, self._current_s.get(snapshot.position, 0.0))
+        if watch is None or watch.position != position or clock.now < watch.began_at + NOTICE_S:
+            return known_s
+        return max(known_s, min(clock.now, watch.ends_at) - NOTICE_S + clock.wall_offset_s)
 
     def age_s(self, position: Position | None) -> float:
         """Return for how long a snapshot may have been missing writes."""
         return max(0.0, self._node.clock.wall_s() - self.current_s(position))
 
     def note_current(self, position: Position | None, at_s: float) -> None:
-        if position is not None and 0 < self.current_s(position) < at_s:
+        if position is not None and at_s > self._current_s.get(position, 0.0) and self.find(position):
             self._current_s[position] = at_s
 
     def is_ready_for(self, kind: type) -> bool:

@@ -15,7 +15,6 @@ from gary.core.deployments.documents.state import State
 from gary.core.deployments.node_interface import MissingContent, UncopiedResult
 from gary.core.failover.protocol import Voter, step_down
 from gary.core.failover.records import SavedGroup, Stage, decode_report, decode_saved, encode_saved
-from gary.core.fence_requests import RemoveFence
 from gary.core.messages import GroupReport
 from gary.core.replication.node_interface import ReplicatingNode
 from gary.data.snapshots import ReplicatedMounts, Store
@@ -24,6 +23,7 @@ from gary.runtime.base import Container
 from gary.spec.host_data import is_within
 
 if TYPE_CHECKING:
+    from gary.core.replication.batches import Batches
     from gary.core.replication.group import Group
 
 
@@ -39,6 +39,7 @@ class ReplicationManager:
         """The stores that are being removed. The groups of a deployment that returns meanwhile wait for that."""
         self._dropped: list[Group] = []
         """Dropped groups whose import may still be running. Their deployment's groups wait for that too."""
+        self._batches: Batches | None = None
         self._touched: dict[DeploymentId, None] = {}
         self._decided: dict[DeploymentId, object] = {}
         for deployment, group, raw in stored_records.read_groups(records):
@@ -68,8 +69,10 @@ class ReplicationManager:
             if id not in known and id not in found and here.node in entry.nodes:
                 found[id] = SavedGroup(Store(deployment, held.name, id, entry.slots[0]), Voter(here.node), entry.slots)
         for id, saved in found.items():
-            from gary.core.replication.group import Group  # An agent without replicated data never loads it.
+            from gary.core.replication.batches import Batches  # An agent without replicated data never loads these.
+            from gary.core.replication.group import Group
 
+            self._batches = self._batches or Batches(here)
             known = self._groups.setdefault(deployment, known)
             known[id] = Group(
                 here,
@@ -77,6 +80,7 @@ class ReplicationManager:
                 saved,
                 partial(self._touched.setdefault, deployment),
                 lambda: (each.local for each in self.all_groups()),
+                self._batches,
             )
         return known
 
@@ -96,7 +100,7 @@ class ReplicationManager:
             self._saved.setdefault(deployment, {})[id] = group.local.saved
             has_stopped = group.local.engine_away_since() is None and not self._node.engines.containers(deployment)
             if group.local.saved.is_fenced and has_stopped:
-                self._node.questions.ask(RemoveFence(id), lambda _: None, group.local.tell)
+                group.lease.remove_for_good()
 
     def remove_store(self, store: Store, done: Callable[[str], None]) -> tuple[Slot, ...]:
         """Delete the store of a deployment that this node no longer has. Return the slots whose home it was.
@@ -146,6 +150,11 @@ class ReplicationManager:
             if (decided := self._decisions(deployment)) != self._decided.get(id):
                 self._decided[id] = decided
                 self._node.evaluate(id)
+
+    def flush(self) -> None:
+        """Send the groups' messages and fence requests. Call it at the end of each input."""
+        if self._batches is not None:
+            self._batches.flush()
 
     def _decisions(self, deployment: Deployment) -> object:
         state = deployment.state

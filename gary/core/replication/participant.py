@@ -40,6 +40,7 @@ from gary.core.failover.records import (
 )
 from gary.core.messages import GroupReport
 from gary.core.moves.node_interface import owner_of
+from gary.core.replication.batches import Batches
 from gary.core.replication.fitness import SelfReport, fitness_of
 from gary.core.replication.grades import Fitness
 from gary.core.replication.local_store import LocalStore
@@ -87,6 +88,7 @@ class Participant:
         saved: SavedGroup,
         look_soon: Callable[[], None],
         all_groups: Callable[[], Iterable[Participant]],
+        batches: Batches,
     ) -> None:
         self.here = here
         self.deployment = deployment
@@ -95,6 +97,7 @@ class Participant:
         self.writes = WriteChecks(self)
         self.starts = StartFailures(self)
         self.all_groups = all_groups
+        self.batches = batches
         self.intent = Intent.STAYS
         self.reports: dict[NodeId, tuple[Report, float]] = {}
         self.has_booted = here.advertising.host_epoch == here.boot_epoch and saved.voter.record != Record()
@@ -226,7 +229,7 @@ class Participant:
     def wake(self, at: float) -> None:
         """Advance the group again at ``at``, or at the end of this input if that time has come."""
 
-        def due(now: float) -> None:
+        def due() -> None:
             if self._wake_at == at:
                 self._wake_at = math.inf
                 self._look_soon()
@@ -235,7 +238,7 @@ class Participant:
             self._look_soon()
         elif at < self._wake_at:
             self._wake_at = at
-            self.here.clock.after(at - self.now, due)
+            self.batches.call_at(at, due)
 
     def is_due(self, at: float) -> bool:
         """Whether the time ``at`` has come. If not, the group is advanced then."""
@@ -246,15 +249,17 @@ class Participant:
     def has_recent_grant(self) -> bool:
         """Whether the home has renewed in time. The group is advanced when that ends, and not while grants go on."""
 
-        def check(now: float) -> None:
+        def check() -> None:
             self._is_watching_grants = False
             if not self.has_recent_grant():
                 self._look_soon()
 
-        if (left_s := self.grants_end_at - WAIT_S / 2 - self.now) > EARLY_S and not self._is_watching_grants:
+        late_at = self.grants_end_at - WAIT_S / 2
+        is_recent = self.now < late_at - EARLY_S
+        if is_recent and not self._is_watching_grants:
             self._is_watching_grants = True
-            self.here.clock.after(left_s, check)
-        return left_s > EARLY_S
+            self.batches.call_at(late_at, check)
+        return is_recent
 
     def has_waited(self, election: Election) -> bool:
         """Whether this voter's wait is over. An operator need not wait for a home that may be booting."""
@@ -276,7 +281,8 @@ class Participant:
             self.here.persist([write], written)
 
     def save_voter(self, voter: Voter) -> None:
-        self.save(replace(self.saved, voter=voter))
+        if voter != self.voter:
+            self.save(replace(self.saved, voter=voter))
 
     def note_owned(self) -> None:
         """Store which data the specs give the group, because its export may come after they are discarded.
@@ -335,7 +341,7 @@ class Participant:
 
     def _post(self, node: NodeId, report: Report) -> None:
         current = report if self.intent is Intent.STAYS else replace(report, intent=self.intent)
-        self.here.outbox.send(node, GroupReport(self.deployment.id, self.id, encode_report(current)))
+        self.batches.send(node, GroupReport(self.deployment.id, self.id, encode_report(current)))
 
     def report_of(self, node: NodeId, since: float = -math.inf) -> Report | None:
         """Return the last report of ``node``, unless it arrived before ``since``."""

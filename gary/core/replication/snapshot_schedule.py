@@ -13,6 +13,7 @@ import math
 
 from gary.core.failover.protocol import RENEW_S, Position, reaches_minimum
 from gary.core.failover.records import Stage, name_of
+from gary.core.replication.local_store import Watch
 from gary.core.replication.participant import Participant
 from gary.core.snapshot_requests import WatchStore
 from gary.spec.replication import Replicate
@@ -24,8 +25,6 @@ BYTES_PER_S = 8e6
 """The changes that those rounds may copy, before compression."""
 WATCH_S = 30.0
 """How long one watch lasts if nothing changes."""
-NOTICE_S = 1.0
-"""How soon a watch notices a write."""
 OVERDUE_S = 5.0
 """A watch that is this late may be stuck, and the data then counts as changed."""
 
@@ -44,8 +43,6 @@ class SnapshotSchedule:
         self._current_at: dict[Position, float] = {}
         """When each recent snapshot was last known to be current, in the order of their positions."""
         self._changed_since: Position | None = None
-        self._watched: Position | None = None
-        self._watch_ends_at = math.inf
         self._began_at = self._rested_at = -math.inf
         """When the last round began, and when the budget allows the next. That is infinite until the round ends."""
         self._changed_bytes = 0
@@ -53,9 +50,10 @@ class SnapshotSchedule:
     @property
     def is_idle(self) -> bool:
         """Whether the live data is being watched, and has not changed for a moment."""
-        now = self._group.now
-        is_watched = self._watched not in (None, self._changed_since) and not self.is_starting
-        return is_watched and self._began_at + RENEW_S <= now < self._watch_ends_at + OVERDUE_S
+        watch = self._group.store.watched
+        if watch is None or watch.position == self._changed_since or self.is_starting:
+            return False
+        return self._began_at + RENEW_S <= self._group.now < watch.ends_at + OVERDUE_S
 
     def advance(self) -> None:
         group, newest = self._group, self._group.store.newest
@@ -67,16 +65,14 @@ class SnapshotSchedule:
         if newest is None or newest.term != group.record.term or not is_ready:
             self.is_starting = False
             return
-        if self._watched is None and self._changed_since != newest:
+        if group.store.watched is None and self._changed_since != newest:
             self._watch(newest, 0.0 if self.is_starting else min(WATCH_S, group.spec.settings.max_data_loss_s / 3))
-        elif self.is_idle:  # This is for reports. The minimum waits for the watch's answer.
-            group.store.note_current(newest, group.here.clock.wall_s() - NOTICE_S)
         if self._rested_at == math.inf:
             self._end_round(newest)
 
     def is_due(self, settings: Replicate) -> bool:
         group, newest = self._group, self._group.store.newest
-        is_stuck = self._watched is not None and group.is_due(self._watch_ends_at + OVERDUE_S)
+        is_stuck = group.store.watched is not None and group.is_due(group.store.watched.ends_at + OVERDUE_S)
         is_enough = newest not in (None, self._changed_since) and reaches_minimum(group.record, newest)
         if is_enough and not is_stuck:
             return False
@@ -103,18 +99,19 @@ class SnapshotSchedule:
         self._changed_since, self._began_at = self._group.store.newest, -math.inf
 
     def _watch(self, position: Position, duration_s: float) -> None:
-        group = self._group
+        group, store, ends_at = self._group, self._group.store, self._group.now + duration_s
 
         def answered(has_changed: bool) -> None:
-            self._watched, self.is_starting = None, False
-            if position == group.store.newest and has_changed:
+            store.note_current(position, store.current_s(position))
+            store.watched, self.is_starting = None, False
+            if position == store.newest and has_changed:
                 self._changed_since = position
-            elif position == group.store.newest and position != self._changed_since:
-                self._current_at[position] = self._watch_ends_at
-                group.store.note_current(position, self._watch_ends_at + group.here.clock.wall_offset_s)
+            elif position == store.newest and position != self._changed_since:
+                self._current_at[position] = ends_at
+                store.note_current(position, ends_at + group.here.clock.wall_offset_s)
             group.wake(group.now)
 
-        self._watched, self._watch_ends_at = position, group.now + duration_s
+        store.watched = Watch(position, group.now, ends_at)
         # The snapshot that follows a failure reports its cause.
         request = WatchStore(group.saved.store, name_of(position), duration_s)
         group.here.questions.ask(request, answered, lambda _: answered(True))

@@ -19,6 +19,8 @@ from gary.core.messages import (
     Dismissed,
     Gone,
     Invitation,
+    GroupReport,
+    GroupReports,
     MalformedMessage,
     Message,
     More,
@@ -86,6 +88,7 @@ messages: st.SearchStrategy[Message] = st.one_of(
     st.builds(Response, numbers, numbers, st.booleans(), st.binary(max_size=20)),
     st.builds(Cancel, numbers),
     st.builds(More, numbers, numbers),
+    st.builds(GroupReports, st.lists(st.builds(GroupReport, ids, words, st.lists(numbers)), max_size=3).map(tuple)),
 )
 plain = st.recursive(
     st.one_of(
