@@ -55,11 +55,26 @@ class Disk:
         paths = map(str, (self._mounted(), self._image, other._image))
         run(["setsid", "--wait", "sh", "-ec", _COPY, "-", *paths], timeout_s=120)
 
+    def sync(self) -> None:
+        """Write out everything that is still in memory. Docker does not sync the images that it unpacks."""
+        run(["sync", "--file-system", str(self._mounted())])
+
     def fail(self) -> None:
         """Make all reads and writes that reach the disk fail with EIO, until the next boot."""
-        run(["sync", "--file-system", str(self._mounted())])  # Docker does not sync the images that it unpacks.
+        self.sync()
         (device,) = self._devices()
         break_device(device)
+
+    @contextlib.contextmanager
+    def losing_writes(self) -> Iterator[None]:
+        """Keep the disk in use while the block powers its machine off. Then drop the writes that were not synced."""
+        (device,) = self._devices()
+        descriptor = os.open(self._mounted(), os.O_RDONLY)
+        try:
+            yield
+            break_device(device)
+        finally:
+            os.close(descriptor)
 
     @contextlib.contextmanager
     def full(self) -> Iterator[None]:
