@@ -130,9 +130,15 @@ class Lease:
         group.batches.call_at(group.now + RESEND_S, check)
 
     def _is_usual(self, renewal: _Renewal) -> bool:
-        """Whether the renewal only extends the present lease, and began so recently that the reasons for it hold."""
+        """Whether the renewal only extends the present lease, and is going well."""
         is_same = (self.record.term, self.record.voters) == (renewal.record.term, renewal.record.voters)
-        return is_same and self.is_held and not self.error and self._group.now < renewal.began_at + RESEND_S
+        is_quick = self._group.now < renewal.began_at + RESEND_S
+        return is_same and is_quick and self._is_allowed and self.is_held and not self.error
+
+    @property
+    def _is_allowed(self) -> bool:
+        group, (advances, until) = self._group, self._allowed
+        return advances == group.advances and group.now < until and not group.is_dropped
 
     def _is_outdated(self) -> bool:
         record = self._group.record
@@ -168,11 +174,9 @@ class Lease:
             group.wake(group.now)
 
         def renew_again() -> None:
-            advances, until = self._allowed
-            is_allowed = advances == group.advances and group.now < until and not group.is_dropped
             if self._renew_at != next_renewal_at(began_at):
                 return
-            if is_allowed and self.is_held and self._renewal is None and not self.is_busy and may_begin():
+            if self._is_allowed and self.is_held and self._renewal is None and not self.is_busy and may_begin():
                 self._prepare(before, may_begin)
             else:
                 group.wake(group.now)
@@ -261,7 +265,7 @@ class Lease:
                 failed(reason)
                 return
             done()
-            if group.advances != advances:  # It may have found the fence busy.
+            if group.advances != advances and (not self._is_allowed or self._is_outdated()):  # It found the fence busy.
                 group.wake(group.now)
 
         def failed(reason: str) -> None:
