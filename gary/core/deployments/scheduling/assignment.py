@@ -186,7 +186,7 @@ def reason_to_withdraw(state: State, view: ClusterView, own: Promise) -> Withdra
         has_run = is_believed_healthy(rival, view) or rival.reason_code is ReasonCode.NOT_COPIED
         if is_first and not rival.yielding and has_run:
             return Withdrawal("the replica runs on another node", rival.node)
-    if (state.homes or state.located) and (located := _volumes_elsewhere(state, view, own)):
+    if located := _writer_apart_from_volumes(state, view, own):
         return located
     if state.has_data(own.slot):
         return _data_elsewhere(state, view, own)
@@ -232,13 +232,25 @@ def _partner_elsewhere(state: State, view: ClusterView, own: Promise) -> Withdra
     )
 
 
-def _volumes_elsewhere(state: State, view: ClusterView, own: Promise) -> Withdrawal | None:
-    """Return a withdrawal if the slot now mounts data of another node. An old version runs while that node is down."""
-    nodes = state.locations.nodes_of(own.slot)
+def _other_node_with_volumes(state: State, own: Promise) -> NodeId:
+    """Return the other node that has all the data that the slot's current version mounts; empty if there is none."""
+    nodes = state.locations.nodes_of(own.slot) if state.homes or state.located else frozenset()
     if len(nodes) != 1 or own.node in nodes or (state.has_data(own.slot) and own.slot in state.home_by_slot):
+        return ""
+    return min(nodes)
+
+
+def _writer_apart_from_volumes(state: State, view: ClusterView, own: Promise) -> Withdrawal | None:
+    """Return a withdrawal if the container writes data here, and the slot now mounts data of another node.
+
+    A writer stops before its successor starts, because another service may now need its volumes. An old version runs
+    while the other node is down. A container that writes nothing is handed over (see ``is_separated_from_its_data``).
+    """
+    node = _other_node_with_volumes(state, own)
+    if not node or not writes_data(state, own):
         return None
-    is_serving = own.state is PromiseState.HEALTHY and (state.is_current(own) or min(nodes) not in view.alive)
-    return None if is_serving else Withdrawal(DATA_ELSEWHERE, min(nodes))
+    is_serving = own.state is PromiseState.HEALTHY and (state.is_current(own) or node not in view.alive)
+    return None if is_serving else Withdrawal(DATA_ELSEWHERE, node)
 
 
 def _data_elsewhere(state: State, view: ClusterView, own: Promise) -> Withdrawal | None:
@@ -262,6 +274,8 @@ def reason_not_to_start(state: State, view: ClusterView, own: Promise) -> Withdr
 
     A container that already runs on a second copy of the data may continue, but new starts happen on the home node.
     """
+    if node := _other_node_with_volumes(state, own):
+        return Withdrawal(DATA_ELSEWHERE, node)
     homes = recorded_home_nodes(state, own.slot)
     if not homes or own.node in homes | places(state, view, own.slot):
         return None
@@ -269,7 +283,12 @@ def reason_not_to_start(state: State, view: ClusterView, own: Promise) -> Withdr
 
 
 def is_separated_from_its_data(state: State, view: ClusterView, own: Promise) -> bool:
-    """Whether the slot only reads other services' data, and those services have all moved to other live nodes."""
+    """Whether the slot must be handed over to another live node, because the data that it needs is there.
+
+    Either its container writes nothing, or it only reads the data of services that have all left this node.
+    """
+    if _other_node_with_volumes(state, own) in view.alive and not writes_data(state, own):
+        return True
     elsewhere = None if state.has_data(own.slot) else reason_not_to_start(state, view, own)
     if elsewhere is None or elsewhere.other_node not in view.alive:
         return False
