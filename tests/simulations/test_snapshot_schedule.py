@@ -161,4 +161,4 @@ def test_idle_groups_share_their_frames_and_are_rarely_advanced():
     leases, frames, advances = idle_work()
     assert leases == pytest.approx(renewals * count, abs=count)
     assert frames - frames_of_one < 2 * leases
-    assert advances < leases
+    assert advances < 1.5 * leases

@@ -161,7 +161,8 @@ def unshared_data_notes(old: Spec | None, new: Spec) -> list[str]:
     for service in new.services:
         before = None if old is None else old.service(service.name)
         has_more = before is None or (service.replicas, service.share_data) > (before.replicas, before.share_data)
-        if has_more and service.replicas > 1 and not service.share_data and specs.has_home(service):
+        is_decided = service.share_data or service.replicas_per_node_max == 1
+        if has_more and service.replicas > 1 and not is_decided and specs.has_home(service):
             notes.append(
                 f"replicas of {service.name} on different hosts do not share {listed(specs.sources(service))}; "
                 "set x-gary: {share_data: true} to run all replicas on one host with shared data"

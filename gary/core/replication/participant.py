@@ -188,6 +188,10 @@ class Participant:
         """
         if not self.state_failure or (self.voter.is_home and self.can_others_elect()):
             return False
+        return self._lacks_only_minimum
+
+    @property
+    def _lacks_only_minimum(self) -> bool:
         stored = self.durable
         is_same = replace(self.saved, voter=stored.voter, owned=stored.owned) == stored
         return is_same and lacks_only_minimum(stored.voter, self.voter)
@@ -308,14 +312,17 @@ class Participant:
     ) -> None:
         """Send this node's present state to the members among ``nodes``, once it is on disk.
 
-        While the disk fails, a message that promises nothing beyond the stored state is sent with that state.
+        While the disk fails, a message that promises nothing beyond the stored state is sent with that state. So
+        is such a grant while the disk is merely busy: data that keeps changing raises the minimum in every renewal.
         """
         if self.is_dropped:
             return
         is_stalled = bool(self.state_failure) and kind in (Kind.QUERY, Kind.REPLY, Kind.RENEW) and not number
         newest = None if self.writes.error else self.store.newest
-        if kind in (Kind.RENEW, Kind.GRANT) and self.is_stored_enough:
-            is_stalled = kind is Kind.RENEW or upholds_minimum(self.record, self.durable.voter.record, newest)
+        if kind is Kind.RENEW and self.is_stored_enough:
+            is_stalled = True
+        elif kind is Kind.GRANT and not self.is_durable and self._lacks_only_minimum:
+            is_stalled = upholds_minimum(self.record, self.durable.voter.record, newest)
         voter = self.durable.voter if is_stalled else self.voter
         report = Report(
             *(kind, number, voter.term, voter.record, newest, self.problem(), self.obstacle(), election, since),
