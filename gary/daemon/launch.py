@@ -6,14 +6,17 @@ module in memory, so it has its own entry point that does not import the CLI.
 
 from __future__ import annotations
 
+import gc
 import importlib
 import os
 import ssl
 import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from dataclasses import FrozenInstanceError, fields
 from pathlib import Path
 from types import ModuleType
+from typing import Any
 
 from gary.config import decode
 from gary.daemon.log_format import print_startup_error
@@ -46,6 +49,31 @@ def load() -> None:
         if "html" not in sys.modules:
             stack.enter_context(_without_html_entities())
         importlib.import_module("gary.daemon.daemon")
+    _share_dataclass_methods()
+    gc.collect()  # The runtimes and the transport are imported next, into the memory that this frees.
+
+
+def _share_dataclass_methods() -> None:
+    """Replace the generated methods that do the same in each of Gary's frozen dataclasses with slots (3 MB).
+
+    The generated ``__setattr__`` also refers to the class as it was without slots, so Python keeps every class twice.
+    """
+    for each in gc.get_objects():
+        is_own = isinstance(each, type) and str(each.__module__).partition(".")[0] in ("gary", "gossip", "crdt")
+        own = vars(each) if is_own else {}
+        if "__slots__" in own and "__dataclass_params__" in own and own["__dataclass_params__"].frozen:
+            each.__setattr__ = each.__delattr__ = _refuse_change
+            if hasattr(own.get("__repr__"), "__wrapped__"):  # A method from the class's source has no wrapper.
+                each.__repr__ = _represent
+
+
+def _refuse_change(self: object, name: str, value: object = None) -> None:
+    raise FrozenInstanceError(f"cannot assign to field {name!r}")
+
+
+def _represent(self: Any) -> str:
+    shown = (f"{field.name}={getattr(self, field.name)!r}" for field in fields(self) if field.repr)
+    return f"{type(self).__qualname__}({', '.join(shown)})"
 
 
 @contextmanager
