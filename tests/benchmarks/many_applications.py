@@ -84,6 +84,10 @@ class ManyApplications:
             time.sleep(SETTLE_S)
             yield from self._fail_over(watch)
 
+    def deploy_many(self) -> Iterator[Result]:
+        with watching(self._hosts.hosts) as watch:
+            yield self._deploy_up_to(MANY, watch)
+
     def with_many(self) -> Iterator[Result]:
         with watching(self._hosts.hosts) as watch:
             yield self._deploy_up_to(MANY, watch)

@@ -1,6 +1,7 @@
 """Compares Gary with Docker Swarm and the raw Docker API, on the same engines in one run.
 
     python -m tests.benchmarks.orchestrators [--case small] [--repeats 3] [--only gary] [--json figures.json]
+    python -m tests.benchmarks.orchestrators --deploy-only [--cores 1]
 
 The small case has one application with 20 containers on five hosts. See ``many_applications`` for the large case.
 
@@ -12,7 +13,9 @@ warm engines, and each creates its own kind of network as part of the deploy.
 from __future__ import annotations
 
 import argparse
+import compileall
 import json
+import os
 import statistics
 import sys
 import time
@@ -28,7 +31,8 @@ from tests.benchmarks.contestants import PRIVATE, Contestant, Gary, RawApi, Swar
 from tests.benchmarks.idle_usage import AGENT, TOTAL, idle_usage
 from tests.benchmarks.many_applications import ManyApplications
 from tests.engines.engines import missing_for_engines
-from tests.engines.hosts import Cluster, Host, cluster, power_off
+from tests.engines.hosts import Cluster, Host, cluster, in_parallel, power_off
+from tests.engines.releases import REPOSITORY
 from tests.engines.watch import at_least, watching
 
 HOSTS = 5
@@ -144,7 +148,12 @@ class Benchmark:
         raise RuntimeError(f"{contestant.name} had no container to replace in {ATTEMPTS_MAX} trials: {loss.work}")
 
     def rest(self, contestant: Contestant, duration_s: float) -> dict[tuple[str, str, str], float]:
-        """Return the ``idle_usage`` of the hosts while they run the containers."""
+        """Return the ``idle_usage`` of the hosts while they run the containers.
+
+        The engines are restarted first, because a ``dockerd`` that has been in a swarm keeps 15 MB more.
+        """
+        in_parallel(lambda host: host.engine.stop(), self._hosts.hosts)
+        in_parallel(lambda host: host.engine.start(), self._hosts.hosts)
         with Trial(self._hosts, contestant), watching(self._hosts.hosts) as watch:
             contestant.deploy(self._hosts, CONTAINERS, self._network)
             if watch.wait_until(at_least(CONTAINERS, self._hosts.hosts), DEPLOY_TIMEOUT_S) is None:
@@ -173,7 +182,9 @@ class Trial:
         self._hosts.reset()
 
 
-def measure(benchmark: Benchmark, contestants: Sequence[Contestant], repeats: int, rest_s: float) -> list[Figures]:
+def measure(
+    benchmark: Benchmark, contestants: Sequence[Contestant], repeats: int, rest_s: float, *, is_deploy_only: bool
+) -> list[Figures]:
     """Measure all contestants in interleaved rounds, so that a temporary slowdown of the machine affects them all."""
     values: dict[tuple[str, str, str], list[float | None]] = {}
 
@@ -184,25 +195,28 @@ def measure(benchmark: Benchmark, contestants: Sequence[Contestant], repeats: in
     for _ in range(repeats):
         for contestant in contestants:
             note(DEPLOY, contestant, benchmark.deploy(contestant))
-    for loss in LOSSES:
+    for loss in () if is_deploy_only else LOSSES:
         for contestant in (each for each in contestants if each.survives):
             for _ in range(repeats):
                 value = benchmark.loss(contestant, loss)
                 note(loss.work, contestant, value)
                 if value is None:
                     break  # a repeat would only time out again
-    if rest_s:
+    if rest_s and not is_deploy_only:
         for contestant in contestants:
             for (program, what, unit), value in benchmark.rest(contestant, rest_s).items():
                 note(f"idle, {program}: {what}", contestant, value, unit)
     return [Figures(*row, tuple(found)) for row, found in values.items()]
 
 
-def measure_many(contestants: Sequence[Contestant], repeats: int, rest_s: float, console: Console) -> list[Figures]:
+def measure_many(
+    contestants: Sequence[Contestant], repeats: int, rest_s: float, console: Console, *, is_deploy_only: bool
+) -> list[Figures]:
     """Measure the large case. Each trial gets new engines, which is faster than removing 200 containers."""
     values: dict[tuple[str, str, str], list[float | None]] = {}
-    trials = [(ManyApplications.with_many, each) for each in contestants if isinstance(each, Gary | Swarm)]
-    for trial in (ManyApplications.with_few, ManyApplications.with_replicated):
+    compared = ManyApplications.deploy_many if is_deploy_only else ManyApplications.with_many
+    trials = [(compared, each) for each in contestants if isinstance(each, Gary | Swarm)]
+    for trial in () if is_deploy_only else (ManyApplications.with_few, ManyApplications.with_replicated):
         trials += [(trial, each) for each in contestants if isinstance(each, Gary)]
     for trial, orchestrator in trials * repeats:
         with cluster(many_applications.HOSTS) as hosts:
@@ -245,8 +259,16 @@ def main() -> int:
     parser.add_argument("--network", choices=(PRIVATE, "host"), default=PRIVATE, help="network mode in the small case")
     parser.add_argument("--patience", type=float, default=90, help="seconds to wait for a failover")
     parser.add_argument("--rest", type=float, default=60, help="seconds to measure at rest; 0 skips this")
+    parser.add_argument("--deploy-only", action="store_true", help="measure neither failovers nor idle hosts")
+    parser.add_argument("--cores", type=int, help="run all hosts on this many CPU cores; default: all")
     parser.add_argument("--json", type=Path, help="also write all values to this file")
     chosen = parser.parse_args()
+    cores = sorted(os.sched_getaffinity(0))
+    if chosen.cores is not None and not 1 <= chosen.cores <= len(cores):
+        parser.error(f"invalid --cores {chosen.cores}: must be between 1 and {len(cores)}")
+    os.sched_setaffinity(0, cores[: chosen.cores])  # The hosts inherit it.
+    for package in ("crdt", "gossip", "gary"):  # As in an installation, even if Python may not write bytecode.
+        compileall.compile_dir(REPOSITORY / package, quiet=1)
     console = Console(stderr=True)
     if reason := missing_for_engines():
         console.print(f"cannot measure here: {reason}")
@@ -256,9 +278,9 @@ def main() -> int:
     if chosen.case != "large":
         with cluster(HOSTS) as hosts:
             benchmark = Benchmark(hosts, chosen.network, chosen.patience, console)
-            figures += measure(benchmark, contestants, chosen.repeats, chosen.rest)
+            figures += measure(benchmark, contestants, chosen.repeats, chosen.rest, is_deploy_only=chosen.deploy_only)
     if chosen.case != "small":
-        figures += measure_many(contestants, chosen.repeats, chosen.rest, console)
+        figures += measure_many(contestants, chosen.repeats, chosen.rest, console, is_deploy_only=chosen.deploy_only)
     output = Console()
     if not output.is_terminal:
         output = Console(width=TABLE_WIDTH)  # a file has no terminal width
