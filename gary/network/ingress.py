@@ -137,7 +137,9 @@ class HostIngress:
             self.close()
             if not self._is_clean:
                 await self._proxies.serve(())
-                await run("nft", "-f", "-", stdin=table_removal("ip", self._table))
+                # Declaring a table only to delete it would look like damage, and cause a repair of the whole router.
+                if f"table ip {self._table}" in (await run("nft", "list", "tables")).splitlines():
+                    await run("nft", "-f", "-", stdin=table_removal("ip", self._table))
                 await forward(self._forwarding(()))
                 self._is_clean = True
 

@@ -8,6 +8,7 @@ from dataclasses import replace
 import pytest
 
 from gary.network.base import Wanted
+from gary.network.damage_watch import CHECK_S
 from gary.network.linux import _BURST_S
 from gary.network.testing import SHOP, network
 from tests.gary.network.hosts import PATIENCE_S, Host, hosts
@@ -45,6 +46,14 @@ def wait_until_quiet(host: Host, wanted: Wanted) -> None:
     while repairs_router(host, wanted):
         assert time.monotonic() < deadline, "every periodic repair includes the router"
         time.sleep(0.2)  # polling interval
+
+
+def test_the_first_setup_does_not_look_like_damage() -> None:
+    with hosts(1) as (host,):
+        set_up(host, Wanted((network(SHOP, 1),)))
+        calls = host.machine.run(["cat", CALLS])
+        time.sleep(CHECK_S)
+        assert host.machine.run(["cat", CALLS]) == calls == "\n" * 3  # show, syncconf, show
 
 
 def test_a_periodic_repair_skips_a_watched_router_until_a_device_changes() -> None:
