@@ -101,6 +101,7 @@ class EngineWatch:
                 except TimeoutError:
                     self._tested = None
                 await asyncio.sleep(SETTLE_S)
+                firewall.forget_changes()
 
     async def _check(self) -> bool:
         """Repair and report. Return False if there is nothing to watch for this engine."""
@@ -182,7 +183,8 @@ async def _forwarding_error(chains: Sequence[Mapping[str, Any]], *, uses_nftable
     for chain in chains:
         name = chain["family"], chain["table"], chain["name"]
         is_closed = (chain.get("hook"), chain.get("policy")) == ("forward", "drop") and name[0] in ("ip", "inet")
-        if is_closed and drops_new_connections(await _nft("table", *name[:2]), name[2], follows_jumps=uses_nftables):
+        listed = ("table", *name[:2]) if uses_nftables else ("chain", *name)  # The table grows with every network.
+        if is_closed and drops_new_connections(await _nft(*listed), name[2], follows_jumps=uses_nftables):
             return f"the nftables chain '{' '.join(name)}' drops all new connections"
     return ""
 

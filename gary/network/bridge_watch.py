@@ -5,7 +5,7 @@ from __future__ import annotations
 import socket
 from collections.abc import Callable, Iterable, Mapping
 
-from gary.network.kernel_events import LINKS, KernelEvents, subscribe
+from gary.network.kernel_events import LINKS, LOST, KernelEvents, subscribe
 
 
 class BridgeWatch:
@@ -36,10 +36,12 @@ class BridgeWatch:
             self._events = None
 
     def _on_link_event(self, kind: int, body: bytes) -> None:
-        """Recheck the watched bridges after a netlink event. The event is not parsed, because events can be lost."""
+        """Recheck the watched bridges that a netlink event names, or all of them if events were lost."""
         self.changes += 1
-        seen, self._seen = self._seen, _device_indexes(self._ports)
-        new = {name: self._ports[name] for name, index in self._seen.items() if seen.get(name) != index}
+        named = [name for name in self._ports if kind == LOST or name.encode() in body]
+        seen, present = {name: self._seen.pop(name, None) for name in named}, _device_indexes(named)
+        self._seen |= present
+        new = {name: self._ports[name] for name, index in present.items() if seen[name] != index}
         if new:
             self._appeared(new)
 

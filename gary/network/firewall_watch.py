@@ -53,6 +53,10 @@ class FirewallWatch:
                 break
         self._changed.clear()
 
+    def forget_changes(self) -> None:
+        """Make ``changed`` wait for a later change, because the caller is about to read the rules."""
+        self._changed.clear()
+
     def wake(self) -> None:
         """Make ``changed`` return."""
         self._changed.set()
