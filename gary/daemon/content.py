@@ -65,6 +65,8 @@ class HostContent:
         self._holder = hashlib.sha256(bytes(config.content_dir.absolute())).hexdigest()[:8]
         self._cache: ContentCache | None = None
         self._keep: Keep | None = None
+        self._released_for: Keep | None = None
+        """The request for which the engine's tags are known to be cleaned up."""
 
     async def answer(self, request: ContentRequest) -> object:
         """Execute a request about images or files, and return its result or an ``IoFailure`` for ``Agent.answered``."""
@@ -148,14 +150,19 @@ class HostContent:
         """Remove this agent's protective tags from images that no deployment needs any more.
 
         Uses the latest ``Keep`` request, which may be newer than the one being handled. Removes nothing while the
-        images of any deployment are unknown.
+        images of any deployment are unknown. A change that drops no image skips the engine, which lists its images
+        slowly. A repeated request is a periodic cleanup, which does not skip it.
         """
-        if self._keep is None or None in self._keep.needed.values() or self._holding is None:
+        before, keep, self._released_for = self._released_for, self._keep, None
+        if keep is None or None in keep.needed.values() or self._holding is None:
             return
-        contents = (content for needed in self._keep.needed.values() for content in needed or ())
+        self._released_for = keep
+        if before is not None and before != keep and _images_in(before) <= _images_in(keep):
+            return
         try:
-            await self._holding.release_images([item for item in contents if isinstance(item, Image)], self._holder)
+            await self._holding.release_images(_images_in(keep), self._holder)
         except RuntimeFailure as error:
+            self._released_for = None
             _log.debug("cannot remove unused image tags; retrying at the next cleanup: %s", error)
 
     async def _fetch(self, request: Fetch) -> None:
@@ -167,3 +174,7 @@ class HostContent:
                 is_there = (await cache.find(deployment, content)).is_stored
             if not is_there:
                 await cache.fetch(request)
+
+
+def _images_in(keep: Keep) -> set[Image]:
+    return {item for needed in keep.needed.values() for item in needed or () if isinstance(item, Image)}

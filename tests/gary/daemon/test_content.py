@@ -24,7 +24,7 @@ from gary.core.content.io_requests import Fetch, Find, IssueTicket, Keep, Presen
 from gary.core.io_requests import IoFailure
 from gary.daemon.content import HostContent
 from gary.errors import CommandError
-from gary.runtime.images import ImageRuntime
+from gary.runtime.images import ImageHolder, ImageRuntime
 from gary.spec import Origin
 from gary.transfer.base import Source, Ticket
 from gary.transfer.protocol import GREETING
@@ -163,6 +163,22 @@ async def test_a_node_without_transfers_writes_starts_and_removes_nothing(tmp_pa
         assert not any(content.counters.values())
     assert not list((tmp_path / "1").iterdir())
     engine.keep_images.assert_not_called()
+
+
+async def test_tags_are_released_only_when_an_image_is_dropped_or_a_cleanup_repeats(tmp_path: Path) -> None:
+    engine, first, second = AsyncMock(ImageHolder), Built(b"1").image, Built(b"2").image
+    async with node(tmp_path, engine) as content:
+        for needed, calls in (
+            ({APP: (first,)}, 1),
+            ({APP: (first,), OTHER: (first, second)}, 1),
+            ({OTHER: (first, second)}, 1),
+            ({OTHER: (second,)}, 2),
+            ({OTHER: (second,)}, 3),
+            ({OTHER: None}, 3),
+            ({APP: (second,)}, 4),
+        ):
+            await content.answer(Keep(needed))
+            assert engine.release_images.call_count == calls, needed
 
 
 async def test_no_image_is_removed_while_needs_are_unknown_or_its_deploy_is_pending(tmp_path: Path) -> None:
