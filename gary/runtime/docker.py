@@ -129,7 +129,7 @@ class DockerRuntime:
         self._request = partial(self._connection.query, limit_s=START_S_MAX)
         self._details: dict[str, api.Detail] = {}
         self._pulls = Pulls(self._connection, pull_silence_s_max)
-        self._log_rotation = LogRotation(self._connection)
+        self._log_rotation = LogRotation(self._connection, lambda id: _remember(self._own_events, id, "destroy"))
         self._log_readers = asyncio.Semaphore(LOGS_MAX)
         self._inspections = asyncio.Semaphore(INSPECTIONS_MAX)
         self._images = DockerImages(self._connection, self._pulls.pull_now, registry_s_max)
@@ -140,6 +140,8 @@ class DockerRuntime:
         self._volume_lock = asyncio.Lock()
         self._network_lock = asyncio.Lock()
         self._pending_requests: list[StartRequest] = []
+        self._own_events: dict[str, str] = {}
+        """The next event of each container, if this runtime causes it and ``start`` or ``create`` has the result."""
         self._warnings: dict[str, str] = {}
         self._poll_is_due = asyncio.Event()
         self._poll: asyncio.TimerHandle | None = None
@@ -502,6 +504,17 @@ class DockerRuntime:
         ``after_s`` is a time after the container's previous run, if it had one.
         """
         _remember(self._runs, container_id, (after_s, math.inf))
+        _remember(self._own_events, container_id, "start")
+        try:
+            container = await self._start_and_inspect(container_id, request)
+        except BaseException:
+            self._own_events.pop(container_id, None)
+            self._poll_is_due.set()  # The container may be running, and its event may have been skipped.
+            raise
+        _remember(self._runs, container_id, (after_s, container.started_at_s))
+        return container
+
+    async def _start_and_inspect(self, container_id: str, request: StartRequest) -> Container:
         try:
             async with self._connection.engine(START_S_MAX) as docker:
                 if not self._connection.is_podman:
@@ -513,9 +526,7 @@ class DockerRuntime:
             raise refusal(shorten_error(error.detail)) from error
         if request.service.post_start:
             await self._run_post_start(container_id, request.service)
-        container = await self._inspect_new(container_id)
-        _remember(self._runs, container_id, (after_s, container.started_at_s))
-        return container
+        return await self._inspect_new(container_id)
 
     async def _run_post_start(self, container_id: str, service: Service) -> None:
         hooks = api.executions(service.post_start)
@@ -772,6 +783,9 @@ class DockerRuntime:
     async def changes(self) -> AsyncGenerator[None, None]:
         """Yield on every container event, and poll after a container is unpaused.
 
+        The event of a start that this runtime has requested is skipped. The caller of ``start`` gets the container
+        anyway, and a listing costs the containerd image store an image lookup for each container on the host.
+
         Docker keeps reporting an unpaused container as unhealthy, so it sends no event if the check then really fails.
         """
         async with aclosing(self._events()) as events:
@@ -797,10 +811,15 @@ class DockerRuntime:
     async def _events(self) -> AsyncGenerator[None, None]:
         try:
             async with self._connection.stream("events", {"filters": json.dumps(api.EVENTS)}) as content:
+                self._own_events.clear()
                 yield None
                 async for line in self._connection.lines(content):
                     event = api.event_of(line)
-                    if not event.has_our_label and event.container_id not in self._details:
+                    is_known = event.container_id in self._details
+                    is_own = self._own_events.pop(event.container_id, None) == event.action
+                    if is_own and (event.action == "start" or not is_known):  # A listing may have seen a deleted one.
+                        continue
+                    if not event.has_our_label and not is_known:
                         continue
                     if event.ended:
                         # Drop the cached details. If the container restarts before the next listing, they would look

@@ -356,6 +356,7 @@ class EngineEvent:
     container_id: str
     ended: bool
     has_our_label: bool
+    action: str = ""
 
 
 def event_of(line: bytes) -> EngineEvent:
@@ -369,6 +370,7 @@ def event_of(line: bytes) -> EngineEvent:
         container_id=str(actor.get("ID") or ""),
         ended=event.get("Action") in ("die", "died"),
         has_our_label=isinstance(labels, dict) and LABEL_DEPLOYMENT in labels,
+        action=str(event.get("Action")),
     )
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import math
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -24,10 +24,11 @@ _PODMAN_DIRECTORIES: Final = ("/usr/share/containers", "/etc/containers", "~/.co
 
 
 class LogRotation:
-    """Creates the containers of one engine."""
+    """Creates the containers of one engine. ``deleting`` gets the ID of a container that is created again."""
 
-    def __init__(self, connection: Connection) -> None:
+    def __init__(self, connection: Connection, deleting: Callable[[str], None]) -> None:
         self._connection = connection
+        self._deleting = deleting
         self._default: Mapping[str, Any] | None = None
         """The settings to add to a container without any, or None if the engine's own are unknown."""
         self._lock = asyncio.Lock()
@@ -55,6 +56,7 @@ class LogRotation:
                 self._default = default
                 if not default:
                     return created
+                self._deleting(created["Id"])
                 await request("DELETE", f"containers/{created['Id']}")
         return await create_with(default)
 

@@ -283,6 +283,19 @@ class TestForeignContainers:
             engine.ask("DELETE", f"/containers/{created['Id']}?force=1")
             engine.remove_tag(image)
 
+    async def test_a_start_is_announced_only_if_another_program_requested_it(
+        self, engine: Engine, bench: Bench
+    ) -> None:
+        runtime = bench.open()
+        async with asyncio.timeout(PATIENCE_S), aclosing(runtime.changes()) as changes:
+            await anext(changes)
+            started = await runtime.start(bench.request())
+            for action in ("kill", "start"):
+                change = asyncio.ensure_future(anext(changes))
+                assert not (await asyncio.wait({change}, timeout=0.5))[0]
+                engine.ask("POST", f"/containers/{started.id}/{action}")
+                await change
+
     async def test_a_renamed_container_is_no_longer_managed(self, engine: Engine, bench: Bench) -> None:
         runtime = bench.open()
         theirs = await runtime.start(bench.request())
