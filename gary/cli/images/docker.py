@@ -15,6 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import cached_property
 from typing import IO, Any, Final
 
+from gary.cli.images.engine_queries import inspect_images
 from gary.cli.terminal import print_stderr
 from gary.engine import api_versions
 from gary.errors import CommandError, ErrorCode
@@ -78,14 +79,26 @@ class Docker:
 
         The result is empty if Docker is not installed or fails, because a deploy does not require it.
         """
-        if not self.is_installed:
+        if not names or not self.is_installed:
             return {}
         try:
-            with ThreadPoolExecutor(_PARALLEL_INSPECTS) as pool:
-                return {name: pin for name, pin in zip(names, pool.map(self.look, names), strict=True) if pin}
+            return {name: pin for name, pin in self._look_at_all(names).items() if pin}
         except CommandError as error:
             print_stderr(f"warning: ignoring this machine's local images: {error.message}")
             return {}
+
+    def _look_at_all(self, names: Collection[str]) -> dict[str, Pin | None]:
+        try:
+            answer = inspect_images(names, ANSWER_TIMEOUT_S)
+        except TimeoutError as error:
+            raise _timeout_error() from error
+        with ThreadPoolExecutor(_PARALLEL_INSPECTS) as pool:
+            if answer is None:
+                return dict(zip(names, pool.map(self.look, names), strict=True))
+            images, info = answer
+            if info:
+                self._info = info
+            return dict(zip(images, pool.map(self._pin, images, images.values()), strict=True))
 
     def look(self, name: str) -> Pin | None:
         """Resolve an image name or ID in the local engine. Return None if it is missing or cannot be exported."""
@@ -94,13 +107,18 @@ class Docker:
             return None
         try:
             inspected, *_ = json.loads(done.stdout)
+        except ValueError as error:
+            raise _parse_error(name, error) from error
+        return self._pin(name, inspected)
+
+    def _pin(self, name: str, inspected: Mapping[str, Any]) -> Pin | None:
+        try:
             if id := id_in(inspected):
                 pin: Pin | None = pin_of(name, inspected, id)
             else:
                 pin = self._summarize(inspected).pin(name, inspected)
         except (ValueError, LookupError, ArchiveError) as error:
-            message = f"cannot parse Docker's data for image {name}: {error}"
-            raise CommandError(ErrorCode.UNAVAILABLE, message, "build or pull the image again") from error
+            raise _parse_error(name, error) from error
         if pin is None:
             print_stderr(
                 f"warning: Docker cannot export {name} because some layers are missing; looking for it on the "
@@ -144,6 +162,16 @@ class Docker:
                 process.kill()
 
 
+def _parse_error(name: str, error: Exception) -> CommandError:
+    message = f"cannot parse Docker's data for image {name}: {error}"
+    return CommandError(ErrorCode.UNAVAILABLE, message, "build or pull the image again")
+
+
+def _timeout_error() -> CommandError:
+    message = f"the local Docker engine did not respond within {ANSWER_TIMEOUT_S:g} s"
+    return CommandError(ErrorCode.TIMEOUT, message, _ENGINE_HINT)
+
+
 def _run_docker(*arguments: str, environment: Mapping[str, str] | None = None) -> subprocess.CompletedProcess[str]:
     try:
         return subprocess.run(
@@ -156,8 +184,7 @@ def _run_docker(*arguments: str, environment: Mapping[str, str] | None = None) -
             env=environment,
         )
     except subprocess.TimeoutExpired as error:
-        message = f"the local Docker engine did not respond within {ANSWER_TIMEOUT_S:g} s"
-        raise CommandError(ErrorCode.TIMEOUT, message, _ENGINE_HINT) from error
+        raise _timeout_error() from error
     except OSError as error:
         message = f"cannot run docker: {error.strerror}"
         raise CommandError(ErrorCode.UNAVAILABLE, message, "reinstall Docker") from error

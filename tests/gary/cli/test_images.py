@@ -134,6 +134,21 @@ def test_a_newer_docker_is_queried_with_the_newest_tested_api_version(home: Path
     assert Docker().look("web")
 
 
+def test_local_images_are_inspected_with_the_command_if_it_cannot_connect_gary_to_the_engine(home: Path) -> None:
+    inspected = json.dumps([{"Id": "0" * 64, "Os": "linux", "Architecture": "amd64"}])
+    program(home / "docker", f"case $1 in image) echo '{inspected}';; *) echo unknown command; exit 1;; esac")
+    assert list(Docker().local_images(["web"])) == ["web"]
+
+
+def test_local_images_are_ignored_if_the_engine_hangs(
+    home: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr("gary.cli.images.docker.ANSWER_TIMEOUT_S", 0.2)
+    program(home / "docker", "while read -r line; do :; done")
+    assert Docker().local_images(["web"]) == {}
+    assert "did not respond within 0.2 s" in capsys.readouterr().err
+
+
 def test_each_image_gets_the_credentials_of_its_own_registry(home: Path) -> None:
     auth = {"auth": base64.b64encode(b"me:a:b").decode()}
     auths = {DEFAULT_REGISTRY: auth, "https://a.test:5000/v2/": {"identitytoken": "t"}, "unused.test": auth}

@@ -11,6 +11,7 @@ import subprocess
 from collections.abc import AsyncIterator, Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
@@ -179,6 +180,11 @@ def test_a_name_matches_neither_another_tag_nor_a_short_id_prefix(
     id = engine.ask("GET", "/images/tagged:latest/json")["Id"].removeprefix("sha256:")
     for look in (Docker().look, Client(engine.url).look):
         assert (look(id[:4]), look(id[:12])) == (None, pin)
+    with mock.patch("subprocess.Popen", wraps=subprocess.Popen) as started:
+        found = Docker().local_images(["tagged", "tagged:v1", "absent", id[:4]])
+    assert found == {"tagged": pin, "tagged:v1": Docker().look("tagged:v1")}
+    commands = [call.args[0][1] for call in started.call_args_list]
+    assert (commands.count("system"), {"image", "info"} & set(commands)) == (1, set())
     for name in ("tagged:latest", "tagged:v1"):
         engine.remove_tag(name)
 
