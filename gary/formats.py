@@ -37,6 +37,8 @@ PROXIES: Final = 6
 """The first format that supports ``x-gary.docker_socket`` and ``x-gary.routing_labels``."""
 DATA_SELECTION: Final = 7
 """The first format that supports ``x-gary.include_data`` and ``x-gary.exclude_data``."""
+NAMED_GROUPS: Final = 7
+"""The first format that supports ``x-gary.group``."""
 STORE_SIZE: Final = 7
 """The first format that supports ``x-gary.replicate.size``."""
 OFFLINE_FAILOVER: Final = 7

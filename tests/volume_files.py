@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from hypothesis import strategies as st
@@ -20,14 +20,19 @@ EVERY_S = 5
 
 @dataclass(frozen=True)
 class File:
-    """``services`` has each service's mounts, such as ``"state uploads:ro"``. ``exempt`` ones are not replicated."""
+    """``services`` has each service's mounts, such as ``"state uploads:ro"``. ``exempt`` ones are not replicated.
+
+    ``groups`` has the ``x-gary.group`` of the services that set it.
+    """
 
     mode: str
     services: Mapping[str, str]
     exempt: tuple[str, ...] = ()
+    groups: Mapping[str, str] = field(default_factory=dict)
 
     def __repr__(self) -> str:
-        return f"File({self.mode!r}, {self.services}{f', {self.exempt}' if self.exempt else ''})"
+        options = (f", {key}={value}" for key, value in (("exempt", self.exempt), ("groups", self.groups)) if value)
+        return f"File({self.mode!r}, {self.services}{''.join(options)})"
 
     def mounts(self) -> list[tuple[str, str]]:
         """Return all pairs of a service and one of its mounts."""
@@ -54,6 +59,8 @@ class File:
             services[name]["volumes"].append(f"{path if volume_of(mount) == PATH else volume_of(mount)}:/mnt/{mount}")
             if name in self.exempt and mount in VOLUMES:
                 services[name]["x-gary"] = {"replicate": False, "partition": "hold"}
+        for name in self.groups.keys() & services.keys():
+            services[name].setdefault("x-gary", {})["group"] = self.groups[name]
         named = sorted({volume_of(mount) for _, mount in self.mounts()} - {PATH})
         settings = {} if self.mode == "off" else {"replicate": {"every": f"{EVERY_S}s"}, "partition": self.mode}
         return {"name": APP, "x-gary": settings, "services": services, "volumes": {name: {} for name in named}}

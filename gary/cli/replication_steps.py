@@ -8,7 +8,7 @@ from gary import operations as ops
 from gary.cli.client import Answer, Client
 from gary.cli.exit_codes import NotConverged
 from gary.cli.move_steps import UNKNOWN_S_MAX, states
-from gary.cli.output.cells import as_mapping, cell, rows_of
+from gary.cli.output.cells import as_mapping, as_strings, cell, rows_of
 from gary.cli.output.moves import slots_of
 from gary.cli.output.replication import operation_line, snapshot_phrase
 from gary.cli.terminal import confirm, print_json, print_stderr, print_stdout, wrapped
@@ -60,6 +60,8 @@ def restore_snapshot(
     what = f"{slots_of(state)} of {app}"
     if not as_json:
         print_stdout(f"{what}: {snapshot_phrase(as_mapping(state.get('snapshot')))}")
+        if len([*as_strings(state.get("slots"))]) > 1:
+            print_stdout("these are one group, so the data of all of them goes back")
     if not is_dry_run:
         if asks and not as_json:
             confirm(f"Stop {what}, keep its present state as a snapshot, and go back to this one?")

@@ -516,6 +516,11 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
             "`false` overrides the top-level setting. Services that write the same data or share a network namespace "
             "get the same `replicate` and `partition`, and one of them must have one replica or `share_data`."
         ),
+        "group": Supported(
+            "The name of a replicated service's group, which has one home and one snapshot. A name that no other "
+            "service uses keeps it apart, and another service's name joins that service. Changing it restarts the "
+            "groups once. Default: the service keeps its group, and a new one joins the services that are like it."
+        ),
         "address": Supported(
             "A [floating address](../operating/floating-addresses.md), or a list of them: an IP address that moves to "
             "a host that serves the published ports. With `claim`, it may be a DNS name."

@@ -232,6 +232,7 @@ _X_GARY_FIELDS: Final[Mapping[str, tuple[str, Reader]]] = {
     "timeout": ("timeout_s", parsed(values.duration_s)),
     "address": ("floating_addresses", _addresses),
     "claim": ("address_claim", parsed(_service_name)),
+    "group": ("group", parsed(_service_name)),
     "runtime": ("runtime", parsed(_runtime)),
     "share_data": ("share_data", parsed(values.flag)),
 }

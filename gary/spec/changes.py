@@ -163,6 +163,7 @@ _TITLES: Final[Mapping[str, str]] = {
     "routing_labels": "prefixes of routing labels",
     "include_data": "included data",
     "exclude_data": "excluded data",
+    "group": "replication group",
     "network_mode": "network mode",
     "working_dir": "working directory",
     "healthcheck": "health check",

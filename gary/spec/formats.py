@@ -12,6 +12,7 @@ from gary.formats import (
     FIRST,
     FLOATING_ADDRESSES,
     JOB_TIMEOUTS,
+    NAMED_GROUPS,
     OFFLINE_FAILOVER,
     PROXIES,
     REPLICATION,
@@ -86,6 +87,7 @@ _SINCE: Final[Mapping[str, tuple[int, str]]] = {
     "timeout_s": (JOB_TIMEOUTS, "x-gary.timeout"),
     "floating_addresses": (FLOATING_ADDRESSES, "x-gary.address"),
     "address_claim": (FLOATING_ADDRESSES, "x-gary.claim"),
+    "group": (NAMED_GROUPS, "x-gary.group"),
 }
 """For each service field added after the first format: the format that introduced it, and its Compose key."""
 NEW_DIRECTORIES_SINCE: Final = 3

@@ -142,11 +142,16 @@ def _is_data(mount: Mount) -> bool:
     return mount.type is MountType.VOLUME and source_of(mount) != ""
 
 
+def group_name(service: Service) -> str:
+    """Return the name of a replicated service's group. By default, each service has a group of its own name."""
+    return service.group or service.name
+
+
 def sharing(spec: Spec) -> dict[str, frozenset[str]]:
     """Map each service to the group of services, including itself, that must run on the same host.
 
-    Services are grouped if one uses data that another writes, or if they share a network namespace or a floating
-    address. The result has only services that share something, possibly just among their own replicas.
+    Services are grouped if one uses data that another writes, or if they share a network namespace, a floating
+    address or a ``group_name``. The result has only services that share something, possibly just among their replicas.
     """
     writers: dict[str, set[str]] = {}
     users: dict[str, set[str]] = {}
@@ -167,6 +172,11 @@ def sharing(spec: Spec) -> dict[str, frozenset[str]]:
     groups += [pair for service in spec.services if (pair := {service.name, service.network_of}) <= replicated]
     groups += [group for group in _users_of_selected(spec) if len(group) > 1]
     groups += [{service.name for service in group} for group in placed_together(spec.services)]
+    named: dict[str, set[str]] = {}
+    for service in spec.services:
+        if service.replicate is not None and service.name in replicated:
+            named.setdefault(group_name(service), set()).add(service.name)
+    groups += [group for group in named.values() if len(group) > 1]
     found: dict[str, frozenset[str]] = {}
     for group in groups:
         together = group.union(*(found.get(name, frozenset()) for name in group))

@@ -351,6 +351,7 @@ class Service:
       of an earlier pin of the same image, or ``UNPINNED``.
     - ``files``: the secrets and configs, sorted by target.
     - ``replicate``: how the data that the service writes is copied to other hosts, or None if it is not.
+    - ``group``: replicated services with the same ``group_name`` have one home and one snapshot. A deploy fills it in.
     - ``schedule``: a cron expression in ``timezone``. If it is set, the containers run only at those times.
     - ``timeout_s``: how long the container of a job may run, or 0 for no limit.
     - ``floating_addresses``: the IP addresses or DNS names that one serving node holds for the service's clients.
@@ -457,6 +458,7 @@ class Service:
     timeout_s: float = 0.0
     floating_addresses: tuple[str, ...] = ()
     address_claim: str = ""
+    group: str = ""
 
     @property
     def fixed_ports(self) -> tuple[Port, ...]:

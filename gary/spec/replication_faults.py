@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
+from itertools import chain
+from typing import Final
 
 from gary.spec.host_data import (
     belongs_to_system,
@@ -17,6 +19,8 @@ from gary.spec.host_data import (
 )
 from gary.spec.model import Fault, Mode, Mount, Partition, RuntimeName, Service, Spec
 
+_LEAVE_GROUP: Final = "give it an x-gary.group of its own, which restarts the group once"
+
 
 def replicated_groups(spec: Spec) -> list[tuple[Service, ...]]:
     """Return each set of services that run together and replicate data. It includes those that only read the data."""
@@ -26,31 +30,50 @@ def replicated_groups(spec: Spec) -> list[tuple[Service, ...]]:
     return [tuple(service for service in spec.services if service.name in group) for group in names]
 
 
+def with_groups(spec: Spec, groups: Mapping[str, str]) -> Spec:
+    """Return ``spec`` with the ``group`` of each service in ``groups`` replaced."""
+    return replace(spec, services=tuple(replace(s, group=groups.get(s.name, s.group)) for s in spec.services))
+
+
+def units_of(spec: Spec) -> list[tuple[Service, ...]]:
+    """Return the ``replicated_groups`` that ``spec`` would have without ``Service.group``."""
+    apart = replicated_groups(with_groups(spec, {service.name: "" for service in spec.services}))
+    return [tuple(s for s in spec.services if any(s.name == each.name for each in unit)) for unit in apart]
+
+
 def replication_faults(spec: Spec) -> Iterator[Fault]:
     """Yield the settings of ``spec`` that replication or failover cannot honour."""
     for service in spec.services:
         yield from _service_faults(service, spec)
         yield from _selection_faults(service, spec)
-    for group in replicated_groups(spec):
-        first = next(service for service in group if service.replicate is not None)
-        yield from _difference_faults(first, group)
+    faults = (_difference_faults(unit, "share data, a network namespace or an address", "") for unit in units_of(spec))
+    named = (_difference_faults(each, "are one group", f", or {_LEAVE_GROUP}") for each in replicated_groups(spec))
+    yield from list(chain(*faults)) or chain(*named)
     yield from replica_count_faults(spec)
 
 
 def replica_count_faults(spec: Spec) -> Iterator[Fault]:
     """Yield a fault if services that share replicated data would be divided into several groups of replicas.
 
-    Scaling one of these services would then move replicas of the others to a group with different data.
+    Scaling one of these services would then move replicas of the others to a group with different data. In a
+    group with other services, replicas that should each have their own data would share it.
     """
-    for group in replicated_groups(spec):
-        running = [service for service in group if service.replicas]
-        if len(group) > 1 and running and all(service.replicas > 1 and not service.share_data for service in running):
-            names = ", ".join(service.name for service in group)
+    groups = replicated_groups(spec)
+    for unit in units_of(spec):
+        running = [service for service in unit if service.replicas]
+        if not running or any(service.replicas == 1 or service.share_data for service in running):
+            continue
+        key, group = _key(running[0], "deploy", "replicas"), next(each for each in groups if unit[0] in each)
+        if len(unit) > 1:
+            names = ", ".join(service.name for service in unit)
             yield Fault(
-                _key(running[0], "deploy", "replicas"),
+                key,
                 f"services {names} run together with replicated data, so one of them must have exactly one replica",
                 "Give one of them one replica, or set x-gary.share_data: true if all replicas may use the same data",
             )
+        elif others := ", ".join(service.name for service in group if service not in unit):
+            reason = f"must be 1 while the service is in one group with {others} (x-gary.group)"
+            yield Fault(key, reason, f"For more replicas, {_LEAVE_GROUP}")
 
 
 def _key(service: Service, *keys: str) -> tuple[str, ...]:
@@ -77,8 +100,9 @@ def _service_faults(service: Service, spec: Spec) -> Iterator[Fault]:
             yield Fault(_key(other, "x-gary", "replicate"), reason, "Replicate both services, or neither")
 
 
-def _difference_faults(first: Service, group: Sequence[Service]) -> Iterator[Fault]:
+def _difference_faults(group: Sequence[Service], tie: str, alternative: str) -> Iterator[Fault]:
     """A service without data has ``heal`` by default, and follows the others. ``hold`` would keep it behind."""
+    first = next(service for service in group if service.replicate is not None)
     for service in group:
         has_data = service.replicate is not None or (service.partition is Partition.HOLD and sources(service))
         if has_data and service.replicate != first.replicate:
@@ -87,10 +111,8 @@ def _difference_faults(first: Service, group: Sequence[Service]) -> Iterator[Fau
             key = "partition"
         else:
             continue
-        reason = (
-            f"differs from {key} of service {first.name}, but the two share data, a network namespace or an address"
-        )
-        yield Fault(_key(service, "x-gary", key), reason, f"Give both services the same {key}")
+        reason = f"differs from {key} of service {first.name}, but the two {tie}"
+        yield Fault(_key(service, "x-gary", key), reason, f"Give both services the same {key}{alternative}")
 
 
 def _selection_faults(service: Service, spec: Spec) -> Iterator[Fault]:

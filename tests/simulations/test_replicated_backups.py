@@ -122,3 +122,15 @@ def test_a_deploy_says_that_backups_do_not_stop_a_replicated_service() -> None:
     )
     assert "each backup stops cache, and any service without replicate that has an anonymous volume" in notes
     assert "backups do not stop db" in notes
+
+
+@pytest.mark.parametrize("group", ["", "media"], ids=["still one group", "separated since"])
+def test_a_restore_brings_back_all_services_of_a_group_and_keeps_the_present_groups(group: str) -> None:
+    media = replace(REPLICATED, name="media", image="media", mounts=(replace(DB.mounts[0], source="media"),))
+    it = ReplicatedSite(shop(REPLICATED, media))
+    saved = {contents[0].slot: contents for contents in it.saved()}
+    settled(it.cluster, shop(replace(REPLICATED, image="db:2"), replace(media, group=group)))
+    it.cluster.run(20.0)
+    it.restore()
+    it.until(it.is_restored)
+    assert (sorted(it.starts), it.state.services["media"].group) == (sorted(saved.items()), group or "db")

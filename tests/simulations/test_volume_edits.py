@@ -26,8 +26,15 @@ def other_than(*hosts: str) -> str:
     return next(host for host in HOSTS if host not in hosts)
 
 
+def in_own_groups(mode: str, **services: str) -> Sequence:
+    it = Sequence(Simulated())
+    assert it.deploy("h1", File(mode, services, groups={name: name for name in services}))
+    it.settle()
+    return it
+
+
 def apart(mode: str) -> Sequence:
-    it = deployed(mode, web="state", media="uploads")
+    it = in_own_groups(mode, web="state", media="uploads")
     it.move("h1", "media", other_than(it.host_of("web")))
     it.settle()
     assert it.host_of("web") != it.host_of("media")
@@ -246,7 +253,7 @@ def test_a_group_that_begins_while_a_writer_is_stopped_gets_its_data_too() -> No
 
 
 def test_an_edit_that_joins_the_groups_of_a_lost_host_fails_over_only_after_a_rollback() -> None:
-    it = deployed("heal", web="state", db="uploads")
+    it = in_own_groups("heal", web="state", db="uploads")
     it.power_off(it.host_of("web"))
     host = other_than(it.off)
     assert it.deploy(host, File("heal", {"web": "state uploads"}))
@@ -300,7 +307,7 @@ def test_a_released_slot_that_also_reads_old_data_records_its_new_home_once() ->
 
 def test_the_document_of_a_host_that_missed_a_removal_does_not_undo_later_home_records() -> None:
     it = Sequence(Simulated(9, ""))
-    it.deploy("h1", File("heal", {"web": "state", "db": "path uploads"}))
+    it.deploy("h1", File("heal", {"web": "state", "db": "path uploads"}, groups={"web": "web"}))
     it.settle()
     it.power_off("h1")
     it.wait(8)

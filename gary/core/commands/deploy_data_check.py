@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from itertools import permutations
 
 from gary import formats
 from gary.core.commands.command import Json
@@ -10,12 +11,13 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.deployments.data.data_check import described
 from gary.core.deployments.data.data_mounts import data_without_writer
-from gary.core.deployments.data.replicated_groups import can_continue, replicated_groups
+from gary.core.deployments.data.home_nodes import home_of
+from gary.core.deployments.data.replicated_groups import GroupSpec, can_continue, replicated_groups
 from gary.core.deployments.documents.state import State
 from gary.errors import CommandError, ErrorCode
 from gary.identity import Generation, Slot, index_of, service_of
 from gary.shell_commands import shell_command
-from gary.spec import Spec
+from gary.spec import Spec, sources
 
 
 def check_data_stays_reachable(here: CommandedNode, state: State, spec: Spec, planned: Json) -> set[str]:
@@ -25,13 +27,14 @@ def check_data_stays_reachable(here: CommandedNode, state: State, spec: Spec, pl
     """
     retained = here.retained_data.of(here.enrolment.id_of(spec.name)) if state.spec is None else ()
     homes = (*state.homes, *(replace(home, node=home.node or here.node) for home in retained))
-    if not homes and not state.located:
+    if not (homes or state.located or any(service.group for service in spec.services)):
         return set()
     after = replace(state, specs={Generation("", 0, here.node): spec}, homes=homes, groups=())
     for slot in after.current_replicas:
         _check_one_host(here, state, after, slot)
     _check_old_stores(here, state, after)
     for id, group in replicated_groups(after).items():
+        _check_one_home(here, state, group)
         before, entry = replicated_groups(state).get(id), state.group_entries.get(id)
         if before is None or entry is None or can_continue(after, group, before.sources):
             continue
@@ -39,11 +42,25 @@ def check_data_stays_reachable(here: CommandedNode, state: State, spec: Spec, pl
             names = listed(sorted(map(here.cluster.display_name, older)))
             message = f"cannot change the replicated volumes of {group.name}: Gary is too old on {names}"
             raise CommandError(ErrorCode.REFUSED, message, "upgrade Gary on those nodes, and deploy again")
-        planned["notes"].append(f"replication begins again for {group.name}, because its volumes change: one restart")
+        slots = listed(group.writers)
+        planned["notes"].append(f"replication begins again for {slots}, because the volumes change: one restart")
     reasons = ((slot, data_without_writer(after, (slot,))) for slot in after.current_replicas)
     bound = {service_of(slot): reason for slot, reason in reasons if reason}
     planned["warnings"] += [f"{name} waits for its host if that is lost: {reason}" for name, reason in bound.items()]
     return set(bound)
+
+
+def _check_one_home(here: CommandedNode, state: State, group: GroupSpec) -> None:
+    """Refuse to join slots on different hosts. Those with only anonymous volumes have no claims that would show it."""
+    promises = (promise for slot in group.writers for promise in state.active_promises.get(slot, ()))
+    homes = {promise.slot: promise.node for promise in promises if promise.has_anonymous_data}
+    homes |= {slot: node for slot in group.writers if (node := home_of(state, slot) or state.stopped_on.get(slot))}
+    for slot, other in permutations(homes if group.joined else (), 2):
+        is_new = service_of(other) not in state.sharing.get(service_of(slot), ())
+        if is_new and homes[slot] != homes[other] and not sources(state.services[service_of(slot)]):
+            target = here.cluster.display_name(homes[other])
+            hint = shell_command("first bring the data to one host: gary move {}/{} --to {}", state.name, slot, target)
+            raise CommandError(ErrorCode.REFUSED, f"cannot join {slot} and {other}: they are on different hosts", hint)
 
 
 def _check_old_stores(here: CommandedNode, state: State, after: State) -> None:

@@ -22,7 +22,7 @@ from gary.errors import CommandError, ErrorCode
 from gary.identity import Generation, service_of
 from gary.shell_commands import shell_command
 from gary.spec import Partition, Service, Spec, has_home
-from gary.spec.host_data import is_within
+from gary.spec.host_data import group_name, is_within
 from gary.spec.replication_faults import replicated_groups
 
 _VOTERS: Final = 1 + OTHER_VOTERS
@@ -113,8 +113,8 @@ def host_loss(spec: Spec, rooms: Sequence[AvailableResources], waiting: Collecti
 
 def newly_replicated(old: Spec | None, new: Spec) -> list[tuple[Service, ...]]:
     """Return the sets of services whose data ``new`` begins to replicate together."""
-    before = [_names(group) for group in _writers(old)]
-    return [group for group in _writers(new) if _names(group) not in before]
+    before = [set(map(group_name, group)) for group in _writers(old)]
+    return [group for group in _writers(new) if set(map(group_name, group)) not in before]
 
 
 def replication_notes(old: Spec | None, new: Spec) -> list[str]:

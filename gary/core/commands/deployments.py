@@ -43,6 +43,7 @@ from gary.core.deployments.documents.state import Move, Promise, State
 from gary.core.deployments.generations.history import add_generation
 from gary.core.deployments.generations.history_records import Cause
 from gary.core.deployments.scheduling.assignment import resilience
+from gary.core.deployments.scheduling.placement import AvailableResources
 from gary.core.tasks import TimedOut, wait_for
 from gary.core.trust.credentials import Credential
 from gary.errors import CommandError, ErrorCode
@@ -82,6 +83,7 @@ async def deploy(here: CommandedNode, command: Command, granted: Deployment | No
     restored_specs.check_backup_secret(spec, command)
     if is_restore:  # Its mounts were planned when it was first deployed.
         seeding = MountPlan(homes={} if deployment else restored_specs.directory_homes(spec, here.node))
+        spec = spec if deployment is None else restored_specs.with_present_groups(deployment.state, spec)
     else:
         spec, seeding = await _plan_mounts(here, spec, deployment, command)
     if (deployment := still_to_deploy(here, spec.name, granted)) is None:
@@ -128,6 +130,7 @@ async def _plan_mounts(
             raise CommandError(ErrorCode.CONFLICT, message, "nothing was deployed; try again")
         return await _plan_mounts(here, given, deployment, command, found)
     spec, waiting, warnings = _covered(here, state, spec, found or PathSearchResult(), command)
+    spec, notes = _grouped(here, state, spec, found or PathSearchResult(), waiting)
     seeding = MountPlan()
     if writable_relative_mounts(spec):
         spec, seeding = plan_initial_contents(state, spec, found or PathSearchResult(), _hosts(here, id, command))
@@ -142,6 +145,7 @@ async def _plan_mounts(
         spec = replace(spec, new_directories=())
     report_host_paths(state, given, spec, seeding)
     seeding.waiting, seeding.warnings = waiting, [*seeding.warnings, *warnings]
+    seeding.notes += notes
     return spec, seeding
 
 
@@ -158,6 +162,22 @@ def _covered(
     may_select = usable >= formats.DATA_SELECTION or command.has_flag("no_way_back")
     plan = plan_coverage(state, spec, PathOwners(found, (*cluster.alive, *cluster.away())), may_select=may_select)
     return plan.spec, plan.waiting, plan.warnings
+
+
+def _grouped(
+    here: CommandedNode, state: State, spec: Spec, found: PathSearchResult, waiting: set[str]
+) -> tuple[Spec, list[str]]:
+    """Return ``spec`` with its replicated groups, and notes about them."""
+    if not any(service.replicate for service in spec.services):
+        return spec, []
+    from gary.core.commands.deploy_groups import Surroundings, plan_groups
+
+    cluster, id = here.cluster, here.enrolment.id_of(spec.name)
+    readable = [max(state.format, here.upgrade.settled), *map(cluster.reads, (*cluster.alive, *cluster.away()))]
+    homes = tuple(replace(home, node=home.node or here.node) for home in here.retained_data.of(id))
+    may_join = min(filter(None, readable)) >= formats.NAMED_GROUPS and (bool(homes) or len(cluster.owners(id)) < 2)
+    around = Surroundings(may_join, _max_rooms(here, state), found, waiting, homes, here.replicator.left_behind(id))
+    return plan_groups(state, spec, around)
 
 
 def _with_carried_over(here: CommandedNode, state: State, spec: Spec) -> Spec:
@@ -338,16 +358,19 @@ def _hosts_without_network(here: CommandedNode, spec: Spec) -> list[str]:
     return networks.hosts_without(spec.services, here.cluster.alive, here.cluster)
 
 
-def _warnings(here: CommandedNode, spec: Spec, state: State | None, command: Command, seeding: MountPlan) -> list[str]:
-    """Return warnings about replicas that will not fit, cannot update start-first, or cannot fail over.
-
-    The resources that the deployment already uses, according to ``state``, count as free.
-    """
+def _max_rooms(here: CommandedNode, state: State | None) -> list[AvailableResources]:
+    """Return the capacity of each live node. What the deployment uses, according to ``state``, counts as free."""
     cluster, rooms = here.cluster, []
     for node in sorted(cluster.alive):
         if (profile := cluster.profile(node)) is not None:
             kept = () if state is None else map(state.promised, state.promises_of(node))
             rooms.append(deploy_warnings.max_free_capacity(profile, filter(None, kept)))
+    return rooms
+
+
+def _warnings(here: CommandedNode, spec: Spec, state: State | None, command: Command, seeding: MountPlan) -> list[str]:
+    """Return warnings about replicas that will not fit, cannot update start-first, or cannot fail over."""
+    cluster, rooms = here.cluster, _max_rooms(here, state)
     warnings = deploy_warnings.capacity_warnings(spec, rooms) if len(rooms) == len(cluster.alive) else []
     if command.operation not in (ops.SCALE, ops.STOP, ops.START):
         warnings += updates.warnings(None if state is None else state.spec, spec)

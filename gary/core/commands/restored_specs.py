@@ -14,6 +14,7 @@ from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, Slot
 from gary.spec import Spec, has_home
+from gary.spec.replication_faults import replication_faults, with_groups
 from gary.spec.repositories import Backend, backend_of, repository
 
 
@@ -41,6 +42,12 @@ def with_unfinished_restore(state: State, spec: Spec) -> Spec:
         hint = f"deploy with the repository {state.spec.backup.repository}, or give up the restore with 'gary remove'"
         raise CommandError(ErrorCode.CONFLICT, message, hint)
     return replace(spec, restore=restore_of(state))
+
+
+def with_present_groups(state: State, spec: Spec) -> Spec:
+    """Return the ``spec`` of a backup with the groups that the application has now, if its settings allow them."""
+    present = with_groups(spec, {name: each.group for name, each in state.services.items() if each.replicate})
+    return spec if any(replication_faults(present)) else present
 
 
 def lost_slots(state: State, view: ClusterView, spec: Spec) -> list[Slot]:

@@ -69,7 +69,7 @@ def _take_slots(group: Participant, spec: GroupSpec, before: GroupEntry | None, 
     here, deployment, state = group.here, group.deployment, group.state
     turn, services = turn_of(state, spec), services_of(state, spec.writers)
     # The first writer also claims the data of writers that are stopped, because it is in the same store.
-    unclaimed = set(spec.sources).difference(*map(sources, services.values()))
+    unclaimed = set(spec.sources).difference(spec.joined, *map(sources, services.values()))
     written = {slot: {*sources(each), *(unclaimed if slot == spec.name else ())} for slot, each in services.items()}
     own = [
         home

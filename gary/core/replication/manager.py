@@ -80,6 +80,12 @@ class ReplicationManager:
             )
         return known
 
+    def left_behind(self, deployment: DeploymentId) -> set[str]:
+        """Return the IDs of the groups of a removed deployment whose data or copies this node still has."""
+        self.groups(deployment)
+        saved = self._saved.get(deployment, {}).items()
+        return {id for id, group in saved if group.has_store and not group.voter.record.is_ended}
+
     def all_groups(self) -> Iterator[Group]:
         return (group for groups in self._groups.values() for group in groups.values())
 

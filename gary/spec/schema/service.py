@@ -342,5 +342,6 @@ SERVICE = Record(
         "timeout_s": SECONDS,
         "floating_addresses": set_of(parsed(checked_address)),
         "address_claim": NAME,
+        "group": NAME,
     }
 )

@@ -215,6 +215,24 @@ def test_an_accepted_file_keeps_explicit_settings_and_gives_each_group_one_setti
         assert len({(each.replicate, each.partition) for each in group if each.replicate}) == 1
 
 
+def test_services_with_one_group_name_need_the_same_settings_one_replica_and_the_newest_format() -> None:
+    db, top = service("data:/d"), {"replicate": True}
+    spec = parse(top, db=db, web=service("more:/m", group="db"))
+    assert [[each.name for each in group] for group in replicated_groups(spec)] == [["db", "web"]]
+    assert needs(spec, formats.NAMED_GROUPS - 1) == ("services.web.x-gary.group",)
+    assert [change.action for change in changes(parse(top, db=db, web=service("more:/m")), spec)] == [
+        Action.KEEP,
+        Action.UPDATE,
+    ]
+    for reason, web in {
+        "but the two are one group": service("more:/m", group="db", partition="heal"),
+        "must be 1 while the service is in one group with db": service("more:/m", other=replicas(2), group="db"),
+        "invalid": service("more:/m", group="a/b"),
+    }.items():
+        with pytest.raises(ComposeErrors, match=reason):
+            parse(top, db=db, web=web)
+
+
 NUMBERS = st.integers(-1, 6) | st.floats() | st.none() | st.just(2**70)
 
 

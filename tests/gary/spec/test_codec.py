@@ -156,7 +156,7 @@ EVERYTHING = replace(
     edition="0123456789ab",
     files=(File(FileKind.SECRET, "key", "/key", 1, 2, 0o400, Payload.of(b"\0\xff"), version="a"),),
 )
-EVERY_FIELD = replace(EVERYTHING, floating_addresses=("192.168.1.50",), address_claim="dns")
+EVERY_FIELD = replace(EVERYTHING, floating_addresses=("192.168.1.50",), address_claim="dns", group="db")
 """Also has the fields that a job cannot have, so it is not valid."""
 
 names = st.from_regex(r"[a-z0-9][a-z0-9_-]{0,20}", fullmatch=True).filter(lambda name: name != "witness")

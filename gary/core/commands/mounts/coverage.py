@@ -258,7 +258,7 @@ def _including(service: Service, mounts: Iterable[Mount]) -> Service:
 
 
 def _sharing(services: Sequence[Service]) -> dict[str, frozenset[str]]:
-    shared = sharing(Spec("", tuple(replace(service, partition=Partition.HOLD) for service in services)))
+    shared = sharing(Spec("", tuple(replace(service, partition=Partition.HOLD, group="") for service in services)))
     return {service.name: shared.get(service.name, frozenset({service.name})) for service in services}
 
 

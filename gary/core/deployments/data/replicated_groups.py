@@ -1,8 +1,9 @@
 """Derive the replicated groups of a deployment from its document. No IO.
 
-A group is the slots that must run on one node because they share replicated data. Its ID depends on the services that
-write the data. If those change, the old group ends and a new one begins, so the data is exported and imported again.
-The same happens, under the same ID, when a group loses a volume or gains one that may already have data.
+A group is the slots that must run on one node because they share replicated data or a ``group_name``. Its ID depends on
+the group names of the services that write the data. If those change, the old group ends and a new one begins, so the
+data is exported and imported again. The same happens, under the same ID, when a group loses a volume or a writer, or
+gains one that may already have data.
 """
 
 from __future__ import annotations
@@ -17,13 +18,17 @@ from gary.core.deployments.documents.state import State
 from gary.core.failover.records import GroupEntry
 from gary.identity import NodeId, Slot, index_of, service_of, slot_order
 from gary.spec import MountType, Partition, Service, has_home, sources
-from gary.spec.host_data import source_of, written_data
+from gary.spec.host_data import group_name, source_of, written_data
 from gary.spec.replication import Replicate
 
 
 @dataclass(frozen=True, slots=True)
 class GroupSpec:
-    """A group in the current spec. ``slots`` begins with the ``writers``, the first of which names the group."""
+    """A group in the current spec. ``slots`` begins with the ``writers``, the first of which names the group.
+
+    ``sources``: the volumes and paths in its store. So that they also reveal a change of the anonymous volumes, they
+    include the ``joined`` slots: those by which the writers differ from the names in the ID.
+    """
 
     id: str
     slots: tuple[Slot, ...]
@@ -33,6 +38,7 @@ class GroupSpec:
     sources: tuple[str, ...] = ()
     stopped: tuple[Slot, ...] = ()
     """The slots of stopped writers. Their data is in the store too."""
+    joined: tuple[Slot, ...] = ()
 
     @property
     def name(self) -> Slot:
@@ -62,25 +68,33 @@ def _find_groups(state: State) -> dict[str, GroupSpec]:
             continue
         has_company = state.wants(slot) or index_of(slot) == "1"  # Readers may run while the writers are stopped.
         together = sorted({slot, *slots_on_same_host(state, slot)}, key=slot_order) if has_company else [slot]
-        writers = tuple(other for other in together if has_home(state.services[service_of(other)]))
+        writing = (other for other in together if has_home(state.services[service_of(other)]))
+        writers = tuple(sorted(writing, key=lambda other: _has_joined(state.services[service_of(other)])))
         sharing = state.sharing.get(service.name, {service.name})
         names = sorted(name for name in sharing if has_home(state.services[name]))
-        id = hashlib.blake2b(repr((state.name, names, index_of(writers[0]))).encode(), digest_size=8).hexdigest()
+        named, index = {group_name(state.services[name]) for name in names}, index_of(writers[0])
+        id = hashlib.blake2b(repr((state.name, sorted(named), index)).encode(), digest_size=8).hexdigest()
         slots = (*writers, *(other for other in together if other not in writers))
         mode = Partition.HOLD if data_left_behind(state, slots) else service.partition
-        written = tuple(sorted({source for name in names for source in sources(state.services[name])}))
-        stopped = tuple(f"{name}/{index_of(writers[0])}" for name in names if name not in map(service_of, writers))
-        group = GroupSpec(id, slots, writers, service.replicate, mode, written, stopped)
+        written = {source for name in names for source in sources(state.services[name])}
+        stopped = tuple(f"{name}/{index}" for name in names if name not in map(service_of, writers))
+        joined = tuple(f"{name}/{index}" for name in sorted(named.symmetric_difference(names)))
+        group = GroupSpec(
+            id, slots, writers, service.replicate, mode, tuple(sorted({*written, *joined})), stopped, joined
+        )
         entry = state.group_entries.get(id)
         if (
             entry is None
             or entry.record.is_ended
-            or entry.sources is None
-            or can_continue(state, group, stored_sources(state, entry))
+            or (not joined if entry.sources is None else can_continue(state, group, stored_sources(state, entry)))
         ):
             found.setdefault(id, group)
         grouped.update(slots)
     return found
+
+
+def _has_joined(service: Service) -> bool:
+    return group_name(service) != service.name
 
 
 def stored_sources(state: State, entry: GroupEntry) -> set[str]:
@@ -93,12 +107,18 @@ def stored_sources(state: State, entry: GroupEntry) -> set[str]:
 
 
 def can_continue(state: State, group: GroupSpec, stored: Collection[str]) -> bool:
-    """Whether a store with the sources ``stored`` has exactly the group's data. It may lack volumes that are new."""
+    """Whether a store with the sources ``stored`` has exactly the group's data. It may lack new volumes and slots."""
     if not (changed := set(group.sources).symmetric_difference(stored)):
         return True
     mounts = (mount for slot in group.writers for mount in written_data(state.services[service_of(slot)]))
     plain = {source_of(m) for m in mounts if m.type is MountType.VOLUME and not (m.external_name or m.options)}
-    return changed <= plain and not state.locations.claims_to(changed, index_of(group.name))
+    new = {slot for slot in group.joined if slot in group.writers and not _may_have_written(state, slot)}
+    return changed <= plain | new and not state.locations.claims_to(changed, index_of(group.name))
+
+
+def _may_have_written(state: State, slot: Slot) -> bool:
+    has_run = any(promise.once_healthy or promise.has_anonymous_data for promise in state.by_slot.get(slot, ()))
+    return has_run or slot in state.recorded_homes or slot in state.latest_moves
 
 
 def group_with(state: State, slot: Slot) -> GroupSpec | None:

@@ -74,7 +74,8 @@ def _origin(state: State) -> Generation:
 def _restored(state: State, rollbacks: Iterable[Rollback]) -> Spec | None:
     """Return the current spec with the given services rolled back, or None if the result would be invalid.
 
-    The number of replicas and the update and rollback settings are not rolled back.
+    The number of replicas and the update and rollback settings are not rolled back. Neither is a replicated service's
+    group, nor the settings that it has in common with others there.
     """
     assert state.spec is not None
     services, networks = dict(state.services), {network.name: network for network in state.spec.networks}
@@ -83,6 +84,9 @@ def _restored(state: State, rollbacks: Iterable[Rollback]) -> Spec | None:
         before = None if spec is None else spec.service(rollback.service)
         if spec is None or before is None or failed is None or before.network_of not in ("", *services):
             return None
+        if before.replicate and failed.replicate:
+            common = failed if failed.name in state.sharing else before
+            before = replace(before, group=failed.group, replicate=common.replicate, partition=common.partition)
         services[before.name] = replace(
             before,
             replicas=failed.replicas if failed.mode is before.mode else before.replicas,
