@@ -52,6 +52,7 @@ class Database:
     verify: str
     verified: tuple[str, ...]
     begin: str = "BEGIN"
+    directory: str = "/data"
 
     @property
     def slot(self) -> str:
@@ -91,13 +92,14 @@ MARIADB = Database(
     "mariadb",
     7002,
     # A new InnoDB data directory survives a crash only after its first clean shutdown.
-    """set -- --no-defaults --user=root --datadir=/data --innodb-log-file-size=8M --innodb-buffer-pool-size=32M
-    [ -e /data/bank ] || echo 'CREATE DATABASE bank;' | mariadbd "$$@" --bootstrap
+    """set -- --no-defaults --user=root --datadir=/maria --innodb-log-file-size=8M --innodb-buffer-pool-size=32M
+    [ -e /maria/bank ] || echo 'CREATE DATABASE bank;' | mariadbd "$$@" --bootstrap
     exec mariadbd "$$@" --socket=/tmp/socket --skip-grant-tables --skip-networking""",
     "SIGTERM",
     "mariadb --no-defaults --socket=/tmp/socket --unbuffered --batch --skip-column-names bank",
     "CHECK TABLE accounts, transfers;",
     ("bank.accounts\tcheck\tstatus\tOK", "bank.transfers\tcheck\tstatus\tOK"),
+    directory="/maria",
 )
 SQLITE = Database(
     "sqlite",
@@ -140,6 +142,7 @@ class Session:
 @dataclass(frozen=True, slots=True)
 class Acknowledged:
     id: int
+    began_at: float
     at: float
     run: str
     client: Host
@@ -169,8 +172,9 @@ class Bank:
         self.servers[0].agent.gary("deploy", str(path))
 
     def deploy_together(self, settings: Mapping[str, Any]) -> None:
-        """Give each database a named volume, and all of them a common one, so that they have one home."""
-        self.deploy({d: [f"{d.name}:/data", "common:/common"] for d in self.databases}, settings)
+        """Give each database a named volume. MariaDB shares none with the others, and joins their group by default."""
+        common = {d: [] if d is MARIADB else ["common:/common"] for d in self.databases}
+        self.deploy({d: [f"{d.name}:{d.directory}", *common[d]] for d in self.databases}, settings)
 
     @contextlib.contextmanager
     def under_load(self) -> Iterator[None]:
@@ -203,14 +207,14 @@ class Bank:
             # Each fault breaks connections. The client then tries the next server.
             with contextlib.suppress(OSError), contextlib.closing(Session(next(servers), database, _ANSWER_S)) as shell:
                 while not is_over.wait(_PAUSE_S):
-                    id, amount = next(self._ids), rng.randint(-100, 100)
+                    id, amount, began_at = next(self._ids), rng.randint(-100, 100), time.monotonic()
                     payer, payee = sorted(rng.sample(range(_ACCOUNTS), 2))
                     shell.execute(
                         f"""BEGIN; UPDATE accounts SET balance = balance - ({amount}) WHERE id = {payer};
                         INSERT INTO transfers VALUES ({id}, {payer}, {payee}, {amount}, '{rng.randbytes(500).hex()}');
                         UPDATE accounts SET balance = balance + ({amount}) WHERE id = {payee}; COMMIT;"""
                     )
-                    self.acknowledged[database].append(Acknowledged(id, time.monotonic(), shell.run, client))
+                    self.acknowledged[database].append(Acknowledged(id, began_at, time.monotonic(), shell.run, client))
 
     def query(self, database: Database, sql: str) -> list[str]:
         """Run ``sql`` from the first client, as soon as any server answers."""
@@ -271,6 +275,13 @@ class Bank:
             lost_s = lost[-1].at - lost[0].at if lost else 0.0
             last_pause = f"last restart took {pauses[-1]:.1f} s" if pauses else "no restart"
             print(f"{step}: {database.name}: run {len(runs)}, {last_pause}, lost {lost_s:.1f} s", flush=True)
+
+    def check_one_moment(self, runs: Sequence[str]) -> None:
+        """Assert, after ``check``, that no database kept a commit of ``runs`` that began after another was lost."""
+        commits = [commit for each in self.acknowledged.values() for commit in list(each) if commit.run in runs]
+        lost_at = min((commit.at for commit in commits if commit.id in self._lost), default=math.inf)
+        kept_at = max(commit.began_at for commit in commits if commit.id not in self._lost)
+        assert kept_at < lost_at, f"the databases went back to moments that are {kept_at - lost_at:.1f} s apart"
 
     def snapshots(self, host: Host) -> set[Path]:
         """Return the complete snapshots on a host, as paths below its image."""

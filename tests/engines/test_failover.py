@@ -54,6 +54,7 @@ def failing_over(app: Bank, step: str) -> Iterator[Host]:
     app.home(among=others(app, home))
     app.wait_for_commits(not_in=runs)
     app.check(step, may_lose_since=began_at - MAX_DATA_LOSS_S)
+    app.check_one_moment(runs)
 
 
 def boot(host: Host) -> None:
