@@ -254,6 +254,19 @@ def test_a_restore_names_the_snapshot_that_keeps_the_state_before(it: Console) -
 
 
 @pytest.mark.long
+def test_a_drain_and_a_restore_act_on_all_services_of_a_group(it: Console) -> None:
+    it.begin(Partition.FAILOVER)
+    (web,) = database().services
+    media = replace(web, name="media", image="media", mounts=(replace(web.mounts[0], source="media"),))
+    it.world.deploy(replace(database(), services=(media, web)))
+    it.cluster.run(20.0)
+    assert "web/1, media/1" in it.run(f"drain {it.home.name} --move-data")
+    assert it.cluster.running()["web/1"] == it.cluster.running()["media/1"] != [it.home.name]
+    newest = it.json("snapshots shop/media")["snapshots"][0]["id"]
+    assert "the data of all of them goes back" in it.run(f"restore shop/media --snapshot {newest} --dry-run")
+
+
+@pytest.mark.long
 def test_the_store_of_a_removed_application_is_deleted_on_request_and_the_next_deploy_starts_empty(it: Console) -> None:
     it.begin(Partition.FAILOVER)
     (store,) = it.json("volumes")["stores"]
