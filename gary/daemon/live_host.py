@@ -36,6 +36,7 @@ class LiveHost:
     def __init__(self, config: AgentConfig, host: DataHost, snapshots: SnapshotHost) -> None:
         self._host = host
         self._snapshots = snapshots
+        self._removing_helpers = asyncio.Lock()
         self._importer = Importer(config, host)
         self._turns: WeakValueDictionary[Store, asyncio.Lock] = WeakValueDictionary()
 
@@ -109,7 +110,8 @@ class LiveHost:
     async def remove_helper_volumes(self) -> None:
         """Remove the helper volumes of discarded live data. They hold no data, so a failure is only logged."""
         try:
-            await remove_helper_volumes(await self._host.locator(), self._host.volume_store())
+            async with self._removing_helpers:  # Otherwise one removal finds that another has been faster.
+                await remove_helper_volumes(await self._host.locator(), self._host.volume_store())
         except (DataError, RuntimeFailure, OSError) as error:
             _log.warning("cannot remove the unused volumes of replicated data: %s", _reason(error))
 

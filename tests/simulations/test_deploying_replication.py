@@ -64,6 +64,14 @@ def test_a_deploy_says_what_the_loss_of_a_host_means_for_each_stateful_service()
     assert (stateless["host_loss"], stateless["notes"]) == ([], [])
 
 
+def test_a_deploy_does_not_suggest_shared_data_for_replicas_that_must_be_on_separate_hosts() -> None:
+    cluster = cluster_of(3, 1)
+    notes = (
+        planned(cluster, app(3, mounts=(VOLUME,), partition=Partition.HOLD, replicas_per_node_max=n)) for n in (0, 1)
+    )
+    assert ["share_data" in " ".join(answer["notes"]) for answer in notes] == [True, False]
+
+
 def test_a_deploy_names_the_mounts_and_privileges_that_weaken_replication() -> None:
     mounts = (VOLUME, Mount(MountType.VOLUME, "far", "/far", driver="ceph"), Mount(MountType.BIND, "/run/x", "/x"))
     answer = planned(cluster := cluster_of(3, 1), database(mounts=mounts))

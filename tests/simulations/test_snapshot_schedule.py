@@ -162,3 +162,11 @@ def test_idle_groups_share_their_frames_and_are_rarely_advanced():
     assert leases == pytest.approx(renewals * count, abs=count)
     assert frames - frames_of_one < 2 * leases
     assert advances < 1.5 * leases
+
+
+def test_snapshots_are_frequent_again_as_soon_as_a_holder_is_back():
+    world = World()
+    world.home.fails_transfers = True
+    assert world.taken_in(20.0) <= 1
+    world.home.fails_transfers = False
+    assert world.taken_in(30.0) >= 4

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import math
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import IntEnum, StrEnum
 from typing import NamedTuple
 
@@ -309,6 +309,13 @@ def decode_report(fields: object) -> Report:
             rest = *texts, candidacy, since, scrub, later[2:3] == [True], intent, later[4:5] == [True]
             return Report(Kind(kind), _number(number), _term(term), known, copy, *rest, _time(later[5:]) or 0.0)
     raise ValueError("invalid report about a replicated group")
+
+
+def repeat_report(report: Report, encoded: Sequence[object], fields: Sequence[object]) -> Report | None:
+    """Decode ``fields`` quickly if they differ from the ``encoded`` ``report`` only in its number and ``current_s``."""
+    if fields[:1] != encoded[:1] or fields[2:13] != encoded[2:13]:
+        return None
+    return replace(report, number=_number(fields[1]), current_s=_time(fields[13:]) or 0.0)
 
 
 def decode_position(fields: object) -> Position:

@@ -30,7 +30,7 @@ from gary.core.failover.protocol import (
     step_down,
     vote,
 )
-from gary.core.failover.records import Intent, Kind, Report, SavedGroup, Snapshot, Stage
+from gary.core.failover.records import Intent, Kind, Report, SavedGroup, Snapshot, Stage, decode_report, repeat_report
 from gary.core.replication.batches import Batches
 from gary.core.replication.candidacy import Candidacy
 from gary.core.replication.document_entry import publish
@@ -95,6 +95,8 @@ class Group:
         self._reminded_at = self._asked_at = self._checked_at = self._advanced_at = -math.inf
         self._started_at = here.clock.now
         self._reported = ""
+        self._encoded: dict[NodeId, list[object]] = {}
+        """Each peer's last report as it has arrived."""
         self._end_restart()
 
     def _end_restart(self) -> None:
@@ -107,9 +109,16 @@ class Group:
 
     # Messages
 
-    def received(self, sender: NodeId, report: Report) -> None:
+    def decode(self, sender: NodeId, fields: list[object]) -> tuple[Report, bool]:
+        """Return a report, and whether it repeats the one of the sender's last renewal. Raises ``ValueError``."""
+        last = self.local.report_of(sender, since=self.local.now - 2 * RENEW_S)
+        is_renewal = last is not None and last.kind in (Kind.RENEW, Kind.GRANT)
+        repeated = repeat_report(last, self._encoded.get(sender, ()), fields) if last and is_renewal else None
+        report, self._encoded[sender] = repeated or decode_report(fields), fields
+        return report, repeated is not None
+
+    def received(self, sender: NodeId, report: Report, *, is_repeated: bool = False) -> None:
         local, election = self.local, report.election
-        is_news = self._is_news(sender, report)
         local.reports[sender] = report, local.now
         local.store.note_current(report.newest, report.current_s)
         self._learn(report.record)
@@ -138,16 +147,8 @@ class Group:
         self.candidacy.counted(sender)
         if report.kind in (Kind.QUERY, Kind.RENEW, Kind.ELECT):
             local.send({sender}, answer, report.number)
-        if is_news:
+        if not is_repeated or local.now >= self._advanced_at + ADVANCE_S_MAX:
             local.wake(local.now)
-
-    def _is_news(self, sender: NodeId, report: Report) -> bool:
-        """Whether a report needs more than an answer. That of a usual renewal repeats the sender's last one."""
-        now = self.local.now
-        last = self.local.report_of(sender, since=now - 2 * RENEW_S)
-        if last is None or report.kind not in (Kind.RENEW, Kind.GRANT) or now >= self._advanced_at + ADVANCE_S_MAX:
-            return True
-        return replace(last, number=report.number, current_s=report.current_s) != report
 
     def _learn(self, record: Record) -> None:
         local, was_voter = self.local, self.local.here.node in self.local.record.all_voters

@@ -60,7 +60,7 @@ class Home:
         self._group = group
         self._lease = lease
         self._transfers = transfers
-        self._schedule = SnapshotSchedule(group)
+        self._schedule = SnapshotSchedule(group, transfers)
         self._had_stopped = False
         self._open_by = group.now + OPEN_S_MAX
         self._opened_at, self._announced_at = group.now - RENEW_S, -math.inf

@@ -52,6 +52,7 @@ class Lease:
         self._renewal: _Renewal | None = None
         self._allowed = 0, -math.inf
         """The last advance of the group that has asked for renewals, and when that ends."""
+        self._activated_in = 0
         self._running: type | None = None
         self._is_closed = False
         self._retry_at = 0.0
@@ -185,7 +186,9 @@ class Lease:
         group.batches.call_at(self._renew_at, renew_again)
 
     def _activate(self, renewal: _Renewal) -> None:
-        addresses, self._renewal = self._wanted_addresses(), None
+        is_same = self._is_usual(renewal) and self._activated_in == self._group.advances
+        addresses = self.addresses if is_same else self._wanted_addresses()
+        self._renewal, self._activated_in = None, self._group.advances
 
         def activated() -> None:
             if not self._is_usual(renewal) or addresses != self.addresses:

@@ -14,7 +14,7 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.node_interface import MissingContent, UncopiedResult
 from gary.core.failover.protocol import Voter, step_down
-from gary.core.failover.records import SavedGroup, Stage, decode_report, decode_saved, encode_saved
+from gary.core.failover.records import SavedGroup, Stage, decode_saved, encode_saved
 from gary.core.messages import GroupReport
 from gary.core.replication.node_interface import ReplicatingNode
 from gary.data.snapshots import ReplicatedMounts, Store
@@ -200,11 +200,11 @@ class ReplicationManager:
             here.counters["messages_unexpected"] += 1
             return
         try:
-            report = decode_report(message.report)
+            report, is_repeated = group.decode(sender, message.report)
         except ValueError:
             here.counters["messages_malformed"] += 1
             return
-        group.received(sender, report)
+        group.received(sender, report, is_repeated=is_repeated)
 
     def begin_exit(self, *, may_restart: bool = False) -> None:
         for group in self.all_groups():

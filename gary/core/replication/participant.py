@@ -115,6 +115,8 @@ class Participant:
         self._unsent: dict[tuple[NodeId, Kind], Report] = {}
         self._wake_at = math.inf
         self._is_watching_grants = False
+        self._told = -1, ""
+        """The last reported ``obstacle``, which renewals repeat until the next of the ``advances``."""
         self._noted_specs: object = None
 
     @property
@@ -323,9 +325,11 @@ class Participant:
             is_stalled = True
         elif kind is Kind.GRANT and not self.is_durable and self._lacks_only_minimum:
             is_stalled = upholds_minimum(self.record, self.durable.voter.record, newest)
+        if kind not in (Kind.RENEW, Kind.GRANT) or self._told[0] != self.advances:
+            self._told = self.advances, self.obstacle()
         voter = self.durable.voter if is_stalled else self.voter
         report = Report(
-            *(kind, number, voter.term, voter.record, newest, self.problem(), self.obstacle(), election, since),
+            *(kind, number, voter.term, voter.record, newest, self.problem(), self._told[1], election, since),
             is_leaving=self.here.advertising.is_leaving,
             has_failed_to_start=self.starts.is_blamed,
             current_s=self.store.current_s(newest),

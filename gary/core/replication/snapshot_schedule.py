@@ -3,8 +3,8 @@
 A snapshot is *current* for as long as the live data stays the same, and its age counts from the end of that time. So
 data that does not change needs no snapshots, and its copies do not get old.
 
-A *round* lasts from the beginning of a snapshot until the first holder has it. Its duration stands for what it costs
-in CPU time, disk writes and traffic, and decides how soon the next one may begin.
+A *round* is a snapshot and its transfer to the first holder. Their duration stands for what they cost in CPU time, disk
+writes and traffic, and decides when the next round may begin. The wait for a holder and a whole copy do not count.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from gary.core.failover.protocol import RENEW_S, Position, reaches_minimum
 from gary.core.failover.records import Stage, name_of
 from gary.core.replication.local_store import Watch
 from gary.core.replication.participant import Participant
+from gary.core.replication.transfers import Transfers
 from gary.core.snapshot_requests import WatchStore
 from gary.spec.replication import Replicate
 
@@ -37,15 +38,16 @@ def interval_s(round_s: float, changed_bytes: int, busy_groups: int) -> float:
 class SnapshotSchedule:
     """``is_starting``: the agent has not found out yet whether the snapshot from before its start is current."""
 
-    def __init__(self, group: Participant) -> None:
+    def __init__(self, group: Participant, transfers: Transfers) -> None:
         self.is_starting = True
+        self._transfers = transfers
         self._group = group
         self._current_at: dict[Position, float] = {}
         """When each recent snapshot was last known to be current, in the order of their positions."""
         self._changed_since: Position | None = None
         self._began_at = self._rested_at = -math.inf
         """When the last round began, and when the budget allows the next. That is infinite until the round ends."""
-        self._changed_bytes = 0
+        self._taking_s, self._changed_bytes = 0.0, 0
 
     @property
     def is_idle(self) -> bool:
@@ -92,7 +94,7 @@ class SnapshotSchedule:
         self._current_at = {each: until for each, until in self._current_at.items() if until > since}
         self._current_at[position] = self._began_at = began_at
         self._changed_bytes = max(0, snapshots[-1].written_bytes - snapshots[0].written_bytes) if snapshots else 0
-        self._rested_at = math.inf
+        self._taking_s, self._rested_at = group.now - began_at, math.inf
 
     def note_replaced(self) -> None:
         """Take the next snapshot at once, because other data has replaced the live data."""
@@ -118,9 +120,11 @@ class SnapshotSchedule:
 
     def _end_round(self, newest: Position) -> None:
         group = self._group
-        if any(report.newest == newest for report in map(group.report_of, group.record.holders) if report):
+        if having := [n for n in group.record.holders if (report := group.report_of(n)) and report.newest == newest]:
+            asked_at = max(self._transfers.increment_since.get(node, group.now) for node in having)
+            round_s = self._taking_s + group.now - asked_at
             busy = sum(other is not group and other.busy_until > group.now for other in group.all_groups())
-            self._rested_at = self._began_at + interval_s(group.now - self._began_at, self._changed_bytes, 1 + busy)
+            self._rested_at = self._began_at + interval_s(round_s, self._changed_bytes, 1 + busy)
             latest_at = math.inf if group.spec is None else self._began_at + group.spec.settings.every_s
             group.busy_until = min(self._rested_at, latest_at) + INTERVAL_S_MIN
 

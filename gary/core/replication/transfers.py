@@ -25,11 +25,13 @@ INCREMENT_ATTEMPTS = 3
 class Transfers:
     """``offered``: the last snapshot that each peer has requested, and its parent. Later increments build on them.
 
+    ``increment_since``: when each peer whose last request was for an increment has made it.
     ``last_bytes`` and ``total_bytes``: the traffic of this node's last pull, and of all since the agent started.
     """
 
     def __init__(self, group: Participant) -> None:
         self.offered: dict[NodeId, tuple[Position, ...]] = {}
+        self.increment_since: dict[NodeId, float] = {}
         self.last_bytes = self.total_bytes = 0
         self._group = group
         self._failures = 0
@@ -97,6 +99,9 @@ class Transfers:
             raise CommandError(ErrorCode.NOT_FOUND, "it no longer has that snapshot")
         parent = next((s for s in reversed(snapshots) if s.name in held and s is not wanted), None)
         self.offered[asker] = tuple(snapshot.position for snapshot in (wanted, parent) if snapshot is not None)
+        self.increment_since.pop(asker, None)
+        if parent is not None:
+            self.increment_since[asker] = group.now
         changed_bytes = wanted.size_bytes if parent is None else abs(wanted.written_bytes - parent.written_bytes)
         request = OfferSnapshot(group.saved.store, name, "" if parent is None else parent.name, ticket_owner)
         assert group.store.contents is not None
