@@ -20,6 +20,7 @@ import subprocess
 import tempfile
 import threading
 import time
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from functools import partial
 from pathlib import Path
@@ -155,21 +156,25 @@ def total_cpu_s(pid: int) -> float:
     return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
 
 
-def kernel_cpu_s() -> float:
-    """Return the CPU time of the kernel's threads, which all hosts share."""
-    return sum(cpu_s(int(pid)) for pid in Path("/proc/2/task/2/children").read_text().split()) + children_cpu_s(2)
+def kernel_cpu_s() -> Counter[int]:
+    """Return the CPU time of each of the kernel's threads, which all hosts share. Idle ones exit after minutes."""
+    used_s = Counter()
+    for pid in map(int, Path("/proc/2/task/2/children").read_text().split()):
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # It has just exited.
+            used_s[pid] = cpu_s(pid)
+    return used_s
 
 
 def usage(database: Database, for_s: float) -> dict[str, float]:
     """Return what Gary's programs use on the home and on the busier holder."""
-    home = database.home
+    home, kernel_before = database.home, kernel_cpu_s()
     others = [host for host in database.servers if host is not home]
 
     def totals() -> dict[str, list[float]]:
         return {
             "CPU of the home, %": [100 * process_tree_cpu_s(home.agent.pid)],
             "CPU of a holder, %": [100 * process_tree_cpu_s(host.agent.pid) for host in others],
-            "CPU of the kernel's threads, all hosts, %": [100 * kernel_cpu_s()],
+            "CPU of the kernel's threads, all hosts, %": [100 * (kernel_cpu_s() - kernel_before).total()],
             "traffic of a holder, MB/s": [host.bytes_carried() / 1e6 for host in others],
             "writes to the home's image, MB/s": [written_mb(home)],
             "writes to a holder's image, MB/s": [written_mb(host) for host in others],

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import json
 from dataclasses import replace
 from typing import Any
@@ -36,6 +37,7 @@ REPORT = st.builds(
     since=TERM,
     intent=st.sampled_from(Intent),
     has_failed_to_start=st.booleans(),
+    current_s=st.floats(0, 2e9),
 )
 
 
@@ -49,6 +51,13 @@ def test_a_report_survives_encoding(
 ) -> None:
     for each in (report, replace(report, election=Election(term, report.record, copy, votes, *flags))):
         assert records.decode_report(_as_json(records.encode_report(each))) == each
+
+
+@given(REPORT, REPORT, st.sampled_from([field.name for field in dataclasses.fields(Report)]))
+def test_a_report_counts_as_repeated_only_if_nothing_but_its_number_or_time_differs(last, other, changed) -> None:
+    report = replace(last, **{changed: getattr(other, changed)})
+    repeated = records.repeat_report(last, *(_as_json(records.encode_report(each)) for each in (last, report)))
+    assert repeated == (report if report == last or changed in ("number", "current_s") else None)
 
 
 @given(
