@@ -61,7 +61,11 @@ def _share_dataclass_methods() -> None:
     for each in gc.get_objects():
         is_own = isinstance(each, type) and str(each.__module__).partition(".")[0] in ("gary", "gossip", "crdt")
         own = vars(each) if is_own else {}
-        if "__slots__" in own and "__dataclass_params__" in own and own["__dataclass_params__"].frozen:
+        if "__slots__" not in own or "__dataclass_params__" not in own:
+            continue
+        if "__weakref__" in own and "__weakref__" not in own["__slots__"]:  # Python 3.11.2 copies the old class's.
+            del each.__weakref__
+        if own["__dataclass_params__"].frozen:
             each.__setattr__ = each.__delattr__ = _refuse_change
             if hasattr(own.get("__repr__"), "__wrapped__"):  # A method from the class's source has no wrapper.
                 each.__repr__ = _represent
