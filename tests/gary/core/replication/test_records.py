@@ -53,11 +53,12 @@ def test_a_report_survives_encoding(
         assert records.decode_report(_as_json(records.encode_report(each))) == each
 
 
-@given(REPORT, REPORT, st.sampled_from([field.name for field in dataclasses.fields(Report)]))
-def test_a_report_counts_as_repeated_only_if_nothing_but_its_number_or_time_differs(last, other, changed) -> None:
-    report = replace(last, **{changed: getattr(other, changed)})
-    repeated = records.repeat_report(last, *(_as_json(records.encode_report(each)) for each in (last, report)))
-    assert repeated == (report if report == last or changed in ("number", "current_s") else None)
+@given(REPORT, REPORT)
+def test_a_report_counts_as_repeated_only_if_nothing_but_its_number_or_time_differs(last, other) -> None:
+    for changed in (field.name for field in dataclasses.fields(Report)):
+        report = replace(last, **{changed: getattr(other, changed)})
+        repeated = records.repeat_report(last, *(_as_json(records.encode_report(each)) for each in (last, report)))
+        assert repeated == (report if report == last or changed in ("number", "current_s") else None)
 
 
 @given(
