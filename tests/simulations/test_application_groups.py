@@ -259,13 +259,12 @@ def test_the_others_stay_one_group_when_the_first_service_leaves(mounts: tuple[M
     it.check(db=2, media=2, web=2)
 
 
-def test_an_edit_never_regroups_running_data() -> None:
+def test_an_edit_that_suits_the_group_does_not_regroup_it() -> None:
     it = Shop()
     it.run(DB, WEB)
     slower = replace(OFTEN, copies=1)
-    assert "but the two are one group" in it.refusal(DB, replace(WEB, replicate=slower))
-    assert "but the two are one group" in it.refusal(DB, replace(WEB, network_mode="host"))
-    assert "must be 1 while" in it.refusal(DB, replace(WEB, replicas=2))
+    assert "but the two are one group" in it.refusal(DB, replace(WEB, replicate=slower, group="db"))
+    assert "must be 1 while" in it.refusal(DB, replace(WEB, replicas=2, group="db"))
     assert "must be 1 while" in str(
         it.cluster.command(it.host("db"), "scale", {"app": "shop", "services": {"db": 2}}).error
     )
@@ -278,6 +277,21 @@ def test_an_edit_never_regroups_running_data() -> None:
     it.settle()
     assert it.groups() == ["db web"]
     it.check(db=1, web=3)
+
+
+@pytest.mark.parametrize(
+    ("edited", "edit"),
+    [("web", {"replicate": replace(OFTEN, copies=1)}), ("db", {"partition": Partition.HOLD}), ("web", {"replicas": 2})],
+)
+def test_a_member_that_no_longer_fits_leaves_the_group_with_its_data(edited: str, edit: dict) -> None:
+    it = Shop()
+    it.run(DB, WEB)
+    services = [replace(service, **edit) if service.name == edited else service for service in (DB, WEB)]
+    assert "one restart" in (plan := it.plan(*services))
+    assert "can fail over separately" in plan
+    it.run(*services)
+    assert it.groups()[:2] == ["db", "web"]
+    assert (it.found["db"], it.found["web"].count(1), it.safely.violations) == ([0, 1], 1, [])
 
 
 def test_an_automatic_rollback_keeps_the_settings_of_the_group() -> None:

@@ -2,7 +2,8 @@
 
 A *unit* is the services that must be a group anyway, because they share data, a network namespace or an address. A
 unit that begins to be replicated joins the first group that is like it, unless that would restart the group or separate
-a service from its data. After that, only ``x-gary.group`` in the file changes its group.
+a service from its data. It stays there until ``x-gary.group`` names another group, or an edit gives it other settings
+or several replicas.
 """
 
 from __future__ import annotations
@@ -48,11 +49,14 @@ class Surroundings:
 
 
 def plan_groups(state: State, given: Spec, around: Surroundings) -> tuple[Spec, list[str]]:
-    """Return ``given`` with its groups, and notes about them. Raises ``CommandError`` if an edit breaks a group."""
+    """Return ``given`` with its groups, and notes about them. Raises ``CommandError`` if a named group is invalid."""
     named = {service.name for unit in units_of(given) if any(each.group for each in _writers(unit)) for service in unit}
-    spec = with_groups(given, _recorded(state, given, named))
-    for fault in replication_faults(spec):
+    for fault in replication_faults(given):
         raise CommandError(ErrorCode.REFUSED, f"{'.'.join(fault.keys)}: {fault.reason}", fault.hint)
+    spec, recorded = given, _recorded(state, given, named)
+    for unit in units_of(given):
+        staying = with_groups(spec, {name: recorded[name] for name in _names(unit) if name in recorded})
+        spec = spec if any(replication_faults(staying)) else staying
     planner = _Planner(replace(state, homes=(*state.homes, *around.homes)), around)
     settled = {name for name, service in state.services.items() if service.replicate} | planner.with_stores(spec)
     new = [unit for unit in units_of(spec) if (settled | named).isdisjoint(_names(unit))]
