@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import itertools
 import math
+import os
 import random
 import socket
 import threading
@@ -298,6 +299,10 @@ class Bank:
         old = set[Path]().union(*map(self.snapshots, self.servers))
 
         def are_copied() -> bool:
+            for host in self.servers:  # Data that does not change gets no snapshot.
+                for live in host.machine.outside(host.agent.directory / "replication").glob("*/groups/*/live"):
+                    with contextlib.suppress(OSError):  # A former home deletes it, and a full disk refuses.
+                        os.utime(live)
             return len({path.parent for path in set.intersection(*map(self.snapshots, self.servers)) - old}) == groups
 
         self.hosts.eventually(are_copied, TIMEOUT_S, "all servers have a new snapshot")

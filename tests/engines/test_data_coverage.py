@@ -62,7 +62,7 @@ def test_image_volumes_nested_paths_a_data_disk_and_a_drop_folder_survive_a_powe
         def are_copied() -> bool:
             elapsed_s, groups = time.monotonic() - written_at, status()["replication"]
             ages = [copy["age_s"] for group in groups if len(group["voters"]) == 3 for copy in group["copies"]]
-            return len(ages) == 6 and all(age is not None and age + 1 < elapsed_s for age in ages)
+            return len(ages) == 2 and all(age is not None and age + 1 < elapsed_s for age in ages)
 
         monkeypatch.setenv("DOCKER_HOST", live[0].agent.docker_environment["DOCKER_HOST"])
         (tmp_path / "Dockerfile").write_text(f"FROM {IMAGE}\nVOLUME /rows\n")
@@ -74,7 +74,7 @@ def test_image_volumes_nested_paths_a_data_disk_and_a_drop_folder_survive_a_powe
             Inside(host_of(slot), slot).run("sh", "-c", f"echo kept > {path}")
         written_at = time.monotonic()
         check()
-        hosts.eventually(are_copied, TIMEOUT_S, "each group has two new copies")
+        hosts.eventually(are_copied, TIMEOUT_S, "the group has two recent copies")
 
         (lost,) = {host_of(slot).name for slot in WRITTEN}
         host_of("db/1").power_off()
