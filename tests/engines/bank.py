@@ -163,9 +163,13 @@ class Bank:
         self._ids = itertools.count(1)
         self._answered = servers[0]
 
-    def deploy(self, volumes: Mapping[Database, Sequence[str]], settings: Mapping[str, Any]) -> None:
+    def deploy(
+        self, volumes: Mapping[Database, Sequence[str]], settings: Mapping[str, Any], *, are_apart: bool = False
+    ) -> None:
         """Deploy from the first server. ``settings`` are each service's ``x-gary``."""
         services = {d.name: {**d.service(*volumes[d]), "x-gary": dict(settings)} for d in self.databases}
+        for name, service in services.items() if are_apart else ():
+            service["x-gary"]["group"] = name
         sources = {volume.partition(":")[0] for each in volumes.values() for volume in each}
         file = {"name": "bank", "services": services, "volumes": {name: {} for name in sources if name.isalpha()}}
         path = self.project / "compose.yaml"

@@ -276,7 +276,7 @@ def test_an_operator_replicates_moves_promotes_and_restores_busy_databases(hosts
         app.deploy(volumes, {})
         with app.under_load():
             app.check("start")
-            app.deploy(volumes, {"replicate": FAILOVER["replicate"]})
+            app.deploy(volumes, {"replicate": FAILOVER["replicate"]}, are_apart=True)
             app.wait_for_copies(groups=2)
             app.check("replication on")
 
