@@ -63,14 +63,14 @@ class Successions:
         self._orders = orders
         self._watching: list[Callable[[Succession], None]] = []
         self._healed_s: dict[tuple[Host, DeploymentId, Slot], float] = {}
-        self._exported_on: dict[Store | None, Host] = {}
+        self._exported_on: dict[Store | None, tuple[Host, int]] = {}
         writes.watch(self._became_reachable)
         cluster.transfer_service.stores.watch(self.changed)
 
     def changed(self, host: Host, request: SnapshotRequest) -> None:
-        """Note where each store was last exported. Anonymous volumes stay on that host."""
+        """Note where each store was last exported. Anonymous volumes stay on that machine, and are lost with it."""
         if isinstance(request, ExportData):
-            self._exported_on[request.store] = host
+            self._exported_on[request.store] = host, host.machine
         elif isinstance(request, ImportData):
             self._exported_on.pop(request.store, None)
 
@@ -104,8 +104,9 @@ class Successions:
         modes |= _mode(writer.host, writer)
         if self._cluster.clock.now < self._healed_s.get((writer.host, *writer.slot), -math.inf) + TAKEOVER_S:
             modes |= {Partition.HEAL}
-        hosts = {self._exported_on.get(before.store, writer.host), *(other.host for other in latest)}
-        is_untied = (_has_no_home(writer) and hosts != {writer.host}) or (
+        own = writer.host, writer.host.machine
+        machines = {self._exported_on.get(before.store, own), *((other.host, other.host.machine) for other in latest)}
+        is_untied = (_has_no_home(writer) and machines != {own}) or (
             writer.host is not before.host and (_has_no_home(before) or self._is_unaware(writer, before))
         )
         # As without replication, an expelled host's data is given up once no group refers to it.
