@@ -265,9 +265,6 @@ def test_an_edit_that_suits_the_group_does_not_regroup_it() -> None:
     slower = replace(OFTEN, copies=1)
     assert "but the two are one group" in it.refusal(DB, replace(WEB, replicate=slower, group="db"))
     assert "must be 1 while" in it.refusal(DB, replace(WEB, replicas=2, group="db"))
-    assert "must be 1 while" in str(
-        it.cluster.command(it.host("db"), "scale", {"app": "shop", "services": {"db": 2}}).error
-    )
     db, web = (replace(service, replicate=slower, partition=Partition.HOLD) for service in (DB, WEB))
     it.run(db, replace(web, constraints=(Constraint("node.hostname", False, "n9"),)))
     it.run(db, replace(web, image="web:2"))
@@ -292,6 +289,25 @@ def test_a_member_that_no_longer_fits_leaves_the_group_with_its_data(edited: str
     it.run(*services)
     assert it.groups()[:2] == ["db", "web"]
     assert (it.found["db"], it.found["web"].count(1), it.safely.violations) == ([0, 1], 1, [])
+
+
+@pytest.mark.parametrize(("scaled", "others"), [("db", "media web"), ("web", "db media")])
+def test_a_member_that_is_scaled_up_leaves_and_the_others_stay_one_group(scaled: str, others: str) -> None:
+    it = Shop()
+    it.run(DB, writer("media"), WEB)
+    assert "one restart" in " ".join(it.ask("scale", services={scaled: 2})["notes"])
+    it.settle()
+    assert it.groups() == sorted([scaled, f"{scaled}/2", others])
+    assert (it.found["media"], it.found[scaled].count(1), it.safely.violations) == ([0, 1], 1, [])
+
+
+def test_scaling_another_service_leaves_the_groups_alone() -> None:
+    it = Shop()
+    it.run(DB, WEB, writer("cache", group="cache"), Service("proxy", "proxy"))
+    assert it.ask("scale", services={"proxy": 2})["notes"] == []
+    it.settle()
+    assert it.groups() == ["cache", "db web"]
+    it.check(db=1, web=1, cache=1)
 
 
 def test_an_automatic_rollback_keeps_the_settings_of_the_group() -> None:

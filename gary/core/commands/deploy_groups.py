@@ -8,7 +8,8 @@ or several replicas.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import product
 
@@ -53,10 +54,7 @@ def plan_groups(state: State, given: Spec, around: Surroundings) -> tuple[Spec, 
     named = {service.name for unit in units_of(given) if any(each.group for each in _writers(unit)) for service in unit}
     for fault in replication_faults(given):
         raise CommandError(ErrorCode.REFUSED, f"{'.'.join(fault.keys)}: {fault.reason}", fault.hint)
-    spec, recorded = given, _recorded(state, given, named)
-    for unit in units_of(given):
-        staying = with_groups(spec, {name: recorded[name] for name in _names(unit) if name in recorded})
-        spec = spec if any(replication_faults(staying)) else staying
+    spec = _with_earlier_groups(given, _recorded(state, given, named))
     planner = _Planner(replace(state, homes=(*state.homes, *around.homes)), around)
     settled = {name for name, service in state.services.items() if service.replicate} | planner.with_stores(spec)
     new = [unit for unit in units_of(spec) if (settled | named).isdisjoint(_names(unit))]
@@ -67,6 +65,20 @@ def plan_groups(state: State, given: Spec, around: Surroundings) -> tuple[Spec, 
         spec = next(filter(None, joined), spec)
         unplaced.difference_update(_names(unit))
     return spec, list(planner.notes(spec, named))
+
+
+def _with_earlier_groups(spec: Spec, recorded: Mapping[str, str]) -> Spec:
+    """Return ``spec`` with each unit in its ``recorded`` group if it still fits. Those that leave one stay together."""
+    successors: defaultdict[str, list[str]] = defaultdict(list)
+    for unit in units_of(spec):
+        groups = {name: recorded[name] for name in _names(unit) if name in recorded}
+        left = successors[min(groups.values(), default="")]
+        choices = (with_groups(spec, each) for each in (groups, *(dict.fromkeys(groups, name) for name in left)))
+        if fitting := next((each for each in choices if not any(replication_faults(each))), None):
+            spec = fitting
+        else:
+            left.append(group_name(_writers(unit)[0]))
+    return spec
 
 
 def _recorded(state: State, spec: Spec, named: Collection[str]) -> dict[str, str]:

@@ -57,6 +57,7 @@ from gary.spec.formats import NEW_DIRECTORIES_SINCE
 from gary.spec.host_data import FILE, TREE
 from gary.spec.pinning import with_pins_of, with_restart_dependents
 from gary.spec.replication_defaults import mentions_replication
+from gary.spec.replication_faults import with_groups
 from gary.spec.revisions import with_versions_of
 
 DURABLE_WAIT_S = 20.0
@@ -239,11 +240,16 @@ def _spec(here: CommandedNode, command: Command, deployment: Deployment | None =
 
 
 async def scale(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
-    assert deployment.state.spec is not None
+    """As in a deploy, a service that gets several replicas leaves its group."""
+    state = deployment.state
+    assert state.spec is not None
+    ungrouped = {name: "" for name, service in state.services.items() if service.group}
     try:
-        spec = specs.scaled(deployment.state.spec, command["services"])
+        spec = specs.scaled(with_groups(state.spec, ungrouped), command["services"])
     except SpecError as error:
         raise CommandError(ErrorCode.BAD_REQUEST, str(error), "'gary status' lists the services") from error
+    if ungrouped:
+        spec, _ = _grouped(here, state, spec, PathSearchResult(), set())
     return await _write(here, deployment, spec, command, MountPlan())
 
 
@@ -335,7 +341,8 @@ def _plan_replication(
 
     A restore is never refused, because it may have to run on the only host that is left.
     """
-    if command.operation not in (ops.DEPLOY, ops.ROLLBACK):
+    regroups = command.operation is ops.SCALE and deploy_replication.newly_replicated(state.spec, spec)
+    if command.operation not in (ops.DEPLOY, ops.ROLLBACK) and not regroups:
         return
     cluster, old = here.cluster, state.spec
     deploy_replication.check_separate_homes(state, spec)
