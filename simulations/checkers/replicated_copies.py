@@ -23,6 +23,9 @@ from simulations.cluster import Cluster
 from simulations.content.host_data import Contents, Run, written_keys
 from simulations.host import Host
 
+RECENT_S = 20.0
+"""The greatest age of a copy that follows changes, once all faults have ended."""
+
 
 class KeptWrites(Checker):
     """Checks each change of a store. What the store no longer has must still be on some host.
@@ -101,7 +104,7 @@ class RestoredCopies(Checker):
                     yield f"{slot} on {host.name} does not use the data that its setting of replicate asks for"
                 elif writer is not None and service.replicate is not None:
                     others = [other for other in hosts if other is not host and not other.lacks_btrfs]
-                    since_s = now - 2 * service.replicate.every_s
+                    since_s = now - (RECENT_S if service.replicate.follows_changes else 2 * service.replicate.every_s)
                     count = sum(_has_copy(other, writer, since_s) for other in others)
                     if count != min(service.replicate.copies, len(others)):
                         yield f"{slot} has {count} recent copies, expected {min(service.replicate.copies, len(others))}"

@@ -13,6 +13,9 @@ from gary.core.replication import snapshot_schedule
 from gary.core.replication.snapshot_schedule import BYTES_PER_S, INTERVAL_S_MIN, SHARE, interval_s
 from gary.spec import Partition
 from gary.spec.replication import Replicate
+from gary.storage.base import PutRecord, Table
+from simulations.checkers.replicated_copies import RECENT_S, RestoredCopies
+from simulations.checkers.replicated_writes import ReplicatedWrites
 from simulations.content import snapshot_stores
 from tests.simulations.replicated import OFTEN, Replicated, database
 from tests.simulations.support import growth
@@ -170,3 +173,22 @@ def test_snapshots_are_frequent_again_as_soon_as_a_holder_is_back():
     assert world.taken_in(20.0) <= 1
     world.home.fails_transfers = False
     assert world.taken_in(30.0) >= 4
+
+
+def test_the_checker_of_idle_clusters_finds_more_disk_writes_than_snapshots_need():
+    world = World()
+    for number in range(int(30.0 / INTERVAL_S_MIN) + 10):
+        write = [PutRecord(Table.NODE, "same", b"again")]
+        world.cluster.clock.after(float(number), lambda write=write: world.home.storage.write(write))
+    assert any(f"{world.home.name} wrote to disk" in problem for problem in growth(world.cluster, 30.0))
+
+
+def test_the_checker_of_copies_finds_those_that_do_not_follow_changes(monkeypatch):
+    world = Replicated()
+    checker = RestoredCopies(ReplicatedWrites(world.cluster))
+    world.deploy(database(replicate=DEFAULT))
+    world.cluster.run(30.0)
+    assert list(checker.judge(world.cluster)) == []
+    monkeypatch.setattr(snapshot_schedule, "interval_s", lambda *_: DEFAULT.every_s)
+    world.cluster.run(RECENT_S + 10.0)
+    assert list(checker.judge(world.cluster)) == ["web/1 has 0 recent copies, expected 2"]
