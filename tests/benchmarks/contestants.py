@@ -34,7 +34,7 @@ class Contestant(Protocol):
     def prepare(self, cluster: Cluster) -> None:
         """Form a cluster of all hosts, which have just been reset with ``Cluster.reset``."""
 
-    def deploy(self, cluster: Cluster, count: int, network: str) -> float:
+    def deploy(self, cluster: Cluster, count: int, network: str, name: str = "benchmark") -> float:
         """Request ``count`` containers on "host" or a new ``PRIVATE`` network. Return the monotonic time of that."""
 
     def special(self, cluster: Cluster) -> Host:
@@ -60,15 +60,15 @@ class RawApi:
     def prepare(self, cluster: Cluster) -> None:
         """Nothing is needed."""
 
-    def deploy(self, cluster: Cluster, count: int, network: str) -> float:
-        return asyncio.run(self._deploy(cluster.hosts, count, network))
+    def deploy(self, cluster: Cluster, count: int, network: str, name: str = "benchmark") -> float:
+        return asyncio.run(self._deploy(cluster.hosts, count, name if network == PRIVATE else network))
 
     async def _deploy(self, hosts: Sequence[Host], count: int, network: str) -> float:
         clients = [aiodocker.Docker(url=host.engine.url) for host in hosts]
         try:
             await asyncio.gather(*(client.version() for client in clients))
             begin = time.monotonic()
-            if network == PRIVATE:
+            if network != "host":
                 await asyncio.gather(*(client.networks.create({"Name": network}) for client in clients))
             await asyncio.gather(*(self._run(clients[n % len(clients)], network) for n in range(count)))
             return begin
@@ -114,11 +114,11 @@ class Swarm:
         own = f"{address(host.number)}:{SWARM_PORT}"
         host.engine.ask("POST", target, {"ListenAddr": own, "AdvertiseAddr": own, **more})
 
-    def deploy(self, cluster: Cluster, count: int, network: str) -> float:
+    def deploy(self, cluster: Cluster, count: int, network: str, name: str = "benchmark") -> float:
         # A host that was cut off keeps the overlay of an earlier trial, so the name cannot be used again.
         target = f"overlay-{time.monotonic_ns()}" if network == PRIVATE else network
         task = {"ContainerSpec": {"Image": IMAGE, "Command": list(COMMAND)}, "Networks": [{"Target": target}]}
-        service = {"Name": "benchmark", "TaskTemplate": task, "Mode": {"Replicated": {"Replicas": count}}}
+        service = {"Name": name, "TaskTemplate": task, "Mode": {"Replicated": {"Replicas": count}}}
         begin = time.monotonic()
         if network == PRIVATE:
             cluster.hosts[0].engine.ask("POST", "/networks/create", {"Name": target, "Driver": "overlay"})
@@ -156,10 +156,10 @@ class Gary:
     def prepare(self, cluster: Cluster) -> None:
         cluster.start_agents(len(cluster.hosts))
 
-    def deploy(self, cluster: Cluster, count: int, network: str) -> float:
+    def deploy(self, cluster: Cluster, count: int, network: str, name: str = "benchmark") -> float:
         service = {"image": IMAGE, "command": COMMAND, "stop_signal": "SIGKILL", "deploy": {"replicas": count}}
         service |= {} if network == PRIVATE else {"network_mode": network}
-        spec = compose.load(cluster.write({"name": "benchmark", "services": {"web": service}}))
+        spec = compose.load(cluster.write({"name": name, "services": {"web": service}}))
         body = json.dumps({"spec": to_json(spec), "dry_run": False, "replace": False}).encode()
         agent = cluster.hosts[0].agent
         begin = time.monotonic()

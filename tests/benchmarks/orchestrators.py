@@ -19,7 +19,7 @@ import os
 import statistics
 import sys
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
@@ -96,6 +96,7 @@ def _all_but_one(hosts: Cluster, contestant: Contestant) -> Sequence[Host]:
 
 
 DEPLOY = f"{CONTAINERS} containers over {HOSTS} engines running"
+NEXT_DEPLOY = "a second such application"
 LOSSES = (
     Loss("a host cut off, its share running elsewhere", _ordinary, cut, "Swarm / 4"),
     Loss("the special host (leader or deploying node) cut off", _special, cut, "6 s"),
@@ -119,12 +120,14 @@ class Benchmark:
         self._failover_timeout_s = failover_timeout_s
         self.console = console
 
-    def deploy(self, contestant: Contestant) -> float | None:
-        """Return the seconds until all containers run."""
+    def deploy(self, contestant: Contestant) -> Iterator[tuple[str, float | None]]:
+        """Yield the seconds until all containers run, for a new cluster's first application and for its second."""
         with Trial(self._hosts, contestant), watching(self._hosts.hosts) as watch:
-            begin = contestant.deploy(self._hosts, CONTAINERS, self._network)
-            end = watch.wait_until(at_least(CONTAINERS, self._hosts.hosts), DEPLOY_TIMEOUT_S)
-            return None if end is None else end - begin
+            for number, work in enumerate((DEPLOY, NEXT_DEPLOY), start=1):
+                begin = contestant.deploy(self._hosts, CONTAINERS, self._network, f"benchmark{number}")
+                end = watch.wait_until(at_least(number * CONTAINERS, self._hosts.hosts), DEPLOY_TIMEOUT_S)
+                yield work, None if end is None else end - begin
+                self._settle()
 
     def loss(self, contestant: Contestant, loss: Loss) -> float | None:
         """Return the seconds until all containers run on the remaining hosts.
@@ -194,7 +197,8 @@ def measure(
 
     for _ in range(repeats):
         for contestant in contestants:
-            note(DEPLOY, contestant, benchmark.deploy(contestant))
+            for work, value in benchmark.deploy(contestant):
+                note(work, contestant, value)
     for loss in () if is_deploy_only else LOSSES:
         for contestant in (each for each in contestants if each.survives):
             for _ in range(repeats):
