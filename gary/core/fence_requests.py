@@ -12,7 +12,7 @@ from gary.core.io_requests import IoRequest
 
 
 @dataclass(frozen=True, slots=True)
-class PrepareLease(IoRequest[None]):
+class PrepareLease:
     """Request to start a kernel timer that ends ``timeout_s`` from now at the latest. It has no effect yet.
 
     ``number`` is unique on this host. The timer replaces the fence's other timers, except the active one.
@@ -24,7 +24,7 @@ class PrepareLease(IoRequest[None]):
 
 
 @dataclass(frozen=True, slots=True)
-class ActivateLease(IoRequest[None]):
+class ActivateLease:
     """Request to let the traffic of the containers with the IPv4 ``addresses`` pass only while timer ``number`` runs.
 
     It creates the fence if necessary, and replaces its earlier timer and addresses in one step. It never restarts the
@@ -37,14 +37,14 @@ class ActivateLease(IoRequest[None]):
 
 
 @dataclass(frozen=True, slots=True)
-class CloseFence(IoRequest[None]):
+class CloseFence:
     """Request to end all timers of the fence at once, if the fence exists."""
 
     fence: str
 
 
 @dataclass(frozen=True, slots=True)
-class RemoveFence(IoRequest[None]):
+class RemoveFence:
     """Request to remove the fence, if it exists, so that its addresses are unrestricted again."""
 
     fence: str

@@ -125,16 +125,10 @@ class Fences:
         self._pending: list[_Pending] = []
         self._lock = asyncio.Lock()
 
-    async def answer(self, request: FenceRequest) -> None:
-        """Execute a request. Raises ``NetworkFailed``, after which no lease is longer than before."""
-        (error,) = await self.answer_all((request,))
-        if error:
-            raise NetworkFailed(error)
-
-    async def answer_all(self, requests: Sequence[FenceRequest]) -> tuple[str, ...]:
+    async def answer(self, requests: Sequence[FenceRequest]) -> tuple[str, ...]:
         """Execute requests, and return the reason for each one's failure, or an empty string.
 
-        Requests that arrive together share a transaction. The failure of one does not affect the others.
+        Requests that arrive together share a transaction. A failed one extends no lease, and affects no other.
         """
         own = [_Pending(self._prefix + _digest(request.fence.encode()), request) for request in requests]
         self._pending += own

@@ -8,7 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from gary.core.fence_requests import ActivateLease, ChangeFences, CloseFence, FenceRequest, PrepareLease, RemoveFence
+from gary.core.fence_requests import ChangeFences, FenceRequest, PrepareLease
 from gary.core.io_requests import (
     AddressRequest,
     AnswerNames,
@@ -115,11 +115,8 @@ class IoHandler:
                 case ListRoutes():
                     assert self._network is not None
                     return await self._network.taken()
-                case PrepareLease() | ActivateLease() | CloseFence() | RemoveFence():
-                    await self._fences_for((request,)).answer(request)
-                    return None
                 case ChangeFences(requests):
-                    return await self._fences_for(requests).answer_all(requests)
+                    return await self._fences_for(requests).answer(requests)
                 case AddressRequest():
                     from gary.daemon import floating_addresses
 

@@ -13,6 +13,7 @@ import sys
 from pathlib import Path
 from typing import Any, cast
 
+from gary.core.fence_requests import ChangeFences, FenceRequest
 from gary.core.io_requests import IoFailure
 from gary.network.base import NetworkFailed, NetworkSettings, Taken
 from gary.network.linux import LinuxNetwork
@@ -30,6 +31,11 @@ def io_handler(settings: NetworkSettings, network: LinuxNetwork) -> Any:
     return IoHandler(Path("/run", settings.namespace), absent, absent, absent, {}, network)
 
 
+async def error_of(handler, request) -> str:
+    answer = await handler.answer(ChangeFences((request,)) if isinstance(request, FenceRequest) else request)
+    return answer.reason if isinstance(answer, IoFailure) else "".join(answer or ())
+
+
 async def main(settings: NetworkSettings) -> None:
     network, handler, tasks = LinuxNetwork(settings), None, []
     reader = asyncio.StreamReader(limit=1 << 24)
@@ -45,8 +51,7 @@ async def main(settings: NetworkSettings) -> None:
                 result = await getattr(network, wanted[0])(wanted[1])
             elif isinstance(wanted, list):
                 handler = handler or io_handler(settings, network)
-                answers = await asyncio.gather(*map(handler.answer, wanted))
-                result = [answer.reason if isinstance(answer, IoFailure) else "" for answer in answers]
+                result = await asyncio.gather(*(error_of(handler, request) for request in wanted))
             elif wanted is None:
                 result = "; ".join(await network.obstacles())
             else:

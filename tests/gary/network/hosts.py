@@ -23,6 +23,7 @@ from typing import Final, TypeVar
 
 from dnslib import QTYPE, DNSRecord
 
+from gary.core.fence_requests import FenceRequest
 from gary.core.io_requests import IoRequest
 from gary.network.base import NetworkSettings, Peer, PrivateNetwork, Taken, Wanted, bridge, router_of
 from gary.network.namespace import enter
@@ -155,11 +156,11 @@ class Agent:
         assert isinstance(failed, str)
         return failed
 
-    def ask(self, request: IoRequest[None]) -> str:
+    def ask(self, request: FenceRequest | IoRequest[None]) -> str:
         """Execute an IO request of the core and return the error message, or an empty string."""
         return self.ask_at_once([request])[0]
 
-    def ask_at_once(self, requests: Iterable[IoRequest[None]]) -> list[str]:
+    def ask_at_once(self, requests: Iterable[FenceRequest | IoRequest[None]]) -> list[str]:
         failed = self._request(list(requests))
         assert isinstance(failed, list)
         return failed
@@ -187,7 +188,7 @@ class Agent:
         return response
 
     def _request(
-        self, request: Wanted | list[IoRequest[None]] | tuple[str, object] | type[Taken] | str | None
+        self, request: Wanted | list[FenceRequest | IoRequest[None]] | tuple[str, object] | type[Taken] | str | None
     ) -> object:
         assert self._process is not None
         assert self._process.stdin is not None

@@ -55,9 +55,9 @@ async def _measure() -> dict[str, object]:
     start = time.monotonic()
     for number in itertools.count():
         before = time.monotonic()
-        await fences.answer(PrepareLease("db", number, TIMEOUT_S))
+        assert await fences.answer([PrepareLease("db", number, TIMEOUT_S)]) == ("",)
         after = time.monotonic()
-        await fences.answer(ActivateLease("db", number, (_FENCED,)))
+        assert await fences.answer([ActivateLease("db", number, (_FENCED,))]) == ("",)
         if before > start + 1.2 * TIMEOUT_S:
             break
         await asyncio.sleep(3)
