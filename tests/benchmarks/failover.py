@@ -1,6 +1,6 @@
 """Measures a PostgreSQL that is replicated with default settings: its speed, the cost of copies, a move, and failovers.
 
-    python -m tests.benchmarks.failover [--scale 57] [--against 0.14.0] [--large]
+    python -m tests.benchmarks.failover [--scale 57] [--against 0.14.0] [--large | --peak-only]
 
 The hosts are real engines that share this machine's CPUs and disk. pgbench runs on a fourth host. The default scale
 gives 1 GB. Needs root, the prerequisites of the engine tests, and disk space for several times the database.
@@ -194,14 +194,15 @@ def spread(values: Sequence[float]) -> str:
     return " / ".join(f"{value:.4g}" for value in (min(values), statistics.median(values), max(values)))
 
 
-def measure(hosts: Cluster, release: Release, scale: int, *, is_large: bool) -> Iterator[str]:
+def measure(hosts: Cluster, release: Release, scale: int, *, is_large: bool, is_peak_only: bool) -> Iterator[str]:
     """``is_large`` saves disk space: there is one holder, and no plain volume to compare with."""
     database, copies = Database(hosts, release), 1 if is_large else 2
     settings = {"replicate": {"copies": copies}, "partition": "failover"}
     window_s = 20 if release is PRESENT else 60  # Released versions take a snapshot every minute.
     database.deploy(**(settings if is_large else {}))
     database.query("CREATE TABLE IF NOT EXISTS marks (number int)")
-    database.run("pgbench", "-iq", "-I", "dtGvp", f"-s{scale}")
+    # The client's rows arrive frozen, so the vacuum does not write them again while a snapshot keeps the old ones.
+    database.run("pgbench", "-iq", "-I", "dtgvp" if is_large else "dtGvp", f"-s{scale}")
     yield f"{int(database.query(DATABASE_SIZE)) / 1e6:.0f} MB of tables"
     if not is_large:
         plain = [database.peak_per_s() for _ in range(REPETITIONS)]
@@ -215,6 +216,8 @@ def measure(hosts: Cluster, release: Release, scale: int, *, is_large: bool) -> 
         database.wait_for_copies(copies)
         peaks = [database.peak_per_s() for _ in range(REPETITIONS)]
         yield f"peak rate: {spread(peaks)}, {statistics.median(peaks) / statistics.median(plain):.0%} of plain"
+    if is_peak_only:
+        return
     database.query("TRUNCATE marks; CHECKPOINT")
     with database.under_load():
         database.wait_for_copies(copies)
@@ -241,16 +244,18 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--scale", type=int, default=57, help="pgbench's scale")
     parser.add_argument("--against", metavar="VERSION", help="also measure this release")
-    parser.add_argument("--large", action="store_true", help="need less disk space, and measure no peak rate or move")
+    cases = parser.add_mutually_exclusive_group()
+    cases.add_argument("--peak-only", action="store_true", help="stop after the peak rates")
+    cases.add_argument("--large", action="store_true", help="need less disk space, and measure no peak rate or move")
     options = parser.parse_args()
-    needed_bytes = options.scale * BYTES_PER_SCALE * (5 if options.large else 15)
+    needed_bytes = options.scale * BYTES_PER_SCALE * (7 if options.large else 15)
     if shutil.disk_usage(tempfile.gettempdir()).free < needed_bytes:
         parser.error(f"this needs {needed_bytes / 1e9:.0f} GB in {tempfile.gettempdir()}")
     releases = {"this checkout": PRESENT} | ({options.against: released(options.against)} if options.against else {})
     for name, release in releases.items():
         print(f"{name}; triples are the minimum / median / maximum", flush=True)
         with cluster(4) as hosts:
-            for line in measure(hosts, release, options.scale, is_large=options.large):
+            for line in measure(hosts, release, options.scale, is_large=options.large, is_peak_only=options.peak_only):
                 print(f"  {line}", flush=True)
 
 
