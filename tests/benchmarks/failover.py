@@ -35,7 +35,8 @@ from tests.engines.releases import PRESENT, Release, released
 from tests.engines.requirement import postgresql
 
 TIMEOUT_S = 1800.0
-PEAK_S = 20
+PEAK_S = 60
+"""The longest time between two snapshots. A shorter run could end before the cost of copying its writes."""
 REPETITIONS = 3
 SETTLED_AGE_S = 10
 BYTES_PER_SCALE = 16 * 10**6
