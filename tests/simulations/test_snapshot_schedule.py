@@ -81,9 +81,9 @@ def test_an_explicit_interval_is_kept(replicate):
 def test_slow_rounds_and_large_changes_are_rarer_but_not_beyond_a_minute(monkeypatch):
     world = World()
     monkeypatch.setattr(snapshot_stores, "INCREMENTAL_PULL_S", 4.0)
-    assert world.taken_in(40.0) in (3, 4)
+    assert world.taken_in(80.0) in (3, 4)
     monkeypatch.setattr(snapshot_stores, "CHANGED_BYTES", 10**9)
-    world.cluster.run(15.0)
+    world.cluster.run(30.0)
     assert world.taken_in(120.0) == 2
 
 

@@ -20,7 +20,7 @@ from gary.core.snapshot_requests import WatchStore
 from gary.spec.replication import Replicate
 
 INTERVAL_S_MIN = 3.0
-SHARE = 1 / 3
+SHARE = 1 / 6
 """The share of the time that the rounds of all of a node's groups may take together."""
 BYTES_PER_S = 8e6
 """The changes that those rounds may copy, before compression."""
