@@ -74,9 +74,9 @@ class Database:
     def home(self) -> Host:
         return self.hosts.eventually(lambda: next((h for h in self.servers if h.running()), None), TIMEOUT_S, "it runs")
 
-    def command(self, program: str, *arguments: str) -> list[str]:
+    def command(self, program: str, *arguments: str, timeout_ms: int = 2000) -> list[str]:
         servers = ",".join(address(host.number) for host in self.servers if host.is_on)
-        url = f"postgresql://nobody@{servers}/postgres?connect_timeout=2&tcp_user_timeout=2000&keepalives_idle=1"
+        url = f"postgresql://nobody@{servers}/postgres?connect_timeout=2&tcp_user_timeout={timeout_ms}&keepalives_idle=1"
         return self.client.machine.entering([str(Path(postgresql()[0]).with_name(program)), *arguments, url])
 
     def run(self, program: str, *arguments: str) -> str:
@@ -203,7 +203,9 @@ def measure(hosts: Cluster, release: Release, scale: int, *, is_large: bool, is_
     database.deploy(**(settings if is_large else {}))
     database.query("CREATE TABLE IF NOT EXISTS marks (number int)")
     # The client's rows arrive frozen, so the vacuum does not write them again while a snapshot keeps the old ones.
-    database.run("pgbench", "-iq", "-I", "dtgvp" if is_large else "dtGvp", f"-s{scale}")
+    loading = database.command("pgbench", "-iq", "-I", "dtgvp" if is_large else "dtGvp", f"-s{scale}", timeout_ms=0)
+    loaded = subprocess.run(loading, capture_output=True, text=True, check=False)
+    assert loaded.returncode == 0, loaded.stderr[-2000:]
     yield f"{int(database.query(DATABASE_SIZE)) / 1e6:.0f} MB of tables"
     if not is_large:
         plain = [database.peak_per_s() for _ in range(REPETITIONS)]
