@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
 from gary.data.base import DataMount
@@ -23,13 +23,13 @@ LIVE: Final = "live"
 class Store:
     """The place on a host that has one group's snapshots and, on the group's home node, its live data.
 
-    ``group``: 16 hexadecimal digits. ``name``: the group's first slot, such as ``db/1``, for people.
+    ``group``: 16 hexadecimal digits. ``name``: one of the group's slots, such as ``db/1``; hosts may differ in it.
     """
 
     deployment: DeploymentId
     application: str
     group: str
-    name: str
+    name: str = field(compare=False)
 
 
 @dataclass(frozen=True, slots=True)

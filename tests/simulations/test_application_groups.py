@@ -310,6 +310,15 @@ def test_scaling_another_service_leaves_the_groups_alone() -> None:
     it.check(db=1, web=1, cache=1)
 
 
+def test_a_group_takes_the_name_of_another_slot_when_the_first_one_leaves() -> None:
+    it, db = Shop(), replace(DB, group="data")
+    it.run(db, replace(WEB, group="data"))
+    it.run(replace(WEB, group="data", depends_on=()))
+    groups = [group.local for host in it.cluster.hosts for group in host.agent.here.replicator.all_groups()]
+    assert [group.saved.store.name for group in groups] == ["web/1"] * 3
+    it.check(db=1, web=2)
+
+
 def test_an_automatic_rollback_keeps_the_settings_of_the_group() -> None:
     it, web = Shop(), replace(WEB, update=Update(failure_action=FailureAction.ROLLBACK))
     it.run(DB, web)

@@ -328,3 +328,15 @@ def test_the_document_of_a_host_that_missed_a_removal_does_not_undo_later_home_r
     it.wait(4)
     it.wait(4)
     it.finish()
+
+
+def test_a_host_that_knew_a_group_by_another_slot_gets_a_copy() -> None:
+    it = Sequence(Simulated(54, ""))
+    it.deploy("h2", File("failover", {"web": "uploads", "db": "path state"}))
+    it.wait(0.3)
+    it.stop("h2", "db")
+    it.power_off("h1")
+    it.wait(1)
+    it.start("h3")
+    it.wait(20)
+    it.settle()

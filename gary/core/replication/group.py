@@ -184,6 +184,7 @@ class Group:
             local.store.open(local.saved.store, size_bytes, lambda: local.save(replace(local.saved, has_store=True)))
         elif local.store.contents is None:
             local.store.forget_failure(OpenStore)  # Nothing retries it, so it would outlast a repair.
+        local.note_name()
         local.note_owned()
         local.starts.observe()
         self._check_host()

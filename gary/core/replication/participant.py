@@ -290,6 +290,12 @@ class Participant:
         if voter != self.voter:
             self.save(replace(self.saved, voter=voter))
 
+    def note_name(self) -> None:
+        """Name the store after another slot if its own has left the group."""
+        spec, store = self.spec, self.saved.store
+        if spec is not None and store.name not in (*spec.writers, *spec.stopped):
+            self.save(replace(self.saved, store=replace(store, name=spec.name)), even_if_unchanged=True)
+
     def note_owned(self) -> None:
         """Store which data the specs give the group, because its export may come after they are discarded.
 
