@@ -6,7 +6,7 @@ from dataclasses import replace
 from ipaddress import IPv4Address
 
 import pytest
-from dnslib import EDNS0, QTYPE, RCODE, DNSHeader, DNSRecord
+from dnslib import EDNS0, QTYPE, RCODE, DNSError, DNSHeader, DNSRecord
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -195,7 +195,25 @@ def test_a_question_with_any_byte_changed_is_answered_or_refused(data: st.DataOb
         question[data.draw(st.integers(0, len(question) - 1))] = data.draw(st.integers(0, 255))
     answer = answered(bytes(question[: data.draw(st.integers(0, len(question)))]))
     if answer:
-        DNSRecord.parse(answer)
+        DNSRecord.parse(with_ascii_question(answer))
+
+
+def with_ascii_question(answer: bytes) -> bytes:
+    """A label may have any bytes (RFC 2181, section 11), and the answer repeats it. dnslib accepts only UTF-8."""
+    result, at = bytearray(answer), 12
+    while at < len(answer) and 0 < (size := answer[at]) < 64:
+        result[at + 1 : at + 1 + size] = bytes(byte & 0x7F for byte in answer[at + 1 : at + 1 + size])
+        at += 1 + size
+    return bytes(result)
+
+
+def test_a_label_that_is_not_utf8_is_repeated_in_a_valid_answer() -> None:
+    question = bytes(DNSRecord.question(f"many.{SEARCH_DOMAIN}").pack()).replace(b"many", b"\x80any")
+    answer = answered(question)
+    assert answer[12 : len(question)] == question[12:]
+    assert DNSRecord.parse(with_ascii_question(answer)).header.rcode == RCODE.NXDOMAIN
+    with pytest.raises(DNSError):
+        DNSRecord.parse(with_ascii_question(answer[: len(question) - 1]))
 
 
 def test_responses_are_not_answered() -> None:
