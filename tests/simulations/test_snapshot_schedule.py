@@ -78,10 +78,21 @@ def test_an_explicit_interval_is_kept(replicate):
     assert World(replicate).taken_in(2 * replicate.every_s) == 2
 
 
+def test_one_long_round_is_no_lasting_load():
+    assert interval_s(6.0, 0, 1, 0.5) == interval_s(6.0, 0, 1) == 18.0
+    assert interval_s(6.0, 0, 1, 20.0) == 36.0
+
+
 def test_slow_rounds_and_large_changes_are_rarer_but_not_beyond_a_minute(monkeypatch):
     world = World()
     monkeypatch.setattr(snapshot_stores, "INCREMENTAL_PULL_S", 4.0)
-    assert world.taken_in(80.0) in (3, 4)
+    assert world.taken_in(60.0) in (4, 5)
+    monkeypatch.setattr(snapshot_stores, "INCREMENTAL_PULL_S", 8.0)
+    world.cluster.run(45.0)
+    assert world.taken_in(120.0) == 2
+    monkeypatch.setattr(snapshot_stores, "INCREMENTAL_PULL_S", 0.5)
+    world.cluster.run(60.0)
+    assert world.taken_in(30.0) >= 9
     monkeypatch.setattr(snapshot_stores, "CHANGED_BYTES", 10**9)
     world.cluster.run(30.0)
     assert world.taken_in(120.0) == 2

@@ -20,7 +20,7 @@ from gary.core.snapshot_requests import WatchStore
 from gary.spec.replication import Replicate
 
 INTERVAL_S_MIN = 3.0
-SHARE = 1 / 6
+SHARE = 1 / 3
 """The share of the time that the rounds of all of a node's groups may take together."""
 BYTES_PER_S = 8e6
 """The changes that those rounds may copy, before compression."""
@@ -30,9 +30,14 @@ OVERDUE_S = 5.0
 """A watch that is this late may be stuck, and the data then counts as changed."""
 
 
-def interval_s(round_s: float, changed_bytes: int, busy_groups: int) -> float:
-    """Return the time from the beginning of a round to the next, if ``busy_groups`` share the budget equally."""
-    return max(INTERVAL_S_MIN, busy_groups * max(round_s / SHARE, changed_bytes / BYTES_PER_S))
+def interval_s(round_s: float, changed_bytes: int, busy_groups: int, previous_round_s: float = 0.0) -> float:
+    """Return the time from the beginning of a round to the next, if ``busy_groups`` share the budget equally.
+
+    Two long rounds in a row mean a lasting load, which the copies would slow down. After two of N seconds, a round may
+    take only one Nth of the time.
+    """
+    factor = max(1 / SHARE, min(round_s, previous_round_s))
+    return max(INTERVAL_S_MIN, busy_groups * max(round_s * factor, changed_bytes / BYTES_PER_S))
 
 
 class SnapshotSchedule:
@@ -47,7 +52,7 @@ class SnapshotSchedule:
         self._changed_since: Position | None = None
         self._began_at = self._rested_at = -math.inf
         """When the last round began, and when the budget allows the next. That is infinite until the round ends."""
-        self._taking_s, self._changed_bytes = 0.0, 0
+        self._taking_s, self._round_s, self._changed_bytes = 0.0, 0.0, 0
 
     @property
     def is_idle(self) -> bool:
@@ -124,7 +129,8 @@ class SnapshotSchedule:
             asked_at = max(self._transfers.increment_since.get(node, group.now) for node in having)
             round_s = self._taking_s + group.now - asked_at
             busy = sum(other is not group and other.busy_until > group.now for other in group.all_groups())
-            self._rested_at = self._began_at + interval_s(round_s, self._changed_bytes, 1 + busy)
+            self._rested_at = self._began_at + interval_s(round_s, self._changed_bytes, 1 + busy, self._round_s)
+            self._round_s = round_s
             latest_at = math.inf if group.spec is None else self._began_at + group.spec.settings.every_s
             group.busy_until = min(self._rested_at, latest_at) + INTERVAL_S_MIN
 
