@@ -59,7 +59,7 @@ class World(Replicated):
 
 @given(st.lists(st.tuples(st.floats(0, 100), st.integers(0, 10**10)), min_size=1, max_size=30))
 def test_the_rounds_of_all_groups_together_stay_within_the_budget(rounds):
-    intervals = [interval_s(round_s, size_bytes, len(rounds)) for round_s, size_bytes in rounds]
+    intervals = [interval_s(round_s, size_bytes, len(rounds), 0.0) for round_s, size_bytes in rounds]
     assert min(intervals) >= INTERVAL_S_MIN
     assert sum(round_s / each for (round_s, _), each in zip(rounds, intervals, strict=True)) <= SHARE * 1.001
     assert sum(size / each for (_, size), each in zip(rounds, intervals, strict=True)) <= BYTES_PER_S * 1.001
@@ -79,7 +79,7 @@ def test_an_explicit_interval_is_kept(replicate):
 
 
 def test_one_long_round_is_no_lasting_load():
-    assert interval_s(6.0, 0, 1, 0.5) == interval_s(6.0, 0, 1) == 18.0
+    assert interval_s(6.0, 0, 1, 0.5) == 18.0
     assert interval_s(6.0, 0, 1, 20.0) == 36.0
 
 

@@ -30,7 +30,7 @@ OVERDUE_S = 5.0
 """A watch that is this late may be stuck, and the data then counts as changed."""
 
 
-def interval_s(round_s: float, changed_bytes: int, busy_groups: int, previous_round_s: float = 0.0) -> float:
+def interval_s(round_s: float, changed_bytes: int, busy_groups: int, previous_round_s: float) -> float:
     """Return the time from the beginning of a round to the next, if ``busy_groups`` share the budget equally.
 
     Two long rounds in a row mean a lasting load, which the copies would slow down. After two of N seconds, a round may
