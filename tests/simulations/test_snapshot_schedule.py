@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from dataclasses import replace
 
 import pytest
@@ -10,7 +11,7 @@ from hypothesis import strategies as st
 
 from gary.core.failover.protocol import RENEW_S
 from gary.core.replication import snapshot_schedule
-from gary.core.replication.snapshot_schedule import BYTES_PER_S, INTERVAL_S_MIN, SHARE, interval_s
+from gary.core.replication.snapshot_schedule import BURST_S, BYTES_PER_S, INTERVAL_S_MIN, SHARE, Budget
 from gary.spec import Partition
 from gary.spec.replication import Replicate
 from gary.storage.base import PutRecord, Table
@@ -57,12 +58,20 @@ class World(Replicated):
         return group.local.state.group_entries[group.local.id].takeover
 
 
-@given(st.lists(st.tuples(st.floats(0, 100), st.integers(0, 10**10)), min_size=1, max_size=30))
-def test_the_rounds_of_all_groups_together_stay_within_the_budget(rounds):
-    intervals = [interval_s(round_s, size_bytes, len(rounds), 0.0) for round_s, size_bytes in rounds]
-    assert min(intervals) >= INTERVAL_S_MIN
-    assert sum(round_s / each for (round_s, _), each in zip(rounds, intervals, strict=True)) <= SHARE * 1.001
-    assert sum(size / each for (_, size), each in zip(rounds, intervals, strict=True)) <= BYTES_PER_S * 1.001
+def intervals(rounds, busy_groups=1, every_s=math.inf):
+    budget, now = Budget(), 0.0
+    for round_s, size_bytes in rounds:
+        began_at, now = now, max(now + round_s, budget.spend(now, round_s, size_bytes, busy_groups, now + every_s))
+        yield now - began_at
+
+
+@given(st.lists(st.tuples(st.floats(0, 100), st.integers(0, 10**10)), min_size=1, max_size=30), st.integers(1, 20))
+def test_a_group_stays_within_its_part_of_the_budget(rounds, busy_groups):
+    spacing = list(intervals(rounds, busy_groups))
+    allowed_s = 1.001 * (sum(spacing) + BURST_S) / busy_groups
+    assert min(spacing) >= 0.999 * INTERVAL_S_MIN
+    assert sum(round_s for round_s, _ in rounds) <= SHARE * allowed_s
+    assert sum(size_bytes for _, size_bytes in rounds) <= BYTES_PER_S * allowed_s
 
 
 def test_by_default_the_copies_of_a_busy_service_lack_at_most_five_seconds():
@@ -78,15 +87,28 @@ def test_an_explicit_interval_is_kept(replicate):
     assert World(replicate).taken_in(2 * replicate.every_s) == 2
 
 
-def test_one_long_round_is_no_lasting_load():
-    assert interval_s(6.0, 0, 1, 0.5) == 18.0
-    assert interval_s(6.0, 0, 1, 20.0) == 36.0
+def test_a_lasting_load_gets_a_smaller_share_than_single_long_rounds():
+    assert list(intervals([(6.0, 0), (1.0, 0)] * 10))[-2:] == [18.0, 3.0]
+    assert list(intervals([(6.0, 0)] * 10))[-2:] == [36.0, 36.0]
+
+
+def test_a_lasting_load_leaves_no_debt():
+    assert list(intervals([(20.0, 10**9)] * 10 + [(0.5, 0)], every_s=60.0))[-2:] == [60.0, 3.0]
+
+
+def test_a_burst_of_writes_does_not_delay_the_next_snapshots(monkeypatch):
+    world = World()
+    with monkeypatch.context() as burst:
+        burst.setattr(snapshot_stores, "CHANGED_BYTES", 300 * 10**6)
+        assert world.taken_in(INTERVAL_S_MIN) == 1
+    assert world.taken_in(15.0) >= 4
 
 
 def test_slow_rounds_and_large_changes_are_rarer_but_not_beyond_a_minute(monkeypatch):
     world = World()
     monkeypatch.setattr(snapshot_stores, "INCREMENTAL_PULL_S", 4.0)
-    assert world.taken_in(60.0) in (4, 5)
+    world.cluster.run(30.0)
+    assert world.taken_in(60.0) in (3, 4)
     monkeypatch.setattr(snapshot_stores, "INCREMENTAL_PULL_S", 8.0)
     world.cluster.run(45.0)
     assert world.taken_in(120.0) == 2
@@ -149,7 +171,7 @@ def test_the_checker_of_idle_clusters_finds_snapshots_that_exceed_the_budget(mon
     world = World()
     world.cluster.run(DEFAULT.max_data_loss_s)
     assert growth(world.cluster, 30.0) == []
-    monkeypatch.setattr(snapshot_schedule, "interval_s", lambda *_: 0.0)
+    monkeypatch.setattr(Budget, "spend", lambda *_: 0.0)
     assert ["bytes per second" in problem for problem in growth(world.cluster, 30.0)] == [True]
 
 
@@ -200,6 +222,6 @@ def test_the_checker_of_copies_finds_those_that_do_not_follow_changes(monkeypatc
     world.deploy(database(replicate=DEFAULT))
     world.cluster.run(30.0)
     assert list(checker.judge(world.cluster)) == []
-    monkeypatch.setattr(snapshot_schedule, "interval_s", lambda *_: DEFAULT.every_s)
+    monkeypatch.setattr(snapshot_schedule, "INTERVAL_S_MIN", DEFAULT.every_s)
     world.cluster.run(RECENT_S + 10.0)
     assert list(checker.judge(world.cluster)) == ["web/1 has 0 recent copies, expected 2"]

@@ -24,20 +24,32 @@ SHARE = 1 / 3
 """The share of the time that the rounds of all of a node's groups may take together."""
 BYTES_PER_S = 8e6
 """The changes that those rounds may copy, before compression."""
+BURST_S = 60.0
+"""How much unused budget a group can save up, so that a burst of writes does not delay the copies of later ones."""
 WATCH_S = 30.0
 """How long one watch lasts if nothing changes."""
 OVERDUE_S = 5.0
 """A watch that is this late may be stuck, and the data then counts as changed."""
 
 
-def interval_s(round_s: float, changed_bytes: int, busy_groups: int, previous_round_s: float) -> float:
-    """Return the time from the beginning of a round to the next, if ``busy_groups`` share the budget equally.
+class Budget:
+    """One group's part of the node's budget for rounds, as a token bucket."""
 
-    Two long rounds in a row mean a lasting load, which the copies would slow down. After two of N seconds, a round may
-    take only one Nth of the time.
-    """
-    factor = max(1 / SHARE, min(round_s, previous_round_s))
-    return max(INTERVAL_S_MIN, busy_groups * max(round_s * factor, changed_bytes / BYTES_PER_S))
+    def __init__(self) -> None:
+        self._paid_at = -math.inf
+        self._round_s = 0.0
+
+    def spend(self, began_at: float, round_s: float, changed_bytes: int, busy_groups: int, latest_at: float) -> float:
+        """Pay for a round, and return when the next may begin. No debt lasts beyond ``latest_at``.
+
+        Two long rounds in a row mean a lasting load, which the copies would slow down. After two of N seconds, a round
+        may take only one Nth of the time.
+        """
+        factor = max(1 / SHARE, min(round_s, self._round_s))
+        cost_s = busy_groups * max(round_s * factor, changed_bytes / BYTES_PER_S)
+        self._paid_at = min(latest_at, max(self._paid_at, began_at - BURST_S) + cost_s)
+        self._round_s = round_s
+        return min(latest_at, max(began_at + INTERVAL_S_MIN, self._paid_at))
 
 
 class SnapshotSchedule:
@@ -52,7 +64,8 @@ class SnapshotSchedule:
         self._changed_since: Position | None = None
         self._began_at = self._rested_at = -math.inf
         """When the last round began, and when the budget allows the next. That is infinite until the round ends."""
-        self._taking_s, self._round_s, self._changed_bytes = 0.0, 0.0, 0
+        self._budget = Budget()
+        self._taking_s, self._changed_bytes = 0.0, 0
 
     @property
     def is_idle(self) -> bool:
@@ -75,7 +88,7 @@ class SnapshotSchedule:
         if group.store.watched is None and self._changed_since != newest:
             self._watch(newest, 0.0 if self.is_starting else min(WATCH_S, group.spec.settings.max_data_loss_s / 3))
         if self._rested_at == math.inf:
-            self._end_round(newest)
+            self._end_round(newest, group.spec.settings)
 
     def is_due(self, settings: Replicate) -> bool:
         group, newest = self._group, self._group.store.newest
@@ -123,16 +136,15 @@ class SnapshotSchedule:
         request = WatchStore(group.saved.store, name_of(position), duration_s)
         group.here.questions.ask(request, answered, lambda _: answered(True))
 
-    def _end_round(self, newest: Position) -> None:
+    def _end_round(self, newest: Position, settings: Replicate) -> None:
         group = self._group
         if having := [n for n in group.record.holders if (report := group.report_of(n)) and report.newest == newest]:
             asked_at = max(self._transfers.increment_since.get(node, group.now) for node in having)
             round_s = self._taking_s + group.now - asked_at
             busy = sum(other is not group and other.busy_until > group.now for other in group.all_groups())
-            self._rested_at = self._began_at + interval_s(round_s, self._changed_bytes, 1 + busy, self._round_s)
-            self._round_s = round_s
-            latest_at = math.inf if group.spec is None else self._began_at + group.spec.settings.every_s
-            group.busy_until = min(self._rested_at, latest_at) + INTERVAL_S_MIN
+            latest_at = self._began_at + settings.every_s
+            self._rested_at = self._budget.spend(self._began_at, round_s, self._changed_bytes, 1 + busy, latest_at)
+            group.busy_until = self._rested_at + INTERVAL_S_MIN
 
     def _read_times(self) -> None:
         """Recall when the snapshots from before the agent's start were taken, so that their copies stay usable.
