@@ -167,7 +167,7 @@ class Bank:
         self, volumes: Mapping[Database, Sequence[str]], settings: Mapping[str, Any], *, are_apart: bool = False
     ) -> None:
         """Deploy from the first server. ``settings`` are each service's ``x-gary``."""
-        services = {d.name: {**d.service(*volumes[d]), "x-gary": dict(settings)} for d in self.databases}
+        services = {d.name: {**d.service(*volumes[d]), "x-gary": dict(settings)} for d in volumes}
         for name, service in services.items() if are_apart else ():
             service["x-gary"]["group"] = name
         sources = {volume.partition(":")[0] for each in volumes.values() for volume in each}

@@ -316,3 +316,23 @@ def test_an_operator_replicates_moves_promotes_and_restores_busy_databases(hosts
             app.check("replication off")
             assert app.home() is third
             assert third.machine.outside(app.project / "ledger" / "bank.db").exists()
+
+
+@pytest.mark.soak
+def test_a_service_joins_a_running_group_fails_over_with_it_and_leaves_with_its_data(hosts: Cluster) -> None:
+    volumes = {each: [f"{each.name}:{each.directory}"] for each in (POSTGRESQL, MARIADB)}
+    with bank(hosts, *volumes) as app:
+        app.deploy({POSTGRESQL: volumes[POSTGRESQL]}, FAILOVER)
+        app.wait_for_copies()
+        home = app.home(POSTGRESQL)
+        (first,) = home.running()
+        app.deploy(volumes, FAILOVER)
+        assert app.home() is home
+        assert first.id in [container.id for container in home.running()]
+        with app.under_load():
+            app.check("joined")
+            boot(lose_power(app))
+            protected_home(app)
+            app.deploy(volumes, FAILOVER, are_apart=True)
+            app.wait_for_copies(groups=2)
+            app.check("left")

@@ -339,3 +339,18 @@ def test_a_removed_application_continues_with_its_groups(group: str) -> None:
     assert it.groups() == groups
     assert not any(host.data.set_aside for host in it.cluster.hosts)
     it.check(db=2, web=2)
+
+
+@pytest.mark.parametrize(("is_moved", "groups"), [(False, ["db web"]), (True, ["db", "web"])])
+def test_a_removed_application_finds_its_data_through_a_node_without_any(is_moved: bool, groups: list[str]) -> None:
+    it = Shop(7)
+    it.run(DB, replace(WEB, group="web"))
+    if is_moved:
+        it.move_away("web", "db")
+    stranger = next(host for host in it.cluster.hosts if not host.agent.deployments)
+    it.ask("remove")
+    it.cluster.run(20.0)
+    assert it.cluster.deploy(stranger, Spec("shop", (DB, WEB))).error is None
+    it.settle()
+    assert it.groups() == groups
+    it.check(db=2, web=2 + is_moved)
