@@ -35,7 +35,9 @@ _INODE_LOOKUP: Final = struct.Struct("=QQ4080s")
 _RECEIVED: Final = struct.Struct("=16s184x")
 _DEVICE_INFO: Final = struct.Struct("=Q16xQQ3032x1024s")
 _SEARCH: Final = struct.Struct("=7Q3I36xQ")
-_FOUND: Final = struct.Struct("=8xQQII")
+_HEADER_BYTES: Final = 32
+_FOUND: Final = struct.Struct("=8xQQIIQ")
+"""The header of an item that a search has found, and the next eight bytes, where an extent has its transaction."""
 _EXTENT: Final = struct.Struct("<QQ4xBQ16xQ")
 _CHUNK: Final = struct.Struct("<24xQ24xQ")
 _SCRUB: Final = struct.Struct("=4Q24x4Q936x")
@@ -45,6 +47,7 @@ _EXTENTS_MAX: Final = 2**16
 _SEARCH_BYTES: Final = 2**16
 
 _Key = tuple[int, int, int]
+_Item = tuple[_Key, memoryview]
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,7 +136,7 @@ def nested(path: Path, id: int) -> dict[int, str]:
 
 def has_changed(path: Path, after_transaction: int) -> bool:
     """Whether a subvolume's tree is newer than a transaction. Writes that nothing has synced show after ``commit``."""
-    return any(_search(path, 0, (0, 0, 0), (_LARGEST, 255, _LARGEST), after_transaction + 1))
+    return any(_changes(path, after_transaction))
 
 
 def written_bytes(path: Path, after_transaction: int) -> tuple[int, int]:
@@ -142,10 +145,10 @@ def written_bytes(path: Path, after_transaction: int) -> tuple[int, int]:
     Return the bytes that they occupy, and those that reflinks among them save.
     """
     total_bytes, shared_bytes, unreferenced = 0, 0, dict[int, int]()
-    for _, item, size_bytes in _changed_items(path, after_transaction):
-        total_bytes += len(item) + size_bytes
-        if size_bytes:
-            _, extent_bytes, _, address, _ = _EXTENT.unpack(item)
+    for metadata_bytes, items in _changes(path, after_transaction):
+        total_bytes += metadata_bytes
+        for _, size_bytes, address, extent_bytes in _extents(items):
+            total_bytes += size_bytes
             rest_bytes = unreferenced.get(address, extent_bytes) - size_bytes
             shared_bytes += max(0, -rest_bytes)
             if address in unreferenced or len(unreferenced) < _EXTENTS_MAX or extent_bytes >= 2**24:
@@ -156,9 +159,11 @@ def written_bytes(path: Path, after_transaction: int) -> tuple[int, int]:
 def written_extents(path: Path, after_transaction: int) -> Iterator[tuple[int, int, int]]:
     """Yield the inode, offset and size of each piece of a subvolume's files that is newer than a transaction.
 
-    Other items in the same tree blocks have the size 0. They let the caller stop a long search.
+    Pieces of the size 0 come in between. They let the caller stop a long search.
     """
-    return ((key[0], key[2], size_bytes) for key, _, size_bytes in _changed_items(path, after_transaction))
+    for _, items in _changes(path, after_transaction):
+        yield 0, 0, 0
+        yield from ((key[0], key[2], size_bytes) for key, size_bytes, *_ in _extents(items))
 
 
 def extents_from(path: Path, inode: int, offset: int) -> Iterator[tuple[int, int, int]]:
@@ -178,13 +183,17 @@ def path_of_inode(path: Path, inode: int) -> Path:
     return path / os.fsdecode(name.partition(b"\0")[0])
 
 
-def _changed_items(path: Path, after_transaction: int) -> Iterator[tuple[_Key, memoryview, int]]:
-    """Yield the items in the tree blocks that are newer than a transaction, each with the size of its newer data."""
-    for key, item in _search(path, 0, (0, 0, 0), (_LARGEST, 255, _LARGEST), after_transaction + 1):
-        is_extent = key[1] == _EXTENT_DATA and len(item) == _EXTENT.size
-        transaction, _, kind, address, size_bytes = _EXTENT.unpack(item) if is_extent else (0, 0, 0, 0, 0)
-        is_new = transaction > after_transaction and kind and address  # Neither inline data nor a hole.
-        yield key, item, size_bytes if is_new else 0
+def _changes(path: Path, after_transaction: int) -> Iterator[tuple[int, list[_Item]]]:
+    return _batches(path, 0, (0, 0, 0), (_LARGEST, 255, _LARGEST), after_transaction + 1)
+
+
+def _extents(items: list[_Item]) -> Iterator[tuple[_Key, int, int, int]]:
+    """Yield the key and size of each piece of data among ``items``, and the address and size of its whole extent."""
+    for key, item in items:
+        if key[1] == _EXTENT_DATA and len(item) == _EXTENT.size:
+            _, extent_bytes, kind, address, size_bytes = _EXTENT.unpack(item)
+            if kind and address:  # Neither inline data nor a hole.
+                yield key, size_bytes, address, extent_bytes
 
 
 def is_freeing(path: Path) -> bool:
@@ -225,10 +234,19 @@ def fill_device(path: Path) -> None:
     _call(path, _IN, 3, _VOLUME.pack(0, b"max"))
 
 
-def _search(path: Path, tree: int, first: _Key, last: _Key, transaction: int = 0) -> Iterator[tuple[_Key, memoryview]]:
-    """Yield the items from ``first`` to ``last`` in those blocks of a tree that are from ``transaction`` or later."""
-    buffer = bytearray(_SEARCH.size + _SEARCH_BYTES)
-    view = memoryview(buffer)
+def _search(path: Path, tree: int, first: _Key, last: _Key) -> Iterator[_Item]:
+    """Yield the items of a tree from ``first`` to ``last``."""
+    return (item for _, items in _batches(path, tree, first, last) for item in items)
+
+
+def _batches(path: Path, tree: int, first: _Key, last: _Key, transaction: int = 0) -> Iterator[tuple[int, list[_Item]]]:
+    """Search those blocks of a tree that are from ``transaction`` or later. Yield the size and items of each answer.
+
+    Older extents count only in the size. In a fragmented file, each new extent shares its block with dozens of them.
+    An answer is valid until the next one.
+    """
+    buffer = bytearray(_SEARCH.size + _SEARCH_BYTES + _FOUND.size)
+    view, unpack = memoryview(buffer), _FOUND.unpack_from
     with _opened(path) as descriptor:
         while first <= last:
             ranges = (first[0], last[0], first[2], last[2], transaction, _LARGEST, first[1], last[1])
@@ -236,11 +254,13 @@ def _search(path: Path, tree: int, first: _Key, last: _Key, transaction: int = 0
             fcntl.ioctl(descriptor, _request(_BOTH, 17, _SEARCH.size), buffer)
             if not (count := _SEARCH.unpack_from(buffer)[9]):
                 return
-            end = _SEARCH.size
+            end, items = _SEARCH.size, []
             for _ in range(count):
-                owner, offset, kind, size_bytes = _FOUND.unpack_from(buffer, end)
-                end += _FOUND.size + size_bytes
-                yield (owner, kind, offset), view[end - size_bytes : end]
+                owner, offset, kind, size_bytes, extent_transaction = unpack(buffer, end)
+                end += _HEADER_BYTES + size_bytes
+                if extent_transaction >= transaction or kind != _EXTENT_DATA:
+                    items.append(((owner, kind, offset), view[end - size_bytes : end]))
+            yield end - _SEARCH.size - count * _HEADER_BYTES, items
             first = (owner, kind, offset + 1) if offset < _LARGEST else (owner, kind + 1, 0)
 
 
