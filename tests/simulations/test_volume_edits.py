@@ -340,3 +340,34 @@ def test_a_host_that_knew_a_group_by_another_slot_gets_a_copy() -> None:
     it.start("h3")
     it.wait(20)
     it.settle()
+
+
+@pytest.mark.parametrize("mounts", ["state:ro uploads:ro", ""], ids=["read", "unused"])
+def test_data_of_a_removed_group_is_not_given_up_when_its_home_is_lost_before_the_export(mounts: str) -> None:
+    it = deployed("hold", web="uploads", db="state")
+    home = it.host_of("db")
+    it.remove(home)
+    it.wait(4)
+    assert it.deploy(other_than(home), File("off", {"db": mounts}))
+    it.wait(0.1)
+    it.power_off(home)
+    it.wait(8)
+    it.finish()
+
+
+def test_releasing_the_only_writer_keeps_the_data_of_its_group_that_another_service_reads() -> None:
+    it = Sequence(Simulated())
+    for host in it.cluster.hosts.values():
+        host.fails_transfers = True  # A release is refused while there is a copy.
+    assert it.deploy("h1", File("hold", {"db": "state uploads"}))
+    it.wait(10)
+    it.power_off(it.host_of("db"))
+    it.wait(8)
+    cluster, name = it.cluster.cluster, other_than(it.off)
+    assert it.deploy(name, File("off", {"db": "state", "web": "uploads:ro"}))
+    cluster.answer(it.cluster.hosts[name], "release", {"app": APP, "slot": "db/1"})
+    cluster.run(10)
+    it.cluster.boot(it.off)
+    cluster.run(20)
+    running = {each.service: (each.host == it.off, all(each.marks.values())) for each in it.cluster.containers()}
+    assert running == {"db": (False, False), "web": (True, True)}

@@ -30,6 +30,9 @@ def publish(group: Participant, witness: NodeId = "", takeover: Takeover | None 
             turn = max(map(state.next_turn, before.slots))
             for home in homes:
                 take_home(here, state, draft, home.slot, tuple(sorted(stored.intersection(home.sources))), turn)
+        else:  # After a removal, this node's home records keep their turn. A lower one here would mean a release.
+            own = state.data_at(here.node)
+            turn = max([turn, *(own[slot].turn for slot in group.slots if slot in own)])
         if group.saved.sources is None or stored != set(group.saved.sources):
             group.save(replace(group.saved, sources=tuple(sorted(stored))))
     has_no_others = before is None or before.record.is_ended or before.has_no_others

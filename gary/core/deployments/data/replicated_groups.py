@@ -153,7 +153,8 @@ def is_released(state: State, group: GroupSpec) -> bool:
 def is_former_released(state: State, entry: GroupEntry) -> bool:
     """Whether an operator has released all the data that services still want from a group that the spec lacks."""
     locations, index = state.locations, index_of(entry.slots[0])
-    wanted = filter(locations.is_written, locations.names(stored_sources(state, entry)))
+    used = {name for service in state.services.values() for name in locations.names_used(service)}
+    wanted = used.intersection(locations.names(stored_sources(state, entry)))
     if claims := [claim for name in wanted if (claim := locations.find(name, index))]:
         return all(claim.node != entry.record.home for claim in claims)
     return state.next_turn(entry.slots[0]) > entry.turn + 1
