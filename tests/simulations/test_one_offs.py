@@ -267,3 +267,16 @@ def test_a_service_that_is_not_deployed_runs_where_the_data_is_and_stays_out_of_
     status = cluster.answer(other, "status", {"app": "shop"})
     assert (status["generation"], [service["name"] for service in status["services"]]) == (1, ["web"])
     assert status["one_offs"] == [{"name": "tool-run1", "node": home.name}]
+
+
+def test_a_run_with_the_data_of_a_stopped_member_is_fenced_and_keeps_its_group_from_moving():
+    (web,) = database().services
+    db = replace(web, name="db", image="db", mounts=(Mount(MountType.VOLUME, "tables", "/tables"),))
+    cluster = deployed(Spec("shop", (web, db)))
+    home, other = home_and_other(cluster)
+    cluster.answer(home, "stop", {"app": "shop", "services": ["db"]})
+    cluster.run(5.0)
+    Run(cluster, home, "db").start()
+    ((_, container),) = one_offs(cluster)
+    assert cluster.clock.now < home.fenced_from_s(container.id) < cluster.clock.now + 30.0
+    assert "db-run1" in str(cluster.command(other, "move", {"app": "shop", "slot": "web", "to": other.name}).error)

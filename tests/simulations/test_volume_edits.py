@@ -371,3 +371,18 @@ def test_releasing_the_only_writer_keeps_the_data_of_its_group_that_another_serv
     cluster.run(20)
     running = {each.service: (each.host == it.off, all(each.marks.values())) for each in it.cluster.containers()}
     assert running == {"db": (False, False), "web": (True, True)}
+
+
+def test_a_move_waits_for_the_last_writes_of_a_member_that_is_still_stopping() -> None:
+    it = deployed("failover", web="uploads", db="state")
+    home = it.host_of("db")
+    timing = it.cluster.hosts[home].timing
+    usual_s, timing.stop_s = timing.stop_s, (8.0, 8.0)
+    it.stop(home, "db")
+    it.wait(0.5)
+    timing.stop_s = usual_s
+    it.move(home, "web", other_than(home))
+    it.wait(12)
+    it.start(home)
+    it.finish()
+    assert it.host_of("db") == other_than(home)

@@ -543,7 +543,7 @@ class Group:
             raise CommandError(ErrorCode.CONFLICT, "the replicated data is not ready on this node", "see 'gary status'")
         if home.is_operating:
             raise CommandError(ErrorCode.CONFLICT, "a move or a restore of the service is running")
-        if reason := local.deployment.slot_supervisor.one_offs.reason_to_wait(local.slots):
+        if reason := local.deployment.slot_supervisor.one_offs.reason_to_wait(local.data_slots):
             raise CommandError(ErrorCode.CONFLICT, reason, "try again when it has ended")
         local.store.forget_failure(TakeSnapshot)
         local.wake(local.now)

@@ -493,7 +493,7 @@ class Home:
             return f"{group.name(target)}: {report.problem}"
         if handover.stopping_since is None:
             return ""
-        grace_s = max((s.stop_grace_period_s for s in services_of(group.state, group.slots).values()), default=0.0)
+        grace_s = max((s.stop_grace_period_s for s in services_of(group.state, group.data_slots).values()), default=0.0)
         if group.is_due(handover.stopping_since + grace_s + STOPPED_S_MAX):
             return f"it took too long: {handover.step}"
         return ""

@@ -436,7 +436,7 @@ class Participant:
         """Whether a container of the group is seen to run, with or without its engine."""
         engines, id = self.here.engines, self.deployment.id
         running = (each for each in engines.containers(id) if each.state is ContainerState.RUNNING)
-        return any(container.labels.slot in self.slots for container in (*running, *engines.living(id)))
+        return any(container.labels.slot in self.data_slots for container in (*running, *engines.living(id)))
 
     def engine_away_since(self) -> float | None:
         return self.here.engines.away_since(self._runtime())
@@ -450,7 +450,7 @@ class Participant:
     def has_stopped(self) -> bool:
         """Whether it is certain that no container on this node uses the group's data."""
         supervisor = self.deployment.slot_supervisor
-        if self.engine_away_since() is not None or not supervisor.have_stopped(self.slots):
+        if self.engine_away_since() is not None or not supervisor.have_stopped(self.data_slots):
             return False
         return (supervisor.containers().keys() & supervisor.paused(self.state)).isdisjoint(self.slots)
 
