@@ -386,3 +386,23 @@ def test_a_move_waits_for_the_last_writes_of_a_member_that_is_still_stopping() -
     it.start(home)
     it.finish()
     assert it.host_of("db") == other_than(home)
+
+
+def test_a_member_that_was_stopped_when_its_group_ended_does_not_block_the_export() -> None:
+    it = Sequence(Simulated(84, ""))
+    it.deploy("h2", File("heal", {"web": "state uploads", "db": "path"}))
+    it.wait(0.3)
+    it.stop("h1", "db")
+    it.wait(4)
+    it.start("h1")
+    it.wait(0.1)
+    it.stop("h3", "web")
+    it.reboot_all()
+    it.wait(0.4)
+    it.start("h1")
+    it.wait(1)
+    it.stop("h1", "db")
+    it.wait(0.1)
+    it.deploy("h3", File("heal", {"web": "path:ro uploads", "db": "path", "media": ""}))
+    it.start("h2")
+    it.settle()

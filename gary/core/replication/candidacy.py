@@ -345,7 +345,7 @@ class Candidacy:
         if saved.voter.live is None or self._lease.has_expired:
             self._lease.begin()
         is_fenced = saved.is_fenced or len(voter.record.all_voters) > 1
-        group.save(replace(saved, voter=voter, slots=group.slots, is_fenced=is_fenced))
+        group.save(replace(saved, voter=voter, slots=group.data_slots, is_fenced=is_fenced))
         publish(group, takeover=takeover)
         group.send(group.record.nodes, Kind.QUERY)
         self.election, self._due_since, self.waiting = None, None, ""
@@ -406,7 +406,7 @@ class Candidacy:
             if group.spec is not None and self.is_founder():
                 voter = force(group.voter, self._force_count(), ())
                 self._lease.begin()
-                begun = replace(group.saved, voter=voter, slots=group.slots, sources=group.spec.sources)
+                begun = replace(group.saved, voter=voter, slots=group.data_slots, sources=group.spec.sources)
                 group.save(replace(begun, stage=Stage.IMPORTING))
                 publish(group)
                 group.tell("moving the data into replicated storage")

@@ -239,7 +239,7 @@ class Home:
         group, lease, handover = self._group, self._lease, self.handover
         leased = lease.record if group.saved.is_fenced and lease.is_held and not lease.is_removing else None
         target = "" if handover is None or handover.is_over else handover.target
-        group.save(replace(group.saved, slots=group.slots))
+        group.save(replace(group.saved, slots=group.data_slots))
         self.recruiting.advance(leased, target)
         publish(group, self.recruiting.witness)
 
