@@ -12,8 +12,6 @@ from packaging.version import Version
 from tests.engines.pythons import lowest_versions, run_module, run_quick_tests, with_lowest_versions
 from tests.engines.releases import REPOSITORY, Release
 
-pytestmark = pytest.mark.soak
-
 TESTS = {
     ("typer", "rich"): ("tests/gary/cli",),
     ("aiohttp", "aiodocker", "prometheus-client"): ("tests/gary/api", "tests/gary/runtime"),
@@ -29,6 +27,7 @@ TESTS = {
         "tests/gossip/test_messages.py",
     ),
     ("cryptography", "pynng"): ("tests/gary/daemon", "tests/gossip/test_nng_tls.py"),
+    ("apprise", "requests"): ("tests/gary/daemon/test_notifier.py",),
     ("pynacl",): ("tests/gary/core/trust",),
 }
 """The tests that exercise each group of libraries."""
@@ -39,6 +38,7 @@ def lowest() -> Release:
     return with_lowest_versions()
 
 
+@pytest.mark.soak
 def test_the_lowest_versions_are_installed_and_compatible(lowest: Release) -> None:
     listed = json.loads(run_module(lowest, "pip", "list", "--format", "json"))
     installed = {canonicalize_name(each["name"]): Version(each["version"]) for each in listed}
@@ -50,6 +50,7 @@ def test_every_dependency_has_tests() -> None:
     assert {name for names in TESTS for name in names} | {"joblib"} == lowest_versions().keys()
 
 
+@pytest.mark.soak
 def test_every_command_prints_its_help(lowest: Release) -> None:
     commands = re.findall(r"(?m)^## `(gary .+)`$", (REPOSITORY / "docs/reference/cli.md").read_text())
     assert "gary deploy" in commands
@@ -57,11 +58,13 @@ def test_every_command_prints_its_help(lowest: Release) -> None:
         assert f"usage: {command} " in run_module(lowest, *command.split(), "--help").lower()
 
 
+@pytest.mark.soak
 def test_joblib_runs_simulations_in_worker_processes(lowest: Release) -> None:
     seeds = "seeds", "--replicated", "--fixed", "1", "--fresh", "0s", "--workers", "2"
     assert "none of 1 failed" in run_module(lowest, "simulations", *seeds)
 
 
 @pytest.mark.parametrize("libraries", TESTS, ids="-".join)
+@pytest.mark.soak
 def test_the_quick_tests_pass_with_the_lowest(libraries: tuple[str, ...], lowest: Release) -> None:
     run_quick_tests(lowest, *TESTS[libraries])
