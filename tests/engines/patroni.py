@@ -50,7 +50,6 @@ def archive() -> bytes:
     with tarfile.open(fileobj=buffer, mode="a", dereference=True) as image:
         for path in sorted({*files, *filter(Path.exists, caches), *libraries, Path("/usr/lib/locale/C.utf8")}):
             image.add(path)
-        _add_users(image)
     return buffer.getvalue()
 
 
@@ -66,17 +65,20 @@ def _with_dependencies(packages: Sequence[str]) -> set[str]:
     return found
 
 
-def _add_users(image: tarfile.TarFile) -> None:
-    """Add the users and directories that the packages' installation scripts create."""
+def _users_layer() -> bytes:
+    """Return the users and directories that the packages' installation scripts create."""
     users = f"root:x:0:0::/:\npostgres:x:{POSTGRES_UID}:65534::/var/lib/postgresql:\netcd:x:{_ETCD_UID}:65534::/:\n"
-    entry = tarfile.TarInfo("etc/passwd")
-    entry.size = len(users)
-    image.addfile(entry, io.BytesIO(users.encode()))
     owners = {"var/lib/postgresql": POSTGRES_UID, "var/run/postgresql": POSTGRES_UID, "var/lib/etcd": _ETCD_UID}
-    for name, uid in owners.items():
-        entry = tarfile.TarInfo(name)
-        entry.type, entry.mode, entry.uid = tarfile.DIRTYPE, 0o755, uid
-        image.addfile(entry)
+    buffer = io.BytesIO()
+    with tarfile.open(fileobj=buffer, mode="w") as layer:
+        entry = tarfile.TarInfo("etc/passwd")
+        entry.size = len(users)
+        layer.addfile(entry, io.BytesIO(users.encode()))
+        for name, uid in owners.items():
+            entry = tarfile.TarInfo(name)
+            entry.type, entry.mode, entry.uid = tarfile.DIRTYPE, 0o755, uid
+            layer.addfile(entry)
+    return buffer.getvalue()
 
 
 def guide_commands(heading: str) -> list[str]:
@@ -91,7 +93,7 @@ class Patroni:
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
         root = archive()
-        in_parallel(lambda host: host.engine.import_image(root, IMAGE), cluster.hosts[:3])
+        in_parallel(lambda host: host.engine.import_image(root, IMAGE, above=[_users_layer()]), cluster.hosts[:3])
         self.hosts = cluster.start_agents(3)
         secrets = re.findall(r"`(postgres_\w+)`", GUIDE.read_text())
         in_parallel(lambda name: self.gary(f"secret set {name}", stdin=f"{name}\n"), secrets)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import aclosing
+from itertools import groupby
 from pathlib import Path
 from typing import Any
 
@@ -54,6 +55,8 @@ async def test_a_log_is_followed_across_rotations_and_existing_settings_stay(
         writer = await runtime.start(bench.request(bench.shell("for n in $(seq 30); do echo $n; usleep 50000; done")))
         async with aclosing(runtime.logs(writer.id, follow=True, tail=None)) as chunks:
             lines = b"".join([chunk.data async for chunk in chunks]).split()
+        if engine.ask("GET", "/version")["Version"].startswith("20.10."):  # It repeats the last line of each file.
+            lines = [line for line, _ in groupby(lines)]
         assert list(map(int, lines)) == list(range(1, 31))
         assert list((engine.data / "containers" / writer.id).glob("*.log.1"))
     finally:
