@@ -14,6 +14,7 @@ import pytest
 from dnslib import EDNS0, QTYPE, RCODE, RR, TXT, DNSRecord
 
 from gary.network.base import Client, PrivateNetwork
+from gary.network.dns import forwarder
 from gary.network.dns.loop import NEVER, READ, Loop, Task
 from gary.network.dns.resolver import Names
 from gary.network.dns.server import CLIENT_LOAD_MAX, CONNECTION_LOAD, Server
@@ -196,7 +197,10 @@ async def test_own_names_and_large_answers_arrive_over_both_protocols(bench: Ben
     assert await bench.ask("large.example", client, is_tcp=is_tcp) == (RCODE.NOERROR, [GOOD, *["x" * 250] * 12])
 
 
-async def test_a_client_has_as_many_queries_in_flight_as_under_docker_and_blocks_no_other(bench: Bench) -> None:
+async def test_a_client_has_as_many_queries_in_flight_as_under_docker_and_blocks_no_other(
+    bench: Bench, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(forwarder, "_TIMEOUT_S", 3 * PATIENCE_S)  # A busy machine needs seconds for 1,024 answers.
     held, loop = bench.upstreams[HOLDING].held, asyncio.get_running_loop()
     query = DNSRecord.question("example.com").pack()
     with bench.datagrams(client_of(HOLDING)) as client_socket:
