@@ -40,6 +40,10 @@ def without(hosts: list[Host], host: Host) -> list[Host]:
     return [each for each in hosts if each is not host]
 
 
+def takes(hosts: list[Host]) -> int:
+    return sum(host.agent.log.read_text().count(f"holds {FLOATING}") for host in hosts)
+
+
 def is_served(hosts: Cluster, client: Visitor, ip: str = FLOATING, port: int = PORT) -> None:
     hosts.eventually(lambda: client.get(ip, port=port, timeout_s=0.5), PATIENCE_S, f"{ip} serves the client")
 
@@ -76,6 +80,8 @@ def test_updates_drains_and_shutdowns_move_the_address_before_the_replica_stops(
 ) -> None:
     three = hosts.start_agents(3)
     hosts.deploy(three[0], shop(web=web()))
+    the_holder(hosts, three)
+    takes_before = takes(three)  # Replicas that start together can both take the address for a moment.
     with client.browsing(timeout_s=10.0) as results:
         hosts.deploy(three[0], shop(web=web(environment={"VERSION": "2"})))
         drained = the_holder(hosts, three)
@@ -87,7 +93,7 @@ def test_updates_drains_and_shutdowns_move_the_address_before_the_replica_stops(
         assert leaving not in holders(three)
         leaving.power_off()
         is_served(hosts, client)
-    moves = sum(host.agent.log.read_text().count(f"holds {FLOATING}") for host in three) - 1
+    moves = takes(three) - takes_before
     errors = [error for _, error in results if error]
     # A move resets the one connection that is open at that moment. A closed port would refuse many.
     assert len(errors) <= moves <= 4, errors

@@ -472,6 +472,16 @@ def test_of_two_applications_that_race_for_an_address_one_gets_it_and_the_other_
     assert is_whole(cluster, members[loser], loser)
 
 
+@pytest.mark.parametrize("delay_s", [-0.2, 0.0, 0.2])
+def test_replicas_that_become_healthy_together_report_no_problem_with_their_address(delay_s: float) -> None:
+    site = Site(2)
+    for host, after_s in zip(site.cluster.hosts, (3.0, 3.0 + delay_s), strict=True):
+        host.engine.behave("img", Behaviour(healthy_after_s=after_s))
+    site.deploy(service(healthcheck=CHECK))
+    events = (event for host in site.cluster.hosts if host.agent for event in host.agent.here.events.past)
+    assert [event.message for event in events if event.kind == "problem"] == []
+
+
 def test_a_deploy_is_refused_while_another_machine_has_the_address() -> None:
     site = Site()
     site.cluster.lan.foreign.add(ADDRESS)

@@ -278,9 +278,11 @@ class Holder:
         now, in_use = self._node.clock.now, f"another machine uses it (MAC address {result.rival})"
         self._is_busy, self._is_on_host = False, result.is_held
         if not result.is_held:
-            self._rival_since = None
-            self._record(state=HoldState.RELEASED, problem="" if is_awaited else in_use)
+            # The first refusal may be due to a member that has just taken the address, and whose entry is on its way.
+            is_problem, self._rival_since = self._rival_since is not None and not is_awaited, now
+            self._record(state=HoldState.RELEASED, problem=in_use if is_problem else "")
         elif request.is_on_lan and self._hold.state is not HoldState.HELD:
+            self._rival_since = None
             self._taken()
         elif result.rival:
             self._rival_since = now if self._rival_since is None else self._rival_since
