@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from gary.core.effects import RequestIo
-from gary.spec import Partition
+from gary.spec import Partition, Spec
 from tests.simulations.marked_cluster import Simulated
-from tests.simulations.replicated import Replicated, database, live_data
+from tests.simulations.replicated import VOLUME, Replicated, database, live_data
 from tests.simulations.support import replace_with_release
 from tests.volume_files import APP, File
 from tests.volume_sequences import HOSTS, MissingMarks, Sequence
@@ -406,3 +408,38 @@ def test_a_member_that_was_stopped_when_its_group_ended_does_not_block_the_expor
     it.deploy("h3", File("heal", {"web": "path:ro uploads", "db": "path", "media": ""}))
     it.start("h2")
     it.settle()
+
+
+def test_a_member_that_was_stopped_while_its_group_moved_starts_there_after_an_edit_that_ends_the_group() -> None:
+    it = deployed("heal", web="uploads", db="path")
+    it.stop(old := it.host_of("web"), "web")
+    it.wait(4)
+    it.move(old, "db", other_than(old))
+    it.wait(10)
+    assert it.deploy(old, File("off", {"db": "uploads", "web": "path"}))
+    it.finish()
+    assert it.host_of("web") == other_than(old)
+
+
+@pytest.mark.parametrize("event", ["move", "failover"])
+def test_the_anonymous_volume_of_a_stopped_member_follows_its_group_when_replication_ends(event: str) -> None:
+    def shop(partition: Partition, **settings: str | None) -> Spec:
+        (web,) = database(partition, mounts=(replace(VOLUME, source=""),), **settings).services
+        return Spec(APP, (replace(web, name="db", mounts=(VOLUME,)), web))
+
+    world = Replicated()
+    cluster, old = world.cluster, world.deploy(shop(Partition.FAILOVER, group="db"))
+    cluster.run(20.0)
+    cluster.answer(old, "stop", {"app": APP, "services": ["web"]})
+    cluster.run(20.0)
+    cluster.post(old, "move", {"app": APP, "slot": "db/1"}) if event == "move" else cluster.kill(old)
+    new = world.until_served(but=old)
+    if event == "failover":
+        cluster.start(old)
+    cluster.run(20.0)
+    assert cluster.deploy(old, shop(Partition.HOLD, replicate=None)).error is None
+    cluster.run(40.0)
+    assert world.serving() == [new]
+    (anonymous,) = (runs for name, runs in new.data.contents.items() if ":web/1:" in name)
+    assert [run.host for run in anonymous] == [old.name, new.name]
+    assert world.safely.violations == []

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import replace
 
 from gary.core.deployments.containers.final_exits import inherit_completion
@@ -11,7 +12,7 @@ from gary.core.deployments.data.replicated_groups import GroupSpec, can_continue
 from gary.core.deployments.documents.document import Draft
 from gary.core.failover.records import GroupEntry, Takeover
 from gary.core.replication.participant import Participant
-from gary.identity import NodeId, index_of
+from gary.identity import NodeId, Slot, index_of
 from gary.spec import sources
 
 
@@ -25,14 +26,17 @@ def publish(group: Participant, witness: NodeId = "", takeover: Takeover | None 
     if state.effective is not None and group.voter.is_home:
         if spec is not None and can_continue(state, spec, stored):
             turn, stored = _take_slots(group, spec, before, draft), set(spec.sources)
+            _take_stopped_slots(group, spec.stopped, stored, draft)
         elif before is not None and not before.record.is_ended and before.record.home != here.node:
             homes = [home for slot in before.slots if (home := state.recorded_homes.get(slot))]
             turn = max(map(state.next_turn, before.slots))
             for home in homes:
                 take_home(here, state, draft, home.slot, tuple(sorted(stored.intersection(home.sources))), turn)
+            _take_stopped_slots(group, set(group.slots).difference(before.slots), stored, draft)
         else:  # After a removal, this node's home records keep their turn. A lower one here would mean a release.
             own = state.data_at(here.node)
             turn = max([turn, *(own[slot].turn for slot in group.slots if slot in own)])
+            _take_stopped_slots(group, group.slots, stored, draft)
         if group.saved.sources is None or stored != set(group.saved.sources):
             group.save(replace(group.saved, sources=tuple(sorted(stored))))
     has_no_others = before is None or before.record.is_ended or before.has_no_others
@@ -93,6 +97,16 @@ def _take_slots(group: Participant, spec: GroupSpec, before: GroupEntry | None, 
         if old is not None and old.node != here.node:
             inherit_completion(state, old.node, here.node, slot, draft)
     return turn + 1
+
+
+def _take_stopped_slots(group: Participant, slots: Iterable[Slot], stored: set[str], draft: Draft) -> None:
+    """Take over the home records that a former home of the group still has, because their slots were stopped."""
+    here, state = group.here, group.state
+    turns = {entry.record.home: entry.turn for entry in state.groups if entry.group == group.id}
+    for slot in sorted(slots):
+        home = state.recorded_homes.get(slot)
+        if home is not None and home.node != here.node and home.turn <= turns.get(home.node, -1):
+            take_home(here, state, draft, slot, tuple(sorted(stored.intersection(home.sources))), state.next_turn(slot))
 
 
 def _essentials(entry: GroupEntry) -> GroupEntry:
