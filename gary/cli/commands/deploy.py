@@ -19,7 +19,7 @@ from gary.cli.deploy_steps import (
     warn_about_networks,
 )
 from gary.cli.exit_codes import reports_errors
-from gary.cli.options import AsJson, client, example
+from gary.cli.options import AsJson, Yes, client, example
 from gary.cli.terminal import progress_message
 from gary.shell_commands import shell_command
 
@@ -108,6 +108,7 @@ def deploy(
             ),
         ),
     ] = False,
+    yes: Yes = False,
     as_json: AsJson = False,
 ) -> None:
     """Deploy or update an application from a Compose file.
