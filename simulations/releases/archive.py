@@ -49,7 +49,7 @@ def read(version: str) -> tuple[str, Sources]:
 def unpack(archive: bytes) -> tuple[str, Sources]:
     """Return the commit ID and the module sources in a tar file created by ``git archive``."""
     with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
-        members = ((member.name, tar.extractfile(member)) for member in tar.getmembers())
+        members = ((member.name, tar.extractfile(member)) for member in tar.getmembers() if member.isfile())
         return tar.pax_headers["comment"], {name: file.read().decode() for name, file in members if file is not None}
 
 

@@ -93,7 +93,10 @@ def servers(engines: Cluster) -> str:
 
 
 @pytest.mark.usefixtures("servers")
-@pytest.mark.parametrize("version", releases()[1:])  # 0.1 has no networks, secrets or uploads.
+@pytest.mark.parametrize(
+    "version",  # 0.1 has no networks, secrets or uploads.
+    [releases()[1], *(pytest.param(between, marks=pytest.mark.soak) for between in releases()[2:-1]), releases()[-1]],
+)
 def test_a_release_is_upgraded_with_its_features_in_use_and_no_request_fails(hosts: Cluster, version: str) -> None:
     former, is_replicated = released(version), format_of(version) >= formats.REPLICATION
     everyone, shop = run_shop(hosts, former, 3, is_replicated=is_replicated)
@@ -122,10 +125,13 @@ def test_a_release_is_upgraded_with_its_features_in_use_and_no_request_fails(hos
         fail_over_without_loss(hosts, everyone)
 
 
-def test_the_replicated_data_the_schedule_and_the_backup_of_0_14_are_usable(hosts: Cluster) -> None:
+@pytest.mark.parametrize(
+    "version", [*(pytest.param(old, marks=pytest.mark.soak) for old in releases()[2:-1]), releases()[-1]]
+)
+def test_the_replicated_data_the_schedule_and_the_backup_of_a_release_are_usable(hosts: Cluster, version: str) -> None:
     require_btrfs()
     require_other_clocks()
-    host, state = hosts.hosts[0], RECORDED / "0.14.0" / "diary.tar.xz"
+    host, state = hosts.hosts[0], RECORDED / version / "diary.tar.xz"
     recorded_s = recorded_answers(state)["asked at"]
     with diary.mounted_disk(host) as disk:
         extract(state, host.agent.directory)

@@ -13,6 +13,7 @@ import pytest
 import yaml
 
 from gary import __version__
+from simulations.releases.archive import releases
 from tests.engines.bank import IMAGE, POSTGRESQL, Session
 from tests.engines.clients import asking, web_page
 from tests.engines.engines import image_archive
@@ -283,13 +284,13 @@ def test_an_uninstall_leaves_no_mount_and_a_new_setup_brings_the_data_back(shop,
     assert shop.rows() == {1}
 
 
-def test_an_upgrade_from_0_14_under_load_loses_no_request(cluster, system):
+def test_an_upgrade_from_the_last_release_under_load_loses_no_request(cluster, system):
     """This test comes last, because it replaces the cluster."""
     (hosts, laptop), (package,) = cluster, system.glob("root/gary_*.deb")
     first, *others = hosts
     laptop.run("gary uninstall --yes")
     for host in hosts:
-        shutil.copy(released_package("0.14.0", system), host.root / "old.deb")
+        shutil.copy(released_package(releases()[-1], system), host.root / "old.deb")
     in_parallel(lambda host: host.run("rm -r /var/lib/gary; apt install --yes --no-install-recommends /old.deb"), hosts)
     in_parallel(lambda host: host.until("gary nodes"), hosts)
     for host in others:
@@ -312,7 +313,7 @@ def test_an_upgrade_from_0_14_under_load_loses_no_request(cluster, system):
         shop.wait_for_commits()
         print(laptop.run(f"{readme.SETUP} --upgrade --package {package} --yes"))
         assert {node["version"] for node in laptop.gary("upgrade --finish")["nodes"]} == {__version__}
-        assert shop.lost("upgrade from 0.14") == []
+        assert shop.lost(f"upgrade from {releases()[-1]}") == []
     ids = [id for id, _, _ in shop.commits]
     assert ids == list(range(1, len(ids) + 1)), "no insert has failed"
     assert [client.failures for client in clients] == [[], [], []]

@@ -5,6 +5,7 @@ import sys
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from enum import StrEnum
+from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -167,17 +168,18 @@ def from_the_first_release() -> Scenario:
     return replace(scenario, hosts=hosts, deployments=deployments)
 
 
-def from_the_second_release() -> Scenario:
-    """Return ``mixed_versions`` with hosts of 0.2.0, which read an older format."""
+def from_release(version: str) -> Scenario:
+    """Return ``mixed_versions`` with hosts of an earlier release."""
     scenario = mixed_versions()
-    return replace(scenario, hosts=tuple(replace(group, release="0.2.0") for group in scenario.hosts))
+    return replace(scenario, hosts=tuple(replace(group, release=version) for group in scenario.hosts))
 
 
 @pytest.mark.parametrize(
     "scenario",
     [
         mixed_versions,
-        *(pytest.param(build, marks=pytest.mark.soak) for build in (from_the_first_release, from_the_second_release)),
+        pytest.param(from_the_first_release, marks=pytest.mark.soak),
+        *(pytest.param(partial(from_release, old), marks=pytest.mark.soak, id=old) for old in releases()[1:-1]),
     ],
 )
 def test_while_hosts_are_upgraded_all_checks_hold(scenario: Callable[[], Scenario]) -> None:

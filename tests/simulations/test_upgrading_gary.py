@@ -205,13 +205,13 @@ def test_an_upgrade_can_be_finished_only_when_all_nodes_are_upgraded(old: str) -
 
 def test_a_node_on_an_older_version_of_the_same_format_is_listed_and_prevents_the_finish() -> None:
     cluster = Cluster(3, seed=1)
-    for host, version in zip(cluster.hosts, ("0.15.0", "0.15.0", "0.14.0"), strict=True):
+    for host, version in zip(cluster.hosts, ("0.16.0", "0.16.0", "0.15.0"), strict=True):
         host.version = version
     cluster.form()
     cluster.run(2.0)
     first = cluster.hosts[0]
     assert [node["is_upgraded"] for node in cluster.answer(first, "upgrade")["nodes"]] == [True, True, False]
-    assert "n2 runs Gary 0.14.0" in refusal(cluster, first, "finish", {})
+    assert "n2 runs Gary 0.15.0" in refusal(cluster, first, "finish", {})
 
 
 @pytest.mark.parametrize(

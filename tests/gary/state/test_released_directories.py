@@ -19,8 +19,7 @@ from tests.gary.state.recorded import FOLDERS, HERE, UNRELEASED, recorded_answer
 PACKED = sorted(path.with_suffix(".tar.xz") for path in HERE.glob("*/*.json"))
 CORRECTED = {
     # No engine answers the agent, so its replicated data is not served.
-    HERE / folder / "diary.tar.xz": ["/ps/deployments/0/state was 'converging' and is 'degraded'"]
-    for folder in ("0.14.0", "format-7")
+    HERE / "0.14.0" / "diary.tar.xz": ["/ps/deployments/0/state was 'converging' and is 'degraded'"]
 }
 
 
