@@ -13,17 +13,23 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Container, Iterable, Mapping
 from dataclasses import replace
 
+from gary.core.deployments.containers.hostnames import set_hostnames
 from gary.core.deployments.data.home_nodes import GUESSED_TURN
+from gary.core.deployments.data.hostname_records import ASSUMED
 from gary.core.deployments.data.replicated_groups import replicated_slots
 from gary.core.deployments.data.volume_locations import Location
 from gary.core.deployments.documents.document import Draft
 from gary.core.deployments.documents.state import Home, Move, State
 from gary.core.stored_records import drop_homes, put_homes, read_homes
 from gary.identity import DeploymentId, NodeId, index_of, service_of
+from gary.spec.hostnames import is_hostname
 from gary.storage.base import Write
 
 _NO_SERVICE = "+"
 """The service in the record of a volume that no slot's home record lists."""
+_APPLICATION = "*"
+"""Stands for the application's name in a hostname, because only members may store that name (rule 2)."""
+_NAME_CHARACTERS_MAX = 50
 
 
 def homes_to_retain(
@@ -52,13 +58,23 @@ def homes_to_retain(
         for claim in locations.newest()
         if claim.node and claim not in listed
     ]
+    homes = [replace(home, hostname=_without_name(state, state.hostname_of(home.slot))) for home in homes]
     copied = replicated_slots(last)  # These wait for a promotion if their home is expelled.
     others = [h for h in homes if state.is_removed and h.node != node and (h.node not in expelled or h.slot in copied)]
     return [*(replace(home, node="") for home in homes if home.node == node), *others]
 
 
+def _without_name(state: State, hostname: str) -> str:
+    return hostname.replace(_name_in_hostname(state), _APPLICATION) if hostname else ""
+
+
+def _name_in_hostname(state: State) -> str:
+    """Return the part of the application's name that even a shortened default hostname has."""
+    return state.name.replace("_", "-")[:_NAME_CHARACTERS_MAX]
+
+
 def report_retained(state: State, node: NodeId, retained: Iterable[Home], draft: Draft) -> None:
-    """Add to ``draft`` the locations that ``node`` has retained, unless the document has newer ones."""
+    """Add to ``draft`` the locations and hostnames that ``node`` has retained, unless the document has newer ones."""
     for home in sorted(retained, key=lambda home: (home.since, home.turn)):
         slot, index = home.slot, index_of(home.slot)
         for name in state.locations.names(home.sources):
@@ -68,6 +84,9 @@ def report_retained(state: State, node: NodeId, retained: Iterable[Home], draft:
         recorded, moved = state.recorded_homes.get(slot), state.latest_moves.get(slot)
         if service_of(slot) == _NO_SERVICE:
             continue
+        named, hostname = state.hostnames.get(slot), home.hostname.replace(_APPLICATION, _name_in_hostname(state))
+        if is_hostname(hostname) and (named is None or named.turn == ASSUMED):
+            set_hostnames(state, node, {slot: hostname}, draft)
         if recorded is None:
             is_news = moved is None or (moved.turn == GUESSED_TURN and not home.node)
         else:
@@ -108,7 +127,7 @@ class RetainedData:
             return []
         self._homes[deployment] = kept
         self._update_deployments()
-        fields = [(home.node, home.slot, home.turn, home.since, home.sources, home.host) for home in kept]
+        fields = [(h.node, h.slot, h.turn, h.since, h.sources, h.host, h.hostname) for h in kept]
         return [put_homes(deployment, fields)]
 
     def lose(self, deployment: DeploymentId, volumes: Collection[str]) -> list[Write]:

@@ -19,8 +19,8 @@ The records, by table and name:
                  statement/<id>     an encoded statement of the trust ledger (``trust.statements``)
                  invitation/<id>    [uses_max, expires_s, vouches, [node, ...], is_revoked]
     deployment   <deployment>       [generation, spec]: a deploy that is pending on this node (``pending_deploy``)
-                 homes/<deployment> [[node, slot, turn, since, [source, ...], host], ...]: leftover volumes of a
-                                    deployment that this node no longer holds (``retained_data``)
+                 homes/<deployment> [[node, slot, turn, since, [source, ...], host, hostname], ...]: leftover volumes of
+                                    a deployment that this node no longer holds (``retained_data``)
                  group/<deployment>/<group>
                                     this node's state in a replicated group (``failover.records.SavedGroup``)
                  failure/<deployment>/<slot>
@@ -224,9 +224,12 @@ def drop_waiting(deployment: DeploymentId) -> Write:
     return DeleteRecord(Table.DEPLOYMENT, deployment)
 
 
-def read_homes(records: Records) -> dict[DeploymentId, list[tuple[NodeId, Slot, int, int, tuple[str, ...], str]]]:
+HomeFields = tuple[NodeId, Slot, int, int, tuple[str, ...], str, str]
+
+
+def read_homes(records: Records) -> dict[DeploymentId, list[HomeFields]]:
     """Return the stored volume locations by deployment, each as the fields of a ``Home``."""
-    found: dict[DeploymentId, list[tuple[NodeId, Slot, int, int, tuple[str, ...], str]]] = {}
+    found: dict[DeploymentId, list[HomeFields]] = {}
     for deployment, raw in _under(_HOMES, records):
         try:
             homes = unpack(raw)
@@ -234,13 +237,14 @@ def read_homes(records: Records) -> dict[DeploymentId, list[tuple[NodeId, Slot, 
             continue
         for home in homes if isinstance(homes, list) else ():
             match home:
-                case [str(node), str(slot), int(turn), int(since), list(sources), str(host), *_]:
-                    fields = (node, slot, turn, since, tuple(map(str, sources)), host)
+                case [str(node), str(slot), int(turn), int(since), list(sources), str(host), *later]:
+                    hostname = later[0] if later and isinstance(later[0], str) else ""
+                    fields = (node, slot, turn, since, tuple(map(str, sources)), host, hostname)
                     found.setdefault(deployment, []).append(fields)
     return found
 
 
-def put_homes(deployment: DeploymentId, homes: Iterable[tuple[NodeId, Slot, int, int, tuple[str, ...], str]]) -> Write:
+def put_homes(deployment: DeploymentId, homes: Iterable[HomeFields]) -> Write:
     return _put(Table.DEPLOYMENT, _HOMES + deployment, [list(home) for home in homes])
 
 

@@ -123,6 +123,7 @@ class Container:
     - ``is_paused``: the processes are frozen, as by ``docker pause``. ``state`` stays ``RUNNING``, and ``health`` keeps
       its value from before the pause.
     - ``exposed``: the ports that the service or its image declares, published or not, such as ``80/tcp``.
+    - ``hostname``: the hostname inside the container, or empty if it has none of its own.
     """
 
     id: str
@@ -139,6 +140,7 @@ class Container:
     warning: str = ""
     is_paused: bool = False
     exposed: tuple[str, ...] = ()
+    hostname: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -216,6 +218,7 @@ class StartRequest:
     - ``replicated``: the mounts whose data is replicated. The agent redirects them before it calls a runtime.
     - ``image_volume``: set by the agent for such a container. It returns the mount to use for a volume that only the
       image declares, given its path, or raises ``StartRefused``.
+    - ``hostname``: the hostname of a replica that keeps it, if the service sets none. Empty means the default.
     """
 
     name: str
@@ -226,6 +229,7 @@ class StartRequest:
     attachments: tuple[Attachment, ...] = ()
     replicated: ReplicatedMounts | None = None
     image_volume: Callable[[str], Awaitable[Mount]] | None = field(default=None, compare=False, repr=False)
+    hostname: str = ""
 
 
 def unread_reason(service: Service) -> str:

@@ -125,7 +125,7 @@ def configuration(request: StartRequest, api_version: tuple[int, int]) -> dict[s
         "User": service.user or None,
         "WorkingDir": service.working_dir or None,
         "StopSignal": service.stop_signal or None,
-        "Hostname": service.hostname or None,
+        "Hostname": service.hostname or request.hostname or None,
         "Domainname": service.domainname or None,
         "Tty": service.tty or None,
         "OpenStdin": service.stdin_open or None,
@@ -417,6 +417,7 @@ class Detail:
     ``sign``.
     """
     exposed: tuple[str, ...] = ()
+    hostname: str = ""
 
     def following(self, before: Detail | None) -> Detail:
         """Return these details with ``ended_before_s`` copied from an earlier inspection of the same container run."""
@@ -469,6 +470,7 @@ class Summary:
             warning=detail.warning,
             is_paused=self.is_paused,
             exposed=detail.exposed,
+            hostname=detail.hostname,
         )
 
 
@@ -546,6 +548,7 @@ def inspected(body: Mapping[str, Any], known: Mapping[str, Detail] | None = None
         pre_stop=tuple(json.loads(body["Config"]["Labels"].get(pre_stop_label(summary.name)) or "[]")),
         inferred_health=inferred,
         exposed=tuple(sorted(map(str, body["Config"].get("ExposedPorts") or ()))),
+        hostname=str(body["Config"].get("Hostname") or ""),
     )
     return summary, detail
 

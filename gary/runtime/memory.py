@@ -15,6 +15,7 @@ from contextlib import aclosing
 from dataclasses import dataclass, field, replace
 from typing import Final
 
+from gary.network.base import default_host_name
 from gary.runtime.base import (
     Capacity,
     Container,
@@ -253,8 +254,17 @@ class MemoryEngine:
             if mount.type is MountType.VOLUME and not mount.read_only and not volume_name(request.application, mount)
         )
         exposed = tuple(sorted({f"{port.container}/{port.protocol}" for port in (*service.ports, *service.expose)}))
+        hostname = (
+            service.hostname or request.hostname or (default_host_name(request.name) if request.attachments else id)
+        )
         container = Container(
-            id, request.name, request.labels, ContainerState.CREATED, anonymous_volumes=volumes, exposed=exposed
+            id,
+            request.name,
+            request.labels,
+            ContainerState.CREATED,
+            anonymous_volumes=volumes,
+            exposed=exposed,
+            hostname=hostname,
         )
         record = self._records[id] = _Record(container, service, behaviour)
         self._changed()

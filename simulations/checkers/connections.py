@@ -7,7 +7,6 @@ from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv4Network
 
 from gary.core.effects import CreateContainer, Effect, StartContainer
-from gary.network.base import default_host_name
 from gary.network.memory import MemoryNetwork
 from gary.runtime.base import Attachment, Container, ContainerState, StartRequest
 from simulations.checkers.base import Checker
@@ -47,7 +46,7 @@ class _Connected:
     @property
     def host_name(self) -> str:
         """Return the hostname inside the container."""
-        return (self.request.service.hostname or default_host_name(self.request.name)).lower()
+        return self.container.hostname.lower()
 
     def reaches(self, target: str) -> str:
         """Return the address of the container that accepts a connection to ``target``, or an empty string."""

@@ -15,9 +15,10 @@ from enum import StrEnum
 
 from gary import spec as specs
 from gary.core.backup_requests import Snapshot
-from gary.identity import DeploymentId
+from gary.identity import DeploymentId, Slot
 from gary.spec import BackupPart, PartKind, Retention, Spec, SpecError
 from gary.spec.codec import part_from_json, part_to_json
+from gary.spec.hostnames import is_hostname
 from gary.spec.limits import BACKUP_ID
 from gary.spec.readers import list_of
 from gary.spec.schedules import periods_of
@@ -61,6 +62,7 @@ class Manifest:
     """The contents of a backup. ``content``: the snapshot of its images and uploaded files, if it has any.
 
     ``hosts``: the names of the hosts that had the parts. ``left_out``: what the backup lacks, with the reasons.
+    ``hostnames``: the hostnames that slots keep with their data.
     """
 
     spec: Spec = field(repr=False)
@@ -68,6 +70,7 @@ class Manifest:
     content: str = ""
     hosts: tuple[str, ...] = ()
     left_out: tuple[str, ...] = ()
+    hostnames: tuple[tuple[Slot, str], ...] = ()
 
     @property
     def snapshots(self) -> list[str]:
@@ -89,6 +92,7 @@ def encode_manifest(name: BackupName, manifest: Manifest) -> bytes:
         "content": manifest.content,
         "hosts": manifest.hosts,
         "left_out": manifest.left_out,
+        "hostnames": dict(manifest.hostnames),
         "spec": specs.to_json(manifest.spec),
     }
     return json.dumps(plain, indent=1).encode()
@@ -108,7 +112,9 @@ def decode_manifest(data: bytes) -> Manifest:
                 read = specs.from_json(spec), list_of(part_from_json)(parts, "parts")
             except SpecError as error:
                 raise ValueError(f"its manifest is invalid: {error}") from error
-            return Manifest(*read, content, tuple(map(str, hosts)), tuple(map(str, left_out)))
+            named = plain["hostnames"].items() if isinstance(plain.get("hostnames"), dict) else ()
+            hostnames = tuple((slot, name) for slot, name in named if is_hostname(name))
+            return Manifest(*read, content, tuple(map(str, hosts)), tuple(map(str, left_out)), hostnames)
     raise ValueError("its manifest is incomplete")
 
 

@@ -133,7 +133,8 @@ class BackupRun:
         parts = await self._save_slots(access, shares)
         hosts = tuple(sorted(names(node) for node in parts if parts[node]))
         saved = tuple(part for node in sorted(parts) for part in parts[node])
-        snapshots = await self._finish(access, Manifest(spec, saved, content, hosts, left_out(state)))
+        hostnames = tuple((slot, record.name) for slot, record in sorted(state.hostnames.items()))
+        snapshots = await self._finish(access, Manifest(spec, saved, content, hosts, left_out(state), hostnames))
         if await self._verify(access, snapshots):
             await self._apply_retention(access, snapshots)
 

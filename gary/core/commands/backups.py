@@ -34,6 +34,7 @@ from gary.core.tasks import TaskFailed
 from gary.errors import CommandError, ErrorCode
 from gary.shell_commands import shell_command
 from gary.spec import Backup, Restore, Spec
+from gary.spec.hostnames import with_hostnames
 from gary.spec.limits import NAME, SNAPSHOT_ID
 from gary.spec.repositories import Backend, backend_of, repository, secret_file
 
@@ -231,7 +232,7 @@ def _restoring_spec(
     acts_outside = any(service.schedule or service.floating_addresses for service in manifest.spec.services)
     is_paused = settings.is_paused if is_usual else bool(settings.schedule) or acts_outside
     return replace(
-        manifest.spec,
+        with_hostnames(manifest.spec, dict(manifest.hostnames)),
         backup=replace(settings, repository=used.repository, is_paused=is_paused),
         restore=Restore(here.random_hex(catalog.ID_SIZE_BYTES), chosen.name.id, manifest.parts),
         new_directories=(),

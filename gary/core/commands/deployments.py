@@ -34,6 +34,7 @@ from gary.core.commands.operators import parse_credential
 from gary.core.commands.preconditions import check_not_expelled
 from gary.core.commands.release_data import unshared_data_notes
 from gary.core.commands.secrets import with_external_secrets
+from gary.core.deployments.containers.hostnames import set_hostnames
 from gary.core.deployments.data.home_nodes import GUESSED_TURN, HOMES_SINCE
 from gary.core.deployments.data.missing_mount_directories import without_used_directories
 from gary.core.deployments.deployment import Deployment
@@ -47,7 +48,7 @@ from gary.core.deployments.scheduling.placement import AvailableResources
 from gary.core.tasks import TimedOut, wait_for
 from gary.core.trust.credentials import Credential
 from gary.errors import CommandError, ErrorCode
-from gary.identity import DeploymentId, Generation, NodeId, next_clock, service_of
+from gary.identity import DeploymentId, Generation, NodeId, Slot, next_clock, service_of
 from gary.reasons import ReasonCode
 from gary.shell_commands import shell_command
 from gary.spec import Mode, Mount, Spec, SpecError
@@ -55,6 +56,7 @@ from gary.spec.external import PREFIX
 from gary.spec.files import shown_path
 from gary.spec.formats import NEW_DIRECTORIES_SINCE
 from gary.spec.host_data import FILE, TREE
+from gary.spec.hostnames import stated_hostnames, without_hostnames
 from gary.spec.pinning import with_pins_of, with_restart_dependents
 from gary.spec.replication_defaults import mentions_replication
 from gary.spec.replication_faults import with_groups
@@ -73,7 +75,7 @@ async def deploy(here: CommandedNode, command: Command, granted: Deployment | No
     """Create or update a deployment. An operator can only update the one for which its key is ``granted``."""
     command = await with_external_secrets(here, command, parse_spec(command, granted))
     spec, is_restore = _spec(here, command, granted), command.operation is ops.RESTORE
-    id = here.enrolment.id_of(spec.name)
+    id, spec = here.enrolment.id_of(spec.name), without_hostnames(spec)
     # A restore is not refused. While the original still has the address, the restored application waits for it.
     if not is_restore and any(each.floating_addresses for each in spec.services):
         from gary.core.commands.deploy_address_check import check_addresses
@@ -326,7 +328,7 @@ async def _create(here: CommandedNode, id: DeploymentId, spec: Spec, command: Co
         )
     # A key that has signed the command has a grant for the cluster, and must not get one that outlasts it.
     operator = parse_credential(command) if command.arguments.get("operator") and not command.operator else None
-    document = _first_document(here, id, spec, operator, seeding, _cause(here, command))
+    document = _first_document(here, id, spec, operator, seeding, command)
     change = document.replica.heads()[0]
     deployment = here.adopt(id, document)
     deployment.replication.save(now)
@@ -387,7 +389,7 @@ def _warnings(here: CommandedNode, spec: Spec, state: State | None, command: Com
 
 
 def _first_document(
-    here: CommandedNode, id: DeploymentId, spec: Spec, operator: Credential | None, seeding: MountPlan, cause: Cause
+    here: CommandedNode, id: DeploymentId, spec: Spec, operator: Credential | None, seeding: MountPlan, command: Command
 ) -> Document:
     """Create the document of a new deployment, with its first spec and this node as the only member.
 
@@ -400,8 +402,9 @@ def _first_document(
     generation = Generation(here.random_hex(INSTANCE_SIZE_BYTES), next_clock(here.clock.wall_s(), 0), here.node)
     if (format := min(here.upgrade.settled, formats.AUTOMATIC)) > formats.FIRST:
         draft.raise_format(format)
-    add_generation(draft, State(format=format), here.cluster.view(State()), generation, spec, cause)
+    add_generation(draft, State(format=format), here.cluster.view(State()), generation, spec, _cause(here, command))
     _record_home_nodes(seeding, draft)
+    set_hostnames(State(format=format), here.node, _hostnames(command), draft)
     if operator is not None:
         draft.grant(generation.instance, operator.key, operator.watchword)
     draft.stay(here.node)
@@ -490,6 +493,7 @@ async def _write(
     draft = deployment.document.draft()
     add_generation(draft, state, deployment.view(), generation, spec, _cause(here, command))
     _record_home_nodes(seeding, draft)
+    set_hostnames(state, here.node, _hostnames(command), draft)
     if command.operation is ops.RESTORE:
         restored_specs.release_lost_slots(draft, state, deployment.view(), spec, here.node)
     change = deployment.write(draft, now)
@@ -538,6 +542,7 @@ def parse_spec(command: Command, deployment: Deployment | None = None) -> Spec:
     """
     try:
         spec = specs.from_json(command["spec"])
+        stated_hostnames(spec)
     except SpecError as error:
         message = f"invalid spec: {error}"
         raise CommandError(
@@ -608,6 +613,11 @@ def _add_mount_notes(seeding: MountPlan, planned: Json) -> None:
 def _record_home_nodes(seeding: MountPlan, draft: Draft) -> None:
     for slot, node in sorted(seeding.homes.items()):
         draft.move(Move(slot, GUESSED_TURN, node))
+
+
+def _hostnames(command: Command) -> dict[Slot, str]:
+    """Return the hostnames that a deploy or a restore states for its slots."""
+    return stated_hostnames(parse_spec(command)) if command.operation in (ops.DEPLOY, ops.RESTORE) else {}
 
 
 def _has_completed(state: State, promise: Promise) -> bool:

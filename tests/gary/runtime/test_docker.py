@@ -61,8 +61,9 @@ class TestNetworks:
         first = replace(bench.request(network_mode="bridge"), attachments=(place,))
         asking = bench.shell(f"cat /etc/resolv.conf; ping -c 1 -w 5 {place.address}", network_mode="bridge")
         second = replace(bench.request(asking, index=1), attachments=(replace(place, address="10.131.16.35"),))
-        started = await runtime.start(first)
-        output = (await written(runtime, await runtime.start(second)))["stdout"].decode()
+        started, named = await runtime.start(first), await runtime.start(replace(second, hostname="kept"))
+        output = (await written(runtime, named))["stdout"].decode()
+        assert (started.hostname, named.hostname) == (default_host_name(first.name), "kept")
         assert "1 packets received" in output
         assert "nameserver 127.0.0.11" in output
         assert "search gary.internal" in output

@@ -6,10 +6,12 @@ Both are derived from the deployment's document, so every member knows a hostnam
 from __future__ import annotations
 
 from gary import spec as specs
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.identity import NodeId, Slot, index_of, service_of
 from gary.network.base import default_host_name
 from gary.spec import Service
+from gary.spec.hostnames import has_default_hostname
 from gary.spec.limits import HOST_NAME
 
 
@@ -23,8 +25,13 @@ def container_name(application: str, slot: Slot, node: NodeId, fingerprint: str)
     return f"{compose_name(application, slot)}-{node[:6]}-{fingerprint[:6]}"
 
 
+def kept_hostname(state: State, slot: Slot, service: Service) -> str:
+    """Return the hostname that all containers of ``slot`` get in place of the default; empty if there is none."""
+    return state.hostname_of(slot) if has_default_hostname(service) else ""
+
+
 def host_name(application: str, slot: Slot, node: NodeId, service: Service, fingerprint: str, view: ClusterView) -> str:
-    """Return the hostname that identifies this one container, in lower case.
+    """Return the hostname that identifies this one container, in lower case. See also ``kept_hostname``.
 
     Return an empty string if there is none. A ``hostname`` without a template is an alias of the whole service, and
     ``uts: host`` gives the container its node's hostname.

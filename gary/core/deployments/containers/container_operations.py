@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from gary import spec as specs
-from gary.core.deployments.containers.container_names import container_name
+from gary.core.deployments.containers.container_names import container_name, kept_hostname
 from gary.core.deployments.containers.reconciler import (
     Start,
     Stop,
@@ -104,7 +104,8 @@ class ContainerOperations:
         host = self._node.cluster.display_name(self._node.node)
         named = specs.on_host(service, state.name, index_of(slot), self._node.node, host)
         replicated = self._node.replicator.mounts(self._id, state, slot)
-        return StartRequest(name, state.name, labels, named, index_of(slot), replicated=replicated)
+        hostname = kept_hostname(state, slot, service)
+        return StartRequest(name, state.name, labels, named, index_of(slot), replicated=replicated, hostname=hostname)
 
 
 def stop_grace_period_s(state: State, container: Container) -> float:

@@ -17,6 +17,7 @@ from gary.core.deployments.containers.connection_draining import Drains
 from gary.core.deployments.containers.container_operations import ContainerOperations
 from gary.core.deployments.containers.dependencies import awaited_before_start, is_start_awaited
 from gary.core.deployments.containers.final_exits import record_terminal_status, reset_terminal_status
+from gary.core.deployments.containers.hostnames import assume_hostname, follow_hostname
 from gary.core.deployments.containers.outages import (
     ENGINE_NOTICE_S,
     Outages,
@@ -227,6 +228,8 @@ class SlotSupervisor:
         if own is None and (generation := self._healthy_old_generation(state, slot)) is not None:
             promise = replace(promise, generation=generation, state=PromiseState.HEALTHY, once_healthy=True)
         draft.promise(promise)
+        if not view.owners and not self._node.retained_data.of(self._id):  # Leftover data has its own hostnames.
+            assume_hostname(state, self._node.node, slot, draft)
         self.restart_states.pop(slot, None)
         reset_terminal_status(state, self._node.node, slot, draft)
 
@@ -373,13 +376,14 @@ class SlotSupervisor:
     ) -> None:
         """Bring this node's promises up to date with its containers, and add the changes to ``draft``.
 
-        This also records home nodes, permanent failures, finished jobs, scheduled runs and the progress of updates.
+        This also records home nodes, hostnames, permanent failures, finished jobs, scheduled runs and updates.
         ``waiting``: the slots of stopped services that keep their promises until their dependents have exited.
         """
         self.handover.observe_faults(state, view, now, wake_up)
         clear_old_marks(state, self._node.node, draft)
         if state.runs:
             self._schedules.end_runs(state, containers, self.paused(state), draft)
+        restoring = waiting_slots(state, self._node.node)
         for promise in (own for own in state.promises_of(self._node.node) if own.slot not in waiting):
             stated = while_restoring(state, self._current_promise(state, view, promise, containers, now, wake_up))
             home = (
@@ -402,6 +406,9 @@ class SlotSupervisor:
                     draft,
                     is_synced_with_all=self._replication.is_synced_with_all,
                 )
+            container = promised_container(state, containers, promise)
+            if container is not None and promise.slot not in restoring:
+                follow_hostname(state, promise, container, self.handover.anonymous, draft)
             if stated != promise:
                 draft.promise(stated)
                 self._log_state_change(state, promise, stated)

@@ -24,6 +24,7 @@ class Home:
     ``turn``: how many home nodes the slot had before. ``since``: the clock of the generation at which the slot first
     started there. It tells older data from newer data, even if two sides of a partition deployed independently.
     ``sources``: the volumes and directories. ``host``: the node's name, for display after the cluster has forgotten it.
+    ``hostname``: the slot's hostname. Only ``retained_data`` sets it, and leaves out the application's name.
     """
 
     node: NodeId
@@ -32,6 +33,7 @@ class Home:
     since: int
     sources: tuple[str, ...]
     host: str
+    hostname: str = ""
 
 
 @dataclass(frozen=True, slots=True)

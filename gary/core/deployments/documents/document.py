@@ -19,6 +19,7 @@ network. The facts are decoded into a ``state.State``.
   breaks/<node>, carried/<node>/...      see ``facts``; only by <node>
   formats/<node>                         the format that <node> found all members can read; only by <node>
   homes/<node>/<slot>                    the slot's data is on <node>; only by <node>
+  hostnames/<node>/<slot>                see ``hostname_records``; only by <node>
   moves/<node>/<slot>                    an operator moved the slot; only by <node>, which received the command
   redeployed/<node>/<instance>/<slot>    a copy of the home record, see ``Draft.settle``; only by <node>
   volumes/<node>/<hash>                  see ``volume_locations``; only by <node>
@@ -55,6 +56,7 @@ from gary import formats, roles
 from gary import spec as specs
 from gary.core.deployments.data import backup_records
 from gary.core.deployments.data.backup_records import BackupRecord, RestoreRecord
+from gary.core.deployments.data.hostname_records import HostnameRecord
 from gary.core.deployments.data.move_records import (
     DataMove,
     MoveReply,
@@ -78,6 +80,7 @@ from gary.core.deployments.documents.document_entries import (
     HISTORY,
     HOLDS,
     HOMES,
+    HOSTNAMES,
     MEMBERS,
     META,
     MOVES,
@@ -145,6 +148,7 @@ from gary.core.failover.records import GroupEntry, decode_entry, encode_entry
 from gary.core.trust.credentials import KEY_SIZE_BYTES, VERIFICATION_SECRET_SIZE_BYTES
 from gary.identity import Claim, Generation, NodeId, Slot, is_instance, is_node_id, slot_order
 from gary.spec import Spec
+from gary.spec.hostnames import is_hostname
 from gary.spec.limits import HOST_NAME, NAME
 
 NOBODY = "-"
@@ -301,6 +305,10 @@ class Draft:
         self._writes[HOMES, f"{home.node}/{home.slot}"] = value
         if self._is_redeployed:
             self._writes[REDEPLOYED, f"{home.node}/{self._instance}/{home.slot}"] = value
+
+    def record_hostname(self, record: HostnameRecord) -> None:
+        assert record.node == self._node
+        self._writes[HOSTNAMES, f"{record.node}/{record.slot}"] = _pack([record.turn, record.name])
 
     def locate(self, claim: Location) -> None:
         key = hashlib.blake2b(_pack([self._instance, claim.name, claim.index]), digest_size=8).hexdigest()
@@ -551,6 +559,7 @@ class Document:
             superseded=frozenset(generation for generation, spec in known.items() if spec is None),
             numberings=tuple(registers(NUMBERS, lambda key, raw: decode_numbering(key, _unpack(raw)))),
             homes=_latest_homes([*registers(HOMES, _home), *registers(REDEPLOYED, _copy_of_home)]),
+            hostname_records=tuple(registers(HOSTNAMES, _hostname)),
             located=tuple(registers(VOLUMES, _location)),
             moves=tuple(registers(MOVES, _move)),
             sends=tuple(registers(SENDS, lambda key, raw: decode_move(key.partition("/")[0], _unpack(raw)))),
@@ -736,6 +745,14 @@ def _copy_of_home(key: str, raw: bytes) -> Home:
 def _latest_homes(homes: Sequence[Home]) -> tuple[Home, ...]:
     ordered = sorted(homes, key=lambda home: (home.node, home.slot, home.turn, home.since, len(home.sources)))
     return tuple({(home.node, home.slot): home for home in ordered}.values())
+
+
+def _hostname(key: str, raw: bytes) -> HostnameRecord:
+    node, _, slot = key.partition("/")
+    turn, name, *_ = _unpack(raw)
+    if not is_hostname(name):
+        raise ValueError("invalid hostname record: expected a hostname")
+    return HostnameRecord(_node(node), _slot(slot), _count(turn), name)
 
 
 def _location(key: str, raw: bytes) -> Location:

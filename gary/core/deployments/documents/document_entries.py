@@ -19,6 +19,7 @@ and every reader passes them on, even if it does not know the kind:
   meta/<kind>/<node>/...           a fact of a newer kind; written only by <node>
   meta/formats/<node>              the format that this document may use; the highest value wins
   meta/homes/<node>/<slot>         the slot's data is on <node>
+  meta/hostnames/<node>/<slot>     the hostname that the slot keeps with its data
   meta/moves/<node>/<slot>         <node> received an operator command to move the slot
   meta/redeployed/<node>/<instance>/<slot>
                                    a copy of the home record, which no removed instance can overwrite
@@ -81,6 +82,7 @@ GUESTS = "guests"
 HISTORY = "history"
 HOLDS = "holds"
 HOMES = "homes"
+HOSTNAMES = "hostnames"
 MOVES = "moves"
 NUMBERS = "numbers"
 REDEPLOYED = "redeployed"

@@ -15,6 +15,7 @@ from itertools import islice
 from gary import formats, roles
 from gary import spec as specs
 from gary.core.deployments.data.backup_records import BackupRecord, RestoreRecord
+from gary.core.deployments.data.hostname_records import HostnameRecord
 from gary.core.deployments.data.move_records import DataMove, DataMoves, MoveReply
 from gary.core.deployments.data.volume_locations import Home as Home
 from gary.core.deployments.data.volume_locations import Location, VolumeLocations
@@ -231,6 +232,7 @@ class State:
     numberings: tuple[Numbering, ...] = ()
     located: tuple[Location, ...] = ()
     holds: tuple[AddressHold, ...] = ()
+    hostname_records: tuple[HostnameRecord, ...] = ()
 
     @cached_property
     def view_results(self) -> dict[object, tuple[object, object]]:
@@ -376,6 +378,15 @@ class State:
             if home.slot not in found and home.turn >= self._turn(home.slot):
                 found[home.slot] = home
         return found
+
+    @cached_property
+    def hostnames(self) -> Mapping[Slot, HostnameRecord]:
+        """The valid record of each slot that keeps its hostname."""
+        return {record.slot: record for record in sorted(self.hostname_records, key=lambda r: (r.turn, r.node))}
+
+    def hostname_of(self, slot: Slot) -> str:
+        """Return the hostname that ``slot`` keeps, or an empty string if each of its containers has its own."""
+        return self.hostnames[slot].name if slot in self.hostnames else ""
 
     @cached_property
     def data_moves(self) -> DataMoves:

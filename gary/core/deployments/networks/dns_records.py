@@ -17,12 +17,12 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from gary.core.deployments.containers.container_names import compose_name, host_name
+from gary.core.deployments.containers.container_names import compose_name, host_name, kept_hostname
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.address_keys import address_keys, version
 from gary.core.deployments.networks.addresses import networks_of
 from gary.core.deployments.networks.network_services import Addresses, NetworkService, best_addresses
-from gary.core.deployments.networks.traffic_targets import is_reachable
+from gary.core.deployments.networks.traffic_targets import is_reachable, is_second_copy
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.identity import Slot, index_of
 from gary.network.base import LABEL_LENGTH_MAX
@@ -180,7 +180,12 @@ def promised_host_names(state: State, view: ClusterView, network: str, addresses
                 continue
             if id(service) not in versions:
                 versions[id(service)] = version(service)
-            if name := host_name(state.name, promise.slot, promise.node, service, versions[id(service)], view):
+            names = [host_name(state.name, promise.slot, promise.node, service, versions[id(service)], view)]
+            # A node with Gary 0.15 or older gives its container the first name, so both are listed.
+            kept = kept_hostname(state, promise.slot, service).lower()
+            if kept and kept not in names and not is_second_copy(state, view, promise.slot, promise):
+                names.append(kept)
+            for name in filter(None, names):
                 found.append((name, address))
                 if service.domainname:
                     found.append((f"{name}.{service.domainname.lower()}", address))

@@ -10,12 +10,12 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 
-from gary.core.deployments.containers.container_names import host_name
+from gary.core.deployments.containers.container_names import host_name, kept_hostname
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.networks.address_keys import address_key, address_keys, slot_at, version
 from gary.core.deployments.networks.addresses import SharedEndpoint, address_at, networks_of, shared_slot
 from gary.core.deployments.networks.routing import routing_of
-from gary.core.deployments.networks.traffic_targets import host_rank, may_run, reachable, serves
+from gary.core.deployments.networks.traffic_targets import host_rank, is_second_copy, may_run, reachable, serves
 from gary.core.deployments.scheduling.assignment import current_slots, live_promises
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.view_cache import cached_per_view
@@ -215,7 +215,7 @@ def guests(
                 continue
             # A container of an older spec may not be in this network.
             is_serving = promise is not None and network.name in networks_of(present) and serves(promise)
-            is_second = state.has_data(slot) and reachable(state, view, slot) is not promise
+            is_second = is_second_copy(state, view, slot, promise)
             aliases = tuple(alias.name for alias in service.aliases if alias.network in ("", network.name))
             has_virtual = service.endpoint_mode is EndpointMode.VIP
             for candidate, keyed_service in keys.items():
@@ -224,7 +224,8 @@ def guests(
                 host = (
                     ""
                     if keyed_service is None
-                    else host_name(state.name, slot, node, keyed_service, version(keyed_service), view)
+                    else ("" if is_second else kept_hostname(state, slot, keyed_service).lower())
+                    or host_name(state.name, slot, node, keyed_service, version(keyed_service), view)
                 )
                 yield (
                     network,

@@ -24,6 +24,11 @@ def reachable(state: State, view: ClusterView, slot: Slot) -> Promise | None:
     return next(iter(candidates), None)
 
 
+def is_second_copy(state: State, view: ClusterView, slot: Slot, promise: Promise | None) -> bool:
+    """Whether the container of ``promise`` has other data than the one that receives the slot's traffic."""
+    return state.has_data(slot) and reachable(state, view, slot) is not promise
+
+
 def host_rank(view: ClusterView, node: NodeId) -> int:
     """Rank a host as a target of this node's traffic: 0 if it works, 1 if it has a fault, 2 if no packet reaches it.
 
