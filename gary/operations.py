@@ -313,7 +313,7 @@ SEARCH_PATHS = Operation("search_paths", {_NODE: "mounts.path_search:Searches.an
 
 _ARTIFACTS: tuple[Field, ...] = (Field("logins", mapping, None), Field("at_hand", mapping, None))
 _ARTIFACTS += (Field("built", array, None), Field("blobs", array, None))
-_RESOLVE = (_SPEC, _DRY_RUN, _REPLACE, *_ARTIFACTS)
+_RESOLVE = (_SPEC, _DRY_RUN, _REPLACE, *_ARTIFACTS, Field("kept", mapping, None))
 RESOLVE = Operation(
     "resolve",
     {_DEPLOY | _CLUSTER_DEPLOY: "images.resolve:resolve"},
@@ -323,6 +323,8 @@ RESOLVE = Operation(
 )
 _IMAGE = (Field("name", text(512)), Field("platform", text(512), ""), Field("of_registry", flag, False))
 ASK_ENGINE = Operation("ask_engine", {_MEMBER: "images.member_engines:answer"}, "", *_IMAGE)
+_IMAGE_ID = (Field("repository", text(512)), Field("id", text(128)))
+IDENTIFY_IMAGE = Operation("identify_image", {_NODE: "images.kept_images:identify"}, "", *_IMAGE_ID)
 _HOLDINGS = (Field("keys", array), Field("recount", flag, False))
 CONTENT_HOLDINGS = Operation("content_holdings", {_MEMBER: "content:holdings"}, "", *_HOLDINGS)
 CONTENT_TICKET = Operation("content_ticket", {_MEMBER: "content:ticket"}, "", Field("key", text(512)))

@@ -33,6 +33,7 @@ WIDE = 10_000
 """The line width for output to a file or a pipe, large enough that nothing is wrapped."""
 PROGRESS_DELAY_S = 1.0
 """A progress message is printed only when an operation takes longer than this."""
+_CANCELLED = "cancelled; nothing was changed"
 _UNBROKEN = re.compile(r"'gary [^']*'(?: on\b| there\b)?|(?<=: )gary .*")
 """Matches a suggested command, which stays on one line so that it can be pasted, and the word that names its host."""
 _add_options: ContextVar[Callable[[str], str]] = ContextVar("add_options", default=str)
@@ -189,11 +190,16 @@ def confirm(question: str) -> None:
 
     The prompt is skipped unless stdin, stdout and stderr are all terminals, so scripts never block.
     """
-    if not is_interactive():
-        return
+    if is_interactive() and not ask_yes_or_no(question):
+        raise CommandError(ErrorCode.REFUSED, _CANCELLED)
+
+
+def ask_yes_or_no(question: str) -> bool:
+    """Return whether the user answers yes. Raises ``CommandError`` at the end of the input, which is no answer."""
     _write(sys.stderr, ["\n".join(wrapped(f"{question} [y/N]"))], end=" ")
-    if sys.stdin.readline().strip().lower() not in ("y", "yes"):
-        raise CommandError(ErrorCode.REFUSED, "cancelled; nothing was changed")
+    if not (line := sys.stdin.readline()):
+        raise CommandError(ErrorCode.REFUSED, _CANCELLED)
+    return line.strip().lower() in ("y", "yes")
 
 
 def ask_password(prompt: str) -> str:

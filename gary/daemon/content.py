@@ -16,6 +16,7 @@ from gary.config import AgentConfig
 from gary.core.content.io_requests import (
     Fetch,
     Find,
+    IdentifyImage,
     InspectImage,
     IssueTicket,
     Keep,
@@ -28,7 +29,7 @@ from gary.core.content.io_requests import (
 from gary.core.io_requests import IoFailure
 from gary.runtime.base import ContainerRuntime
 from gary.runtime.errors import RuntimeFailure
-from gary.runtime.images import ImageHolder, ImageRuntime
+from gary.runtime.images import ImageHolder, ImageIdentifier, ImageRuntime
 from gary.transfer.base import Content, Image, Ticket
 from gary.transfer.errors import TransferFailed
 from gossip.transport import Credentials
@@ -37,7 +38,16 @@ if TYPE_CHECKING:
     from gary.daemon.image_cleanup import ContentCache
 
 ContentRequest = (
-    InspectImage | QueryRegistry | Pull | Find | IssueTicket | OfferContainer | RevokeTickets | Fetch | Keep
+    InspectImage
+    | IdentifyImage
+    | QueryRegistry
+    | Pull
+    | Find
+    | IssueTicket
+    | OfferContainer
+    | RevokeTickets
+    | Fetch
+    | Keep
 )
 
 _COUNTERS = (
@@ -60,6 +70,7 @@ class HostContent:
         self._config = config
         self._runtime = next((runtime for runtime in runtimes.values() if isinstance(runtime, ImageRuntime)), None)
         self._holding = next((runtime for runtime in runtimes.values() if isinstance(runtime, ImageHolder)), None)
+        self._identifying = next((each for each in runtimes.values() if isinstance(each, ImageIdentifier)), None)
         # Derived from the directory, not the node ID, so that an agent with a new identity removes its predecessor's
         # tags.
         self._holder = hashlib.sha256(bytes(config.content_dir.absolute())).hexdigest()[:8]
@@ -74,6 +85,8 @@ class HostContent:
             match request:
                 case InspectImage(name):
                     return None if self._runtime is None else await self._runtime.look_at_image(name)
+                case IdentifyImage(repository, id) if self._identifying is not None:
+                    return await self._identifying.identify_image(repository, id)
                 case QueryRegistry(name, login):
                     return await self._engine().ask_registry(name, login)
                 case Pull(deployment, image, login):

@@ -569,6 +569,9 @@ class DockerRuntime:
     async def look_at_image(self, name: str) -> Pin | None:
         return await self._images.look_at(name)
 
+    async def identify_image(self, repository: str, id: str) -> Pin | None:
+        return await self._images.identify(repository, id)
+
     async def ask_registry(self, name: str, login: RegistryCredentials | None) -> Pin:
         await self._connection.connect()
         with self._connection.translated():

@@ -77,6 +77,9 @@ class DockerImages:
     async def look_at(self, name: str) -> Pin | None:
         return await self._in_thread(lambda: self._engine.look(name))
 
+    async def identify(self, repository: str, id: str) -> Pin | None:
+        return await self._in_thread(lambda: self._engine.look(repository, id))
+
     async def find(self, image: Image) -> FoundImage | None:
         return await self._in_thread(lambda: self._engine.find(image))
 

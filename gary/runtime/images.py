@@ -57,3 +57,11 @@ class ImageHolder(Protocol):
 
     async def release_images(self, needed: Collection[Image], holder: str) -> None:
         """Undo ``hold_image`` for all images except those in ``needed``, so that the engine may delete them."""
+
+
+@runtime_checkable
+class ImageIdentifier(Protocol):
+    """Optional interface for an ``ImageRuntime`` that can pin the image of a container which Gary did not create."""
+
+    async def identify_image(self, repository: str, id: str) -> Pin | None:
+        """Like ``look_at_image``, for the engine's ID of an image that may have come from ``repository``."""

@@ -35,9 +35,12 @@ def is_same_image(first: Pin, second: Pin) -> bool | None:
 def former_pin(old: Spec | None, service: Service) -> Pin | None:
     """Return the service's pinned image in the ``old`` spec, if its image name, platform and runtime are unchanged."""
     before = None if old is None else old.service(service.name)
-    if before is None or _image_request(before) != _image_request(service):
-        return None
-    return before.pin
+    return before.pin if before is not None and has_same_image_name(before, service) else None
+
+
+def has_same_image_name(first: Service, second: Service) -> bool:
+    """Whether two versions of a service ask for the same image name, platform and runtime."""
+    return (first.image, first.platform, first.runtime) == (second.image, second.platform, second.runtime)
 
 
 def with_pins_of(earlier: Sequence[Spec], new: Spec) -> Spec:
@@ -74,7 +77,7 @@ def _with_carried_pin(earlier: Sequence[Spec], service: Service) -> Service:
     if pin is None:
         return service
     before = None if old is None else old.service(service.name)
-    if before is not None and before.pin is None and _image_request(before) == _image_request(service):
+    if before is not None and before.pin is None and has_same_image_name(before, service):
         new_edition = service.edition or UNPINNED
     else:
         versions = filter(None, (spec.service(service.name) for spec in earlier))
@@ -82,10 +85,6 @@ def _with_carried_pin(earlier: Sequence[Spec], service: Service) -> Service:
             (edition(version) for version in versions if version.pin and is_same_image(version.pin, pin)), ""
         )
     return replace(service, pin=pin, edition="" if new_edition == pin.identity else new_edition)
-
-
-def _image_request(service: Service) -> tuple[str, ...]:
-    return service.image, service.platform, service.runtime
 
 
 def without_pins_and_restarts(service: Service) -> Service:

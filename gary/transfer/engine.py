@@ -48,12 +48,13 @@ class Engine(EngineApi):
         self._copy_lock = threading.Lock()
 
     @engine_errors()
-    def look(self, name: str) -> Pin | None:
+    def look(self, name: str, engine_id: str = "") -> Pin | None:
         """Resolve an image name to the IDs and digest that it has in this engine, or return None if it is missing.
 
         An image from a registry is marked as private, because the engine does not know whether others may pull it.
+        With ``engine_id``, describe that image as if it had the name.
         """
-        inspected = self.inspect(name)
+        inspected = self.inspect(engine_id or name)
         if inspected is None:
             return None
         if id := image_identity.id_in(inspected):
@@ -62,6 +63,8 @@ class Engine(EngineApi):
         if not summary.ids:
             copies = filter(None, map(self._create_complete_copy, summary.incomplete))
             summary = replace(summary, ids=dict(pair for copy in copies for pair in self._surveyed(copy).ids.items()))
+        if engine_id and image_identity.source_of(name) in summary.sources:
+            name = f"{name}@{inspected['Id']}"  # The ID is the digest, which an image without a tag does not list.
         return summary.pin(name, inspected)
 
     @engine_errors()

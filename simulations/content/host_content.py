@@ -26,6 +26,7 @@ class HostContent:
     """The images in a simulated host's container engine, and the content in its blob store.
 
     - ``loaded``: the image IDs in the engine. ``tags``: the image that each tag refers to.
+    - ``of_users``: every image that a user has tagged, by ID, even if the tag has moved since.
     - ``brought``: the images that Gary loaded, by deployment. ``runs``: the image of each container.
     - ``stored``: the number of bytes of each blob in the store. ``permits``: issued tickets, by secret.
     - ``damages``: whether the host corrupts the content that it sends.
@@ -33,6 +34,7 @@ class HostContent:
 
     loaded: set[str] = field(default_factory=set)
     tags: dict[str, Pin] = field(default_factory=dict)
+    of_users: dict[str, Pin] = field(default_factory=dict)
     brought: set[tuple[DeploymentId, str]] = field(default_factory=set)
     runs: dict[str, str] = field(default_factory=dict)
     stored: dict[tuple[DeploymentId, str], int] = field(default_factory=dict)
@@ -43,7 +45,8 @@ class HostContent:
         """Add an image that a user has built or pulled. Gary must not remove it."""
         self.loaded.add(variant.id)
         self.brought = {(deployment, id) for deployment, id in self.brought if id != variant.id}
-        self.tags[name] = Pin(Origin.PRIVATE if digest else Origin.LOCAL, (variant,), digest)
+        origin = Origin.PRIVATE if digest else Origin.LOCAL
+        self.tags[name] = self.of_users[variant.id] = Pin(origin, (variant,), digest)
 
     def bring(self, deployment: DeploymentId, id: str) -> None:
         """Load an image for a deployment, and mark it as managed by Gary unless a user had already loaded it."""

@@ -16,6 +16,7 @@ from gary.core.content.io_requests import (
     Fetch,
     Find,
     GuardFiles,
+    IdentifyImage,
     InspectImage,
     IssueTicket,
     Keep,
@@ -79,6 +80,7 @@ class TransferWorkers:
         self._watching: list[Callable[[Host, Host, DeploymentId, Blob], None]] = []
         self._handlers: dict[type, Callable[[Host, Any], Steps[object]]] = {
             InspectImage: self._inspect_image,
+            IdentifyImage: self._identify_image,
             QueryRegistry: self._query_registry,
             Pull: self._pull,
             Find: self._find,
@@ -190,6 +192,12 @@ class TransferWorkers:
         yield from self._engine(host)
         pin = host.content_store.tags.get(question.name)
         return pin and replace(pin, volumes=self.registry.volumes.get(question.name, ()))
+
+    def _identify_image(self, host: Host, question: IdentifyImage) -> Steps[Pin | None]:
+        yield from self._engine(host)
+        content = host.content_store
+        pin = content.of_users.get(question.id) if question.id in content.loaded else None
+        return pin and replace(pin, volumes=self.registry.volumes.get(question.repository, ()))
 
     def _query_registry(self, host: Host, question: QueryRegistry) -> Steps[Pin]:
         yield from self._reach_registry(host)

@@ -26,8 +26,8 @@ _NOTIFY = "add_receiver receivers remove_receiver test_receivers"
 _CLUSTER_ADMIN = f"{_CLUSTER} {_NOTIFY} backups deploy events grant_cluster read_backup resolve restore trust"
 _NO_KEY = "holders host_stats nodes ps relay version"
 _NODES = """
-    check_addresses check_replication clock data_capacity dial_back drain_node local_events local_host_stats
-    lock_repository_creation order search_paths share_notices version
+    check_addresses check_replication clock data_capacity dial_back drain_node identify_image local_events
+    local_host_stats lock_repository_creation order search_paths share_notices version
 """
 PERMITTED = {
     "socket": f"""
@@ -62,6 +62,7 @@ AFTER_0_14 = {
     "import_ca",
     "grant_cluster",
     "grant_role",
+    "identify_image",
     "lock_repository_creation",
     "plan_expulsion",
     "share_notices",

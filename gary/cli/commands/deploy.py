@@ -2,7 +2,7 @@
 
 import contextlib
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -23,6 +23,10 @@ from gary.cli.options import AsJson, Yes, client, example
 from gary.cli.terminal import progress_message
 from gary.shell_commands import shell_command
 
+if TYPE_CHECKING:
+    from gary.cli.client import Answer
+    from gary.core.client.local_artifacts import LocalArtifacts
+
 
 def add_to(app: typer.Typer) -> None:
     app.command(
@@ -30,6 +34,7 @@ def add_to(app: typer.Typer) -> None:
             "gary deploy",
             "gary deploy app.yaml --dry-run",
             "gary deploy --no-build",
+            "gary deploy --keep-image db",
             "gary deploy app.yaml --name shop-test",
             "gary deploy -f compose.yaml -f production.yaml --profile metrics",
         )
@@ -82,6 +87,14 @@ def deploy(
             show_default=False,
         ),
     ] = None,
+    keep_images: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--keep-image",
+            metavar="SERVICE",
+            help="Keep the deployed image of this service, even if its tag has moved; repeatable.",
+        ),
+    ] = None,
     name: Annotated[str | None, typer.Option(help="Application name. Overrides the name in the Compose file.")] = None,
     env_files: Annotated[
         list[Path] | None,
@@ -117,17 +130,22 @@ def deploy(
     configs and bind mounts with a relative path are uploaded to the nodes. GARY_FILES_MAX sets the upload size limit
     for each path (default: 1g).
 
+    If a tag has moved, so that a service with data would get another image, the deploy asks first. Without a terminal,
+    or with --yes, it uses the new image and prints a warning.
+
     On success the state is 'whole': all replicas are healthy and up to date. See 'gary status --help' for the other
     states.
     """
     from gary.cli.compose_files import ComposeSelection, read_application
     from gary.cli.images.local_artifacts import prepare_artifacts
+    from gary.cli.images.moved_tags import deploy_checking_tags, images_to_keep
     from gary.cli.mounts.deploy_bundle import create_bundle
     from gary.cli.mounts.payload_spool import PayloadSpool
     from gary.spec import to_json
 
     choice = ComposeSelection(([file] if file else []) + (files or []), env_files or (), profiles or (), name)
     found = read_application(choice, client(context))
+    kept = images_to_keep(found.spec, keep_images or ())
     body = {"dry_run": dry_run, "replace": replace}
     if no_way_back:
         body["no_way_back"] = True  # Sent only if set, because older agents reject the field.
@@ -136,10 +154,14 @@ def deploy(
         artifacts, app = PayloadSpool(temporary_files), found.spec.name
         bundle = create_bundle(found, client(context), body, artifacts)
         local_artifacts = prepare_artifacts(
-            found, client(context), artifacts, bundle.blobs, build=build, dry_run=dry_run
+            found, client(context), artifacts, bundle.blobs, build=build, dry_run=dry_run, kept=kept
         )
-        with progress_message(f"deploying {app}"), explain_ctrl_c(outcome, app):
-            answer = bundle.with_notes(client(context).deploy({"spec": to_json(bundle.spec), **body}, local_artifacts))
+
+        def send(chosen: "LocalArtifacts") -> "Answer":
+            with progress_message(f"deploying {app}"), explain_ctrl_c(outcome, app):
+                return bundle.with_notes(client(context).deploy({"spec": to_json(bundle.spec), **body}, chosen))
+
+        answer = deploy_checking_tags(send, found, local_artifacts, dry_run=dry_run, yes=yes)
     print_changes(answer, as_json, dry_run=dry_run or bool(answer.get("waits_for")))
     if answer.get("waits_for"):
         wait_for_upgrade(answer, detach=detach)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Container, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -15,7 +16,7 @@ from gary.cli.images.upload import send
 from gary.cli.mounts.payload_spool import PayloadSpool
 from gary.cli.terminal import print_stderr, progress_message
 from gary.compose import Application, Build
-from gary.core.client.local_artifacts import LocalArtifacts
+from gary.core.client.local_artifacts import KeptImages, LocalArtifacts
 from gary.errors import CommandError, ErrorCode
 from gary.spec import Origin, Pin, RuntimeName, Spec
 from gary.transfer.base import Blob
@@ -32,14 +33,18 @@ def prepare_artifacts(
     *,
     build: bool | None,
     dry_run: bool,
+    kept: KeptImages | None = None,
 ) -> LocalArtifacts:
     """Run the necessary builds, and return the images, files and registry credentials that the deploy can use.
 
     ``build`` is True for ``--build``, False for ``--no-build``, and otherwise None. A dry run only validates the
-    builds.
+    builds. An image that only the ``kept`` services use is neither built nor looked up.
     """
-    spec, docker = application.spec, Docker()
-    names = {service.image for service in spec.services if service.image and service.runtime is not RuntimeName.PROCESS}
+    spec, docker, kept = application.spec, Docker(), kept or {}
+    by_tag = [service for service in spec.services if service.name not in kept]
+    names = {service.image for service in by_tag if service.image and service.runtime is not RuntimeName.PROCESS}
+    unused = {service.image for service in spec.services} - {service.image for service in by_tag}
+    application = replace(application, builds=tuple(each for each in application.builds if each.image not in unused))
     certain = {planned.image for planned in build_plans.due(application, names, asked=build)}
     local_images = docker.local_images(sorted(names - certain))
     due = build_plans.due(application, local_images, asked=build)
@@ -56,6 +61,7 @@ def prepare_artifacts(
         local_images,
         own,
         blobs,
+        kept,
     )
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from typing import Any
 
@@ -13,8 +13,31 @@ from gary.spec import Pin, SpecError, limits, pin_from_json, pin_to_json
 from gary.spec.readers import Record, instance_of, integer, list_of, map_of, matching, text
 from gary.transfer.base import Blob, Content, Image, RegistryCredentials, Ticket
 
+_KEEPING_HINT = "keeping an image needs Gary 0.16 or later on the nodes; nothing was deployed"
+
 Upload = Callable[[NodeId, Ticket, Content], None]
 """Uploads the content to a node's transfer worker, and returns when it is complete. Raises ``CommandError``."""
+
+
+@dataclass(frozen=True, slots=True)
+class RunningImage:
+    """The image of a container that Gary did not create: its full ``id`` in the engine of ``node``."""
+
+    node: NodeId
+    id: str
+
+
+KeptImages = Mapping[str, RunningImage | None]
+"""The services whose tags a deploy must not resolve, each with the image to run. None is the deployed image."""
+
+
+class TagsMoved(CommandError):
+    """A deploy has changed nothing, because it would give these ``unconfirmed`` services another image."""
+
+    def __init__(self, moved: Sequence[Mapping[str, Any]]) -> None:
+        images = ", ".join(sorted({row["image"] for row in moved}))
+        super().__init__(ErrorCode.REFUSED, f"cannot deploy without confirmation: the tag of {images} has moved")
+        self.moved = moved
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,7 +46,8 @@ class LocalArtifacts:
 
     ``progress`` receives progress lines for the user. ``at_hand`` has the images found in the user's own engine.
     ``built`` names those that came from a ``build``, which are not looked up anywhere else. An image that a dry run
-    would build is only in ``built``.
+    would build is only in ``built``. If ``resolve`` reports a moved tag for a service in ``unconfirmed``, the deploy
+    raises ``TagsMoved``.
     """
 
     upload: Upload
@@ -32,10 +56,14 @@ class LocalArtifacts:
     at_hand: Mapping[str, Pin] = field(default_factory=dict)
     built: frozenset[str] = frozenset()
     blobs: tuple[Blob, ...] = ()
+    kept: KeptImages = field(default_factory=dict)
+    unconfirmed: frozenset[str] = frozenset()
 
     def arguments(self) -> dict[str, Any]:
         """Return the arguments that describe the local images, files and credentials to the ``resolve`` operation."""
+        kept = {service: running and asdict(running) for service, running in self.kept.items()}
         return {
+            **({"kept": kept} if kept else {}),  # Older agents reject the field.
             "logins": {name: dict(login.fields) for name, login in self.logins.items()},
             "at_hand": {name: pin_to_json(pin) for name, pin in self.at_hand.items()},
             "built": sorted(self.built),
@@ -46,6 +74,27 @@ class LocalArtifacts:
         """Raise ``CommandError`` if the deploy needs an upload. Called when the cluster is too old for uploads."""
         if self.built or self.blobs:
             raise not_upgraded(self.built)
+
+    def read_response(self, items: Iterable[Mapping[str, Any]]) -> Mapping[str, Any]:
+        """Show the progress in the response to ``resolve``, and return its last item. Raises ``CommandError``."""
+        item: Mapping[str, Any] = {}
+        try:
+            for item in items:
+                if "progress" in item:
+                    self.progress(str(item["progress"]))
+        except CommandError as error:
+            if self.kept and error.code is ErrorCode.BAD_REQUEST and not error.hint:
+                raise CommandError(error.code, error.message, _KEEPING_HINT) from error
+            raise
+        return item
+
+    def check_images(self, resolved: Mapping[str, Any]) -> None:
+        """Raise ``CommandError`` if the response to ``resolve`` replaces an image against the user's will."""
+        if self.kept and not resolved.get("kept"):
+            message = f"cannot keep the image of {', '.join(sorted(self.kept))}: Gary on a node is too old"
+            raise CommandError(ErrorCode.REFUSED, message, _KEEPING_HINT)
+        if moved := [row for row in resolved.get("moved_tags", ()) if row["service"] in self.unconfirmed]:
+            raise TagsMoved(moved)
 
     def deliver(self, resolved: Mapping[str, Any]) -> None:
         """Upload the images and files that the node requested in its response to ``resolve``.
@@ -83,6 +132,12 @@ def content_out(content: Content) -> dict[str, Any]:
     return {"name": content.name, "pin": pin_to_json(content.pin), "platform": content.platform}
 
 
+def kept_in(value: object) -> KeptImages:
+    """Parse the argument ``kept`` of ``resolve``. Raises ``SpecError``."""
+    entries = map_of(value, "kept").items()
+    return {service: None if entry is None else _RUNNING(entry, f"kept.{service}") for service, entry in entries}
+
+
 def not_upgraded(built: Collection[str]) -> CommandError:
     """Return the error for a deploy that needs an upload while the cluster's upgrade is unfinished."""
     names = ", ".join(sorted(built)) or "files"
@@ -98,6 +153,9 @@ def not_upgraded(built: Collection[str]) -> CommandError:
 _WORD = text(limits.WORD_MAX)
 _BLOB = {"digest": matching(limits.DIGEST, "a digest"), "size_bytes": integer(0, limits.BYTES_MAX)}
 blob_in = instance_of(Blob, Record(_BLOB, required=tuple(_BLOB)))
+_RUNNING = instance_of(
+    RunningImage, Record({"node": _WORD, "id": matching(limits.DIGEST, "a full image ID")}, required=("node", "id"))
+)
 _IMAGE = instance_of(
     Image, Record({"name": _WORD, "pin": pin_from_json, "platform": _WORD}, required=("name", "pin", "platform"))
 )

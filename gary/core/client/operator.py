@@ -172,15 +172,17 @@ class Operator:
         (found,) = self._ask(ops.HOLDERS, {"app": app})
         resolved: Mapping[str, Any] = {}
         if self._supports_pins(found):
-            for resolved in self._run_deploy_step(found, ops.RESOLVE, app, name, {**arguments, **cargo.arguments()}):
-                if "progress" in resolved:
-                    cargo.progress(str(resolved["progress"]))
+            resolved = cargo.read_response(
+                self._run_deploy_step(found, ops.RESOLVE, app, name, {**arguments, **cargo.arguments()})
+            )
             spec = _pinned(spec, resolved)
+            cargo.check_images(resolved)
             cargo.deliver(resolved)
             same = [holder for holder in found.get("holders", ()) if holder.get("node") == resolved.get("node")]
             found = {**found, "holders": same} if same else found
         else:
             cargo.check_no_upload_needed()
+            cargo.check_images(resolved)
         is_dry_run, warnings = bool(arguments.get("dry_run")), list[str]()
         if "volumes" in resolved:
             from gary.core.client.image_volumes import with_image_volumes
@@ -193,6 +195,7 @@ class Operator:
         more = {
             "images": [{"name": image, "origin": pinned[image]} for image in sorted(pinned)],
             "notes": [*answer.get("notes", ()), *resolved.get("notes", ()), *notes],
+            "moved_tags": resolved.get("moved_tags"),
         }
         answer = {**answer, **{key: entries for key, entries in more.items() if entries}}
         return _with_network_remarks(answer, spec, present)
@@ -204,10 +207,7 @@ class Operator:
         """
         name, spec = _name_in(ops.DEPLOY, {"spec": spec}), self._with_secrets(spec)
         arguments = {"service": service, "spec": spec, **cargo.arguments()}
-        resolved: Mapping[str, Any] = {}
-        for resolved in self._run_deployment_command(name, ops.RESOLVE_RUN, arguments):
-            if "progress" in resolved:
-                cargo.progress(str(resolved["progress"]))
+        resolved = cargo.read_response(self._run_deployment_command(name, ops.RESOLVE_RUN, arguments))
         cargo.deliver(resolved)
         spec, _, _ = self._with_networks(_pinned(spec, resolved), is_planned=False)
         return {"spec": spec, "node": resolved.get("node")}

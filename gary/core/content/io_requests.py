@@ -24,6 +24,14 @@ class InspectImage(IoRequest[Pin | None]):
 
 
 @dataclass(frozen=True, slots=True)
+class IdentifyImage(IoRequest[Pin | None]):
+    """Request to look up an image by this host's engine's ``id``. It has a digest if it came from ``repository``."""
+
+    repository: str
+    id: str
+
+
+@dataclass(frozen=True, slots=True)
 class QueryRegistry(IoRequest[Pin]):
     """Request to resolve the image ``name`` at its registry. An anonymous attempt shows whether it is public."""
 

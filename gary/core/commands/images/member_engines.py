@@ -1,6 +1,6 @@
 """Inspects images, queries registries and pulls images through the Docker engine of this node or another member.
 
-Other nodes are never queried, because image names are part of the spec, which only members may see.
+Other nodes are never queried by name, because image names are part of the spec, which only members may see.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ async def ask_engine(here: CommandedNode, node: NodeId, id: DeploymentId, questi
         if node != here.node:
             timeout_s = LOOK_WAIT_S if isinstance(question, InspectImage) else REGISTRY_WAIT_S
             arguments = {"deployment": id, **_arguments(question)}
-            return _answer_in(await here.tasks.call(node, ops.ASK_ENGINE, arguments, timeout_s))
+            return pin_in(await here.tasks.call(node, ops.ASK_ENGINE, arguments, timeout_s))
         if isinstance(question, Pull):
             here.supply.stage(id, [question.image])
         found = await here.tasks.io(question)
@@ -75,6 +75,11 @@ async def answer(here: CommandedNode, command: Command, deployment: Deployment) 
         question = _question_in(command, deployment.id)
     if isinstance(pin := await ask_engine(here, here.node, deployment.id, question), IoFailure):
         raise TaskFailed(pin.reason)
+    return pin_out(pin)
+
+
+def pin_out(pin: Pin | None) -> Json:
+    """Return the reply that ``pin_in`` reads."""
     if pin is None:
         return {"pin": None}
     return {"pin": pin_to_json(pin), "volumes": None if pin.volumes is None else list(pin.volumes)}
@@ -114,7 +119,8 @@ def _question_in(command: Command, id: DeploymentId) -> ImageIoRequest:
     return QueryRegistry(name, login) if command.has_flag("of_registry") else InspectImage(name)
 
 
-def _answer_in(item: Mapping[str, Any]) -> Answer:
+def pin_in(item: Mapping[str, Any]) -> Answer:
+    """Read the pin in a reply of another node."""
     try:
         volumes = None if item.get("volumes") is None else list_of(text(limits.WORD_MAX))(item["volumes"], "volumes")
         return None if item.get("pin") is None else replace(pin_from_json(item["pin"]), volumes=volumes)

@@ -3,7 +3,8 @@
 It does not change the deployment. The reply streams ``progress`` items first. The last item has ``services`` (the
 fields to add to each service of the spec), ``notes`` and this ``node``. If the client has images or files that this
 node lacks, it also has ``uploads`` and a ``ticket``. ``volumes`` has those of the image, or None if they are unknown,
-for each service that is replicated only if it has data.
+for each service that is replicated only if it has data. ``moved_tags`` has the services with data whose tag now means
+another image. ``kept`` confirms that this node has understood the argument of that name.
 """
 
 from __future__ import annotations
@@ -12,17 +13,19 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, replace
 
 from gary.core.capabilities import Capabilities
-from gary.core.client.local_artifacts import blob_in, content_out, not_upgraded
+from gary.core.client.local_artifacts import KeptImages, blob_in, content_out, kept_in, not_upgraded
 from gary.core.commands.command import Command, Json, failing_as
 from gary.core.commands.deployment_lookup import to_deploy
 from gary.core.commands.deployments import check_name_available, parse_spec
 from gary.core.commands.images.declared_volumes import find_volumes, needs_volumes
+from gary.core.commands.images.kept_images import keep
 from gary.core.commands.images.lookup import LookupContext, look_up
 from gary.core.commands.images.member_engines import (
     members_with_engine,
     parse_registry_credentials,
     rejecting_invalid_arguments,
 )
+from gary.core.commands.images.moved_tags import moved_tag
 from gary.core.commands.images.tags import ImageRequest, ImageSources, ResolvedImage
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.preconditions import check_not_expelled
@@ -56,6 +59,7 @@ async def resolve(here: CommandedNode, command: Command, granted: Deployment | N
         }
         built = list_of(text(limits.WORD_MAX))(given.get("built") or [], "built")
         blobs = list_of(blob_in)(given.get("blobs") or [], "blobs")
+        kept = kept_in(given.get("kept") or {})
     if not is_dry_run:
         check_not_expelled(here)
     if deployment is not None:
@@ -66,7 +70,10 @@ async def resolve(here: CommandedNode, command: Command, granted: Deployment | N
     image_requests = _image_requests(here, spec, deployment) if can_pin else {}
     id, members = here.enrolment.id_of(spec.name), members_with_engine(here, deployment)
     context = LookupContext(here, id, members, "" if command.asker else here.node, is_dry_run, command.responder)
-    resolution = _Resolution(context, State() if deployment is None else deployment.state, client_images, blobs)
+    state = State() if deployment is None else deployment.state
+    # A service that is not deployed yet has no image to keep.
+    kept = {service: running for service, running in kept.items() if running or service in state.services}
+    resolution = _Resolution(context, state, client_images, blobs, kept)
     # What a member's engine has under a name may be the image of another application.
     unknown = ImageSources(members={} if command.is_confined else None)
     sources = {
@@ -78,7 +85,8 @@ async def resolve(here: CommandedNode, command: Command, granted: Deployment | N
     with failing_as(
         ErrorCode.UNAVAILABLE, f"{here.settings.name} cannot accept the upload of images and files: ", hint
     ):
-        return await resolution.reply(TicketOwner(command.asker, command.operator))
+        answer = await resolution.reply(TicketOwner(command.asker, command.operator))
+    return answer | ({"kept": True} if can_pin and given.get("kept") else {})
 
 
 def _image_requests(here: CommandedNode, spec: Spec, deployment: Deployment | None) -> dict[str, list[ImageRequest]]:
@@ -115,10 +123,14 @@ def _image_request(service: Service, hosts: tuple[Capabilities, ...], deployment
 class _Resolution:
     """Collects the results of all image lookups, and determines what the client must upload."""
 
-    def __init__(self, context: LookupContext, state: State, at_hand: Mapping[str, Pin], blobs: Sequence[Blob]) -> None:
+    def __init__(
+        self, context: LookupContext, state: State, at_hand: Mapping[str, Pin], blobs: Sequence[Blob], kept: KeptImages
+    ) -> None:
         self._context = context
         self._state = state
         self._client_images = at_hand
+        self._kept = kept
+        self._moved_tags: dict[str, Json] = {}
         self._services: dict[str, Json] = {}
         self._volumes: dict[str, list[str] | None] = {}
         self._notes: set[str] = set()
@@ -129,7 +141,14 @@ class _Resolution:
     ) -> None:
         """Resolve the ``requests`` for one image name, and look for its volumes where they matter."""
         here, name = self._context.here, requests[0].service.image
-        results = await look_up(self._context, requests, found, login)
+        by_tag = [request for request in requests if request.service.name not in self._kept]
+        results = await look_up(self._context, by_tag, found, login) if by_tag else {}
+        for request in requests:
+            service = request.service
+            if service.name in self._kept:
+                results[service.name] = await keep(here, self._state, request, self._kept[service.name])
+            elif not found.is_built and (moved := moved_tag(self._state, service, results[service.name])):
+                self._moved_tags[service.name] = moved
         self._record(name, results)
         users: dict[Image, list[str]] = {}
         for request in requests:
@@ -164,6 +183,8 @@ class _Resolution:
         here, id = self._context.here, self._context.deployment
         answer: Json = {"node": here.node, "services": self._services, "notes": sorted(self._notes)}
         answer |= {"volumes": self._volumes} if self._volumes else {}
+        if self._moved_tags:
+            answer["moved_tags"] = [self._moved_tags[service] for service in sorted(self._moved_tags)]
         if self._context.is_dry_run or not self._offers:
             return answer
         here.supply.stage(id, list(self._offers))

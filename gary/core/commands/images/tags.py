@@ -72,6 +72,7 @@ class ResolvedImage:
 
     ``source`` tells the user where the image was found. ``pulls`` are the platforms for which a member must pull it.
     ``has_moved`` is true if containers that were started without a pin run a different image.
+    ``pull_policy_keeps`` is true if ``pull_policy: missing`` would have chosen the service's current image.
     """
 
     pin: Pin | None
@@ -79,6 +80,7 @@ class ResolvedImage:
     notes: tuple[str, ...] = ()
     pulls: tuple[str, ...] = ()
     has_moved: bool = False
+    pull_policy_keeps: bool = False
 
 
 def resolve_image(image_request: ImageRequest, found: ImageSources) -> ResolvedImage | NextQuery:
@@ -89,7 +91,7 @@ def resolve_image(image_request: ImageRequest, found: ImageSources) -> ResolvedI
     chosen = _choose(image_request, found)
     if isinstance(chosen, NextQuery) or chosen.pin is None:
         return chosen
-    pin, name = chosen.pin, image_request.service.image
+    pin = chosen.pin
     if not _is_runnable(image_request, pin) and pin != image_request.former:
         raise _platform_error(image_request, pin)
     if image_request.former is not None and _adds_nothing(
@@ -102,11 +104,25 @@ def resolve_image(image_request: ImageRequest, found: ImageSources) -> ResolvedI
     has_moved = bool(image_request.unpinned_at) and (
         found.is_built or any(is_same_image(other, pin) is False for other in running)
     )
-    left_out = (
-        f"{name} is not available for {platform}, so hosts of that platform will not run it"
+    notes = (*chosen.notes, *missing_platform_notes(image_request, pin))
+    keeps = _would_stay_if_missing(image_request, found)
+    return replace(chosen, pin=pin, notes=notes, has_moved=has_moved, pull_policy_keeps=keeps)
+
+
+def _would_stay_if_missing(image_request: ImageRequest, found: ImageSources) -> bool:
+    if image_request.former is None or found.is_built or not found.can_ask:
+        return False
+    existing = _existing_image(image_request, found)
+    if not isinstance(existing, Pin) or _missing_platforms(image_request, existing):
+        return False
+    return bool(is_same_image(existing, image_request.former))
+
+
+def missing_platform_notes(image_request: ImageRequest, pin: Pin) -> tuple[str, ...]:
+    return tuple(
+        f"{image_request.service.image} is not available for {platform}, so hosts of that platform will not run it"
         for platform in _missing_platforms(image_request, pin)
     )
-    return replace(chosen, pin=pin, notes=(*chosen.notes, *left_out), has_moved=has_moved)
 
 
 def registry_error(name: str, reason: str, *hints: str) -> CommandError:

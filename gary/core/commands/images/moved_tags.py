@@ -1,0 +1,41 @@
+"""Finds the services with data that would get another image only because their tag has moved. No IO.
+
+The new image may be unable to open that data, and the Compose file does not show the change.
+"""
+
+from __future__ import annotations
+
+from gary.core.commands.command import Json
+from gary.core.commands.images.tags import ResolvedImage
+from gary.core.deployments.documents.state import State
+from gary.identity import service_of
+from gary.spec import MountType, Service, sources
+from gary.spec.host_data import is_system_path
+from gary.spec.pinning import has_same_image_name, is_same_image
+
+
+def moved_tag(state: State, service: Service, resolved: ResolvedImage) -> Json | None:
+    """Return the entry of ``moved_tags`` for ``service``, if it needs one. ``from`` is empty if it has no pin yet."""
+    before, pin = state.services.get(service.name), resolved.pin
+    if before is None or pin is None or not has_same_image_name(before, service) or not _has_data(state, before):
+        return None
+    if not (resolved.has_moved if before.pin is None else not is_same_image(before.pin, pin)):
+        return None
+    return {
+        "service": service.name,
+        "image": service.image,
+        "from": "" if before.pin is None else before.pin.identity,
+        "to": pin.identity,
+        "pull_policy_keeps": resolved.pull_policy_keeps,
+    }
+
+
+def _has_data(state: State, service: Service) -> bool:
+    """Whether the service writes to a volume or a path. That includes shared storage, which gives it no home."""
+    written = (mount for mount in service.mounts if not mount.read_only and mount.target not in service.exclude_data)
+    promises = (promise for promise in state.promises if service_of(promise.slot) == service.name)
+    return (
+        bool(sources(service))
+        or any(mount.type in (MountType.VOLUME, MountType.BIND) and not is_system_path(mount) for mount in written)
+        or any(promise.has_anonymous_data or promise.is_stopped for promise in promises)
+    )

@@ -1,0 +1,91 @@
+"""Tests of how ``gary deploy`` warns and asks about moved tags, and of ``--keep-image``."""
+
+from __future__ import annotations
+
+import json
+import os
+import pty
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from gary.formats import PINS
+from tests.gary.agent_double import CLUSTER, AgentDouble, PreparedCommands
+from tests.gary.cli.support import DEPLOYED, gary
+
+MOVED = {"service": "db", "image": "postgres", "from": "0" * 12, "to": "1" * 12, "pull_policy_keeps": True}
+
+
+@pytest.fixture
+def file(commands: PreparedCommands, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """A Compose file whose ``db`` has a moved tag, on a machine without Docker."""
+    monkeypatch.setenv("PATH", str(tmp_path))
+    commands.answers = {
+        "version": {"cluster": CLUSTER.hex(), "settled": PINS},
+        "resolve": [{"services": {}, "moved_tags": [MOVED], "kept": True}],
+        "deploy": DEPLOYED,
+    }
+    (tmp_path / "app.yaml").write_text("name: shop\nservices:\n  db: {image: postgres}\n  web: {image: nginx}\n")
+    return tmp_path / "app.yaml"
+
+
+def steps(commands: PreparedCommands) -> list[tuple[str, object]]:
+    return [(op, arguments.get("kept")) for op, arguments in commands.asked if op in ("resolve", "deploy")]
+
+
+@pytest.mark.parametrize("flag", ["--detach", "--dry-run"])
+def test_without_a_terminal_the_deploy_goes_on_with_a_warning(
+    agent: AgentDouble, commands: PreparedCommands, file: Path, flag: str
+) -> None:
+    result = gary(agent, "deploy", file, flag)
+    assert (result.exit_code, steps(commands)) == (0, [("resolve", None), ("deploy", None)])
+    assert "warning: the tag postgres has moved to another image (111111111111)" in result.stderr
+    assert "deploy with '--keep-image db' or with 'pull_policy: missing' in the file" in result.stderr
+    assert ("rollback shop'" in result.stderr) is (flag == "--detach")
+    answer = json.loads(gary(agent, "deploy", file, flag, "--json").stdout)
+    assert (answer["moved_tags"], len(answer["warnings"])) == ([MOVED], 1)
+
+
+@pytest.mark.parametrize(
+    ("flag", "keys", "code", "asked"),
+    [
+        ("--detach", b"\n", 0, [("resolve", None), ("resolve", {"db": None}), ("deploy", None)]),
+        ("--detach", b"y\n", 0, [("resolve", None), ("resolve", None), ("deploy", None)]),
+        ("--detach", b"\x04", 5, [("resolve", None)]),
+        ("-dy", b"", 0, [("resolve", None), ("deploy", None)]),
+        ("--dry-run", b"", 0, [("resolve", None), ("deploy", None)]),
+    ],
+)
+def test_on_a_terminal_the_user_decides_before_anything_is_deployed(
+    agent: AgentDouble, commands: PreparedCommands, file: Path, flag: str, keys: bytes, code: int, asked: list[object]
+) -> None:
+    keyboard, line = pty.openpty()
+    try:
+        os.write(keyboard, keys)
+        command = [sys.executable, "-m", "gary", "--socket", str(agent.socket_path), "deploy", str(file), flag]
+        result = subprocess.run(command, stdin=line, stdout=line, stderr=line, timeout=120)
+        shown = os.read(keyboard, 4096)
+    finally:
+        os.close(keyboard)
+        os.close(line)
+    assert (result.returncode, steps(commands)) == (code, asked)
+    assert (shown.count(b"warning: the tag postgres"), b"[y/N]" in shown) == (1, bool(keys))
+
+
+def test_an_image_that_the_file_builds_is_no_moved_tag(agent: AgentDouble, file: Path) -> None:
+    file.write_text("name: shop\nservices:\n  db: {image: postgres, build: .}\n")
+    result = gary(agent, "deploy", file, "--detach", "--no-build")
+    assert (result.exit_code, "has moved" in result.stderr) == (0, False)
+
+
+def test_a_kept_image_is_not_built(agent: AgentDouble, commands: PreparedCommands, file: Path) -> None:
+    file.write_text("name: shop\nservices:\n  db: {build: .}\n")
+    assert gary(agent, "deploy", file, "--detach", "--keep-image", "db").exit_code == 0
+    assert steps(commands) == [("resolve", {"db": None}), ("deploy", None)]
+
+
+def test_a_misspelled_service_deploys_nothing(agent: AgentDouble, commands: PreparedCommands, file: Path) -> None:
+    result = gary(agent, "deploy", file, "--keep-image", "bd")
+    assert (result.exit_code, "available services: db, web" in result.stderr, steps(commands)) == (2, True, [])
