@@ -397,6 +397,23 @@ BEGIN_SNAPSHOT_RESTORE = Operation("begin_snapshot_restore", {_MEMBER: "replicat
 DELETE_SNAPSHOT = Operation("delete_snapshot", {_MEMBER: "replication.snapshots:delete"}, "", _GROUP, _PREPARED)
 _WANTED = (_GROUP, Field("name", text(512)), Field("held", array))
 SNAPSHOT_TICKET = Operation("snapshot_ticket", {_MEMBER: "content:snapshot_ticket"}, "", *_WANTED)
+# A removed application has no members and no grants, so these are commands for the cluster, and take no ``app``.
+_REMOVED = Field("application", text(255))
+EXPORT_DATA = Operation(
+    "export_data",
+    {_CLUSTER_ADMIN: "replication.export_data:export_data"},
+    "POST /v1/export-data",
+    *(_REMOVED, Field("from", strings, None)),
+    traits=_STREAMS | _MAY_BE_NEW,
+)
+REPORT_LEFT_DATA = Operation("report_left_data", {_NODE: "replication.export_host:report"}, "", _ID)
+EXPORT_LEFT_DATA = Operation(
+    "export_left_data",
+    {_NODE: "replication.export_host:export"},
+    "",
+    *(_REMOVED, Field("groups", mapping), Field("claim", array)),
+    traits=_UNINTERRUPTIBLE,
+)
 
 # Backups
 

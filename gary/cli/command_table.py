@@ -50,6 +50,7 @@ GROUPS = {
         "move": "Move a service to another host, with its data.",
         "promote": "Start a replicated service from its newest copy.",
         "release": "Start a replica on another host, WITHOUT its data.",
+        "export-data": "Put a removed application's data back for Docker Compose.",
     },
     "Manage nodes": {
         "setup": "Install or upgrade Gary on hosts over ssh, and join them.",

@@ -247,7 +247,7 @@ class Node:
             self,
             lambda: self.backups.copies,
             lambda: self.backups.slots,
-            lambda: {g.local.deployment.id for g in self.replicator.all_groups() if g.local.is_converting},
+            self.replicator.converting,
         )
         self.addresses = AddressManager(self)
         self.notifications: NotificationManager | None = None

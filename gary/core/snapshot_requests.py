@@ -98,6 +98,28 @@ class ExportData(DataIoRequest[StoreContents]):
     owned: frozenset[str] = frozenset()
 
 
+@dataclass(frozen=True, slots=True)
+class ExportedData:
+    """The ordinary volume or path of ``mount``. ``volume`` is the engine's name, and ``beside`` that of ``Mount``.
+
+    ``earlier``: the volumes or paths that keep what an import or export has found in its place.
+    """
+
+    mount: DataMount
+    volume: str = ""
+    beside: str = ""
+    earlier: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class FindExported(DataIoRequest[tuple[ExportedData, ...]]):
+    """Request for the ordinary volumes and paths that this host has for the mounts in the snapshot ``name``."""
+
+    store: Store
+    owner: DataOwner
+    name: str
+
+
 def anonymous_volumes_of(slot: str) -> str:
     """Return a name for all of them that no volume or path can have."""
     return f"anonymous:{slot}"

@@ -60,6 +60,8 @@ class HostData:
 
         if isinstance(request, snapshots.ReserveSpace | snapshots.ImportData | snapshots.ExportData):
             return await self._live_host().answer(request)
+        if isinstance(request, snapshots.FindExported):
+            return await self._live_host().find_exported(request)
         if isinstance(request, snapshots.SnapshotRequest | snapshots.ListStores):
             answer = await self.snapshots().answer(request)
             if isinstance(request, snapshots.DiscardLiveData):

@@ -30,6 +30,9 @@ from gary.runtime.base import VolumeLabels, volume_name
 from gary.runtime.volume_store import VolumeStore
 from gary.spec import Mount, MountType
 
+COMPOSE_LABEL = "com.docker.compose."
+_BEFORE = ".before-"
+
 
 class Staging:
     """``locate`` returns a ``DataLocator`` for the engine's current state. ``reserve_bytes`` must stay free."""
@@ -109,7 +112,9 @@ class Staging:
         """Rename the data at the destination to ``stage.aside``. A volume is left without its directory."""
         aside = Path(stage.aside)
         if stage.volume:
-            aside = await self._provide(locator, copy, stage, stage.aside, like=stage.destination)
+            # With Compose's labels, Compose could take it for the project's volume.
+            plain = replace(stage, labels=tuple(each for each in stage.labels if not each[0].startswith(COMPOSE_LABEL)))
+            aside = await self._provide(locator, copy, plain, stage.aside, like=stage.destination)
         await asyncio.to_thread(_set_aside, stage, aside)
         await asyncio.to_thread(self._records.forget, copy, stage)
 
@@ -282,7 +287,7 @@ class Staging:
 def new_stage(locator: DataLocator, request: PrepareCopy, found: FoundData) -> Stage:
     mount, owner = found.mount, request.owner
     name = f".gary-copy-{short_hash(request.copy, mount_key(mount))}"
-    suffix = f".before-{time.strftime('%Y%m%d')}-{name[-6:]}"
+    suffix = f"{_BEFORE}{time.strftime('%Y%m%d')}-{name[-6:]}"
     written, is_former = _written_as(owner, found), mount in request.former
     if mount.kind is DataKind.PATH:
         path = locator.host_path(mount.name)
@@ -303,6 +308,13 @@ def new_stage(locator: DataLocator, request: PrepareCopy, found: FoundData) -> S
     parent = volumes.parent if _can_rename(volumes.parent, volumes) else volumes
     path = locator.volume_path(volume, owner.deployment)
     return Stage(mount, parent / name, path, aside, False, is_former, volume, normpath(written.target), written.labels)
+
+
+def earlier_copies(locator: DataLocator, stage: Stage) -> tuple[str, ...]:
+    """Return the volumes or paths to which data at the stage's destination has been set aside."""
+    prefix, parent = stage.aside.rpartition(_BEFORE[1:])[0] + _BEFORE[1:], Path(stage.aside).parent
+    names = locator.storage.volumes if stage.volume else map(str, parent.iterdir())
+    return tuple(sorted(name for name in names if name.startswith(prefix)))
 
 
 def _written_as(owner: DataOwner, found: FoundData) -> Mount:

@@ -13,7 +13,7 @@ from weakref import WeakValueDictionary
 from gary.config import AgentConfig
 from gary.core.data_requests import FindData
 from gary.core.io_requests import IoFailure
-from gary.core.snapshot_requests import ExportData, ImportData, ReserveSpace
+from gary.core.snapshot_requests import ExportData, ExportedData, FindExported, ImportData, ReserveSpace
 from gary.daemon.data_host import DataHost
 from gary.daemon.data_locations import covered_targets
 from gary.daemon.live_import import Importer, Original, check_parents, measured, size_of
@@ -68,6 +68,13 @@ class LiveHost:
             )
             return tuple([await measured(await _entry(data, m), m) for m in sorted({*request.mounts, *anonymous})])
         except (DataError, OSError) as error:
+            return IoFailure(_reason(error))
+
+    async def find_exported(self, request: FindExported) -> tuple[ExportedData, ...] | IoFailure:
+        try:
+            data = await self._data_of(HeldSnapshot(request.store, request.name))
+            return await self._importer.find_exported(data, request.owner)
+        except (DataError, RuntimeFailure, OSError) as error:
             return IoFailure(_reason(error))
 
     async def path_in(self, snapshot: HeldSnapshot, mount: DataMount) -> Path:

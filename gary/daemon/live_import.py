@@ -20,10 +20,10 @@ from posixpath import normpath
 from gary.config import AgentConfig
 from gary.core.data_requests import DataOwner, PrepareCopy
 from gary.core.deployments.data.data_mounts import place_of
-from gary.core.snapshot_requests import anonymous_volumes_of
+from gary.core.snapshot_requests import ExportedData, anonymous_volumes_of
 from gary.daemon.data_host import DataHost
 from gary.daemon.data_locations import DataLocator, slots_of
-from gary.daemon.data_staging import Staging, check_destination, new_stage
+from gary.daemon.data_staging import COMPOSE_LABEL, Staging, check_destination, earlier_copies, new_stage
 from gary.data import disk_roots, paths, rsync
 from gary.data.base import DataKind, DataMount, FoundData
 from gary.data.errors import DataError
@@ -67,7 +67,8 @@ def origin_of(owner: DataOwner, mount: DataMount, owner_offset: int) -> Origin:
     for slot, service in owner.services.items():
         for written in service.mounts:
             if (used := data_mount_of(owner.application, slot, written)) and covers(used, mount):
-                return Origin(mount, owner.node, owner_offset, written.target, written.beside, written.labels)
+                origin = Origin(mount, owner.node, owner_offset, written.target, written.beside, written.labels)
+                return replace(origin, key=written.source) if mount.kind is DataKind.VOLUME else origin
     return Origin(mount, owner.node, owner_offset, mount.name if mount.kind is DataKind.ANONYMOUS else "/")
 
 
@@ -211,6 +212,14 @@ class Importer:
         finally:
             await self._staging.discard(id)
 
+    async def find_exported(self, data: LiveData, owner: DataOwner) -> tuple[ExportedData, ...]:
+        """See ``FindExported``."""
+        locator, entries = await self._host.locator(), await asyncio.to_thread(data.filled)
+        beside = {entry.mount: entry.origin.beside for entry in entries}
+        stages = [original.stage for original in await self.originals(locator, _recorded(owner, entries), beside)]
+        earlier = [await asyncio.to_thread(earlier_copies, locator, stage) for stage in stages]
+        return tuple(ExportedData(s.mount, s.volume, beside[s.mount], e) for s, e in zip(stages, earlier, strict=True))
+
     def _original(self, locator: DataLocator, owner: DataOwner, mount: DataMount) -> Original | None:
         if not locator.has(owner, mount):
             return None
@@ -294,9 +303,21 @@ def _recorded(owner: DataOwner, entries: Iterable[Entry]) -> DataOwner:
             written = Mount(MountType.BIND, mount.name, origin.target, beside=origin.beside)
         else:
             name = mount.name if mount.kind is DataKind.VOLUME else ""
-            written = Mount(MountType.VOLUME, "", origin.target, external_name=name, labels=origin.labels)
+            labels = (*origin.labels, *_compose_labels(owner.application, origin))
+            written = Mount(MountType.VOLUME, "", origin.target, external_name=name, labels=labels)
         mounts.setdefault(mount.slot, []).append(written)
     return replace(owner, services={slot: Service(slot, mounts=tuple(own)) for slot, own in mounts.items()})
+
+
+def _compose_labels(application: str, origin: Origin) -> tuple[tuple[str, str], ...]:
+    """Return the labels without which Compose warns that a volume is not its own. An external volume needs none.
+
+    Compose offers to recreate a volume whose ``config-hash`` label differs from the file, but accepts one without it.
+    """
+    key = origin.mount.name.removeprefix(f"{application}_") if origin.key is None else origin.key
+    if origin.mount.kind is not DataKind.VOLUME or not key:
+        return ()
+    return (f"{COMPOSE_LABEL}project", application), (f"{COMPOSE_LABEL}volume", key)
 
 
 async def measured(entry: Entry, mount: DataMount) -> FoundData:

@@ -34,8 +34,9 @@ _EXPORT: Final = "export"
 class Origin:
     """What an export needs to know about a mount, even if its service was renamed or removed.
 
-    ``node`` has created it, or imported it from its ``volume``. ``owner_offset`` is that of ``FoundData``. The other
-    fields are those of the service's ``Mount``.
+    ``node`` has created it, or imported it from its ``volume``. ``owner_offset`` is that of ``FoundData``.
+    ``key``: a named volume's key in the Compose file; empty if it is external, and None from before Gary 0.16. The
+    other fields are those of the service's ``Mount``.
     """
 
     mount: DataMount
@@ -45,6 +46,7 @@ class Origin:
     beside: str = ""
     labels: tuple[tuple[str, str], ...] = ()
     volume: str = ""
+    key: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -170,7 +172,8 @@ def _read_origin(path: Path) -> Origin:
         mount = DataMount(DataKind(fields["mount"]["kind"]), str(fields["mount"]["name"]), str(fields["mount"]["slot"]))
         labels = tuple((str(name), str(value)) for name, value in fields["labels"])
         names = {name: str(fields[name]) for name in ("node", "target", "beside", "volume")}
-        origin = Origin(mount, owner_offset=int(fields["owner_offset"]), labels=labels, **names)
+        key = None if fields.get("key") is None else str(fields["key"])
+        origin = Origin(mount, owner_offset=int(fields["owner_offset"]), labels=labels, key=key, **names)
     except (ValueError, LookupError, TypeError) as error:
         raise DataError(f"the record {path} is damaged; restore an earlier snapshot") from error
     if not re.fullmatch(r"\w[\w.-]*" if mount.kind is DataKind.VOLUME else r"/[^\0]*", mount.name):

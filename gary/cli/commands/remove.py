@@ -1,6 +1,7 @@
 """``gary remove``: remove a deployment, and show progress while its containers stop."""
 
 import time
+from collections.abc import Iterator
 from typing import Annotated
 
 import typer
@@ -9,8 +10,9 @@ from gary import operations as ops
 from gary.cli.client import Answer, Client
 from gary.cli.exit_codes import reports_errors
 from gary.cli.options import App, AsJson, client, example
-from gary.cli.terminal import print_json, print_stderr, print_stdout, progress_message
+from gary.cli.terminal import print_json, print_stderr, print_stdout, progress_message, wrapped
 from gary.errors import CommandError, ErrorCode
+from gary.shell_commands import shell_command
 
 WAIT_TIMEOUT_S = 300.0
 POLL_INTERVAL_S = 0.2
@@ -34,7 +36,10 @@ def remove(
 ) -> None:
     """Stop and remove an application on all nodes.
 
-    Named volumes are kept. Each service is stopped after the services that depend on it have exited.
+    Each service is stopped after the services that depend on it have exited.
+
+    Named volumes, bind mounts and replicated data are kept, and a later deploy continues with them. Replicated data
+    stays in Gary's own storage, where Docker Compose does not find it until you run 'gary export-data APP'.
     """
     agent = client(context)
     with progress_message(f"removing {app}"):
@@ -49,6 +54,19 @@ def remove(
         print_json(answer)
     else:
         print_stdout(f"removed {answer.get('removed', app)}")
+        for line in _notes(app, answer):
+            print_stderr(line)
+
+
+def _notes(app: str, answer: Answer) -> Iterator[str]:
+    """Say how to reach the data that Docker Compose would not find."""
+    export, hosts = shell_command("gary export-data {}", app), answer.get("data_hosts", ())
+    if answer.get("has_replicated_data"):
+        yield from wrapped(f"its replicated data is kept; before you use it with Docker Compose, run: {export}")
+    if answer.get("has_replicated_data") and len(hosts) > 1:
+        yield from wrapped(
+            f"its data is on {', '.join(map(str, hosts))}, and Compose needs it on one host; that command says how"
+        )
 
 
 def _follow(agent: Client, app: str, timeout_s: float) -> None:

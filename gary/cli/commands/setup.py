@@ -123,6 +123,9 @@ def uninstall(
 
     Docker, volumes, /etc/gary and /var/lib/gary stay. After you uninstall a whole cluster, 'gary setup' brings it back
     with its applications.
+
+    Docker Compose cannot read replicated data. To use it without Gary, first run 'gary remove APP' and
+    'gary export-data APP'. The plan names these applications.
     """
     from gary.cli.setup.session import Session
     from gary.cli.setup.uninstalling import uninstall_from

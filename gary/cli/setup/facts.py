@@ -26,7 +26,10 @@ class Port(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Agent:
-    """A running agent. ``peers`` are the IDs of the other nodes in its cluster, also of dead ones."""
+    """A running agent. ``peers`` are the IDs of the other nodes in its cluster, also of dead ones.
+
+    ``replicated``: the applications of which the host may have the newest data, in replicated storage.
+    """
 
     node: str
     cluster: str
@@ -34,6 +37,7 @@ class Agent:
     peers: frozenset[str] = frozenset()
     deployments: tuple[str, ...] = ()
     dead_peers: frozenset[str] = frozenset()
+    replicated: frozenset[str] = frozenset()
 
     @property
     def is_in_use(self) -> bool:
@@ -103,7 +107,7 @@ def parse_facts(output: str, user: str, ssh_ip: str) -> HostFacts:
 
 
 def _host(found: Mapping[str, str], settings: Mapping[str, Any], user: str, ssh_ip: str) -> HostFacts:
-    version, nodes, ps = (json.loads(found[name] or "{}") for name in ("version", "nodes", "ps"))
+    version, nodes, ps, volumes = (json.loads(found.get(n) or "{}") for n in ("version", "nodes", "ps", "volumes"))
     ip, port = split_address(settings.get("advertise") or settings.get("bind") or f"0.0.0.0:{DEFAULT_PORT}")
     tcp = (port, port + 1, int(settings.get("content_port", port + 2)))
     udp = int(settings.get("network_port", DEFAULT_NETWORK_PORT))
@@ -119,7 +123,7 @@ def _host(found: Mapping[str, str], settings: Mapping[str, Any], user: str, ssh_
         version=version.get("version", "") if status == "installed" or found["other_install"] else "",
         package="" if status in ("not-installed", "config-files") else package,
         other_install=found["other_install"].partition("\n")[0],
-        agent=_agent(version, nodes, ps) if "node" in version else None,
+        agent=_agent(version, nodes, ps, volumes) if "node" in version else None,
         ssh_ip=ssh_ip.removeprefix("::ffff:"),
         fixed_ip="" if ip in ("0.0.0.0", "::") else ip,
         ips={
@@ -135,13 +139,18 @@ def _host(found: Mapping[str, str], settings: Mapping[str, Any], user: str, ssh_
     )
 
 
-def _agent(version: Mapping[str, Any], nodes: Mapping[str, Any], ps: Mapping[str, Any]) -> Agent:
+def _agent(
+    version: Mapping[str, Any], nodes: Mapping[str, Any], ps: Mapping[str, Any], volumes: Mapping[str, Any]
+) -> Agent:
     (own,) = (row for row in nodes["nodes"] if row.get("self"))
     known = (row["node"] for row in nodes["nodes"] if row is not own and row["status"] not in _GONE)
     peers = frozenset((*known, *nodes.get("unseen", ())))
     deployments = tuple(row["name"] for row in ps["deployments"])
     dead = peers - {row["node"] for row in nodes["nodes"] if row["status"] in ("alive", "suspect")}
-    return Agent(version["node"], version["cluster"], split_address(own["address"])[0], peers, deployments, dead)
+    # An image that is not mounted does not tell whether it has live data.
+    replicated = frozenset(row["deployment"] for row in volumes.get("stores", ()) if row["has_live_data"] is not False)
+    ip = split_address(own["address"])[0]
+    return Agent(version["node"], version["cluster"], ip, peers, deployments, dead, replicated)
 
 
 def _listening_port(line: str) -> Port:

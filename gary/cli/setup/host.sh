@@ -42,6 +42,7 @@ inspect() {
     fact version gary version --json
     fact nodes gary nodes --json
     fact ps gary ps --json
+    fact volumes gary volumes --json
 }
 
 look_up_routes() {

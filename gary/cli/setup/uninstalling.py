@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Container, Sequence
+
+from gary.cli.setup.facts import HostFacts
 from gary.cli.setup.plan import leavers
 from gary.cli.setup.progress import Steps
 from gary.cli.setup.session import Host, Session, on_each
 from gary.cli.terminal import print_json, print_stdout
 from gary.core.commands.node_names import counted
 from gary.errors import CommandError, ErrorCode
+from gary.shell_commands import shell_command
 
 LEAVE_TIMEOUT_S = 3600
 
@@ -24,6 +28,7 @@ def uninstall_from(session: Session) -> None:
             "host": host.name,
             "ssh": host.shell.address.written,
             "system": host.facts.system,
+            "replicated_data": sorted(_left_replicated(host.facts, leaving)),
             "steps": [
                 *(["move its replicas and their data away, and leave the cluster"] if host.name in leaving else []),
                 "stop Gary's containers",
@@ -38,6 +43,7 @@ def uninstall_from(session: Session) -> None:
     notes = [
         *([f"These applications stop: {', '.join(stopping)}."] if stopping else []),
         "Docker, volumes, /etc/gary and /var/lib/gary stay.",
+        *replicated_data_notes([host.facts for host in hosts], leaving),
     ]
     if not session.agree(rows, notes):
         return
@@ -64,3 +70,25 @@ def uninstall_from(session: Session) -> None:
         print_json({"context": session.context, "dry_run": False, "hosts": rows})
     else:
         print_stdout(f"removed Gary from {counted(len(hosts), 'host')}; the data is still there")
+        if not leaving and any(row["replicated_data"] for row in rows):
+            setup = shell_command("gary setup {}", [host.shell.address.written for host in hosts])
+            print_stdout(f"to export the replicated data later, first bring Gary back with: {setup}")
+
+
+def replicated_data_notes(hosts: Sequence[HostFacts], leaving: Container[str]) -> list[str]:
+    """Return the commands that make the hosts' replicated data usable without Gary. They need the agents."""
+    if not (names := sorted({name for host in hosts for name in _left_replicated(host, leaving)})):
+        return []
+    deployed = {name for host in hosts if host.agent for name in host.agent.deployments}
+    lines = ["Docker Compose cannot read replicated data. To use it without Gary, run this before you uninstall:"]
+    for name in names:
+        lines += [f"  {shell_command('gary remove {}', name)}"] if name in deployed else []
+        lines += [f"  {shell_command('gary export-data {}', name)}"]
+    return lines
+
+
+def _left_replicated(host: HostFacts, leaving: Container[str]) -> frozenset[str]:
+    """A host that leaves moves the data of deployed applications away, but not that of removed ones."""
+    if host.agent is None:
+        return frozenset()
+    return host.agent.replicated.difference(host.agent.deployments if host.name in leaving else ())

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable
 from typing import NamedTuple, TypeVar
 
@@ -173,11 +174,16 @@ class LocalStore:
         before, self.contents = self.contents, contents
         if before is not None and contents is not None and before.snapshots == contents.snapshots:
             return
-        readable = []
-        for stored in () if contents is None else contents.snapshots:
-            try:
-                readable.append(read_snapshot(stored))
-            except ValueError:
-                self._node.counters["snapshots_unreadable"] += 1
-        self.snapshots = tuple(sorted(readable, key=lambda snapshot: snapshot.position))
+        self.snapshots = () if contents is None else readable_snapshots(contents, self._node.counters)
         self._current_s = {position: at_s for position, at_s in self._current_s.items() if self.find(position)}
+
+
+def readable_snapshots(contents: StoreContents, counters: Counter[str]) -> tuple[Snapshot, ...]:
+    """Return a store's snapshots, oldest first."""
+    readable = []
+    for stored in contents.snapshots:
+        try:
+            readable.append(read_snapshot(stored))
+        except ValueError:
+            counters["snapshots_unreadable"] += 1
+    return tuple(sorted(readable, key=lambda snapshot: snapshot.position))

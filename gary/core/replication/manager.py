@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
@@ -17,6 +18,7 @@ from gary.core.failover.protocol import Voter, step_down
 from gary.core.failover.records import SavedGroup, Stage, decode_saved, encode_saved
 from gary.core.messages import GroupReport
 from gary.core.replication.node_interface import ReplicatingNode
+from gary.core.write_queue import After
 from gary.data.snapshots import ReplicatedMounts, Store
 from gary.identity import DeploymentId, NodeId, Slot
 from gary.runtime.base import Container
@@ -35,8 +37,8 @@ class ReplicationManager:
         self._groups: dict[DeploymentId, dict[str, Group]] = {}
         self._saved: dict[DeploymentId, dict[str, SavedGroup]] = {}
         """The state of the groups that have no ``Group``, because this node does not have their deployment."""
-        self._removals: Counter[DeploymentId] = Counter()
-        """The stores that are being removed. The groups of a deployment that returns meanwhile wait for that."""
+        self._changing: Counter[DeploymentId] = Counter()
+        """The removed deployments whose stores a command is using. If one returns, its groups wait for that."""
         self._dropped: list[Group] = []
         """Dropped groups whose import may still be running. Their deployment's groups wait for that too."""
         self._batches: Batches | None = None
@@ -86,9 +88,38 @@ class ReplicationManager:
 
     def left_behind(self, deployment: DeploymentId) -> set[str]:
         """Return the IDs of the groups of a removed deployment whose data or copies this node still has."""
-        self.groups(deployment)
-        saved = self._saved.get(deployment, {}).items()
+        saved = self.removed_groups(deployment).items()
         return {id for id, group in saved if group.has_store and not group.voter.record.is_ended}
+
+    def removed_groups(self, deployment: DeploymentId) -> Mapping[str, SavedGroup]:
+        """Return this node's state for the groups of a deployment that it no longer has."""
+        self.groups(deployment)
+        return self._saved.get(deployment, {})
+
+    def save_removed(self, saved: SavedGroup, written: After) -> None:
+        """Store the state of one of the ``removed_groups``."""
+        store = saved.store
+        self._saved.setdefault(store.deployment, {})[store.group] = saved
+        self._node.persist([stored_records.put_group(store.deployment, store.group, encode_saved(saved))], written)
+
+    @contextmanager
+    def changing(self, deployment: DeploymentId) -> Iterator[None]:
+        """Keep the groups of a removed deployment from using their stores, if it is deployed again during the block."""
+        self._changing[deployment] += 1
+        try:
+            yield
+        finally:
+            self._changing -= Counter((deployment,))
+            self.look_soon(deployment)
+
+    def is_changing(self, deployment: DeploymentId) -> bool:
+        """Whether a command, or a group from before the deployment's removal, is using its stores."""
+        self._dropped = [group for group in self._dropped if group.local.store.is_busy]
+        return deployment in self._changing or any(group.local.deployment.id == deployment for group in self._dropped)
+
+    def converting(self) -> set[DeploymentId]:
+        """Return the deployments whose data may be moving into or out of replicated storage."""
+        return {*self._changing, *(g.local.deployment.id for g in self.all_groups() if g.local.is_converting)}
 
     def all_groups(self) -> Iterator[Group]:
         return (group for groups in self._groups.values() for group in groups.values())
@@ -119,22 +150,19 @@ class ReplicationManager:
         assert id not in here.deployments
 
         def ended(reason: str) -> None:
-            self._removals -= Counter((id,))
+            self._changing -= Counter((id,))
             self.look_soon(id)
             done(reason)
 
         def delete(now: float = 0.0) -> None:
             here.tasks.start(delete_store(here.tasks, store)).then(lambda _: ended(""), ended)
 
-        self.groups(id)
-        self._removals[id] += 1
-        if (saved := self._saved.get(id, {}).get(store.group)) is None:
+        self._changing[id] += 1
+        if (saved := self.removed_groups(id).get(store.group)) is None:
             delete()
             return ()
         cleared = replace(saved, voter=step_down(saved.voter), stage=Stage.NONE, start_from=None, has_store=False)
-        self._saved[id][store.group] = cleared
-        write = stored_records.put_group(id, store.group, encode_saved(cleared))
-        here.persist([write], delete)
+        self.save_removed(cleared, delete)
         return () if saved.voter.live is None else saved.slots
 
     def look_soon(self, deployment: DeploymentId) -> None:
@@ -146,9 +174,7 @@ class ReplicationManager:
             id = next(iter(self._touched))
             del self._touched[id]
             groups, deployment = self.groups(id), self._node.deployments.get(id)
-            self._dropped = [group for group in self._dropped if group.local.store.is_busy]
-            is_changing = id in self._removals or any(group.local.deployment.id == id for group in self._dropped)
-            if deployment is None or deployment.state.spec is None or is_changing:
+            if self.is_changing(id) or deployment is None or deployment.state.spec is None:
                 continue
             for group in groups.values():
                 group.home.may_export = group.local.spec is not None or self._may_export(id, group)

@@ -14,6 +14,7 @@ from gary.cli.setup.facts import Agent, HostFacts, Port, parse_facts
 from gary.cli.setup.firewall_rules import firewall_rules
 from gary.cli.setup.peer_addresses import ELSEWHERE, choose_addresses
 from gary.cli.setup.plan import Wishes, involved, leavers, plan
+from gary.cli.setup.uninstalling import replicated_data_notes
 from gary.errors import CommandError
 from tests.simulations.support import cluster_of
 
@@ -193,3 +194,21 @@ def test_the_rules_are_for_the_firewall_that_is_active(active, peer, first):
     rules = list(firewall_rules({"ufw": "", "firewalld": "", "chains": "", active: "yes"}, [peer], PORTS))
     assert " ".join(shlex.split(rules[0])).startswith(first)
     assert "51820" in " ".join(rules)
+
+
+def test_the_uninstall_plan_names_the_commands_for_the_replicated_data_that_stays_behind():
+    stores = [
+        {"deployment": "shop", "has_live_data": True},
+        {"deployment": "removed", "has_live_data": None},
+        {"deployment": "copied", "has_live_data": False},
+    ]
+    host = parsed(
+        version=json.dumps({"node": "a", "cluster": "one"}),
+        nodes=json.dumps({"nodes": [{"self": True, "node": "a", "status": "alive", "address": "10.0.0.1:7946"}]}),
+        ps=json.dumps({"deployments": [{"name": "shop"}, {"name": "copied"}]}),
+        volumes=json.dumps({"stores": stores}),
+    )
+    commands = ["  gary export-data removed", "  gary remove shop", "  gary export-data shop"]
+    assert replicated_data_notes([host], leaving=())[1:] == commands
+    assert replicated_data_notes([host], leaving=[host.name])[1:] == commands[:1]
+    assert replicated_data_notes([running("node-2")], leaving=()) == []

@@ -1,0 +1,129 @@
+"""End a group of a removed deployment, and put its data back into ordinary volumes and paths.
+
+The steps are those of turning replication off. So a later deploy begins a new group, with the ordinary data. Each step
+is on disk before the next one, and the export can be repeated after a crash.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from gary.core.data_requests import DataOwner
+from gary.core.deployments.documents.state import Home
+from gary.core.failover.protocol import Position, force, revise, step_down
+from gary.core.failover.records import SavedGroup, Snapshot, Stage, name_of, note_of
+from gary.core.replication.local_store import readable_snapshots
+from gary.core.replication.manager import ReplicationManager
+from gary.core.replication.node_interface import ReplicatingNode
+from gary.core.snapshot_requests import (
+    DiscardLiveData,
+    ExportData,
+    ExportedData,
+    FindExported,
+    OpenStore,
+    StartFromSnapshot,
+    TakeSnapshot,
+    anonymous_volumes_of,
+)
+from gary.core.tasks import Future, TaskFailed
+from gary.data.snapshots import StoreContents
+from gary.identity import Slot
+
+_KEPT_FOR = "the state when the data was exported"
+
+
+class RemovedGroup:
+    """This node's part in one group. ``open`` comes first. The coroutines raise ``TaskFailed``."""
+
+    def __init__(self, here: ReplicatingNode, manager: ReplicationManager, saved: SavedGroup) -> None:
+        self.saved = saved
+        self._node = here
+        self._manager = manager
+        self._contents = StoreContents("")
+        self._snapshots: Sequence[Snapshot] = ()
+
+    async def open(self) -> None:
+        if self.saved.has_store:
+            self._update(await self._node.tasks.io(OpenStore(self.saved.store)))
+
+    @property
+    def has_live_data(self) -> bool:
+        """Whether the store has data that may be newer than its snapshots."""
+        return self._contents.has_live_data and self.saved.stage not in (Stage.STARTING, Stage.RELEASED)
+
+    @property
+    def newest(self) -> Snapshot | None:
+        return self._snapshots[-1] if self._snapshots else None
+
+    @property
+    def slots(self) -> set[Slot]:
+        owned, prefix = self.saved.owned or (), anonymous_volumes_of("")
+        named = (name.removeprefix(prefix) for name in owned if name.startswith(prefix))
+        return {self.saved.store.name, *(self.saved.slots or named)}
+
+    def owned(self, homes: Sequence[Home]) -> frozenset[str]:
+        """Return what the export may replace. For a store of Gary 0.14, only the retained ``homes`` tell."""
+        if self.saved.owned:
+            return frozenset(self.saved.owned)
+        sources = [source for home in homes if home.slot in self.slots for source in home.sources]
+        volumes = (f"{self.saved.store.application}_{source}" for source in sources if not source.startswith("/"))
+        return frozenset((*sources, *volumes, *map(anonymous_volumes_of, self.slots)))
+
+    def taken_over(self, force_count: int) -> SavedGroup:
+        """Return the state in which this node is the home, with its newest data. Raises ``TaskFailed``."""
+        saved, newest = self.saved, self.newest
+        if self.has_live_data:
+            saved = replace(saved, stage=Stage.READY)
+        elif newest is not None:
+            saved = replace(saved, stage=Stage.STARTING, start_from=newest.position, sources=newest.sources)
+        else:
+            raise TaskFailed("this host has no copy")
+        ancestors = () if newest is None else (*newest.ancestors, newest.position)
+        count = max([force_count, *(each.position.term.force + 1 for each in self._snapshots)])
+        return replace(saved, voter=force(saved.voter, count, ancestors), slots=tuple(sorted(self.slots)))
+
+    async def export(self, owned: frozenset[str]) -> None:
+        """Export the data if this node is the home. Then delete the live data, of which a snapshot is kept."""
+        tasks, store = self._node.tasks, self.saved.store
+        if self.saved.voter.is_home:
+            if self.saved.stage is Stage.STARTING and self.saved.start_from is not None:
+                self._update(await tasks.io(StartFromSnapshot(store, name_of(self.saved.start_from))))
+                await self.save(replace(self.saved, stage=Stage.READY, start_from=None))
+            if self._contents.has_live_data:  # An import that had not finished has left the ordinary data in place.
+                await self._keep_snapshot()
+                await tasks.io(ExportData(store, self._owner, owned))
+            voter = step_down(revise(self.saved.voter, replace(self.saved.voter.record, is_ended=True)))
+            await self.save(replace(self.saved, voter=voter, stage=Stage.RELEASED))
+        if self.saved.stage is Stage.RELEASED:
+            await tasks.io(DiscardLiveData(store))
+            await self.save(replace(self.saved, stage=Stage.NONE))
+
+    async def exported(self) -> tuple[ExportedData, ...]:
+        """Return the volumes and paths that this host has for the data of the group's last snapshot."""
+        if (newest := self.newest) is None:
+            return ()
+        return await self._node.tasks.io(FindExported(self.saved.store, self._owner, newest.name))
+
+    async def _keep_snapshot(self) -> None:
+        here, record, newest = self._node, self.saved.voter.record, self.newest
+        if newest is not None and newest.position.term == record.term and newest.reason == _KEPT_FOR:
+            return
+        taken = (each.position.sequence + 1 for each in self._snapshots if each.position.term == record.term)
+        position, taken_s = Position(record.term, max((record.minimum, *taken))), float(here.clock.wall_s())
+        snapshot = Snapshot(position, record.ancestors, taken_s, here.node, _KEPT_FOR, sources=self.saved.sources)
+        self._update(await here.tasks.io(TakeSnapshot(self.saved.store, snapshot.name, note_of(snapshot))))
+
+    @property
+    def _owner(self) -> DataOwner:
+        return DataOwner(self.saved.store.deployment, self.saved.store.application, self._node.node, {})
+
+    def _update(self, contents: StoreContents) -> None:
+        self._contents, self._snapshots = contents, readable_snapshots(contents, self._node.counters)
+
+    async def save(self, saved: SavedGroup) -> None:
+        if saved.store.deployment in self._node.deployments:
+            raise TaskFailed("the application was deployed again")
+        self.saved, written = saved, Future[float]()
+        self._manager.save_removed(saved, written.set)
+        await written
