@@ -27,6 +27,11 @@ class Suite:
         fields = (line.split() for line in self._apt("apt-cache", "depends", package).splitlines())
         return [words[1] for words in fields if words[0] == "Depends:"]
 
+    def with_dependencies(self, *packages: str) -> list[str]:
+        """Return all that an installation of ``packages`` needs, except for Debian's essential packages."""
+        plan = self._apt("apt-get", "install", "--simulate", "--no-install-recommends", *packages)
+        return [line.split()[1] for line in plan.splitlines() if line.startswith("Inst ")]
+
     def unpack(self, root: Path, *packages: str) -> None:
         """Extract ``packages`` under ``root``, without their dependencies and without running their scripts."""
         self._apt("apt-get", "download", *packages)

@@ -20,6 +20,7 @@ import socket
 import subprocess
 import tarfile
 import time
+import types
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -35,6 +36,7 @@ POSTGRES_UID = 101
 START_TIMEOUT_S = 90.0
 STOP_TIMEOUT_S = 20.0
 NEEDED_PROGRAMS = ("dockerd", "containerd", "iptables", "ip", "busybox", "nsenter", "unshare", "apt-get")
+_NO_CONFIG: Mapping[str, Any] = types.MappingProxyType({})
 
 # Each machine gets its own /run, which a reboot clears, and a DNS server address that refuses queries immediately. An
 # unresponsive server would delay each container start by ten seconds. With systemd-resolved, resolv.conf is a symbolic
@@ -295,9 +297,14 @@ class Engine:
         listed = self.ask("GET", "/images/json")
         return sorted(name for image in listed for key in ("RepoTags", "RepoDigests") for name in image[key] or ())
 
-    def import_image(self, archive: bytes, tag: str = IMAGE, *, above: Sequence[bytes] = ()) -> None:
-        """Load an image made of the root file system ``archive`` and the layers ``above``. It is reproducible."""
-        saved = saved_image([archive, *above], tag)
+    def import_image(
+        self, archive: bytes, tag: str = IMAGE, *, above: Sequence[bytes] = (), config: Mapping[str, Any] = _NO_CONFIG
+    ) -> None:
+        """Load an image made of the root file system ``archive`` and the layers ``above``. It is reproducible.
+
+        ``config`` has the defaults for its containers, such as ``Cmd`` and ``Volumes``.
+        """
+        saved = saved_image([archive, *above], tag, config=config)
         status, answer = request(self.socket, "POST", "/images/load?quiet=1", saved, "application/x-tar")
         if status >= 400 or b'"error"' in answer:
             raise EngineError(f"importing {tag}: {status} {answer.decode(errors='replace')}")
@@ -330,17 +337,21 @@ def digest_of(content: bytes) -> str:
     return f"sha256:{hashlib.sha256(content).hexdigest()}"
 
 
-def configuration_of(layers: Sequence[bytes], architecture: str = ARCHITECTURE) -> bytes:
+def configuration_of(
+    layers: Sequence[bytes], architecture: str = ARCHITECTURE, config: Mapping[str, Any] = _NO_CONFIG
+) -> bytes:
     """Return a minimal image configuration for ``layers``."""
     created = {"created": "2024-01-01T00:00:00Z"}
     contents = {"type": "layers", "diff_ids": [digest_of(layer) for layer in layers]}
-    fields = {"architecture": architecture, "os": "linux", "config": {}, "history": [created] * len(layers)}
+    fields = {"architecture": architecture, "os": "linux", "config": {**config}, "history": [created] * len(layers)}
     return json.dumps({**created, **fields, "rootfs": contents}).encode()
 
 
-def saved_image(layers: Sequence[bytes], tag: str, architecture: str = ARCHITECTURE) -> bytes:
+def saved_image(
+    layers: Sequence[bytes], tag: str, architecture: str = ARCHITECTURE, config: Mapping[str, Any] = _NO_CONFIG
+) -> bytes:
     """Return an image archive in the format of ``docker save``."""
-    configuration = configuration_of(layers, architecture)
+    configuration = configuration_of(layers, architecture, config)
     name = f"{hashlib.sha256(configuration).hexdigest()}.json"
     files = {f"{index}/layer.tar": layer for index, layer in enumerate(layers)}
     manifest = [{"Config": name, "RepoTags": [_tagged(tag)], "Layers": list(files)}]
