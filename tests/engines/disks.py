@@ -50,6 +50,11 @@ class Disk:
             lines += [f"mkdir -p -m 700 {source} {directory}", f"mount --bind {source} {directory}"]
         self._machine.run(["sh", "-ec", "\n".join(lines)])
 
+    def new_directory(self, name: str) -> Path:
+        """Create a directory on the mounted disk, and return its path inside the machine."""
+        (self._mounted() / name).mkdir()
+        return self._root / name
+
     def copy_to(self, other: Disk) -> None:
         """Copy the mounted disk as of one moment, like a snapshot of a virtual machine. Writes wait meanwhile."""
         paths = map(str, (self._mounted(), self._image, other._image))
@@ -62,19 +67,12 @@ class Disk:
     def fail(self) -> None:
         """Make all reads and writes that reach the disk fail with EIO, until the next boot."""
         self.sync()
+        self.disconnect()
+
+    def disconnect(self) -> None:
+        """Like ``fail``, and what is still in memory never reaches the disk."""
         (device,) = self._devices()
         break_device(device)
-
-    @contextlib.contextmanager
-    def losing_writes(self) -> Iterator[None]:
-        """Keep the disk in use while the block powers its machine off. Then drop the writes that were not synced."""
-        (device,) = self._devices()
-        descriptor = os.open(self._mounted(), os.O_RDONLY)
-        try:
-            yield
-            break_device(device)
-        finally:
-            os.close(descriptor)
 
     @contextlib.contextmanager
     def full(self) -> Iterator[None]:

@@ -93,10 +93,10 @@ class Host:
         self.machine.power_on()
         self.switch.plug_in(self.machine, self.number, self.ip)
         self._link_is_up = True
-        for path in self._mounts:
-            self._mount(path)
         if self.disk:
             self.disk.mount(self.engine.data, self.agent.directory)
+        for path in self._mounts:
+            self._mount(path)
         self.engine.start()
 
     def boot(self) -> None:
@@ -127,6 +127,14 @@ class Host:
         """Like ``power_off``, and the images of replicated data also lose all writes that were not synced."""
         with losing_writes(self.replicated_mounts()):
             self.power_off()
+
+    def cut_power(self) -> None:
+        """Like ``power_off``, and the host's own disk loses all writes that were not synced."""
+        assert self.disk is not None, "this fault needs cluster(has_disks=True)"
+        self.cut()
+        # The disk goes before the processes: when a container ends, overlayfs syncs the file system below it.
+        self.disk.disconnect()
+        self.power_off()
 
     def replicated_mounts(self) -> list[Path]:
         """Return the mount points of the images of replicated data, as seen from outside."""

@@ -32,8 +32,7 @@ def test_no_acknowledged_row_is_lost_with_the_primarys_host_which_returns_as_a_s
             for standby in standbys:
                 standby.lose_all_from(primary)
             time.sleep(CUT_OFF_S)
-            with primary.disk.losing_writes():
-                primary.power_off_losing_writes()
+            primary.cut_power()
             for standby in standbys:
                 standby.lose_nothing()
             writer.wait_for_commits("the power loss")
