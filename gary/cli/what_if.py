@@ -22,6 +22,9 @@ from gary.shell_commands import shell_command
 Call = Callable[..., Answer]
 """Runs an API operation, like ``Client.call``."""
 
+_ONLY_DISK_COUNTS: Final = (
+    "Only writes to disk count: what a program has only in memory is lost too, however old it is."
+)
 HEADINGS: Final = {
     Outcome.STAYS_DOWN: "stays down",
     Outcome.DOES_NOT_FIT: "does not fit",
@@ -152,8 +155,16 @@ def detail(row: Answer) -> str:
     """Describe a replica's row in words, without its outcome and remedy."""
     parts = [f"probably to {row['to']}" if row["to"] else "", row["reason"]]
     if (age_s := row["lost_writes_s"]) is not None:
-        parts.append(f"loses the last {age_s} s of writes" if row["to"] else f"its newest copy is {age_s} s old")
+        parts.append(
+            f"loses the last {age_s} s of writes to disk" if row["to"] else f"its newest copy is {age_s} s old"
+        )
     return "; ".join(filter(None, parts))
+
+
+def memory_notes(losses: Sequence[Answer]) -> list[str]:
+    """Return the note that must accompany the age of a copy, if ``losses`` state one."""
+    has_age = any(row["lost_writes_s"] is not None for loss in losses for row in loss["replicas"])
+    return [_ONLY_DISK_COUNTS] if has_age else []
 
 
 def address_line(row: Answer) -> str:

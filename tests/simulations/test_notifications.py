@@ -267,7 +267,9 @@ def test_a_failover_is_reported_once_with_the_lost_seconds_and_a_move_is_not() -
     cluster.kill(home)
     killed_at, successor = cluster.clock.now, it.until_served(but=home)
     down_s = cluster.clock.now - killed_at
-    found = re.search(r"shop/web/1 failed over and lost up to (\d+) s of writes\n(.*) at ", phone.until("failed", 60.0))
+    found = re.search(
+        r"shop/web/1 failed over and lost up to (\d+) s of writes to disk\n(.*) at ", phone.until("failed", 60.0)
+    )
     assert found[2] == f"{successor.name} took over from {home.name}"
     assert down_s - 3 <= int(found[1]) <= down_s + 12
     cluster.restart(successor)

@@ -90,6 +90,9 @@ def test_the_prediction_matches_what_happens(seed, hosts, zones):
     assert all(row["slot"] in str(shown(loss_page(loss))) for row in loss["replicas"])
     losses = facts.each_loss()
     assert ["zone", "c"] in [line[:2] for line in shown(losses_table(losses))]
+    assert ["Only", "writes", "to", "disk"] in [line[:4] for line in shown(losses_table(losses))]
+    has_copy = any(row["lost_writes_s"] is not None for row in loss["replicas"])
+    assert (["Only", "writes", "to", "disk"] in [line[:4] for line in shown(loss_page(loss))]) is has_copy
     harm = [[each["counts"][outcome] for outcome in ("stays_down", "does_not_fit", "fails_over")] for each in losses]
     assert harm == sorted(harm, reverse=True)
     for node in lost:

@@ -141,6 +141,7 @@ def deploy(
     from gary.cli.images.moved_tags import deploy_checking_tags, images_to_keep
     from gary.cli.mounts.deploy_bundle import create_bundle
     from gary.cli.mounts.payload_spool import PayloadSpool
+    from gary.cli.unsaved_data import with_unsaved_data_warnings
     from gary.spec import to_json
 
     choice = ComposeSelection(([file] if file else []) + (files or []), env_files or (), profiles or (), name)
@@ -162,6 +163,7 @@ def deploy(
                 return bundle.with_notes(client(context).deploy({"spec": to_json(bundle.spec), **body}, chosen))
 
         answer = deploy_checking_tags(send, found, local_artifacts, dry_run=dry_run, yes=yes)
+    answer = with_unsaved_data_warnings(answer, found)
     print_changes(answer, as_json, dry_run=dry_run or bool(answer.get("waits_for")))
     if answer.get("waits_for"):
         wait_for_upgrade(answer, detach=detach)

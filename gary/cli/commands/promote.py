@@ -33,8 +33,9 @@ def promote(
 ) -> None:
     """Start a replicated service from its newest copy, after its host is lost.
 
-    The service loses the writes that came after that copy. If the old host returns, it stops the service and keeps
-    those writes as a snapshot. To move a service whose host is up, use 'gary move', which loses nothing.
+    The service loses what it wrote to disk after that copy, and what it had only in memory. If the old host returns, it
+    stops the service and keeps those writes as a snapshot. To move a service whose host is up, use 'gary move', which
+    loses no writes.
 
     Unless Gary can prove that the old host is stopped or fenced, the command needs --force. Switch that host off first:
     otherwise both hosts may write until they reach each other.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from gary.cli.client import Answer, Client
 from gary.cli.dashboard.elements import Command, Node, actions, badge, lines, link, note, section, table, tag
 from gary.cli.dashboard.page_data import PageData
-from gary.cli.what_if import HEADINGS, address_line, address_risks, cluster_facts, detail
+from gary.cli.what_if import HEADINGS, address_line, address_risks, cluster_facts, detail, memory_notes
 from gary.core.client.what_if import Outcome
 from gary.core.commands.node_names import listed
 from gary.shell_commands import shell_command
@@ -25,6 +25,7 @@ def losses_page(data: PageData) -> list[Node]:
         if rows := [_summary(loss) for loss in losses if loss["kind"] == kind]:
             headings = (title.removesuffix("s"), *map(str.capitalize, HEADINGS.values()), "Writes lost")
             parts.append(section(title, table(title, headings, rows)))
+    parts += map(note, memory_notes(losses))
     if risks := lines(address_risks(losses)):
         parts.append(section("Addresses, if a host is lost", risks))
     return [*parts, *map(note, left_out), section("Commands", actions([("Print this", "gary what-if")]))]
@@ -58,6 +59,7 @@ def loss_page(data: PageData, kind: str, name: str) -> list[Node]:
         table("Replicas", ("Replica", "Outcome", "Detail", "If the loss is permanent"), rows)
         if rows
         else note("No replica depends on it."),
+        *map(note, memory_notes([loss])),
         addresses and section("Addresses", addresses),
         *map(note, left_out),
         section("Commands", actions(commands)),

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from gary.cli.client import Answer
 
 _HOST_LOSS: Final = {
-    "fails_over": "{}: restarts from a copy on another host",
+    "fails_over": "{}: restarts on another host, from a copy of what it has written to disk",
     "needs_promote": "{}: waits for 'gary promote'; to automate that, add 'partition: failover' to x-gary",
     "waits": "{}: waits for that host; the warnings say why, and what to change",
     "no_other_host": "{}: the data is lost, because no other available host can keep a copy; add a node",

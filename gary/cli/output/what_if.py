@@ -10,7 +10,7 @@ from rich.text import Text
 
 from gary.cli.output.styles import BAD, DIM, GOOD, PENDING, indented
 from gary.cli.output.tables import TextTable
-from gary.cli.what_if import HEADINGS, address_line, address_risks, detail, loss_name
+from gary.cli.what_if import HEADINGS, address_line, address_risks, detail, loss_name, memory_notes
 from gary.core.commands.node_names import listed
 
 if TYPE_CHECKING:
@@ -25,7 +25,7 @@ def losses_table(losses: Sequence[Answer]) -> RenderableType:
         counts = (Text(str(count), _STYLES[each]) if (count := loss["counts"][each]) else "-" for each in HEADINGS)
         writes = "-" if loss["lost_writes_s"] is None else f"{loss['lost_writes_s']} s"
         table.add(loss_name(loss), *counts, writes)
-    return Group(table, *_section("Addresses, if a host is lost:", address_risks(losses)))
+    return Group(table, *memory_notes(losses), *_section("Addresses, if a host is lost:", address_risks(losses)))
 
 
 def loss_page(loss: Answer) -> RenderableType:
@@ -39,7 +39,7 @@ def loss_page(loss: Answer) -> RenderableType:
     remedies = dict.fromkeys(
         f"'{each['command']}' {each['effect']}" for row in loss["replicas"] if (each := row["remedy"])
     )
-    return Group(table, *addresses, *_section("If the loss is permanent:", [*remedies]))
+    return Group(table, *memory_notes([loss]), *addresses, *_section("If the loss is permanent:", [*remedies]))
 
 
 def _section(title: str, lines: Sequence[str]) -> list[RenderableType]:
