@@ -44,6 +44,7 @@ from gary.network.fragments import allow_fragments, remove_fragment_rules
 from gary.network.ingress import HostIngress, PortsTaken
 from gary.network.load_balancing_and_isolation import marked, marks, ruleset
 from gary.network.local_agents import is_local_peer, rules, with_local_peers
+from gary.network.local_detour import Detour, detour_rules
 from gary.network.mtu_probe import largest_echo
 from gary.network.namespace import Namespace
 from gary.network.path_watch import PathWatch
@@ -72,14 +73,16 @@ class _Plan:
     valid: Wanted
     errors: Sequence[str]
     firewall: str
+    detour: str
     names: Table
 
 
-def _plan(requested: Wanted) -> _Plan:
-    valid, errors = checked(requested)
-    neighbours = [peer for peer in valid.peers if is_local_peer(peer)]
-    valid = with_local_peers(valid, neighbours)
-    return _Plan(requested, valid, errors, ruleset(valid) + rules(valid, neighbours), table(valid.networks))
+def _plan(requested: Wanted, settings: NetworkSettings) -> _Plan:
+    own, errors = checked(requested)
+    neighbours = [peer for peer in own.peers if is_local_peer(peer)]
+    valid = with_local_peers(own, neighbours)
+    firewall, detour = ruleset(valid) + rules(valid, neighbours), detour_rules(own.networks, valid.networks, settings)
+    return _Plan(requested, valid, errors, firewall, detour, table(valid.networks))
 
 
 class LinuxNetwork:
@@ -90,6 +93,7 @@ class LinuxNetwork:
         self._namespace = Namespace(settings.namespace)
         self._host_tables = FirewallTables(None)
         self._router_tables = FirewallTables(self._namespace)
+        self._detour = Detour(self._host_tables)
         self._tunnel = Tunnel(settings, self._namespace)
         self._bridges = BridgeWatch(self._plug_in_soon)
         self._ingress = HostIngress(settings)
@@ -107,7 +111,7 @@ class LinuxNetwork:
         """
         self._lost: frozenset[str] = frozenset()
         """The subnets of hosts that are down and whose open connections have already been reset."""
-        self._plan = _plan(Wanted())
+        self._plan = _plan(Wanted(), settings)
         self._done: dict[int, object] = {}
         """The input that each setup step last applied, since the full repair at ``_repaired_at``."""
         self._repaired_at = 0.0
@@ -151,7 +155,7 @@ class LinuxNetwork:
                 self._done.clear()
                 self._repaired_at, self._repaired_links = time.monotonic(), self._bridges.changes
             if wanted != self._plan.requested:
-                self._plan = _plan(wanted)
+                self._plan = _plan(wanted, self._settings)
             failures = list(map(NetworkFailed, self._plan.errors))
             if self._plan.valid.networks or any(peer.is_probed for peer in self._plan.valid.peers):
                 failures += await self._set_up()
@@ -172,12 +176,12 @@ class LinuxNetwork:
             await self.apply(wanted)
             return
         async with self._lock:
-            self._plan, self._is_set_up = _plan(wanted), False
+            self._plan, self._is_set_up = _plan(wanted, self._settings), False
             await self._ensure_namespace()
             await self._update_dns()
 
     async def carried(self, wanted: Wanted) -> Mapping[bytes, int]:
-        valid = replace(_plan(wanted).valid, probe_address=self._plan.valid.probe_address)
+        valid = replace(_plan(wanted, self._settings).valid, probe_address=self._plan.valid.probe_address)
         probes = (largest_echo(self._namespace, valid, peer, self._settings.mtu) for peer in valid.peers)
         return dict(zip((peer.key for peer in valid.peers), await asyncio.gather(*probes), strict=True))
 
@@ -253,6 +257,7 @@ class LinuxNetwork:
             (self._set_peers, (layout, plan.valid.peers)),
             (partial(self._paths.probe, plan.valid), plan.valid.peers),
             (self._plug_in_all, layout),
+            (partial(self._detour.load, plan.detour), (plan.detour, self._detour.failures)),
             (partial(self._ingress.publish, plan.valid.networks), (ports, self._quiet_repairs)),
         )
         for number, (step, step_input) in enumerate(steps):
@@ -364,6 +369,7 @@ class LinuxNetwork:
         await self._dns.stop()
         await self._ingress.take_down()
         await guard(self._host_tables, self._namespace.name, ())
+        await self._detour.load(detour_rules((), (), self._settings))
         await remove_fragment_rules(self._host_tables, self._namespace.name)
         if self._namespace.identity:
             await self._namespace.ip([f"link delete dev {name}" for name in sorted((await self._list_devices()).links)])

@@ -12,9 +12,11 @@ from itertools import product
 from typing import Final
 
 from gary.network.base import Ingress, PrivateNetwork, Wanted, router_of
-from gary.network.devices import HOST_VETH, ingress_source
+from gary.network.devices import DETOUR_MARK, HOST_VETH, ingress_source
 
 DNS_PORT: Final = 53
+_DETOURED: Final = 1
+"""The packet mark of a new flow whose replies the host's bridge sends to the router."""
 
 _TEMPLATE: Final = """\
 table ip gary {{
@@ -27,6 +29,7 @@ table ip gary {{
     set askers {{ type ipv4_addr; flags dynamic, timeout; timeout 1m; size 65535; }}
     chain arriving {{
         type nat hook prerouting priority dstnat; policy accept;
+        ether saddr {detour_mark} meta mark set {detoured}
         {arriving}
     }}
     chain sending {{
@@ -52,7 +55,18 @@ table ip gary {{
         icmp type echo-request accept
     }}
 }}
+table ip direct {{
+}}
+flush table ip direct
+table ip direct {{
+    chain leaving {{
+        type nat hook postrouting priority srcnat - 1; policy accept;
+        ct status & dnat == 0 snat to ip saddr
+    }}
+}}
 """
+"""The table ``direct`` exempts traffic to a container's own address from source NAT. It is separate so that it stays
+after a downgrade, as the detour does: Gary 0.15 rewrites only the table ``gary``, and masquerades all local traffic."""
 
 
 def ruleset(wanted: Wanted) -> str:
@@ -76,6 +90,8 @@ def ruleset(wanted: Wanted) -> str:
         leaving=_rules(_postrouting_rules(wanted.networks)),
         port=DNS_PORT,
         host=HOST_VETH,
+        detour_mark=DETOUR_MARK,
+        detoured=_DETOURED,
     )
 
 
@@ -143,14 +159,19 @@ def _forward_rules(wanted: Wanted, idle: Sequence[str]) -> list[str]:
     clamp = "tcp flags & syn == syn tcp option maxseg size set rt mtu"
     clamping = [clamp] if any(peer.mtus for peer in wanted.peers) else []
     unmarking = ["tcp flags & (syn | ack) == syn | ack ct mark set 0"] if marked(wanted) else []
-    return [*unmarking, *clamping, replies, cross_network, *refusals, unassigned, "accept"]
+    # The detour of this connection is gone. A direct reply would make the client reset it, so it waits for the repair.
+    waiting = (
+        f"ether saddr != {DETOUR_MARK} ct direction original ct status & (dnat | snat | confirmed) == dnat | confirmed "
+        f"ip saddr . ip daddr {_local_pairs(wanted.networks)} drop"
+    )
+    return [*unmarking, *clamping, replies, cross_network, *refusals, unassigned, waiting, "accept"]
 
 
 def _postrouting_rules(networks: Sequence[PrivateNetwork]) -> list[str]:
-    """Return the source NAT rules, which make replies pass through the router.
+    """Return the source NAT rules, for the flows whose replies would otherwise not pass through the router.
 
-    Without them, a replica on the client's host would reply directly, from an address that the client did not connect
-    to. Traffic from a published host port gets the router's address in the network as its source.
+    A replica that reaches itself gets the virtual IP as its source. Traffic from a published host port, and local
+    traffic without the detour, gets the router's address in the network.
     """
     rules = ["ct status dnat meta l4proto { tcp, udp } ct mark set ip daddr map @replicas"]
     rules += [
@@ -158,8 +179,24 @@ def _postrouting_rules(networks: Sequence[PrivateNetwork]) -> list[str]:
         for network in networks
         if network.ingress
     ]
-    own = [f"{src} . {dst}" for network in networks for src, dst in product(_merged(network.subnets), repeat=2)]
-    return [*rules, f"ip saddr . ip daddr {_set(own)} masquerade"] if own else rules
+    if replicas := sorted({replica for network in networks for replica in _local_replicas(network)}):
+        rules.append(
+            f"ip saddr . ip daddr {_set(f'{each} . {each}' for each in replicas)} snat to ct original ip daddr"
+        )
+    if networks:
+        rules.append(f"meta mark != {_DETOURED} ip saddr . ip daddr {_local_pairs(networks)} masquerade")
+    return rules
+
+
+def _local_replicas(network: PrivateNetwork) -> list[str]:
+    subnets = [IPv4Network(subnet) for subnet in network.subnets]
+    replicas = (replica for vip in network.virtual for replica in vip.replicas)
+    return [replica for replica in replicas if any(IPv4Address(replica) in subnet for subnet in subnets)]
+
+
+def _local_pairs(networks: Sequence[PrivateNetwork]) -> str:
+    """Return the set of sources and destinations that are on the same bridge of this host."""
+    return _set(f"{src} . {dst}" for network in networks for src, dst in product(_merged(network.subnets), repeat=2))
 
 
 def _merged(addresses: Iterable[str]) -> list[str]:

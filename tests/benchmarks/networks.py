@@ -301,8 +301,8 @@ def inside(network: Path, make: Callable[[], T]) -> T:
 
 def connected(client: Path, server: Path, target: str) -> tuple[socket.socket, socket.socket]:
     """Open a TCP connection between two network namespaces, and return both ends."""
-    with inside(server, lambda: socket.create_server((target, 0))) as listening:
-        ours = inside(client, lambda: socket.create_connection(listening.getsockname(), TIMEOUT_S))
+    with inside(server, lambda: socket.create_server(("", 0))) as listening:
+        ours = inside(client, lambda: socket.create_connection((target, listening.getsockname()[1]), TIMEOUT_S))
         theirs, _ = listening.accept()
     for each in (ours, theirs):
         each.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)

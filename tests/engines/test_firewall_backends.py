@@ -26,6 +26,9 @@ GUIDE = Path(__file__).parents[2] / "docs/operating/firewalls.md"
 MIGRATION = "flush ruleset; add table ip docker-bridges; add chain ip docker-bridges filter-FORWARD"
 LEFT_BY_MIGRATION = "iptables -N DOCKER-USER; iptables -A FORWARD -j DOCKER-USER; iptables -P FORWARD DROP"
 INGRESS_PORT, HOST_PORT = 8080, 8443
+TELLING_THE_CLIENTS_ADDRESS = answering(
+    "netstat -tn | awk '/ESTABLISHED|CLOSE_WAIT/ { print $$5 }' | grep -oE '([0-9]+[.]){3}[0-9]+' | sort -u"
+)
 _DOCKER_29 = """
 table ip docker-bridges {{
     chain raw-PREROUTING {{
@@ -79,12 +82,15 @@ def test_networks_work_and_the_table_in_the_guide_restricts_all_published_ports(
         services = {
             "client": service(first, *SLEEP),
             "web": service(second, *answering("echo hello")) | {"ports": ports},
+            "mirror": service(second, *TELLING_THE_CLIENTS_ADDRESS),
         }
         hosts.deploy(first, {"name": "shop", "services": services})
         client = Inside(first, "client/1")
         for inside in (client, Inside(second, "web/1")) if backend == "nftables" else ():
             load_table_of_docker_29(inside)
         reaches(hosts, client, "web", "hello")
+        for asker in (client, Inside(second, "web/1"), Inside(second, "mirror/1")):
+            reaches(hosts, asker, "mirror", asker.address)
         hosts.eventually(lambda: open_ports(first, second) == 4, REPAIR_S, "all ports are open")
 
         (table,) = re.findall(r"```text\n(table inet published_ports .*?)```", GUIDE.read_text(), re.DOTALL)
@@ -95,6 +101,22 @@ def test_networks_work_and_the_table_in_the_guide_restricts_all_published_ports(
         second.machine.run(["nft", "-f", "-"], stdin=f"delete table inet published_ports\n{allowing}")
         hosts.eventually(lambda: open_ports(first, second) == 4, REPAIR_S, "the ports are open to the listed clients")
         assert not any(reports(first, fault) for fault in HostFault)
+
+
+@pytest.mark.soak
+def test_a_server_in_two_networks_sees_the_address_of_a_neighbour_in_each() -> None:
+    require_engines()
+    with cluster(1) as hosts:
+        (host,) = hosts.start_agents(1)
+        host.agent.gary("network", "create", "edge")
+        edge = {"edge": {"external": True}}
+        mirror = service(host, *TELLING_THE_CLIENTS_ADDRESS) | {"networks": ["default", "edge"]}
+        guest = service(host, *SLEEP) | {"networks": ["edge"]}
+        services = {"mirror": mirror, "client": service(host, *SLEEP)}
+        hosts.deploy(host, {"name": "shop", "services": services, "networks": edge})
+        hosts.deploy(host, {"name": "blog", "services": {"guest": guest}, "networks": edge})
+        for asker in (Inside(host, "client/1"), Inside(host, "guest/1")):
+            reaches(hosts, asker, "mirror", asker.address)
 
 
 @pytest.mark.soak

@@ -1,5 +1,5 @@
 """Runs the Linux network driver's contract tests on Debian 13's kernel, with the kernel's WireGuard, and the
-fence on Debian 12's.
+fence and client addresses on Debian 12's.
 
 The other tests use the kernel of their machine, and ``wireguard-go`` where that has no WireGuard.
 """
@@ -14,7 +14,7 @@ from xml.etree import ElementTree
 import pytest
 
 from tests.engines.requirement import require_engines, require_packages
-from tests.gary.network import lease_timing, test_contract
+from tests.gary.network import lease_timing, test_client_addresses, test_contract
 from tests.gary.network.guest import DEBIAN_12, DEBIAN_13, PACKAGES, SHARED, run_in_guest
 
 pytestmark = [pytest.mark.engine, pytest.mark.soak]
@@ -51,3 +51,14 @@ def test_renewals_keep_a_connection_open_on_linux_6_1_and_the_fence_closes_on_ti
     assert times["longest_gap"] <= 10, times
     assert times["last_fenced_s"] < times["latest_end_s"] + 0.02, times
     assert times["last_control_s"] > times["latest_end_s"] + 1, times
+
+
+def test_a_server_sees_the_clients_address_on_linux_6_1(tmp_path: Path) -> None:
+    require_engines()
+    require_packages(*PACKAGES)
+    command = [sys.executable, "-m", "pytest", "--color=no", test_client_addresses.__file__, "-k", "on_every_path"]
+
+    outcome = run_in_guest(DEBIAN_12, command, {"GARY_REQUIRE_ENGINES": "1"}, tmp_path, TIMEOUT_S)
+
+    assert outcome.exit_code == 0, outcome.console
+    assert outcome.release.startswith("6.1.")

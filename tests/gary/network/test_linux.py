@@ -221,12 +221,15 @@ def test_a_repair_rewrites_no_rules_if_no_other_program_has_changed_any(pair: Pa
     assert (host.machine.run(listing), host.in_router(*listing)) == before
 
 
-@pytest.mark.parametrize("change", ["flush ruleset", "flush table ip gary-guard", "flush table netdev gary"])
+@pytest.mark.parametrize(
+    "change", ["flush ruleset", "flush table ip gary-guard", "flush table netdev gary", "flush table bridge gary"]
+)
 def test_a_repair_restores_the_hosts_rules_that_another_program_has_removed(pair: Pair, change: str) -> None:
     host = pair.hosts[0]
 
     def rules() -> list[str]:
-        return [host.machine.run(["nft", f"list table {table}"]) for table in ("ip gary-guard", "netdev gary")]
+        tables = "ip gary-guard", "netdev gary", "bridge gary"
+        return [host.machine.run(["nft", f"list table {table}"]) for table in tables]
 
     assert host.agent.apply(pair.wanted()) == ""
     before = rules()
@@ -381,7 +384,7 @@ def test_agents_on_one_host_do_not_disturb_each_other_and_leave_nothing(pair: Pa
     assert blog.id in links, "the bridge belongs to the engine"
     assert port(blog.id, 51821) not in links
     assert port(network(SHOP, 1).id, 51820) not in links
-    assert "gary" not in first.machine.run(["ip", "netns"])
+    assert "gary" not in first.machine.run(["ip", "netns"]) + first.machine.run(["nft", "list tables"])
     second.stop()
 
 
@@ -405,9 +408,10 @@ def test_agents_of_one_network_on_one_host_share_its_bridge(pair: Pair) -> None:
             assert requester.addresses("db") == (VIRTUAL,)
             for target in (VIRTUAL, replica.address):
                 with replica.listen() as listening, requester.connect(target) as client:
-                    served, _ = listening.accept()
+                    served, (source, _) = listening.accept()
                     with served:
                         assert echoes(client, served)
+                    assert source == (target if requester is replica else requester.address)
     other.stop()
 
 

@@ -27,7 +27,7 @@ from gary.network.base import (
     load_network,
 )
 from gary.network.checks import checked
-from gary.network.devices import Devices, changes, present_devices, taken, wanted_devices
+from gary.network.devices import DETOUR_MARK, Devices, changes, present_devices, taken, wanted_devices
 from gary.network.linux import LinuxNetwork
 from gary.network.load_balancing_and_isolation import marked, marks, ruleset
 from gary.network.local_agents import rules as neighbour_rules
@@ -52,6 +52,8 @@ def test_only_addresses_of_one_network_reach_each_other() -> None:
         f"iifname != n-host ip saddr . ip daddr != {{ {SHOP} . {SHOP}, {BLOG} . {BLOG} }} drop",
         "ip daddr != { 10.130.16.16/28, 10.130.16.32/28, 10.130.32.16/28, 10.130.32.32/28 } "
         "reject with icmp type host-unreachable",
+        f"ether saddr != {DETOUR_MARK} ct direction original ct status & (dnat | snat | confirmed) == dnat | confirmed "
+        "ip saddr . ip daddr { 10.130.16.16/28 . 10.130.16.16/28, 10.130.32.16/28 . 10.130.32.16/28 } drop",
         "accept",
     ]
     assert rules(Wanted(), "passing") == []
@@ -75,7 +77,7 @@ def test_a_virtual_address_leads_to_each_replica() -> None:
     replicas = container(SHOP, 1), container(SHOP, 2)
     both = VirtualAddress("10.130.31.250", replicas), VirtualAddress("10.130.31.251", replicas[:1])
     wanted = Wanted((replace(network(SHOP, 1), virtual=both),))
-    assert rules(wanted, "arriving") == [
+    assert rules(wanted, "arriving")[1:] == [
         "ip daddr 10.130.31.250 dnat to numgen random mod 2 map { 0 : 10.130.16.18, 1 : 10.130.16.34 }",
         "ip daddr 10.130.31.251 dnat to 10.130.16.18",
     ]
