@@ -130,8 +130,21 @@ def flush(path: Path) -> None:
 
 def mount_points() -> set[Path]:
     """Return all mount points, including those of bind mounts, which ``os.path.ismount`` misses."""
-    escaped = (line.split()[4] for line in Path("/proc/self/mountinfo").read_bytes().splitlines())
-    return {Path(os.fsdecode(re.sub(rb"\\(\d{3})", lambda code: bytes([int(code[1], 8)]), name))) for name in escaped}
+    return set(_mounts())
+
+
+def mount_of(path: Path) -> tuple[Path, list[str]]:
+    """Return the mount point of the resolved ``path``, and the options of its file system."""
+    mounts = _mounts()
+    point = next((each for each in (path, *path.parents) if each in mounts), Path("/"))
+    return point, os.fsdecode(mounts.get(point, b"")).split(",")
+
+
+def _mounts() -> dict[Path, bytes]:
+    rows = (line.split() for line in Path("/proc/self/mountinfo").read_bytes().splitlines())
+    return {
+        Path(os.fsdecode(re.sub(rb"\\(\d{3})", lambda code: bytes([int(code[1], 8)]), row[4]))): row[-1] for row in rows
+    }
 
 
 def describe(error: OSError) -> str:

@@ -114,6 +114,7 @@ class StoreContents:
     ``size_error``: why the live data lacks the size that ``OpenStore`` has asked for, or an empty string.
     ``read_errors``: the kernel's count of failed reads and wrong checksums in the image.
     ``damaged_images``: the IDs of the application's images that were set aside. See ``ListedStore``.
+    ``unordered_remedy``: what to do if a snapshot can have a rename without the writes before it, or an empty string.
     """
 
     path: str
@@ -125,6 +126,7 @@ class StoreContents:
     read_errors: int = 0
     integrity: Integrity = Integrity()
     damaged_images: tuple[str, ...] = ()
+    unordered_remedy: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -158,9 +158,9 @@ class StoreDirectory:
                 f"{lacking // 10**6 + 1} MB more; free up space, or lower the size"
             )
         aside = tuple(sorted(path.stem for path in self.disk.directory.glob(f"*{DAMAGED}")))
-        errors = self.disk.read_errors()
+        errors, remedy = self.disk.read_errors(), self.disk.unordered_remedy()
         return StoreContents(
-            str(self.path), has_live_data, stored, error, is_short, size_error, errors, self.integrity, aside
+            str(self.path), has_live_data, stored, error, is_short, size_error, errors, self.integrity, aside, remedy
         )
 
     def make_room(self, more_bytes: int) -> None:

@@ -25,6 +25,7 @@ from gary.data.integrity_records import IntegrityRecords
 from gary.data.sandbox import error_text, find_program
 from gary.data.snapshots import FULL_AFTER_GROWTH, HEADROOM_BYTES, LIVE_HEADROOM_BYTES, ScrubCursor, StoredSnapshot
 from gary.filesystem import exists
+from gary.shell_commands import shell_command
 
 MIB: Final = 2**20
 IMAGE: Final = "image.btrfs"
@@ -38,6 +39,11 @@ _HOST_SHARE: Final = 8
 _FREEING_S_MAX: Final = 10.0
 _MKFS_OPTIONS: Final = ("-q", "-K", "-m", "single", "-d", "single", "-n", str(mmap.PAGESIZE))
 _MOUNT_OPTIONS: Final = "loop,noatime,nodiscard"
+_FLUSH_ON_COMMIT: Final = "flushoncommit"
+_ORDER_OPTIONS: Final = f"{_FLUSH_ON_COMMIT},max_inline=0"
+"""Most kernels can deadlock if a commit flushes while a program clones a file that is stored inline."""
+_ORDER_SINCE: Final = (5, 15)
+"""With ``flushoncommit``, older kernels log a stack trace at each commit."""
 _LOOP_SET_CAPACITY, _LOOP_SET_DIRECT_IO = 0x4C07, 0x4C08
 _FS_IOC_SETFLAGS, _FS_NOCOW_FL = 0x40086602, 0x800000
 
@@ -61,6 +67,7 @@ class StoreDisk:
         self.integrity = IntegrityRecords(directory)
         self._promised_bytes = self._used_bytes_then = 0
         self._host_free_bytes = host_free_bytes
+        self._is_ordered = False
 
     def exists(self) -> bool:
         return exists(self.root)
@@ -94,6 +101,21 @@ class StoreDisk:
 
     def read_errors(self) -> int:
         return 0
+
+    def unordered_remedy(self) -> str:
+        """See ``StoreContents``. Gary does not change the options of a file system that other programs use."""
+        if self._is_ordered:
+            return ""
+        point, options = paths.mount_of(self.root)
+        if _FLUSH_ON_COMMIT in options:
+            self._is_ordered = True
+            return ""
+        if not _can_order():
+            return "upgrade that host to Linux {}.{} or later".format(*_ORDER_SINCE)
+        return self._remount_remedy(shell_command("mount -o {} {}", f"remount,{_ORDER_OPTIONS}", point))
+
+    def _remount_remedy(self, command: str) -> str:
+        return f"add {_ORDER_OPTIONS} to the options of that file system in /etc/fstab, and run there: {command}"
 
     def check_metadata(self, offset: int) -> tuple[ScrubCursor, int]:
         """See ``scrubbing.check_metadata``. The metadata of the host's own btrfs is left to the host's own scrub."""
@@ -152,11 +174,12 @@ class ImageDisk(StoreDisk):
             super().open()
             if not exists(self._image):
                 self._create()
-            self._is_configured = False
+            self._is_configured = self._is_ordered = False
             # mount reuses a loop device that still has the image, and lets the kernel detach it after the last use.
             _run(f"mount {self._image}", "mount", "-t", "btrfs", "-o", _MOUNT_OPTIONS, self._image, self.root)
         if not self._is_configured:
             self._configure_device()
+            self._order_writes()
             self._is_configured = True
 
     def unmount(self) -> None:
@@ -263,6 +286,17 @@ class ImageDisk(StoreDisk):
         finally:
             unfinished.unlink(missing_ok=True)
 
+    def _remount_remedy(self, command: str) -> str:
+        return f"the agent's log says why it could not do this; run there: {command}"
+
+    def _order_writes(self) -> None:
+        """Add the options also to an image that was already mounted. Its services keep running, even if that fails."""
+        if _can_order() and self.unordered_remedy() and not self.is_read_only:
+            try:
+                _run(f"remount {self.root}", "mount", "-o", f"remount,{_ORDER_OPTIONS}", self.root)
+            except DataError as error:
+                _log.warning("%s", error)
+
     def _configure_device(self) -> None:
         device = btrfs.device(self.root).path
         # fstrim would make the image sparse, and btrfs turns read-only when a write finds the host's disk full.
@@ -278,8 +312,15 @@ class ImageDisk(StoreDisk):
 
 def sector_bytes(kernel_release: str, page_bytes: int) -> int:
     """Return 4 KiB if the kernel can mount that. A file system cannot receive clones of a part of its sector."""
-    version = tuple(map(int, re.findall(r"\d+", kernel_release)[:2]))
-    return 4096 if version >= ((5, 15) if page_bytes == 2**16 else (5, 19)) else page_bytes
+    return 4096 if _version(kernel_release) >= ((5, 15) if page_bytes == 2**16 else (5, 19)) else page_bytes
+
+
+def _can_order() -> bool:
+    return _version(os.uname().release) >= _ORDER_SINCE
+
+
+def _version(kernel_release: str) -> tuple[int, ...]:
+    return tuple(map(int, re.findall(r"\d+", kernel_release)[:2]))
 
 
 def free_bytes(path: Path) -> int:
