@@ -20,6 +20,7 @@ from gary.cli.output.deploy_progress import progress_page, service_summaries
 from gary.cli.output.networks import network_warnings
 from gary.cli.output.problems import causes_with_fixes
 from gary.cli.output.replica_table import REASON_LENGTH_MAX, problem_lines, reason_code, slot_line
+from gary.cli.output.replication import restore_advice
 from gary.cli.terminal import print_stderr, stderr_console, stderr_is_terminal, wrapped
 from gary.errors import CommandError, ErrorCode, GaryError
 from gary.problem_codes import ProblemCode
@@ -243,9 +244,8 @@ def wait_until_converged(
     if isinstance(answer, GaryError):
         raise status_unavailable_error(app, answer, unchanged_s)
     if rolling_update_status.was_rolled_back(answer, stamp):
-        raise NotConverged(
-            *rolling_update_status.rollback_message(app, answer, failed_container_logs.evidence(client, app, answer))
-        )
+        evidence = failed_container_logs.evidence(client, app, answer)
+        raise NotConverged(*rolling_update_status.rollback_message(app, answer, evidence), *restore_advice(answer))
     if not watch.is_awaited(answer):
         raise NotConverged(*_superseded_message(app, generation, answer, progress))
     waited_s, evidence = clock() - started, failed_container_logs.evidence(client, app, answer)
@@ -318,4 +318,4 @@ def _not_converged_message(
         command = shell_command("gary logs {}/{}", app, failing[0])
         lines.append(f"To see the container's logs, if it started: {command}")
     lines.append(f"The application stays deployed. To follow it: {shell_command('gary status {} --watch', app)}")
-    return [*lines, rollback_plan] if rollback_plan else lines
+    return [*lines, *filter(None, [rollback_plan]), *restore_advice(status)]

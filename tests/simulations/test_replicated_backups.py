@@ -50,7 +50,7 @@ def test_a_backup_stops_nothing_and_a_restore_keeps_the_present_state() -> None:
     it.cluster.run(60.0)
     assert (live_data(home)[:-1], home.data.contents) == (saved, {})
     assert present in snapshots(home).values()
-    assert len(snapshots(home)) <= 4
+    assert len(snapshots(home)) <= 5  # Two are from before the changes of the image.
 
 
 def test_a_new_cluster_replicates_the_restored_data() -> None:

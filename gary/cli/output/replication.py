@@ -74,12 +74,35 @@ def _notes(app: str, group: Answer) -> list[str]:
             lines.append(f"to start from the newest copy, run: {shell_command('gary promote {}/{}', app, name)}")
     running = (row for row in rows_of(group, "operations") if row.get("step") in ("running", "copying", "stopped"))
     lines += [f"{cell(row.get('kind'))} in progress: {operation_line(row) or 'beginning'}" for row in running]
+    lines += _restore_advice(app, group)
     for row in (kept := rows_of(group, "kept")):
         lines.append(
             f"kept on {', '.join(as_strings(row.get('hosts')))}: {snapshot_phrase(row)}, {row.get('kept_for')}"
         )
     if kept:
         lines.append(f"to restore or remove a kept snapshot, see: {shell_command('gary snapshots {}/{}', app, name)}")
+    return lines
+
+
+def restore_advice(status: Answer) -> list[str]:
+    """Return how to bring back the services that fail after an update, for the error of a deploy or a rollback."""
+    app = cell(status.get("name"))
+    return [line for group in rows_of(status, "replication") for line in _restore_advice(app, group)]
+
+
+def _restore_advice(app: str, group: Answer) -> list[str]:
+    lines = []
+    for row in rows_of(group, "restorable"):
+        slot, snapshot = cell(row.get("slot")), as_mapping(row.get("snapshot"))
+        restore = shell_command("gary restore {}/{} --snapshot {}", app, slot, cell(snapshot.get("id")))
+        if row.get("needs_rollback"):
+            lines.append(f"{slot} fails after an update; first run: {shell_command('gary rollback {}', app)}")
+            lines.append(f"if the old version then cannot read its data, run: {restore}")
+        else:
+            lines.append(f"{slot} may fail because another version has changed its data")
+            lines.append(f"to go back to the data from before that update, run: {restore}")
+        since = f"{local_time(snapshot.get('taken_at'))} ({age(snapshot.get('age_s'))})"
+        lines.append(f"that undoes all writes of {slots_of(group)} since {since}; a kept snapshot still has them")
     return lines
 
 
@@ -110,13 +133,14 @@ def snapshot_phrase(snapshot: Answer) -> str:
 def snapshots_table(answer: Answer) -> RenderableType:
     table = TextTable("ID", "TAKEN", "AGE", "HOST", "SIZE", "KEPT", prose=("KEPT",), spare=("SIZE", "TAKEN"))
     for row in rows_of(answer, "snapshots"):
+        updated = ", ".join(as_strings(row.get("before_update_of")))
         table.add(
             cell(row.get("id")) + (" (may be damaged)" if row.get("is_damaged") else ""),
             local_time(row.get("taken_at")),
             age(row.get("age_s")),
             ", ".join(as_strings(row.get("hosts"))),
             format_size(row.get("size_bytes")),
-            cell(row.get("kept_for")),
+            cell(row.get("kept_for")) or (updated and f"from before an update of {updated}"),
         )
     return table
 

@@ -26,6 +26,10 @@ RESIGNS_SINCE = 7
 """Nodes that read this format report their faults, and know ``Intent``."""
 
 
+SlotVersions = tuple[tuple[Slot, str], ...]
+"""The version of each slot that has been healthy on some data. See ``gary.core.replication.versions``."""
+
+
 class Takeover(NamedTuple):
     """A failover from ``former_home`` at the Unix time ``at_s``, to a snapshot that was ``lost_s`` old."""
 
@@ -91,6 +95,7 @@ class SavedGroup:
     sources: tuple[str, ...] | None = None
     restarting_at_s: float | None = None
     owned: tuple[str, ...] | None = ()
+    versions: SlotVersions = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,6 +105,7 @@ class Snapshot:
     ``kept_on``: the node that keeps it until an operator removes it, for the ``reason``.
     ``sources``: the named volumes and paths in it, if they are known. Gary 0.14 does not record them.
     ``monotonic_s``: the home's monotonic clock at ``taken_s``, which Gary 0.14 does not record either.
+    ``versions`` is None before Gary 0.16.
     """
 
     position: Position
@@ -111,6 +117,7 @@ class Snapshot:
     written_bytes: int = 0
     sources: tuple[str, ...] | None = None
     monotonic_s: float | None = None
+    versions: SlotVersions | None = None
 
     @property
     def name(self) -> str:
@@ -188,7 +195,7 @@ def name_of(position: Position) -> str:
 
 
 def note_of(snapshot: Snapshot) -> str:
-    rest = snapshot.kept_on, snapshot.reason, snapshot.sources, snapshot.monotonic_s
+    rest = snapshot.kept_on, snapshot.reason, snapshot.sources, snapshot.monotonic_s, snapshot.versions
     return json.dumps([snapshot.position, snapshot.ancestors, snapshot.taken_s, *rest])
 
 
@@ -200,7 +207,7 @@ def read_snapshot(stored: StoredSnapshot) -> Snapshot:
     match fields:
         case [position, ancestors, float(taken_s), str(kept_on), str(reason), *more] if math.isfinite(taken_s):
             sources = _sources(more)
-            contents = stored.size_bytes, stored.written_bytes, sources, _time(more[1:])
+            contents = stored.size_bytes, stored.written_bytes, sources, _time(more[1:]), _versions(more[2:])
             snapshot = Snapshot(decode_position(position), _positions(ancestors), taken_s, kept_on, reason, *contents)
             if snapshot.name == stored.name:
                 return snapshot
@@ -250,7 +257,7 @@ def decode_entry(author: str, fields: object) -> GroupEntry:
 
 def encode_saved(saved: SavedGroup) -> list[object]:
     voter, store = saved.voter, saved.store
-    later = saved.job_terms, saved.sources, saved.restarting_at_s, saved.owned
+    later = saved.job_terms, saved.sources, saved.restarting_at_s, saved.owned, saved.versions
     return [
         [store.application, store.name, saved.slots],
         [voter.node, voter.term, voter.attempt, voter.grantee, encode_record(voter.record), voter.live, voter.was_down],
@@ -272,7 +279,7 @@ def decode_saved(deployment: DeploymentId, group: str, fields: object) -> SavedG
             job_terms = tuple(map(_job_term, _list(later[0]))) if later else ()
             store, start = Store(deployment, application, group, name), _optional_position(start_from)
             rest = is_fenced, has_store, job_terms, _sources(later[1:]), _time(later[2:]), _sources(later[3:])
-            return SavedGroup(store, voter, _slots(slots), Stage(stage), start, *rest)
+            return SavedGroup(store, voter, _slots(slots), Stage(stage), start, *rest, _versions(later[4:]) or ())
     raise ValueError("invalid state of a replicated group")
 
 
@@ -333,6 +340,17 @@ def _election(fields: object, record: Record) -> Election | None:
             awaits_home, accepts_loss = flags[:1] == [True], flags[1:2] == [True]
             return Election(_term(term), record, decode_position(copy), _nodes(votes), awaits_home, accepts_loss)
     raise ValueError("invalid election")
+
+
+def _versions(later: Sequence[object]) -> SlotVersions | None:
+    return None if not later or later[0] is None else tuple(map(_version, _list(later[0])))
+
+
+def _version(fields: object) -> tuple[Slot, str]:
+    match fields:
+        case [str(slot), str(version), *_]:
+            return slot, version
+    raise ValueError("invalid version of a slot")
 
 
 def _sources(trailing: Sequence[object]) -> tuple[str, ...] | None:

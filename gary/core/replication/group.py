@@ -51,6 +51,7 @@ from gary.core.replication.operations import (
 from gary.core.replication.participant import Participant
 from gary.core.replication.scrubs import Scrubs
 from gary.core.replication.transfers import Transfers
+from gary.core.replication.versions import needed_for_rollbacks
 from gary.core.snapshot_requests import (
     CloseStore,
     DeleteSnapshots,
@@ -354,9 +355,8 @@ class Group:
         else:
             settings = Replicate() if local.spec is None else local.spec.settings
             is_short = store.contents is not None and store.contents.is_short_of_space
-            doomed = surplus(
-                store.snapshots, local.here.node, self._needed(), 0 if is_short else settings.history_bytes
-            )
+            needed = self._needed() if is_short else self._needed() | needed_for_rollbacks(local)
+            doomed = surplus(store.snapshots, local.here.node, needed, 0 if is_short else settings.history_bytes)
             if not local.voter.is_home:  # A home's damaged snapshots are still parents of increments.
                 doomed = replaced(store.snapshots, local.here.node, store.is_damaged) or doomed
         self._delete(doomed)
@@ -419,6 +419,8 @@ class Group:
             return MissingContent("opening its replicated storage")
         if not local.deployment.replication.is_synced_with_all or not is_replicating(local.state, local.id):
             return MissingContent("checking that no other node has taken over its data")
+        if one_off_addresses is None and (reason := self.home.versions.reason_to_wait(slot)):
+            return MissingContent(reason)
         if not local.saved.is_fenced:
             return None
         service, addresses = local.state.service(slot), self.lease.addresses_of(slot)

@@ -8,7 +8,7 @@ from dataclasses import replace
 from gary.core.deployments.containers.outages import ENGINE_NOTICE_S
 from gary.core.deployments.data.data_check import unheard_owners
 from gary.core.deployments.data.data_moves import STOPPED_FOR_MOVE, services_of
-from gary.core.deployments.data.replicated_groups import is_replicating, replica_with_same_paths
+from gary.core.deployments.data.replicated_groups import STOPPED_FOR_RESTORE, is_replicating, replica_with_same_paths
 from gary.core.failover.protocol import RENEW_S, Position, Record, hand_over, reaches_minimum, revise, step_down
 from gary.core.failover.records import Kind, Stage, name_of
 from gary.core.replication.document_entry import publish
@@ -22,6 +22,7 @@ from gary.core.replication.recruiting import Recruiting
 from gary.core.replication.resignation import LAST_WRITES_S, NOTICE_S, Resignation
 from gary.core.replication.snapshot_schedule import SnapshotSchedule
 from gary.core.replication.transfers import Transfers
+from gary.core.replication.versions import Versions
 from gary.core.replication.write_checks import CHECK_S, IDLE_CHECK_S
 from gary.core.snapshot_requests import (
     ExportData,
@@ -51,6 +52,7 @@ class Home:
     def __init__(self, group: Participant, lease: Lease, transfers: Transfers) -> None:
         self.recruiting = Recruiting(group)
         self.resignation = Resignation(group, lease, self)
+        self.versions = Versions(group)
         self.handover: Handover | None = None
         self.restoration: Restoration | None = None
         self.restored_import: RestoredImport | None = None
@@ -80,7 +82,9 @@ class Home:
         if self._is_exporting():
             failure = errors.get(ExportData) or errors.get(TakeSnapshot)
             return failure or "stopped while its data is moved out of replicated storage"
-        if Stage.STARTING in (group.saved.stage, group.durable.stage) or self._is_restoring():
+        if self._is_restoring():
+            return errors.get(StartFromSnapshot) or STOPPED_FOR_RESTORE
+        if Stage.STARTING in (group.saved.stage, group.durable.stage):
             return errors.get(StartFromSnapshot) or "stopped until its data is ready to start from a snapshot"
         handover = self.handover
         if handover is not None and handover.is_shutdown:
@@ -163,6 +167,10 @@ class Home:
         if not group.voter.is_home:
             return
         self._keep_lease(is_candidate=is_candidate)
+        if group.store.has_live_data and not self.reason_to_stop():
+            self.versions.advance(self.holds)
+        else:
+            self.versions.end_holds()
         if group.deployment.replication.is_synced and group.is_durable and not is_candidate and not self.awaited_owners:
             if is_replicating(group.state, group.id) or group.deployment.replication.is_synced_with_all:
                 self._keep_record()
@@ -182,6 +190,7 @@ class Home:
 
     def end_operations(self, error: str) -> None:
         self.resignation.end()
+        self.versions.end_holds()
         waiting = (hold for hold in self.holds if hold.position is None or isinstance(hold, Flush))
         for operation in (self.handover, self.restoration, self.restored_import, *waiting):
             if operation is not None and not operation.is_over:
@@ -272,7 +281,9 @@ class Home:
     def _prepared(self) -> None:
         group = self._group
         self._schedule.note_replaced()
-        group.save(replace(group.saved, stage=Stage.READY, start_from=None))
+        source = group.store.find(group.saved.start_from)
+        versions = () if source is None else source.versions or ()
+        group.save(replace(group.saved, stage=Stage.READY, start_from=None, versions=versions))
         if self.restoration is not None and not self.restoration.is_over and self.restoration.kept is not None:
             self.restoration.end()
 
@@ -428,6 +439,7 @@ class Home:
 
         def imported() -> None:
             self._schedule.note_replaced()
+            group.save(replace(group.saved, versions=()))
             if not operation.is_over:
                 operation.end()
 

@@ -195,7 +195,7 @@ class Participant:
     @property
     def _lacks_only_minimum(self) -> bool:
         stored = self.durable
-        is_same = replace(self.saved, voter=stored.voter, owned=stored.owned) == stored
+        is_same = replace(self.saved, voter=stored.voter, owned=stored.owned, versions=stored.versions) == stored
         return is_same and lacks_only_minimum(stored.voter, self.voter)
 
     def unwritable_voters(self) -> set[NodeId]:
@@ -466,5 +466,6 @@ class Participant:
         earlier = (snapshot.ancestors for snapshot in self.store.snapshots if snapshot.position.term == term)
         ancestors = self.record.ancestors if self.record.term == term else next(earlier, ())
         snapshot = Snapshot(position, ancestors, float(self.here.clock.wall_s()), kept_for and self.here.node, kept_for)
-        note = note_of(replace(snapshot, sources=self.sources, monotonic_s=float(self.now)))
+        versions = self.saved.versions if self.voter.live is not None else ()
+        note = note_of(replace(snapshot, sources=self.sources, monotonic_s=float(self.now), versions=versions))
         self.store.change(TakeSnapshot(self.saved.store, snapshot.name, note), lambda: done(position))

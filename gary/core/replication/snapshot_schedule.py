@@ -94,10 +94,15 @@ class SnapshotSchedule:
         group, newest = self._group, self._group.store.newest
         is_stuck = group.store.watched is not None and group.is_due(group.store.watched.ends_at + OVERDUE_S)
         is_enough = newest not in (None, self._changed_since) and reaches_minimum(group.record, newest)
-        if is_enough and not is_stuck:
+        if is_enough and not is_stuck and not self._lacks_versions():
             return False
         latest_at = self._began_at + settings.every_s
         return group.is_due(min(latest_at, self._rested_at) if settings.follows_changes else latest_at)
+
+    def _lacks_versions(self) -> bool:
+        """Whether the holders have yet to learn of a version that has been healthy, which an update there needs."""
+        newest = self._group.store.find(self._group.store.newest)
+        return newest is not None and not set(self._group.saved.versions) <= set(newest.versions or ())
 
     def minimum(self, at: float) -> int:
         """Return the sequence number of the oldest snapshot that satisfies ``max_data_loss`` at the time ``at``."""

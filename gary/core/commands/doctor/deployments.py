@@ -53,6 +53,10 @@ def replication(facts: HostFacts) -> Iterable[Finding]:
         slot, status = group.slot, shell_command("gary status {}", group.slot.partition("/")[0])
         for host, cause, remedy in group.damaged:
             yield Finding("replication", Severity.PROBLEM, f"the data of {slot} on {host} is damaged", cause, remedy)
+        for host, remedy in group.unordered:
+            what = f"snapshots of {slot} that {host} takes can have empty or incomplete files"
+            why = "its btrfs is mounted without flushoncommit; that harms programs that do not sync, such as git"
+            yield Finding("replication", Severity.WARNING, what, why, remedy)
         if group.waiting:
             promote = shell_command("gary promote {}", slot)
             remedy = f"bring the hosts back online, or start from the newest copy with: {promote}"

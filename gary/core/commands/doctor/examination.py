@@ -153,8 +153,9 @@ class _Examination:
                 waiting = row["waiting"]["reason"] if needs_operator(row) else ""
                 name, current = f"{deployment.name}/{row['name']}", tuple(h for h in arrived if h not in late)
                 damaged = tuple((each["node_name"], each["cause"], each["remedy"]) for each in row["damaged"])
+                unordered = tuple((each["node_name"], each["remedy"]) for each in row["unordered"])
                 facts = ReplicationFacts(
-                    name, current, late, waiting, tuple(row["problems"]), len(row["kept"]), damaged
+                    name, current, late, waiting, tuple(row["problems"]), len(row["kept"]), damaged, unordered
                 )
                 self._replication.append(facts)
                 self._promotable.update(f"{deployment.name}/{slot}" for slot in row["slots"] if current or late)

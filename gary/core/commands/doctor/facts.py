@@ -58,6 +58,7 @@ class ReplicationFacts:
     ``current`` and ``late``: the hosts of its copies. ``waiting``: why it does not run until an operator promotes it.
     ``problems``: why it has too few copies. ``kept``: the number of snapshots that only an operator removes.
     ``damaged``: the host, the cause and the remedy of each damaged copy.
+    ``unordered``: each host whose snapshots do not keep the order of writes, and the remedy.
     """
 
     slot: str
@@ -67,6 +68,7 @@ class ReplicationFacts:
     problems: tuple[str, ...] = ()
     kept: int = 0
     damaged: tuple[tuple[str, str, str], ...] = ()
+    unordered: tuple[tuple[str, str], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

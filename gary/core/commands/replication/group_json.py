@@ -9,6 +9,7 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.commands.replication.member_reports import MOVE, ListedSnapshot, MemberReport, OperationProgress
 from gary.core.commands.replication.survey import Survey
+from gary.core.commands.replication.update_advice import update_advice
 from gary.core.commands.status_json import with_last_known_names
 from gary.core.commands.volume_names import store_name
 from gary.core.deployments.data.data_mounts import data_left_behind
@@ -70,10 +71,19 @@ class GroupJson:
                 for node, report in sorted(survey.reports.items())
                 for cause, remedy in self._damage(survey, report)
             ],
+            "unordered": [
+                {"node_name": names(node), "remedy": report.unordered_remedy}
+                for node, report in sorted(survey.reports.items())
+                if report.unordered_remedy and (node == home or node in holders)
+            ],
             "voters": sorted(map(names, record.all_voters)) if survey.is_active else [],
             "waiting": {"code": code, "reason": reason, "needs_operator": code not in _NO_PROMOTION} if code else None,
             "problems": self._problems(survey, home),
             "kept": [row for row in self.snapshots(survey, "") if row["kept_for"]],
+            "restorable": [
+                {"slot": slot, "snapshot": self.snapshot(snapshot), "needs_rollback": needs_rollback}
+                for slot, snapshot, needs_rollback in update_advice(self._state, survey, self._now_s)
+            ],
             "operations": [
                 self.operation(survey, node, progress)
                 for node, report in sorted(survey.reports.items())
@@ -194,13 +204,17 @@ class GroupJson:
         return "taking_over", f"{cause}; {next(iter(obstacles), 'another node is about to take over')}"
 
     def snapshots(self, survey: Survey, history_of: NodeId) -> list[Json]:
-        """Return all snapshots of the node ``history_of`` and the kept ones of all members, the newest first."""
+        """Return all snapshots of the node ``history_of``, the newest first.
+
+        Those of other members are included if they are kept, or from before an update.
+        """
         rows: dict[str, Json] = {}
         for node, report in sorted(survey.reports.items(), key=lambda item: self.names(item[0])):
-            for snapshot in (s for s in report.snapshots if s.kept_for or node == history_of):
+            for snapshot in (s for s in report.snapshots if s.kept_for or s.before_update or node == history_of):
                 row = rows.setdefault(snapshot.id, {**self.snapshot(snapshot), "hosts": [], "kept_for": ""})
                 row["hosts"].append(self.names(node))
                 row["kept_for"] = row["kept_for"] or snapshot.kept_for
+                row["before_update_of"] = sorted({*row["before_update_of"], *snapshot.before_update})
         return sorted(rows.values(), key=lambda row: -row["taken_at"])
 
     def snapshot(self, snapshot: ListedSnapshot) -> Json:
@@ -210,6 +224,7 @@ class GroupJson:
             "age_s": max(0, round(self._now_s - snapshot.taken_s)),
             "size_bytes": snapshot.size_bytes,
             "is_damaged": snapshot.is_damaged,
+            "before_update_of": sorted(snapshot.before_update),
         }
 
     def operation(self, survey: Survey, node: NodeId, progress: OperationProgress) -> Json:

@@ -14,8 +14,9 @@ from gary.core.failover.protocol import Position, Record, first_term
 from gary.core.failover.records import Stage, decode_position, decode_record, encode_record, name_of
 from gary.core.replication.history import kept_snapshots
 from gary.core.replication.operations import DATA_MISSING, Operation
+from gary.core.replication.versions import before_updates
 from gary.data.snapshots import StoreContents
-from gary.identity import NodeId
+from gary.identity import NodeId, Slot
 from gary.reasons import ReasonCode
 
 if TYPE_CHECKING:
@@ -30,7 +31,7 @@ MOVE, RESTORE, PROMOTION = "move", "restore", "promotion"
 class ListedSnapshot:
     """``kept_for``: why the member keeps it until an operator removes it, or an empty string.
 
-    ``current_s``: see ``Report``.
+    ``current_s``: see ``Report``. ``before_update``: the versions of which it is the last snapshot, by slot.
     """
 
     position: Position
@@ -39,6 +40,7 @@ class ListedSnapshot:
     kept_for: str
     is_damaged: bool = False
     current_s: float = 0.0
+    before_update: dict[Slot, str] = field(default_factory=dict, hash=False)
 
     @property
     def id(self) -> str:
@@ -69,8 +71,10 @@ class MemberReport:
     - ``errors``: those of its store. ``obstacle``: why it could not run the services.
     - ``waiting``: why it does not take over, or does not resign. ``awaits_home``: see ``Voter``.
     - ``ages_s``, ``late``, ``unplaced`` and ``declined``: what the home knows about the copies.
-    - ``damage``: see ``LocalStore``. ``verified_at``: see ``Integrity``. ``damaged_images``: see ``StoreContents``.
+    - ``damage``: see ``LocalStore``. ``verified_at``: see ``Integrity``. ``damaged_images`` and
+      ``unordered_remedy``: see ``StoreContents``.
     - ``has_failed_to_start``: see ``Report``. ``is_unreadable``: its disk has failed, so its snapshots are of no use.
+    - ``versions``: those that have been healthy on its live data.
     """
 
     record: Record
@@ -96,6 +100,8 @@ class MemberReport:
     damaged_images: list[str] = field(default_factory=list)
     has_failed_to_start: bool = False
     is_unreadable: bool = False
+    unordered_remedy: str = ""
+    versions: dict[Slot, str] = field(default_factory=dict)
 
     @property
     def newest(self) -> ListedSnapshot | None:
@@ -117,13 +123,14 @@ _SNAPSHOT: Json = {
     "size_bytes": int,
     "kept_for": str,
     "is_damaged": bool,
+    "before_update": {...: str},
 }
 _REPORT: Json = {
     "record": object,
     "snapshots": [_SNAPSHOT],
     "operations": [_PROGRESS],
     **dict.fromkeys(("is_home", "is_data_missing", "lacks_only_lease", "is_running", "awaits_home"), bool),
-    **dict.fromkeys(("failure", "failing", "obstacle", "waiting", "damage"), str),
+    **dict.fromkeys(("failure", "failing", "obstacle", "waiting", "damage", "unordered_remedy"), str),
     **dict.fromkeys(("pulled_bytes", "unplaced", "verified_at"), int),
     **dict.fromkeys(("has_failed_to_start", "is_unreadable"), bool),
     "errors": [str],
@@ -131,6 +138,7 @@ _REPORT: Json = {
     "damaged_images": [str],
     "ages_s": {...: int},
     "declined": {...: str},
+    "versions": {...: str},
 }
 
 
@@ -185,6 +193,8 @@ def own_report(group: Group) -> MemberReport:
         damaged_images=list(contents.damaged_images),
         has_failed_to_start=local.starts.is_blamed,
         is_unreadable=bool(local.writes.error),
+        unordered_remedy=contents.unordered_remedy,
+        versions=dict(local.saved.versions) if is_home else {},
     )
 
 
@@ -209,6 +219,7 @@ def _health(group: Group) -> tuple[bool, str]:
 def _snapshots(group: Group) -> list[ListedSnapshot]:
     local = group.local
     kept = kept_snapshots(local.store.snapshots, local.record, local.here.node)
+    updates = before_updates(local)
     return [
         ListedSnapshot(
             s.position,
@@ -217,6 +228,7 @@ def _snapshots(group: Group) -> list[ListedSnapshot]:
             (s.reason or "writes that lost out in a failover") if s in kept else "",
             local.store.is_damaged(s.position),
             float(local.store.current_s(s.position)),
+            updates.get(s.position, {}),
         )
         for s in local.store.snapshots[-SNAPSHOTS_MAX:]
     ]

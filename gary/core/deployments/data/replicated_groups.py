@@ -21,6 +21,8 @@ from gary.spec import MountType, Partition, Service, has_home, sources
 from gary.spec.host_data import group_name, source_of, written_data
 from gary.spec.replication import Replicate
 
+STOPPED_FOR_RESTORE = "stopped to go back to a snapshot"
+
 
 @dataclass(frozen=True, slots=True)
 class GroupSpec:

@@ -1,0 +1,47 @@
+"""Choose the snapshot that can bring back a service which fails after an update or a rollback. No IO."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from gary.core.commands.replication.member_reports import ListedSnapshot
+from gary.core.commands.replication.survey import Survey
+from gary.core.deployments.data.data_mounts import share_data
+from gary.core.deployments.documents.state import PromiseState, State
+from gary.core.deployments.updates.replacements import wanted_fingerprint
+from gary.identity import Slot
+from gary.reasons import ReasonCode
+
+RECENT_S = 3600.0
+"""For how long an update is suspected of a failure, if the service has been healthy in between."""
+_PROGRAM_FAILURES = ReasonCode.EXITED, ReasonCode.UNHEALTHY
+
+
+class UpdateAdvice(NamedTuple):
+    """``needs_rollback``: after a restore alone, a later version would change the data again."""
+
+    slot: Slot
+    snapshot: ListedSnapshot
+    needs_rollback: bool
+
+
+def update_advice(state: State, survey: Survey, now_s: float) -> Iterator[UpdateAdvice]:
+    if (home := survey.home) is None or not home.is_serving:
+        return
+    listed = (each for report in survey.reports.values() for each in report.snapshots if not each.is_damaged)
+    snapshots = sorted((each for each in listed if each.before_update), key=lambda each: each.position, reverse=True)
+    for slot in survey.slots:
+        promise = state.promise(survey.record.home, slot)
+        if promise is None or promise.state is not PromiseState.FAILING or promise.reason_code not in _PROGRAM_FAILURES:
+            continue
+        own = [each for each in snapshots if slot in each.before_update]
+        if own and (slot not in home.versions or now_s < own[0].taken_s + RECENT_S):
+            snapshot = next((s for s in own if s.before_update[slot] == wanted_fingerprint(state, slot)), own[0])
+            changed = (s for s, version in snapshot.before_update.items() if version != wanted_fingerprint(state, s))
+            yield UpdateAdvice(slot, snapshot, any(_would_write(state, survey, other, slot) for other in changed))
+
+
+def _would_write(state: State, survey: Survey, other: Slot, slot: Slot) -> bool:
+    """Whether ``other`` would run on the data of ``slot`` after a restore."""
+    return other == slot or (share_data(state, slot, other) and not state.has_completed(other, survey.record.home))
