@@ -40,7 +40,7 @@ def next_steps(app: str, result: Answer) -> Iterator[str]:
     if len(hosts) > 1:
         yield f"The data is on {len(hosts)} hosts, and Compose needs it on one. To bring it to {hosts[0]}:"
         yield "  gary deploy"
-        slots = sorted({cell(row.get("slot")) for row in rows if row.get("host") != hosts[0]})
+        slots = sorted({cell(row.get("slot")) for row in rows if row.get("host") != hosts[0]} - {""})
         yield from (f"  {shell_command('gary move {}/{} --to {}', app, slot, hosts[0])}" for slot in slots)
         yield from (f"  {shell_command('gary remove {}', app)}", f"  {shell_command('gary export-data {}', app)}")
         return
@@ -52,6 +52,8 @@ def next_steps(app: str, result: Answer) -> Iterator[str]:
     yield f"  {shell_command('docker compose --project-name {} up --detach', app)}"
     if len(directories) != 1 and any(row.get("kind") == "path" for row in rows):
         yield "Each relative path in the file must lead to its path above."
+    if any(row.get("kind") == "volume" and not row.get("was_replicated") for row in rows):
+        yield "Compose may warn that it has not created a volume. It still uses that volume."
 
 
 def _named_mounts(rows: Sequence[Answer]) -> Iterator[str]:

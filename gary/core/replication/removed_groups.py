@@ -83,21 +83,28 @@ class RemovedGroup:
         count = max([force_count, *(each.position.term.force + 1 for each in self._snapshots)])
         return replace(saved, voter=force(saved.voter, count, ancestors), slots=tuple(sorted(self.slots)))
 
-    async def export(self, owned: frozenset[str]) -> None:
-        """Export the data if this node is the home. Then delete the live data, of which a snapshot is kept."""
-        tasks, store = self._node.tasks, self.saved.store
+    async def export(self, owned: frozenset[str]) -> list[str]:
+        """Export the data if this node is the home. Then delete the live data, of which a snapshot is kept.
+
+        Return the new names of the volumes and paths that had other data.
+        """
+        tasks, store, renamed = self._node.tasks, self.saved.store, []
         if self.saved.voter.is_home:
             if self.saved.stage is Stage.STARTING and self.saved.start_from is not None:
                 self._update(await tasks.io(StartFromSnapshot(store, name_of(self.saved.start_from))))
                 await self.save(replace(self.saved, stage=Stage.READY, start_from=None))
             if self._contents.has_live_data:  # An import that had not finished has left the ordinary data in place.
                 await self._keep_snapshot()
+                before = {each.mount: each.earlier for each in await self.exported()}
                 await tasks.io(ExportData(store, self._owner, owned))
+                replaced = (each for each in await self.exported() if each.mount in before)
+                renamed = [name for each in replaced for name in each.earlier if name not in before[each.mount]]
             voter = step_down(revise(self.saved.voter, replace(self.saved.voter.record, is_ended=True)))
             await self.save(replace(self.saved, voter=voter, stage=Stage.RELEASED))
         if self.saved.stage is Stage.RELEASED:
             await tasks.io(DiscardLiveData(store))
             await self.save(replace(self.saved, stage=Stage.NONE))
+        return renamed
 
     async def exported(self) -> tuple[ExportedData, ...]:
         """Return the volumes and paths that this host has for the data of the group's last snapshot."""

@@ -14,7 +14,7 @@ from gary.core.commands.peers import older_version
 from gary.core.commands.replication.export_plan import Export, LeftCopy, Undecided, decode_copy, plan_export
 from gary.core.rpc import WINDOW
 from gary.errors import CommandError, ErrorCode
-from gary.identity import DeploymentId, NodeId
+from gary.identity import DeploymentId, NodeId, index_of
 from gary.shell_commands import shell_command
 
 ANSWER_WAIT_S = 15.0
@@ -69,7 +69,7 @@ async def export_data(here: CommandedNode, command: Command) -> Json:
         message = f"no host has data of a removed application {name!r}"
         silent = f", but {_reasons(here, survey, survey.silent)}" if survey.silent else ""
         raise CommandError(ErrorCode.NOT_FOUND, message + silent, "'gary volumes' lists the data on a host")
-    warnings = [*_warnings(here, name, survey, exports, unasked), *_skipped(here, replies)]
+    warnings = [*_warnings(here, name, survey, exports, unasked), *_host_warnings(here, replies)]
     return {"application": name, "hosts": sorted({row["host"] for row in data}), "data": data, "warnings": warnings}
 
 
@@ -172,9 +172,14 @@ def _newest(here: CommandedNode, replies: Mapping[NodeId, Json]) -> list[Json]:
                     fields: Json = {str(key): value for key, value in rest.items()}
                     host = here.cluster.display_name(node)
                     found.append(((since, turn), {**fields, "host": host, "name": name, "slot": slot}))
-    best = {row["slot"]: rank for rank, row in sorted(found, key=lambda each: each[0])}
-    newest = (row for rank, row in found if rank == best[row["slot"]])
+    best = {_identity(row): rank for rank, row in sorted(found, key=lambda each: each[0])}
+    newest = (row for rank, row in found if rank == best[_identity(row)])
     return sorted(newest, key=lambda row: (row["host"], row["slot"], row["name"]))
+
+
+def _identity(row: Json) -> tuple[str, str]:
+    """Each replica index has its own data. An anonymous volume has another name on each host."""
+    return (str(row["target"]), row["slot"]) if row.get("target") else (row["name"], index_of(row["slot"]))
 
 
 def _items(reply: Json, key: str) -> Sequence[object]:
@@ -230,8 +235,13 @@ def _warnings(
         yield f"not every host with data was asked: {_reasons(here, survey, {n: survey.silent[n] for n in nodes})}"
 
 
-def _skipped(here: CommandedNode, replies: Mapping[NodeId, Json]) -> Iterable[str]:
+def _host_warnings(here: CommandedNode, replies: Mapping[NodeId, Json]) -> Iterable[str]:
     for node, reply in replies.items():
+        if renamed := ", ".join(map(str, _items(reply, "renamed"))):
+            yield (
+                f"{here.cluster.display_name(node)} had other data in the same place, perhaps from an earlier "
+                f"'docker compose up'; it is kept as {renamed}"
+            )
         for pair in _items(reply, "skipped"):
             match pair:
                 case [str(slot), str(rival)]:

@@ -84,7 +84,7 @@ async def export(here: ExportingNode, command: Command) -> Json:
         groups = [group for group in await _groups(here, id) if group.saved.store.group in wanted]
         # Gary 0.14 gave nested paths separate stores. The outer one goes first, or it would set the inner aside.
         groups.sort(key=lambda group: (_shortest_path(group, homes), slot_order(group.saved.store.name)))
-        done, skipped = list[RemovedGroup](), []
+        done, skipped, renamed = list[RemovedGroup](), [], []
         for group in groups:
             await group.open()
             if rival := next((each for each in done if _are_replicas(each, group, homes)), None):
@@ -96,9 +96,9 @@ async def export(here: ExportingNode, command: Command) -> Json:
                 await group.save(taken)
             if group.saved.voter.is_home:
                 here.events.tell("replication", "exporting the data", deployment=name, slot=group.saved.store.name)
-            await group.export(group.owned(homes))
+            renamed += await group.export(group.owned(homes))
             done.append(group)
-        return {"data": await _data(here, id, name, done), "skipped": skipped}
+        return {"data": await _data(here, id, name, done), "skipped": skipped, "renamed": renamed}
 
 
 @contextmanager
@@ -146,7 +146,7 @@ def _claim(here: ExportingNode, group: SavedGroup, since: int, turn: int) -> Non
 
 
 async def _data(here: ExportingNode, id: DeploymentId, application: str, groups: Sequence[RemovedGroup]) -> list[Json]:
-    """Describe the application's volumes and paths on this host. ``rank`` orders the hosts that list one slot."""
+    """Describe the application's volumes and paths on this host. ``rank`` orders the hosts that list the same data."""
     homes = [home for home in here.retained_data.of(id) if not home.node]
     ranks = {home.slot: [home.since, home.turn] for home in homes}
     rows: dict[str, Json] = {}
@@ -169,13 +169,14 @@ async def _data(here: ExportingNode, id: DeploymentId, application: str, groups:
 
 
 def _ordinary(home: Home, application: str, volumes: Sequence[Volume]) -> Iterator[Json]:
-    present = {volume.name for volume in volumes}
+    present, rank = {volume.name for volume in volumes}, [home.since, home.turn]
+    slot = home.slot if home.slot[:1].isalnum() else ""  # The others are records of data that no service mounts.
     for source in sorted(home.sources):
         if source.startswith("/"):
-            yield _row(DataKind.PATH, source, home.slot, "", [home.since, home.turn])
+            yield _row(DataKind.PATH, source, slot, "", rank)
         else:
             name = max(present.intersection(names_of([source], application)), key=len, default=None)
-            yield _row(DataKind.VOLUME, name or f"{application}_{source}", home.slot, "", [home.since, home.turn])
+            yield _row(DataKind.VOLUME, name or f"{application}_{source}", slot, "", rank)
 
 
 def _row(kind: DataKind, name: str, slot: str, target: str, rank: list[int]) -> Json:
