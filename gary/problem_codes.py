@@ -12,9 +12,15 @@ class ProblemCode(StrEnum):
     ADDRESS_NOT_HELD = "address_not_held"
     NODE_NOT_RESPONDING = "node_not_responding"
     REPLICA_FAILING = "replica_failing"
+    REPLICA_NOT_HEALTHY = "replica_not_healthy"
 
 
-ROUTINE = (ProblemCode.NODE_NOT_RESPONDING, ProblemCode.REPLICA_FAILING, ProblemCode.ADDRESS_NOT_HELD)
+ROUTINE = (
+    ProblemCode.NODE_NOT_RESPONDING,
+    ProblemCode.REPLICA_FAILING,
+    ProblemCode.REPLICA_NOT_HEALTHY,
+    ProblemCode.ADDRESS_NOT_HELD,
+)
 """Failures that are logged as ``member``, ``promise`` and ``address`` events, and that ``gary doctor`` only warns
 about.
 """

@@ -26,7 +26,9 @@ class ReasonCode(StrEnum):
 
     NONE = "none"
     STARTED = "started"
-    """The container runs and is not healthy yet. Stored only if a ``service_started`` dependency needs it."""
+    """The container runs and is not healthy yet. Stored only if a ``service_started`` dependency needs it, or if
+    the container has data and was restarted or fails its health check.
+    """
     UNHEALTHY = "unhealthy"
     PAUSED = "paused"
     COMPLETED = "completed"

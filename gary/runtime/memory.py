@@ -47,6 +47,7 @@ class Behaviour:
     """The scripted behaviour of an image's fake containers. By default they run forever and are healthy immediately.
 
     - ``healthy_after_s``: seconds from the start until the health check, if any, passes. Negative means never.
+    - ``unhealthy_after_s``: seconds from the start until a check that has not passed yet counts as failed.
     - ``ends_after_s``: seconds from the start until the container exits with ``exit_code``. None means never.
     - ``refusal``: if set, starting the container fails with this error message.
     - ``warning``: the container starts with this warning.
@@ -61,6 +62,7 @@ class Behaviour:
     warning: str = ""
     output: bytes = b""
     check_output: str = ""
+    unhealthy_after_s: float | None = None
 
 
 @dataclass(slots=True)
@@ -328,12 +330,13 @@ class MemoryEngine:
         return sorted((self._state_at(record, now) for record in self._records.values()), key=lambda c: c.name)
 
     def _change_times(self, record: _Record) -> tuple[float, ...]:
-        """Return the times at which a running container is scripted to become healthy and to exit."""
+        """Return the times at which a running container is scripted to change its health and to exit."""
         if record.container.state is not ContainerState.RUNNING:
             return ()
         started, behaviour = record.container.started_at_s, record.behaviour
         healthy = (started + behaviour.healthy_after_s,) if record.is_checked and behaviour.healthy_after_s >= 0 else ()
-        return healthy if behaviour.ends_after_s is None else (*healthy, started + behaviour.ends_after_s)
+        later = behaviour.unhealthy_after_s if record.is_checked else None, behaviour.ends_after_s
+        return (*healthy, *(started + after_s for after_s in later if after_s is not None))
 
     def _state_at(self, record: _Record, now: float) -> Container:
         container, behaviour = record.container, record.behaviour
@@ -359,6 +362,9 @@ class MemoryEngine:
         healthy = container.started_at_s + behaviour.healthy_after_s
         if record.is_checked and behaviour.healthy_after_s >= 0 and now >= healthy:
             return replace(container, health=Health.HEALTHY)
+        after_s = behaviour.unhealthy_after_s
+        if record.is_checked and after_s is not None and now >= container.started_at_s + after_s:
+            return replace(container, health=Health.UNHEALTHY)
         return container
 
 

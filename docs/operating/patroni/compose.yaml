@@ -9,7 +9,7 @@ x-member: &member
     placement: {max_replicas_per_node: 1}
     update_config: {parallelism: 1, delay: 10s}
 
-# Gary restarts an unhealthy container. These limits leave time for an election, a recovery or a copy of the database.
+# Gary restarts a container that turns unhealthy. These limits leave time for an election or a copy of the database.
 x-check: &check
   interval: 3s
   retries: 100

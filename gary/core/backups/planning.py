@@ -9,13 +9,14 @@ from gary.core.backup_requests import Reading
 from gary.core.deployments.data.data_mounts import data_mounts, uses_mount
 from gary.core.deployments.data.home_nodes import home_of
 from gary.core.deployments.data.restores import unfinished
-from gary.core.deployments.documents.state import State
-from gary.core.deployments.scheduling.assignment import assignment_of, live_members
+from gary.core.deployments.documents.state import PromiseState, State
+from gary.core.deployments.scheduling.assignment import assignment_of, live_members, live_promises
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.tasks import TaskFailed
 from gary.data.base import DataKind, DataMount, FoundData
 from gary.data.snapshots import HeldSnapshot
 from gary.identity import NodeId, Slot, rendezvous, service_of
+from gary.reasons import ReasonCode
 from gary.spec import Backup, BackupMethod, BackupPart, Mode, PartKind
 from gary.spec.repositories import Repository, repository
 
@@ -64,6 +65,17 @@ def obstacle(state: State) -> str:
         return f"{moves[0].slots[0]} is being moved"
     is_understood = state.spec is not None and all(state.is_understood(f"{name}/1") for name in state.services)
     return "" if is_understood else "the application was removed, or needs a newer version of Gary"
+
+
+def would_interrupt_start(state: State, view: ClusterView) -> bool:
+    """Whether a backup would stop a container that is not healthy yet, and may be initializing or recovering data."""
+    return any(
+        promise.reason_code is ReasonCode.STARTED or (promise.state is PromiseState.STARTING and not promise.reason)
+        for slot in state.current_replicas
+        if not method_of(state, slot).live
+        for promise in live_promises(state, view, slot)
+        if promise.is_slow_to_start or promise.has_anonymous_data or state.has_data(slot)
+    )
 
 
 def slots_by_node(state: State, view: ClusterView, names: Callable[[NodeId], str]) -> dict[NodeId, list[Slot]]:

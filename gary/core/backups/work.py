@@ -9,7 +9,7 @@ from gary.core.backups.catalog import BackupName
 from gary.core.backups.coordination import BackupRun
 from gary.core.backups.history import due_at_s, last_record
 from gary.core.backups.node_interface import EXITING, BackupNode, Json
-from gary.core.backups.planning import coordinator, obstacle
+from gary.core.backups.planning import coordinator, obstacle, would_interrupt_start
 from gary.core.backups.restoring import Restorer
 from gary.core.backups.slot_backup import SlotBackup
 from gary.core.deployments.data.restores import restore_of
@@ -73,7 +73,7 @@ class BackupWork:
         last = last_record(state, backup)
         due_s = due_at_s(backup, max(self._tried_s, self._seen_s if last is None else last.at_s), now_s)
         self._set_timer(due_s if due_s > now_s else math.inf)
-        if obstacle(state):
+        if obstacle(state) or would_interrupt_start(state, view):
             return
         if due_s <= now_s:
             self._begin(backup, only_opens=False)

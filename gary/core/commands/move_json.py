@@ -67,6 +67,6 @@ def _step(state: State, move: DataMove, target: str) -> tuple[str, str]:
         return "failed", move.reason or f"{target} declined: {reply.reason}"
     arrived = [promise for promise in state.promises_of(move.target) if promise.slot in move.slots]
     for promise in arrived:
-        if promise.state is PromiseState.FAILING:
+        if promise.state is PromiseState.FAILING and not promise.is_slow_to_start:
             return "failing", f"{promise.slot}: {promise.reason}"
     return ("starting" if reply.is_starting else "done"), ""

@@ -207,6 +207,7 @@ def is_converged(state: State, view: ClusterView) -> bool:
             or not is_believed_healthy(live[0], view)
             or not (state.is_current(live[0]) or is_update_after_run(state, live[0]))
             or live[0].yielding
+            or live[0].reason_code is ReasonCode.STARTED
             or (service_of(slot) in to_complete and not jobs.has_completed(state, live[0]))
         ):
             return False
@@ -470,7 +471,8 @@ def missing(
     found: list[Json] = []
     replicated = replicated_slots(state)
     for slot, assignment in situation.items():
-        if assignment.holder is not None and assignment.holder.state is not PromiseState.FAILING:
+        holder = assignment.holder
+        if holder is not None and (holder.state is not PromiseState.FAILING or holder.is_slow_to_start):
             continue
         declined = refusals(slot, reports, len(view.alive))
         if assignment.holder is not None and assignment.holder.reason_code is ReasonCode.PAUSED:
@@ -580,7 +582,7 @@ def _promise_row(state: State, promise: Promise, names: Naming, reports: Mapping
     return {
         "slot": promise.slot,
         "service": service_of(promise.slot),
-        "state": promise.state.value,
+        "state": (PromiseState.STARTING if promise.reason_code is ReasonCode.STARTED else promise.state).value,
         "node": promise.node,
         "node_name": names(promise.node),
         "generation": state.number(promise.generation),

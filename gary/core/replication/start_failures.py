@@ -2,6 +2,9 @@
 
 The host is blamed only for a version that is known to work. A program that exits or turns unhealthy on the host where
 it was healthy is a broken application, and is no longer known to work.
+
+Nothing counts while a container may be recovering the data. The others may fail only because they need it, and the next
+host would have to begin the recovery again.
 """
 
 from __future__ import annotations
@@ -9,6 +12,7 @@ from __future__ import annotations
 import math
 
 from gary.core.deployments.containers.dependencies import awaited_before_start
+from gary.core.deployments.containers.reconciler import FAILURES_TO_FAIL
 from gary.core.deployments.containers.restart_backoff import RestartState
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.replication.group_interface import CheckedGroup
@@ -59,9 +63,15 @@ class StartFailures:
     def cause(self) -> str:
         """Return why this home does not run a service that is known to work, or an empty string."""
         group, before, self._waiting_since = self._group, self._waiting_since, {}
-        own = (group.state.promise(group.here.node, slot) for slot in group.slots)
-        causes = [(p.slot, self._cause(p, before)) for p in own if p and p.state is not PromiseState.HEALTHY]
+        own = [promise for slot in group.slots if (promise := group.state.promise(group.here.node, slot))]
+        if any(map(self._may_be_recovering, own)):
+            return ""
+        causes = [(p.slot, self._cause(p, before)) for p in own if p.state is not PromiseState.HEALTHY]
         return next((f"{slot} does not start: {describe(cause)}" for slot, cause in causes if cause), "")
+
+    def _may_be_recovering(self, promise: Promise) -> bool:
+        restarts = self._group.deployment.slot_supervisor.restart_states.get(promise.slot, RestartState())
+        return restarts.is_spared and (promise.is_slow_to_start or restarts.failures < FAILURES_TO_FAIL)
 
     def _cause(self, promise: Promise, waiting_since: dict[Slot, float]) -> str:
         group, slot, supervisor = self._group, promise.slot, self._group.deployment.slot_supervisor

@@ -66,9 +66,10 @@ def _unmet(state: State, view: ClusterView, dependency: Dependency, slot: Slot) 
         return ""
     if holder is not None and _has_reached(holder, view, dependency.condition):
         return ""
+    is_on_its_way = holder is not None and holder.is_slow_to_start and dependency.required
     if assignment.held:
         awaited_slot = f"{slot}, which cannot start until the host with its data is back"
-    elif holder is not None and holder.state is PromiseState.FAILING:
+    elif holder is not None and holder.state is PromiseState.FAILING and not is_on_its_way:
         awaited_slot = f"{slot}, which is failing: see 'gary logs'"
     else:
         return waiting_for(f"{slot} {_CONDITION_TEXTS[dependency.condition]}")

@@ -15,14 +15,13 @@ from collections.abc import Mapping
 
 from gary import spec as specs
 from gary.core.deployments.containers.container_names import compose_name, container_name
-from gary.core.deployments.data.home_nodes import HOMES_SINCE, is_stateful
+from gary.core.deployments.data.home_nodes import HOMES_SINCE, works_with_data
 from gary.core.deployments.data.hostname_records import ASSUMED, HostnameRecord
 from gary.core.deployments.documents.document import Draft
 from gary.core.deployments.documents.state import Promise, State
 from gary.identity import NodeId, Slot
 from gary.network.base import default_host_name
 from gary.runtime.base import Container
-from gary.spec import Service
 from gary.spec.hostnames import has_default_hostname, is_hostname
 
 
@@ -35,7 +34,7 @@ def assume_hostname(state: State, node: NodeId, slot: Slot, draft: Draft) -> Non
     ran = [promise for promise in state.by_slot.get(slot, ()) if promise.once_healthy or promise.node in homes]
     home = state.home_by_slot.get(slot) if state.has_data(slot) else None
     last = max(ran, key=lambda promise: (home is not None and promise.node == home.node, promise.claim), default=None)
-    if not _has_data(state, slot, service, {slot} if last is not None and last.has_anonymous_data else ()):
+    if not works_with_data(state, slot, service, {slot} if last is not None and last.has_anonymous_data else ()):
         return
     if last is not None:
         name = container_name(state.name, slot, last.node, specs.fingerprint(state.promised(last) or service))
@@ -57,7 +56,7 @@ def follow_hostname(state: State, promise: Promise, container: Container, anonym
     if state.format < HOMES_SINCE or service is None or container.hostname == state.hostname_of(slot):
         return
     is_winner = state.active_promises[slot][0] is promise and not state.is_superseded(promise)
-    is_kept = slot in state.hostnames or _has_data(state, slot, service, anonymous)
+    is_kept = slot in state.hostnames or works_with_data(state, slot, service, anonymous)
     if is_winner and is_kept and has_default_hostname(service) and is_hostname(container.hostname):
         set_hostnames(state, promise.node, {slot: container.hostname}, draft)
 
@@ -67,8 +66,3 @@ def set_hostnames(state: State, node: NodeId, hostnames: Mapping[Slot, str], dra
     for slot, name in sorted(hostnames.items()) if state.format >= HOMES_SINCE else ():
         present = state.hostnames.get(slot)
         draft.record_hostname(HostnameRecord(node, slot, 1 + (ASSUMED if present is None else present.turn), name))
-
-
-def _has_data(state: State, slot: Slot, service: Service, anonymous: SetOf[Slot]) -> bool:
-    """Whether the slot, or one that runs with it, writes data. That of a global service or a cache counts too."""
-    return bool(specs.sources(service)) or is_stateful(state, slot, anonymous)

@@ -94,7 +94,7 @@ def operations(
         restart_state = restart_states.get(slot, RestartState())
         if restart_state.is_timed_out and running and now >= restart_state.retry_at_s:
             todo.append(Stop(running[0], restart_state.reason))
-        if restart_state.completed or now < restart_state.retry_at_s:
+        if restart_state.completed or now < restart_state.retry_at_s or (running and restart_state.is_spared):
             continue
         if keep is None or keep.state is not ContainerState.RUNNING:
             todo.append(Start(slot, want.service))
@@ -129,7 +129,9 @@ def outcome(promise: Promise, container: Container | None, restart_state: Restar
     if container is not None and container.is_paused:
         # A failing slot gets no traffic. It is not replaced, because ``yielding`` is not set.
         return replace(promise, state=PromiseState.FAILING, reason=frozen_text.PAUSED)
-    if promise.reason_code is ReasonCode.PAUSED:
+    if container is not None and restart_state.is_spared:
+        return _not_healthy_yet(promise, container, restart_state)
+    if promise.reason_code is ReasonCode.PAUSED or promise.is_slow_to_start:
         promise = replace(promise, state=PromiseState.STARTING, reason="")
     if restart_state.completed:
         if restart_state.reason:
@@ -148,6 +150,18 @@ def outcome(promise: Promise, container: Container | None, restart_state: Restar
     if restart_state.failures >= FAILURES_TO_FAIL or restart_state.retry_at_s > now + STEADY_S:
         return _failing(promise, restart_state, restart_state.reason)
     return promise
+
+
+def _not_healthy_yet(promise: Promise, container: Container, restart_state: RestartState) -> Promise:
+    """Return ``promise`` for a container with data that runs, and is left alone until it has been healthy."""
+    if container.health is Health.UNHEALTHY or promise.is_slow_to_start:
+        yielding = restart_state.failures >= FAILURES_TO_YIELD
+        return replace(promise, state=PromiseState.FAILING, yielding=yielding, reason=frozen_text.STARTED)
+    if promise.state is PromiseState.HEALTHY and (restart_state.counted or restart_state.healthy_run):
+        # As after any single exit, the slot keeps its traffic. Only the deployment is not whole.
+        return replace(promise, reason=frozen_text.STARTED)
+    is_unpaused = promise.reason_code is ReasonCode.PAUSED
+    return replace(promise, state=PromiseState.STARTING, reason="") if is_unpaused else promise
 
 
 def _failing(promise: Promise, restart_state: RestartState, reason: str) -> Promise:

@@ -53,6 +53,10 @@ class RestartState:
     """The last ``run_id`` and when that run started, which may be before the agent did."""
     is_timed_out: bool = False
     """The run has exceeded the job's timeout, so its container must be stopped."""
+    healthy_run: str = ""
+    """The last ``run_id`` of a container with data that this agent has seen healthy."""
+    is_spared: bool = False
+    """The container has data and runs, and has not been healthy in this run. A failed health check does not count."""
 
 
 def backoff_s(policy: RestartPolicy, failures: int) -> float:
@@ -79,10 +83,15 @@ def failed(
 
 
 def observe(
-    restart_state: RestartState, container: Container | None, policy: RestartPolicy, now: float
+    restart_state: RestartState,
+    container: Container | None,
+    policy: RestartPolicy,
+    now: float,
+    *,
+    has_data: bool = False,
 ) -> RestartState:
     """Return ``restart_state`` updated from the container's current state and health, applying the restart policy."""
-    restart_state = _without_old_failures(restart_state, policy, now)
+    restart_state = _with_first_health(_without_old_failures(restart_state, policy, now), container, has_data=has_data)
     if container is None or container.state is ContainerState.CREATED:
         return replace(restart_state, running="") if restart_state.running else restart_state
     run = run_id(container)
@@ -96,6 +105,7 @@ def observe(
         restart_state = replace(restart_state, well_since_s=math.inf)
         if (
             container.health is Health.STARTING
+            or restart_state.is_spared
             or restart_state.counted == run
             or not _may_restart(policy, restart_state)
         ):
@@ -122,6 +132,11 @@ def reset(container: Container | None) -> RestartState:
     return RestartState() if container is None or container.is_paused else RestartState(counted=run_id(container))
 
 
+def retried(restart_state: RestartState, container: Container | None) -> RestartState:
+    """Like ``reset``, but for a container that may keep running: remember whether it has been healthy."""
+    return replace(reset(container), healthy_run=restart_state.healthy_run, is_spared=restart_state.is_spared)
+
+
 def interrupted(restart_state: RestartState, container: Container | None) -> RestartState:
     """Ignore an exit with code 0 of an ``on-failure`` server whose host, engine or agent was down for a while.
 
@@ -136,6 +151,19 @@ def engine_lost(restart_state: RestartState, away_since_s: float) -> RestartStat
     """Mark a server for restart if it exited with code 0 just before its engine went down, as part of the shutdown."""
     is_recent = away_since_s - restart_state.completed_at_s <= SHUTDOWN_S
     return replace(restart_state, completed=False, completed_at_s=-math.inf) if is_recent else restart_state
+
+
+def _with_first_health(restart_state: RestartState, container: Container | None, *, has_data: bool) -> RestartState:
+    """Spare a container with data until it is healthy, because it may be initializing or recovering that data.
+
+    Each run starts anew, because it may follow a crash. A restarted agent does not know whether a run has been healthy,
+    and spares it too (rule 5).
+    """
+    if not has_data or container is None or container.state is not ContainerState.RUNNING:
+        return replace(restart_state, is_spared=False) if restart_state.is_spared else restart_state
+    run = run_id(container)
+    healthy_run = run if container.health in (Health.NONE, Health.HEALTHY) else restart_state.healthy_run
+    return replace(restart_state, healthy_run=healthy_run, is_spared=healthy_run != run)
 
 
 def _without_old_failures(restart_state: RestartState, policy: RestartPolicy, now: float) -> RestartState:

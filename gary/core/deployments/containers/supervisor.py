@@ -41,7 +41,14 @@ from gary.core.deployments.containers.reconciler import (
 from gary.core.deployments.containers.restart_backoff import RestartState, failed, observe, reset, settles_at_s
 from gary.core.deployments.data.data_check import missing_data
 from gary.core.deployments.data.data_moves import as_paused, awaits_switch, paused_slots
-from gary.core.deployments.data.home_nodes import HOMES_SINCE, demoted_home, home_of, recorded_home_nodes, uses_data
+from gary.core.deployments.data.home_nodes import (
+    HOMES_SINCE,
+    demoted_home,
+    home_of,
+    recorded_home_nodes,
+    uses_data,
+    works_with_data,
+)
 from gary.core.deployments.data.home_records import record_home
 from gary.core.deployments.data.replicated_groups import group_with
 from gary.core.deployments.data.restores import waiting_slots, while_restoring
@@ -309,7 +316,7 @@ class SlotSupervisor:
             if container is not None and self._outages.was_unwatched(promise) and may_have_been_shut_down(container):
                 self._operations.mark_stopped(container)
             known = self._outages.restart_state_after_shutdown(state, promise, known, container, policy)
-            seen = observe(known, container, policy, now)
+            seen = observe(known, container, policy, now, has_data=self._has_data(state, promise, container))
             if container is not None:
                 limit_s, unwatched = timeout_of(state, promise), self._outages.was_unwatched(promise)
                 seen = with_timeout(known, seen, container, limit_s, self._node.clock, wake_up, was_unwatched=unwatched)
@@ -332,6 +339,14 @@ class SlotSupervisor:
         own = state.promises_of(self._node.node)
         self._node.failures.observe(
             self._id, [failure for p in own for failure in self._failed_containers(state, p, containers)]
+        )
+
+    def _has_data(self, state: State, promise: Promise, container: Container | None) -> bool:
+        service = state.promised(promise)
+        if container is None or service is None:
+            return False
+        return bool(container.anonymous_volumes) or works_with_data(
+            state, promise.slot, service, self.handover.anonymous
         )
 
     def _follow_job(self, slot: Slot, container: Container | None, seen: RestartState) -> RestartState:

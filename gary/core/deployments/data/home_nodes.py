@@ -25,7 +25,7 @@ from gary.core.deployments.data.volume_locations import slots_together
 from gary.core.deployments.documents.state import Home, Promise, PromiseState, State
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.identity import NodeId, Slot, index_of, service_of
-from gary.spec import Partition, Service
+from gary.spec import Partition, Service, sources
 
 HOMES_SINCE = 2
 """The first document format that records which node has a slot's data."""
@@ -171,6 +171,11 @@ def is_stateful(state: State, slot: Slot, anonymous: Container[Slot]) -> bool:
     """Whether ``slot`` cannot move without leaving data behind. ``anonymous``: the slots with anonymous volumes."""
     together = (slot, *slots_on_same_host(state, slot))
     return any(state.has_data(each) or each in anonymous or state.locations.needed_by(each) for each in together)
+
+
+def works_with_data(state: State, slot: Slot, service: Service, anonymous: Container[Slot]) -> bool:
+    """Whether ``slot`` is stateful, or writes data that binds it to no host, as a global service or a cache does."""
+    return bool(sources(service)) or is_stateful(state, slot, anonymous)
 
 
 def network_owner(state: State, slot: Slot, service: Service | None) -> Slot:

@@ -106,6 +106,11 @@ class Promise:
         return code_of(self.reason)
 
     @property
+    def is_slow_to_start(self) -> bool:
+        """Whether a container with data fails its health check, and keeps running because it has not passed it yet."""
+        return self.state is PromiseState.FAILING and self.reason_code is ReasonCode.STARTED
+
+    @property
     def precedence(self) -> tuple[int, int, int, str]:
         """The sort key for competing promises on one slot. The higher generation wins, then the lower claim."""
         clock, author, _ = self.generation.order

@@ -215,6 +215,12 @@ def _of_replicas(state: State, view: ClusterView) -> Iterator[Problem]:
             lost = (node for node in assignment.lost if not _is_done(state, slot, node))
             awaited = sorted(assignment.places) if assignment.held else lost
             yield from (_not_responding(node) for node in awaited if node not in view.alive)
+        elif holder.is_slow_to_start:
+            cause = f"{slot} has not passed its health check yet, and keeps running in case it is preparing its data"
+            logs = shell_command("gary logs {}/{}", state.name, slot)
+            restart = shell_command("gary restart {}/{}", state.name, service_of(slot))
+            fix = f"wait, and follow it with '{logs}'; only if it makes no progress, run '{restart}'"
+            yield Problem(holder.node, ProblemCode.REPLICA_NOT_HEALTHY, cause, fix)
         elif holder.state is PromiseState.FAILING:
             cause = f"{service_of(slot)} is failing" + (f": {describe(holder.reason)}" if holder.reason else "")
             yield Problem(

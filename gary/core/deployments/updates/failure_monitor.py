@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
+from gary import frozen_text
 from gary.core.deployments.containers.restart_backoff import RestartState
 from gary.core.deployments.documents.document import Draft
 from gary.core.deployments.documents.state import Promise, PromiseState, Stage, State, UpdateStatus
@@ -103,6 +104,8 @@ def _failure(stated: Promise, restart_state: RestartState) -> str:
 
     Once the container has been healthy, a single exit is a failure. An engine outage does not count against the update.
     """
+    if stated.is_slow_to_start:
+        return frozen_text.UNHEALTHY  # The container keeps running, unless the file asks for a rollback.
     if stated.state is PromiseState.FAILING and stated.reason_code is not ReasonCode.PAUSED:
         return restart_state.reason or (stated.reason if stated.reason_code is ReasonCode.UNHEALTHY else "")
     return restart_state.reason if stated.state is PromiseState.HEALTHY and not restart_state.running else ""

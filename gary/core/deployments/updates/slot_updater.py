@@ -24,7 +24,7 @@ from gary.core.deployments.containers.reconciler import (
     outcome,
     promised_container,
 )
-from gary.core.deployments.containers.restart_backoff import RestartState, reset
+from gary.core.deployments.containers.restart_backoff import RestartState, retried
 from gary.core.deployments.data.data_check import misplaced_data, missing_data
 from gary.core.deployments.documents.document import Draft
 from gary.core.deployments.documents.state import Promise, PromiseState, State
@@ -175,7 +175,8 @@ class SlotUpdater:
         assert state.effective is not None
         is_same = state.is_current(promise)
         self._start_first.end(promise.slot)
-        self._restart_states[promise.slot] = reset(container) if is_same else RestartState()
+        before = self._restart_states.get(promise.slot, RestartState())
+        self._restart_states[promise.slot] = retried(before, container) if is_same else RestartState()
         self._replacements.end(state, promise.slot)
         return replace(
             promise,
