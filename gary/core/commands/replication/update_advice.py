@@ -15,7 +15,7 @@ from gary.reasons import ReasonCode
 
 RECENT_S = 3600.0
 """For how long an update is suspected of a failure, if the service has been healthy in between."""
-_PROGRAM_FAILURES = ReasonCode.EXITED, ReasonCode.UNHEALTHY
+_PROGRAM_FAILURES = ReasonCode.EXITED, ReasonCode.UNHEALTHY, ReasonCode.STARTED
 
 
 class UpdateAdvice(NamedTuple):
@@ -39,7 +39,10 @@ def update_advice(state: State, survey: Survey, now_s: float) -> Iterator[Update
         if own and (slot not in home.versions or now_s < own[0].taken_s + RECENT_S):
             snapshot = next((s for s in own if s.before_update[slot] == wanted_fingerprint(state, slot)), own[0])
             changed = (s for s, version in snapshot.before_update.items() if version != wanted_fingerprint(state, s))
-            yield UpdateAdvice(slot, snapshot, any(_would_write(state, survey, other, slot) for other in changed))
+            needs_rollback = any(_would_write(state, survey, other, slot) for other in changed)
+            # A new version that runs and is not healthy yet may be migrating its data.
+            if not (needs_rollback and promise.reason_code is ReasonCode.STARTED):
+                yield UpdateAdvice(slot, snapshot, needs_rollback)
 
 
 def _would_write(state: State, survey: Survey, other: Slot, slot: Slot) -> bool:
