@@ -76,7 +76,8 @@ def test_a_database_stays_on_its_node_through_crashes_a_bad_version_a_removal_an
     hosts.eventually(lambda: starts(home) == 4, BACK_WITHIN_S, "the database has started again")
 
     check = {"test": "test ! -e /data/sick", "interval": "0.2s", "retries": 3}
-    hosts.deploy(everyone[1], database("touch /data/sick; exec sleep 1000000", healthcheck=check), "--detach")
+    turns_sick = "rm -f /data/sick; sleep 5; touch /data/sick; exec sleep 1000000"
+    hosts.deploy(everyone[1], database(turns_sick, healthcheck=check), "--detach")
     hosts.eventually(lambda: starts(home) >= 6, BACK_WITHIN_S, "the unhealthy database is restarted")
     hosts.deploy(everyone[2], database())
     comes_back("a bad version")
