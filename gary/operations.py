@@ -290,7 +290,12 @@ LOCAL_FILTERED_PREVIOUS_LOGS = Operation("local_filtered_previous_logs", {_MEMBE
 
 _CHANGE = (_SPEC, _DRY_RUN, _REPLACE, Field("no_way_back", flag, False), _CREDENTIAL)
 DEPLOY = Operation(
-    "deploy", {_DEPLOY | _CLUSTER_DEPLOY: "deployments:deploy"}, "POST /v1/deployments", *_CHANGE, traits=_MAY_BE_NEW
+    "deploy",
+    {_DEPLOY | _CLUSTER_DEPLOY: "deployments:deploy"},
+    "POST /v1/deployments",
+    *_CHANGE,
+    Field("take_over", flag, False),
+    traits=_MAY_BE_NEW,
 )
 REMOVE = Operation("remove", {_ADMIN: "deployments:remove"}, "DELETE /v1/deployments/{app}", traits=_ON_NETWORKS)
 SCALE = Operation("scale", {_DEPLOY: "deployments:scale"}, f"{_POST}/scale", Field("services", replica_counts))
@@ -308,6 +313,8 @@ CHECK_ADDRESSES = Operation("check_addresses", {_NODE: "deploy_address_check:ans
 CHECK_REPLICATION = Operation("check_replication", {_NODE: "deploy_host_check:answer_check"})
 MEASURE_DATA = Operation("measure_data", {_MEMBER: "deploy_disk_estimate:measure"}, "", _SLOTS)
 SEARCH_PATHS = Operation("search_paths", {_NODE: "mounts.path_search:Searches.answer"})
+_PROJECT = (*_SALTED[:2], Field("project", text(512)), Field("words", strings))
+SEARCH_PROJECT = Operation("search_project", {_NODE: "mounts.project_search:answer"}, "", *_PROJECT)
 
 # Images and files
 

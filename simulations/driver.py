@@ -51,6 +51,7 @@ from gary.core.io_requests import (
     MeasureUsage,
     NotificationRequest,
     ProbeTunnel,
+    ProjectRequest,
     RemoveVolume,
     SendJoinRequest,
     ServeSockets,
@@ -518,6 +519,12 @@ class Driver:
                 self._lan.ask(host, question, partial(self._answer, host, life, 0.0, number))
             case NotificationRequest():
                 delay_s, answer = self.receivers.answer(host, question, self._clock.now)
+                self._answer(host, life, delay_s, number, answer)
+            case ProjectRequest():
+                is_away = host.engine.is_down or host.engine_hangs
+                delay_s, answer = (
+                    (INSPECT_S, IoFailure("the engine is down")) if is_away else host.projects.answer(question)
+                )
                 self._answer(host, life, delay_s, number, answer)
             case StartCanary():
                 error = host.engine.start_error or host.canary_error

@@ -24,6 +24,7 @@ from simulations.content.fences import Fence
 from simulations.content.files import Files
 from simulations.content.host_content import HostContent
 from simulations.content.host_data import HostData, replicated_keys
+from simulations.content.projects import Projects
 from simulations.releases.agent import ReleasedAgent
 from simulations.timing import Timing
 
@@ -69,6 +70,7 @@ class Host:
     - ``findings``: the error that each periodic check of the daemon would find now.
     - ``engine_error_chance``: the probability of a false response.
     - ``engine_down_since``: when the engine stopped responding, or None.
+    - ``projects``: the containers and volumes that Docker Compose has created.
     - ``sees_processes``: whether the agent can still see the containers' processes meanwhile.
 
     Time:
@@ -144,6 +146,7 @@ class Host:
     fences: dict[str, Fence] = field(default_factory=dict)
     subnets: tuple[str, ...] = ()
     floating: dict[str, float] = field(default_factory=dict)
+    projects: Projects = field(default_factory=Projects)
 
     def __post_init__(self) -> None:
         self.mark = self.name.encode()

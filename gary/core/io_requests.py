@@ -38,6 +38,12 @@ class AddressRequest(IoRequest[T_co]):
     __slots__ = ()
 
 
+class ProjectRequest(IoRequest[T_co]):
+    """Base class of the requests about projects of Docker Compose. Their modules are loaded on first use."""
+
+    __slots__ = ()
+
+
 class NotificationRequest(IoRequest[T_co]):
     """Base class of the requests for notifications. Their modules are loaded on first use."""
 

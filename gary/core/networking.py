@@ -122,11 +122,14 @@ class Networking:
         own = (network_id(deployment, network) for network in self._deployments[deployment].network_state.networks)
         return self._cache.ranges().plus(self._routes).without((deployment, *own))
 
-    def _list_routes(self, now: float) -> None:
+    def list_routes(self) -> None:
         self._questions.ask(ListRoutes(), self._on_routes, self._on_routes_error)
 
+    def _watch_routes(self, now: float) -> None:
+        self._clock.after(REPAIR_S, self._watch_routes)
+        self.list_routes()
+
     def _on_routes(self, all_taken: Sequence[Taken]) -> None:
-        self._clock.after(REPAIR_S, self._list_routes)
         taken, self._inspect_error = [route for route in all_taken if any(map(route.addresses.overlaps, PRIVATE))], ""
         changed, self._taken = set(taken) ^ set(self._taken), taken
         self._routes = RangeSet.owned((route.addresses, route.network) for route in taken)
@@ -144,7 +147,6 @@ class Networking:
         return any(map(routes.without(own).overlaps, ranges.values()))
 
     def _on_routes_error(self, failure: str) -> None:
-        self._clock.after(REPAIR_S, self._list_routes)
         if failure != self._inspect_error:
             self._inspect_error = failure
             self._events.tell("network", f"cannot list this host's network routes: {failure}")
@@ -196,7 +198,7 @@ class Networking:
         """Apply the desired network configuration to this host if it has changed."""
         if self.are_on and not self._is_watching:
             self._is_watching = True
-            self._list_routes(self._clock.now)
+            self._watch_routes(self._clock.now)
             self._paths.watch()
         if not self.are_on or self._is_busy:
             return

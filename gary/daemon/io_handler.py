@@ -25,6 +25,7 @@ from gary.core.io_requests import (
     NotificationRequest,
     ProbePort,
     ProbeTunnel,
+    ProjectRequest,
     RemoveVolume,
     SendJoinRequest,
     TakenPorts,
@@ -121,6 +122,10 @@ class IoHandler:
                     from gary.daemon import floating_addresses
 
                     return await floating_addresses.answer(request)
+                case ProjectRequest():
+                    from gary.daemon import projects
+
+                    return await projects.answer(request, self._runtimes.values())
                 case NotificationRequest():
                     from gary.daemon.notifications import Notifications
 

@@ -219,6 +219,7 @@ class StartRequest:
     - ``image_volume``: set by the agent for such a container. It returns the mount to use for a volume that only the
       image declares, given its path, or raises ``StartRefused``.
     - ``hostname``: the hostname of a replica that keeps it, if the service sets none. Empty means the default.
+    - ``data_targets``: the targets of the mounts to which no other instance of the service may write meanwhile.
     """
 
     name: str
@@ -230,6 +231,7 @@ class StartRequest:
     replicated: ReplicatedMounts | None = None
     image_volume: Callable[[str], Awaitable[Mount]] | None = field(default=None, compare=False, repr=False)
     hostname: str = ""
+    data_targets: tuple[str, ...] = ()
 
 
 def unread_reason(service: Service) -> str:

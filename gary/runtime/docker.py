@@ -1,7 +1,7 @@
 """The Docker runtime: manages containers, volumes and networks through the API of Docker or Podman.
 
 Starting a new container takes four requests (inspect the image, create, start, inspect), and a few more if it has
-volumes. An existing container is inspected only after the engine reports a name conflict. Listing takes one request,
+data. An existing container is inspected only after the engine reports a name conflict. Listing takes one request,
 plus one inspection for each container that changed since the previous listing.
 
 Only ``remove_volume`` removes a volume. A volume that was created for a container which then failed to start is kept
@@ -72,6 +72,7 @@ from gary.transfer.engine import FoundImage
 if TYPE_CHECKING:
     from aiohttp import StreamReader
 
+    from gary.runtime.docker_projects import DockerProjects
     from gary.runtime.volume_store import VolumeStore
 
 START_S_MAX: Final = 120.0
@@ -283,7 +284,8 @@ class DockerRuntime:
             await self._pulls.pull(service.image, service.platform)
         for attempt in range(START_ATTEMPTS):
             try:
-                container_id = await (self._create_from(found, request) if found else self._create(request))
+                create = partial(self._create_from, found) if found else self._create
+                container_id = await create(request, runs=runs)
             except Refused as error:
                 if api.is_name_conflict_error(error.detail):
                     present = await self._reuse_existing(request, runs=runs)
@@ -321,16 +323,17 @@ class DockerRuntime:
                 return present
         raise ImageMissing(request.service.image, "the engine does not have the exact image version that was deployed")
 
-    async def _create_from(self, image: FoundImage, request: StartRequest) -> str:
+    async def _create_from(self, image: FoundImage, request: StartRequest, *, runs: bool) -> str:
         """Create a container from the image's readable name, or from its id if the tag has just been moved."""
         named = replace(request, service=replace(request.service, image=image.name))
-        container_id = await self._create(named, image.inspected)
+        container_id = await self._create(named, image.inspected, runs=runs)
         async with self._connection.engine(START_S_MAX) as docker:
             container, id = docker.containers.container(container_id), image.inspected["Id"]
             if (await container.show())["Image"].removeprefix("sha256:") == id.removeprefix("sha256:"):
                 return container_id
             await container.delete()
-        return await self._create(replace(request, service=replace(request.service, image=id)), image.inspected)
+        by_id = replace(request, service=replace(request.service, image=id))
+        return await self._create(by_id, image.inspected, runs=runs)
 
     async def _container_exists(self, name: str) -> bool:
         try:
@@ -339,8 +342,11 @@ class DockerRuntime:
             return False
         return True
 
-    async def _create(self, request: StartRequest, image: Mapping[str, Any] | None = None) -> str:
-        """Create a container, and return its ID. ``image`` is its inspected image, if that is already known."""
+    async def _create(self, request: StartRequest, image: Mapping[str, Any] | None = None, *, runs: bool) -> str:
+        """Create a container, and return its ID. ``image`` is its inspected image, if that is already known.
+
+        ``runs``: the caller then starts it, or the existing container with its name.
+        """
         async with self._connection.engine(START_S_MAX) as docker:
             service, version = request.service, api_versions.numbers(docker.api_version.removeprefix("v"))
             body = api.configuration(request, version)  # Raises before any volume is created.
@@ -350,6 +356,8 @@ class DockerRuntime:
                 name = quote(service.image, safe="/:@")
                 image = await self._named_images.get(name, partial(docker.images.inspect, name))
             mounts = await self._ensure_volumes(request, image)
+            if (runs or is_one_off(request.labels.slot)) and (data := docker_volumes.data_mounts(request, mounts)):
+                await self.projects().check_no_instance(request.application, service.name, data)
             if not self._connection.is_podman:
                 await self._check_binds(service)
             body["HostConfig"] |= docker_mounts.configuration(mounts, request.application)
@@ -672,6 +680,11 @@ class DockerRuntime:
 
         return DockerVolumeStore(self._connection, self._previous_volumes)
 
+    def projects(self) -> DockerProjects:
+        from gary.runtime.docker_projects import DockerProjects
+
+        return DockerProjects(self._connection, self._previous_volumes, is_remote=self._is_remote)
+
     async def remove_volume(self, name: str) -> None:
         # Remove one at a time, and only existing volumes: Podman treats an unknown name as a prefix of another name.
         async with self._volume_lock:
@@ -682,6 +695,8 @@ class DockerRuntime:
                 raise VolumeKept(name, "it does not belong to Gary")
             try:
                 await self._connection.attempt("DELETE", f"volumes/{name}", 404)
+                if found.is_anonymous:
+                    await self._connection.attempt("DELETE", f"volumes/{docker_volumes.ADOPTION_PREFIX}{name}", 404)
             except Refused as error:
                 raise VolumeKept(name, error.detail) from error
 

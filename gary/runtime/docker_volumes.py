@@ -28,6 +28,8 @@ from gary.transfer.image_identity import volumes_in
 
 LABEL_APPLICATION: Final = "gary.application"
 LABEL_TARGET: Final = "gary.target"
+ADOPTION_PREFIX: Final = "gary.adopted."
+"""A volume's labels cannot change. So an empty volume with this prefix has those of one that Compose has created."""
 _NAMED_BY_0_1: Final = re.compile(r"([a-z0-9][a-z0-9-]*)_[a-zA-Z0-9]")
 
 Entry = Mapping[str, Any]
@@ -49,6 +51,21 @@ def with_image_volumes(mounts: Sequence[Mount], image: Entry) -> tuple[Mount, ..
     """Return a service's mounts, plus an anonymous volume for each ``VOLUME`` of the image that they do not cover."""
     taken = {normpath(mount.target) for mount in mounts}
     return (*mounts, *(Mount(MountType.VOLUME, "", target) for target in volumes_in(image) if target not in taken))
+
+
+def data_mounts(request: StartRequest, planned: Iterable[Mount]) -> list[Mount]:
+    """Return those of a container's ``planned`` mounts that have the service's own data, or an anonymous volume."""
+    return [mount for mount in planned if mount.target in request.data_targets or is_anonymous(mount.external_name)]
+
+
+def _with_adoptions(volumes: Iterable[Entry]) -> list[Entry]:
+    """Return ``volumes`` as if each adopted one had been created, with Gary's labels, when it was adopted."""
+    by_name = {str(volume["Name"]): volume for volume in volumes}
+    return [
+        {**by_name.get(ADOPTION_PREFIX + name, volume), "Name": name}
+        for name, volume in by_name.items()
+        if not name.startswith(ADOPTION_PREFIX)
+    ]
 
 
 @dataclass(frozen=True, slots=True)
@@ -137,7 +154,7 @@ def reusable_volumes(
     free = {str(volume["Name"]) for volume in volumes} - taken
     labelled = [
         {_target_of(volume): str(volume["Name"])}
-        for volume in sorted(volumes, key=lambda volume: str(volume.get("CreatedAt")))
+        for volume in sorted(_with_adoptions(volumes), key=lambda volume: str(volume.get("CreatedAt")))
         if owner_of(volume) == owner and is_anonymous(str(volume["Name"]))
     ]
     ours = {
@@ -182,7 +199,7 @@ def parse_volumes(
         for mount in entry.get("Mounts") or ():
             if mount.get("Type") == "volume":
                 users.setdefault(str(mount.get("Name")), []).append((owner, str(mount.get("Destination"))))
-    read = (_parse_volume(volume, users.get(str(volume["Name"]), []), sizes) for volume in volumes)
+    read = (_parse_volume(volume, users.get(str(volume["Name"]), []), sizes) for volume in _with_adoptions(volumes))
     return tuple(
         sorted((volume for volume in read if not is_helper_volume(volume.name)), key=lambda volume: volume.name)
     )

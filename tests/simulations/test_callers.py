@@ -27,7 +27,7 @@ _CLUSTER_ADMIN = f"{_CLUSTER} {_NOTIFY} backups deploy events grant_cluster read
 _NO_KEY = "holders host_stats nodes ps relay version"
 _NODES = """
     check_addresses check_replication clock data_capacity dial_back drain_node identify_image local_events
-    local_host_stats lock_repository_creation order search_paths share_notices version
+    local_host_stats lock_repository_creation order search_paths search_project share_notices version
 """
 PERMITTED = {
     "socket": f"""
@@ -65,6 +65,7 @@ AFTER_0_14 = {
     "identify_image",
     "lock_repository_creation",
     "plan_expulsion",
+    "search_project",
     "share_notices",
 }
 _REFUSAL = re.compile(

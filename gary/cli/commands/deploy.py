@@ -34,6 +34,7 @@ def add_to(app: typer.Typer) -> None:
             "gary deploy",
             "gary deploy app.yaml --dry-run",
             "gary deploy --no-build",
+            "gary deploy --take-over",
             "gary deploy --keep-image db",
             "gary deploy app.yaml --name shop-test",
             "gary deploy -f compose.yaml -f production.yaml --profile metrics",
@@ -111,6 +112,16 @@ def deploy(
             "--replace", help="Update the deployment with this name even if it was deployed from a different file."
         ),
     ] = False,
+    take_over: Annotated[
+        bool,
+        typer.Option(
+            "--take-over",
+            help=(
+                "Replace the containers that Docker Compose runs for this project on one of the hosts, and keep their "
+                "data and images. Shows the plan and asks first."
+            ),
+        ),
+    ] = False,
     no_way_back: Annotated[
         bool,
         typer.Option(
@@ -141,6 +152,7 @@ def deploy(
     from gary.cli.images.moved_tags import deploy_checking_tags, images_to_keep
     from gary.cli.mounts.deploy_bundle import create_bundle
     from gary.cli.mounts.payload_spool import PayloadSpool
+    from gary.cli.take_over import plan_take_over
     from gary.cli.unsaved_data import with_unsaved_data_warnings
     from gary.spec import to_json
 
@@ -148,35 +160,43 @@ def deploy(
     found = read_application(choice, client(context))
     kept = images_to_keep(found.spec, keep_images or ())
     body = {"dry_run": dry_run, "replace": replace}
-    if no_way_back:
-        body["no_way_back"] = True  # Sent only if set, because older agents reject the field.
+    # These are sent only if set, because older agents reject them.
+    body |= {field: True for field, is_set in (("no_way_back", no_way_back), ("take_over", take_over)) if is_set}
     outcome = "interrupted; the dry run changed nothing" if dry_run else INTERRUPTED_CHANGE
-    with contextlib.ExitStack() as temporary_files:
-        artifacts, app = PayloadSpool(temporary_files), found.spec.name
-        bundle = create_bundle(found, client(context), body, artifacts)
-        local_artifacts = prepare_artifacts(
-            found, client(context), artifacts, bundle.blobs, build=build, dry_run=dry_run, kept=kept
-        )
+    with contextlib.ExitStack() as taking_over:
+        with contextlib.ExitStack() as temporary_files:
+            artifacts, app = PayloadSpool(temporary_files), found.spec.name
+            bundle = create_bundle(found, client(context), body, artifacts)
+            planned = plan_take_over(client(context), bundle.spec, body) if take_over else None
+            if planned is not None:
+                planned.show(asks=not (dry_run or yes))
+                kept |= planned.images
+            local_artifacts = prepare_artifacts(
+                found, client(context), artifacts, bundle.blobs, build=build, dry_run=dry_run, kept=kept
+            )
 
-        def send(chosen: "LocalArtifacts") -> "Answer":
-            with progress_message(f"deploying {app}"), explain_ctrl_c(outcome, app):
-                return bundle.with_notes(client(context).deploy({"spec": to_json(bundle.spec), **body}, chosen))
+            def send(chosen: "LocalArtifacts") -> "Answer":
+                with progress_message(f"deploying {app}"), explain_ctrl_c(outcome, app):
+                    return bundle.with_notes(client(context).deploy({"spec": to_json(bundle.spec), **body}, chosen))
 
-        answer = deploy_checking_tags(send, found, local_artifacts, dry_run=dry_run, yes=yes)
-    answer = with_unsaved_data_warnings(answer, found)
-    print_changes(answer, as_json, dry_run=dry_run or bool(answer.get("waits_for")))
-    if answer.get("waits_for"):
-        wait_for_upgrade(answer, detach=detach)
-        return
-    if not dry_run and not detach:
-        flags = {"--replace": replace, "--build": build, "--no-build": build is False, "--no-way-back": no_way_back}
-        advice = f"To roll back, run: {shell_command('gary rollback {}', app)}"
-        if answer.get("created"):
-            advice = f"To retry, fix the file and run: {choice.deploy_command(flags)}"
-        wait_and_report(client(context), answer, timeout_s, as_json, advice)
-    else:
-        if not dry_run:
-            wait_for_replication(client(context), answer, timeout_s)
-        warn_about_networks(answer)
+            if planned is not None and not dry_run:
+                taking_over.enter_context(planned.explaining_failure())
+            answer = deploy_checking_tags(send, found, local_artifacts, dry_run=dry_run, yes=yes)
+        answer = with_unsaved_data_warnings(answer, found)
+        print_changes(answer, as_json, dry_run=dry_run or bool(answer.get("waits_for")))
+        if answer.get("waits_for"):
+            wait_for_upgrade(answer, detach=detach)
+            return
+        if not dry_run and not detach:
+            flags = {"--replace": replace, "--build": build, "--no-build": build is False}
+            flags |= {"--no-way-back": no_way_back, "--take-over": take_over}
+            advice = f"To roll back, run: {shell_command('gary rollback {}', app)}"
+            if answer.get("created") or planned is not None:
+                advice = f"To retry, fix the file and run: {choice.deploy_command(flags)}"
+            wait_and_report(client(context), answer, timeout_s, as_json, advice)
+        else:
+            if not dry_run:
+                wait_for_replication(client(context), answer, timeout_s)
+            warn_about_networks(answer)
     if not as_json:
         print_host_loss(answer)

@@ -1,4 +1,4 @@
-"""Inspect and export images of the user's Docker engine by running the ``docker`` command.
+"""Inspect the images and containers of the user's Docker engine, and export images, by running the ``docker`` command.
 
 The command already knows the engine's address and credentials.
 """
@@ -13,7 +13,7 @@ import subprocess
 from collections.abc import Collection, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from functools import cached_property
-from typing import IO, Any, Final
+from typing import IO, TYPE_CHECKING, Any, Final
 
 from gary.cli.images.engine_queries import inspect_images
 from gary.cli.terminal import print_stderr
@@ -22,6 +22,9 @@ from gary.errors import CommandError, ErrorCode
 from gary.spec import Pin, Variant
 from gary.transfer.archives import ArchiveError, ArchiveSummary, summarize_archive
 from gary.transfer.image_identity import exact_name, id_in, pin_of
+
+if TYPE_CHECKING:
+    from gary.other_containers import OtherContainer
 
 ANSWER_TIMEOUT_S: Final = 15.0
 _PARALLEL_INSPECTS: Final = 8
@@ -86,6 +89,21 @@ class Docker:
         except CommandError as error:
             print_stderr(f"warning: ignoring this machine's local images: {error.message}")
             return {}
+
+    def running_containers(self) -> list[OtherContainer]:
+        """Return the containers that run on this machine. There are none if Docker is not installed or not running."""
+        from gary.other_containers import parse_container
+
+        if not self.is_installed:
+            return []
+        try:
+            ids = _run_docker("ps", "--quiet").stdout.split()
+            # It fails if a container has just been removed, but still describes the others.
+            inspected = _run_docker("container", "inspect", *ids, environment=self._environment).stdout if ids else "[]"
+            return [parse_container(each) for each in json.loads(inspected)]
+        except (CommandError, ValueError, LookupError, TypeError) as error:
+            print_stderr(f"warning: cannot check this machine's containers: {error}")
+            return []
 
     def _look_at_all(self, names: Collection[str]) -> dict[str, Pin | None]:
         try:

@@ -109,6 +109,10 @@ def _pack_mounts(spec: Spec, mounts: RelativeMounts, planned: Callable[[Spec], A
     answer = planned(revised(spec, lambda service: _as_if_packed(service, mounts.obstacles)))
     at_hosts = set(answer.get("host_paths", ()))
     wanted = writable - at_hosts - set(answer.get("seeds_needless", ()))
+    if wanted:
+        from gary.cli.mounts.local_writers import check_not_written
+
+        check_not_written(spec, wanted)
     spec = revised(spec, lambda service: mounts.with_initial_contents(service, wanted))
     if paths := sorted(mounts.obstacles.keys() - at_hosts):
         problems = tuple(_upload_error(path, mounts.obstacles[path]) for path in paths)

@@ -6,6 +6,7 @@ import contextlib
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial
+from typing import TYPE_CHECKING
 
 from gary import formats
 from gary import operations as ops
@@ -18,7 +19,14 @@ from gary.core.commands.deploy_data_check import check_data_stays_reachable
 from gary.core.commands.deploy_disk_estimate import disk_notes
 from gary.core.commands.deploy_host_check import host_warnings
 from gary.core.commands.deployment_lookup import still_to_deploy, to_deploy
-from gary.core.commands.mounts.carry_over import former_sources, with_host_paths, with_sources, writable_relative_mounts
+from gary.core.commands.mounts.carry_over import (
+    former_sources,
+    only_read_volumes,
+    services_with_new_data,
+    with_host_paths,
+    with_sources,
+    writable_relative_mounts,
+)
 from gary.core.commands.mounts.host_paths import host_paths_to_search, with_new_directories
 from gary.core.commands.mounts.initial_contents import (
     Hosts,
@@ -37,6 +45,7 @@ from gary.core.commands.secrets import with_external_secrets
 from gary.core.deployments.containers.hostnames import set_hostnames
 from gary.core.deployments.data.home_nodes import GUESSED_TURN, HOMES_SINCE
 from gary.core.deployments.data.missing_mount_directories import without_used_directories
+from gary.core.deployments.data.volume_locations import Location
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.document import Document, Draft
 from gary.core.deployments.documents.pending_deploy import PendingDeploy
@@ -62,6 +71,10 @@ from gary.spec.replication_defaults import mentions_replication
 from gary.spec.replication_faults import with_groups
 from gary.spec.revisions import with_versions_of
 
+if TYPE_CHECKING:
+    from gary.core.commands.mounts.project_search import ProjectSearch
+    from gary.core.commands.take_over_plan import TakeOverPlan
+
 DURABLE_WAIT_S = 20.0
 MEMBERS_MAX = 128
 INSTANCE_SIZE_BYTES = 16
@@ -84,18 +97,49 @@ async def deploy(here: CommandedNode, command: Command, granted: Deployment | No
         await check_addresses(here, id, spec)
     deployment = still_to_deploy(here, spec.name, granted)
     restored_specs.check_backup_secret(spec, command)
+    take_over = None
     if is_restore:  # Its mounts were planned when it was first deployed.
         seeding = MountPlan(homes={} if deployment else restored_specs.directory_homes(spec, here.node))
         spec = spec if deployment is None else restored_specs.with_present_groups(deployment.state, spec)
     else:
-        spec, seeding = await _plan_mounts(here, spec, deployment, command)
+        spec, seeding, take_over = await _plan_data(here, spec, granted, command)
     if (deployment := still_to_deploy(here, spec.name, granted)) is None:
-        answer = await _create(here, id, spec := _with_carried_over(here, State(), spec), command, seeding)
+        answer = await _create(here, id, spec := _with_carried_over(here, State(), spec), command, seeding, take_over)
     else:
         answer = await _write(
             here, deployment, spec := _with_carried_over(here, deployment.state, spec), command, seeding
         )
+    if command.has_flag("take_over"):
+        answer = {**answer, "take_over": take_over and take_over.to_json()}
     return answer if is_restore else {**answer, "warnings": answer["warnings"] + await host_warnings(here, spec, id)}
+
+
+async def _plan_data(
+    here: CommandedNode, spec: Spec, granted: Deployment | None, command: Command
+) -> tuple[Spec, MountPlan, TakeOverPlan | None]:
+    """Plan the mounts. If there is new data, first search the hosts for what the application has outside Gary."""
+    id, deployment = here.enrolment.id_of(spec.name), still_to_deploy(here, spec.name, granted)
+    seeding, take_over, state = MountPlan(), None, State() if deployment is None else deployment.state
+    has_new_data = services_with_new_data(state, spec) or only_read_volumes(spec) - only_read_volumes(state.spec)
+    if not has_new_data and not command.has_flag("take_over"):
+        return await _plan_mounts(here, spec, deployment, command, seeding, None), seeding, None
+    from gary.core.commands.mounts import existing_data, project_search
+
+    search = await project_search.search_project(here, id, spec)
+    deployment, hosts = still_to_deploy(here, spec.name, granted), _hosts(here, id, command)
+    state = State() if deployment is None else deployment.state
+    if command.has_flag("take_over"):
+        from gary.core.commands.take_over_plan import plan_take_over
+
+        spec, take_over = plan_take_over(state, spec, search, hosts, seeding)
+    stopping = {container.id for container in take_over.containers} if take_over else ()
+    existing_data.check_no_other_instance(state, spec, search, hosts, stopping)
+    if take_over is not None:
+        return await _plan_mounts(here, spec, deployment, command, seeding, None), seeding, take_over
+    existing_data.report_unasked(spec, search, hosts, seeding)
+    if deployment is None and not command.is_confined:
+        existing_data.report_unused_projects(spec, search, hosts, seeding)
+    return await _plan_mounts(here, spec, deployment, command, seeding, search), seeding, None
 
 
 async def _plan_mounts(
@@ -103,9 +147,11 @@ async def _plan_mounts(
     given: Spec,
     deployment: Deployment | None,
     command: Command,
+    seeding: MountPlan,
+    search: ProjectSearch | None,
     found: PathSearchResult | None = None,
-) -> tuple[Spec, MountPlan]:
-    """Return the spec with its bind mounts as planned.
+) -> Spec:
+    """Return the spec with its bind mounts as planned, and add to ``seeding``. ``search`` has the hosts' volumes.
 
     ``found`` is what the hosts have at the mounted paths. If it is None and those paths matter, the hosts are
     searched, and the plan is made again from the state after that.
@@ -131,12 +177,21 @@ async def _plan_mounts(
                 f"cannot deploy {spec.name}: the deployment changed while the hosts were checked for its bind mounts"
             )
             raise CommandError(ErrorCode.CONFLICT, message, "nothing was deployed; try again")
-        return await _plan_mounts(here, given, deployment, command, found)
+        if command.has_flag("take_over"):  # Compose's directories have newer data than those of an earlier deploy.
+            found.former.clear()
+        return await _plan_mounts(here, given, deployment, command, seeding, search, found)
     spec, waiting, warnings = _covered(here, state, spec, found or PathSearchResult(), command)
     spec, notes = _grouped(here, state, spec, found or PathSearchResult(), waiting)
-    seeding = MountPlan()
+    if search is not None:
+        from gary.core.commands.mounts.existing_data import place_at_existing_volumes
+
+        place_at_existing_volumes(state, spec, search, _hosts(here, id, command), seeding)
     if writable_relative_mounts(spec):
-        spec, seeding = plan_initial_contents(state, spec, found or PathSearchResult(), _hosts(here, id, command))
+        spec = plan_initial_contents(state, spec, found or PathSearchResult(), _hosts(here, id, command), seeding)
+    if search is not None and found is not None:
+        from gary.core.commands.mounts.existing_data import place_at_existing_directories
+
+        place_at_existing_directories(state, spec, found, _hosts(here, id, command), seeding)
     if judged and found is not None:
         from gary.core.commands.mounts.existing_paths import place_at_existing_paths
 
@@ -149,7 +204,7 @@ async def _plan_mounts(
     report_host_paths(state, given, spec, seeding)
     seeding.waiting, seeding.warnings = waiting, [*seeding.warnings, *warnings]
     seeding.notes += notes
-    return spec, seeding
+    return spec
 
 
 def _covered(
@@ -308,7 +363,14 @@ async def network(here: CommandedNode, command: Command, deployment: Deployment)
 # Writing a new generation. It is sent to other nodes only after it is on disk.
 
 
-async def _create(here: CommandedNode, id: DeploymentId, spec: Spec, command: Command, seeding: MountPlan) -> Json:
+async def _create(
+    here: CommandedNode,
+    id: DeploymentId,
+    spec: Spec,
+    command: Command,
+    seeding: MountPlan,
+    take_over: TakeOverPlan | None,
+) -> Json:
     """Create a new deployment, with this node as its first member."""
     now = here.clock.now
     check_change(command, State(), spec)
@@ -328,7 +390,7 @@ async def _create(here: CommandedNode, id: DeploymentId, spec: Spec, command: Co
         )
     # A key that has signed the command has a grant for the cluster, and must not get one that outlasts it.
     operator = parse_credential(command) if command.arguments.get("operator") and not command.operator else None
-    document = _first_document(here, id, spec, operator, seeding, command)
+    document = _first_document(here, id, spec, operator, seeding, take_over, command)
     change = document.replica.heads()[0]
     deployment = here.adopt(id, document)
     deployment.replication.save(now)
@@ -389,7 +451,13 @@ def _warnings(here: CommandedNode, spec: Spec, state: State | None, command: Com
 
 
 def _first_document(
-    here: CommandedNode, id: DeploymentId, spec: Spec, operator: Credential | None, seeding: MountPlan, command: Command
+    here: CommandedNode,
+    id: DeploymentId,
+    spec: Spec,
+    operator: Credential | None,
+    seeding: MountPlan,
+    take_over: TakeOverPlan | None,
+    command: Command,
 ) -> Document:
     """Create the document of a new deployment, with its first spec and this node as the only member.
 
@@ -403,8 +471,11 @@ def _first_document(
     if (format := min(here.upgrade.settled, formats.AUTOMATIC)) > formats.FIRST:
         draft.raise_format(format)
     add_generation(draft, State(format=format), here.cluster.view(State()), generation, spec, _cause(here, command))
-    _record_home_nodes(seeding, draft)
-    set_hostnames(State(format=format), here.node, _hostnames(command), draft)
+    _record_home_nodes(seeding, spec, draft)
+    hostnames = {**(take_over.hostnames if take_over else {}), **_hostnames(command)}
+    set_hostnames(State(format=format), here.node, hostnames, draft)
+    if take_over is not None:
+        take_over.record(generation, spec, draft)
     if operator is not None:
         draft.grant(generation.instance, operator.key, operator.watchword)
     draft.stay(here.node)
@@ -492,7 +563,7 @@ async def _write(
         return answer
     draft = deployment.document.draft()
     add_generation(draft, state, deployment.view(), generation, spec, _cause(here, command))
-    _record_home_nodes(seeding, draft)
+    _record_home_nodes(seeding, spec, draft)
     set_hostnames(state, here.node, _hostnames(command), draft)
     if command.operation is ops.RESTORE:
         restored_specs.release_lost_slots(draft, state, deployment.view(), spec, here.node)
@@ -610,7 +681,9 @@ def _add_mount_notes(seeding: MountPlan, planned: Json) -> None:
         planned["host_paths"] = seeding.host_paths
 
 
-def _record_home_nodes(seeding: MountPlan, draft: Draft) -> None:
+def _record_home_nodes(seeding: MountPlan, spec: Spec, draft: Draft) -> None:
+    for name, node in sorted(seeding.read_volumes.items()):
+        draft.locate(Location(name.removeprefix(f"{spec.name}_"), "1", node, 0, GUESSED_TURN))
     for slot, node in sorted(seeding.homes.items()):
         draft.move(Move(slot, GUESSED_TURN, node))
 

@@ -18,6 +18,7 @@ from gary.operations import Operation
 
 REPLY_WAIT_S = 1.0
 FIRST_ITEM_WAIT_S = 3.0
+ASKED_AT_ONCE_MAX = 128
 
 
 async def ask_all(
@@ -35,6 +36,24 @@ async def ask_all(
 
     replies = await here.tasks.all_of({node: ask(node) for node in nodes})
     return {node: reply for node, reply in replies.items() if reply is not None}
+
+
+async def ask_each(
+    here: CommandedNode, nodes: Iterable[NodeId], operation: Operation, arguments: Json, wait_s: float
+) -> dict[NodeId, Json | CommandError]:
+    """Request ``operation`` from any number of ``nodes``, this one included. Return the reply or the error of each."""
+    unasked, replies = list(nodes), dict[NodeId, Json | CommandError]()
+
+    async def ask_in_turn() -> None:
+        while unasked:
+            request = here.tasks.call(node := unasked.pop(), operation, arguments, wait_s)
+            try:
+                replies[node] = await (here.tasks.timeout(request, wait_s) if node == here.node else request)
+            except CommandError as error:
+                replies[node] = error
+
+    await here.tasks.all_of({turn: ask_in_turn() for turn in range(min(len(unasked), ASKED_AT_ONCE_MAX))})
+    return replies
 
 
 async def forward(

@@ -356,9 +356,10 @@ class Deployment:
         self.departure.forget_lost_members(state, view, draft, now)
         raise_format(self._node, state, view, draft)
         placement = self.recruitment.recruit(state, view, draft, now, wake_up)
-        for slot in placement.own:
+        own = (*placement.own, *self._advance_take_over(state, view, containers, draft, now, wake_up))
+        for slot in own:
             self.slot_supervisor.claim(draft, state, view, slot)
-        self._claim_addresses(state, view, placement.own, draft, now)
+        self._claim_addresses(state, view, own, draft, now)
         self.inviter.write_and_invite(draft, placement, now)
         self.slot_supervisor.operate(self.view(), containers, now, wake_up)
         if state.stopped_services and self.replication.is_synced:
@@ -367,6 +368,23 @@ class Deployment:
             self.slot_supervisor.one_offs.advance(self.state, now, wake_up)
         self._problems.consider(self.id, self.state, view, wake_up)
         self.departure.consider(view, containers, now, wake_up, has_pending_deploy=self.pending_deploy is not None)
+
+    def _advance_take_over(
+        self, state: State, view: ClusterView, containers: Containers, draft: Draft, now: float, wake_up: WakeUp
+    ) -> Sequence[Slot]:
+        """Continue this node's take-over from Docker Compose, if it has one. Return the slots that it must claim."""
+        supervisor = self.slot_supervisor
+        if state.take_over is None or state.take_over.node != self._node.node:
+            supervisor.take_over = None
+            return ()
+        from gary.core.deployments.containers.take_over import TakeOverSteps, unclaimed_slots
+
+        steps = supervisor.take_over or TakeOverSteps(self.id, self._node, self.replication, self.evaluate)
+        supervisor.take_over = steps
+        if not self.replication.is_synced:  # The application may have been removed meanwhile.
+            return ()
+        steps.advance(state.take_over, containers, draft, now, wake_up)
+        return unclaimed_slots(state, view, state.take_over) if steps.has_volumes else ()
 
     def _record_promises(
         self, state: State, view: ClusterView, containers: Containers, draft: Draft, now: float, wake_up: WakeUp

@@ -44,6 +44,9 @@ class PrivateNetworks(Protocol):
     def are_on(self) -> bool:
         """Whether private networks are available on this host."""
 
+    def list_routes(self) -> None:
+        """Read this host's routes now instead of at the next regular time. Call this only if networks ``are_on``."""
+
     def occupied(self, deployment: DeploymentId) -> Collection[IPv4Network]:
         """Return the IP ranges that this host already uses for anything other than the networks of ``deployment``."""
 

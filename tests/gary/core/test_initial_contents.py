@@ -8,7 +8,7 @@ import pytest
 
 from gary.core.commands.deploy_warnings import failover_warnings
 from gary.core.commands.mounts.carry_over import former_sources, with_host_paths
-from gary.core.commands.mounts.initial_contents import Hosts, plan_initial_contents
+from gary.core.commands.mounts.initial_contents import Hosts, MountPlan, plan_initial_contents
 from gary.core.commands.mounts.path_search import PathSearchResult
 from gary.core.deployments.data.initial_contents import with_versions
 from gary.core.deployments.documents.state import Home, Promise, PromiseState, State
@@ -31,14 +31,15 @@ def after(*mounts: Mount) -> State:
 
 def test_a_deploy_fails_while_a_live_host_does_not_report_its_paths() -> None:
     with pytest.raises(CommandError, match=r"cannot check whether a already has \./db"):
-        plan_initial_contents(State(), shop(), PathSearchResult(silent={"a": "no answer"}), FULL)
+        plan_initial_contents(State(), shop(), PathSearchResult(silent={"a": "no answer"}), FULL, MountPlan())
 
 
 @pytest.mark.parametrize(("imprint", "homes"), [("file:rows", {"web/1": "a"}), ("file:1", {})])
 def test_a_full_host_becomes_the_home_node_if_its_file_differs_from_the_upload(
     imprint: str, homes: dict[str, str]
 ) -> None:
-    assert plan_initial_contents(State(), shop(), PathSearchResult({"db": {"a": imprint}}), FULL)[1].homes == homes
+    plan_initial_contents(State(), shop(), PathSearchResult({"db": {"a": imprint}}), FULL, plan := MountPlan())
+    assert plan.homes == homes
 
 
 @pytest.mark.parametrize("has_run", [False, True])
@@ -55,8 +56,12 @@ def test_another_checkout_keeps_the_path_that_an_older_gary_has_deployed() -> No
 @pytest.mark.parametrize(("on_home_node", "undone"), [("file:1", ("file:2",)), ("file:2", ())])
 def test_a_rollback_undoes_only_what_the_deploy_has_done_to_a_file(on_home_node: str, undone: tuple[str, ...]) -> None:
     running = replace(after(MOUNT), homes=(Home("a", "web/1", 0, 0, (MOUNT.source,), "a"),))
-    spec, _ = plan_initial_contents(
-        running, shop(replace(MOUNT, imprint="file:2")), PathSearchResult({"db": {"a": on_home_node}}), FULL
+    spec = plan_initial_contents(
+        running,
+        shop(replace(MOUNT, imprint="file:2")),
+        PathSearchResult({"db": {"a": on_home_node}}),
+        FULL,
+        MountPlan(),
     )
     state = after(MOUNT, *spec.services[0].mounts, MOUNT)
     assert with_versions(state, state.services["web"]).mounts[0].replaces == undone

@@ -9,8 +9,17 @@ from dataclasses import replace
 from gary import spec as specs
 from gary.core.deployments.documents.state import PromiseState, State
 from gary.identity import service_of
-from gary.spec import Mount, MountType, Service, Spec
-from gary.spec.host_data import FILE, has_initial_contents, is_within, relative_path_suffix
+from gary.runtime.base import volume_name
+from gary.spec import Mode, Mount, MountType, Service, Spec
+from gary.spec.host_data import (
+    FILE,
+    has_initial_contents,
+    is_anonymous,
+    is_within,
+    relative_path_suffix,
+    source_of,
+    written_data,
+)
 from gary.spec.revisions import revised
 
 
@@ -20,6 +29,38 @@ def writable_relative_mounts(spec: Spec | None) -> dict[str, Mount]:
     return {
         mount.beside: mount for service in services for mount in service.mounts if has_initial_contents(service, mount)
     }
+
+
+def only_read_volumes(spec: Spec | None) -> set[str]:
+    """Return the engine's names of the plain volumes that services read, and that none of them writes."""
+    if spec is None:
+        return set()
+    mounts = [mount for service in spec.services for mount in service.mounts if is_plain_volume(mount)]
+    read = {
+        source
+        for each in spec.services
+        if each.mode is Mode.REPLICATED
+        for source in specs.sources(each, read_only=True)
+    }
+    read.difference_update(source_of(mount) for mount in mounts if not mount.read_only)
+    return {volume_name(spec.name, mount) for mount in mounts if source_of(mount) in read}
+
+
+def is_plain_volume(mount: Mount) -> bool:
+    """Whether ``mount`` is a named volume that is created empty on a host that lacks it."""
+    return mount.type is MountType.VOLUME and bool(mount.source) and not (mount.driver or mount.options)
+
+
+def services_with_new_data(state: State, spec: Spec) -> list[Service]:
+    """Return the services of ``spec`` that begin to write to a volume or path with this deploy."""
+    before = [mount for service in state.services.values() for mount in written_data(service)]
+    known, relative = set(map(source_of, before)), {mount.beside for mount in before if mount.beside}
+    return [
+        service
+        for service in spec.services
+        if any(source_of(mount) not in known and mount.beside not in relative for mount in written_data(service))
+        or (service.name not in state.services and any(map(is_anonymous, service.mounts)))
+    ]
 
 
 def is_revised(before: Mount, mount: Mount) -> bool:

@@ -63,6 +63,7 @@ class MountPlan:
     - ``host_paths``: the relative bind mounts that are not uploaded, and stay plain host paths for all services.
     - ``needless``: the writable mounts that the client can skip uploading.
     - ``waiting``: the services that cannot fail over as their file asks.
+    - ``read_volumes``: the only host that has each of these volumes, which the services only read.
     """
 
     homes: dict[Slot, NodeId] = field(default_factory=dict)
@@ -71,6 +72,7 @@ class MountPlan:
     host_paths: list[str] = field(default_factory=list)
     needless: list[str] = field(default_factory=list)
     waiting: set[str] = field(default_factory=set)
+    read_volumes: dict[str, NodeId] = field(default_factory=dict)
 
 
 def relative_mounts_to_search(old: Spec | None, spec: Spec) -> list[Mount]:
@@ -83,12 +85,13 @@ def relative_mounts_to_search(old: Spec | None, spec: Spec) -> list[Mount]:
     ]
 
 
-def plan_initial_contents(state: State, spec: Spec, found: PathSearchResult, hosts: Hosts) -> tuple[Spec, MountPlan]:
-    """Choose the initial contents of each writable relative bind mount. Return the spec to deploy and the plan.
+def plan_initial_contents(state: State, spec: Spec, found: PathSearchResult, hosts: Hosts, plan: MountPlan) -> Spec:
+    """Choose the initial contents of each writable relative bind mount, add to ``plan``, and return the spec to deploy.
 
     Raises ``CommandError`` if a service might start without data that exists.
     """
-    known, plan = writable_relative_mounts(state.spec), MountPlan(needless=already_uploaded_mounts(state, spec))
+    known = writable_relative_mounts(state.spec)
+    plan.needless = sorted({*plan.needless, *already_uploaded_mounts(state, spec)})
     fresh = {path: mount for path, mount in writable_relative_mounts(spec).items() if path not in known}
     former = {
         path: likeliest_source(mount, found.former[path]) for path, mount in fresh.items() if path in found.former
@@ -109,7 +112,7 @@ def plan_initial_contents(state: State, spec: Spec, found: PathSearchResult, hos
     if fresh:
         coming = replace(state, specs={Generation("", 0, "0"): spec})
         _check_all_hosts_replied(spec, fresh, found, hosts)
-        plan.homes = {} if hosts.have_homes else _choose_home_nodes(coming, fresh, found, hosts)
+        plan.homes |= {} if hosts.have_homes else _choose_home_nodes(coming, fresh, found, hosts, plan.homes)
         for path in sorted(fresh):
             _report_new_mount(coming, chosen[path], found, hosts, plan)
         if hosts.away:
@@ -117,7 +120,7 @@ def plan_initial_contents(state: State, spec: Spec, found: PathSearchResult, hos
             plan.warnings.append(
                 f"cannot check for existing data at {paths} on {hosts.named(hosts.away)} (unreachable)"
             )
-    return spec, plan
+    return spec
 
 
 def report_host_paths(state: State, given: Spec, spec: Spec, plan: MountPlan) -> None:
@@ -247,20 +250,21 @@ def _data_rank(mounts: Sequence[Mount], found: PathSearchResult, node: NodeId) -
 
 
 def _choose_home_nodes(
-    state: State, fresh: Mapping[str, Mount], found: PathSearchResult, hosts: Hosts
+    state: State, fresh: Mapping[str, Mount], found: PathSearchResult, hosts: Hosts, chosen: Mapping[Slot, NodeId]
 ) -> dict[Slot, NodeId]:
     """Assign one unplaced replica of a service to each host that already has the service's bind mount paths.
 
     Other replicas can run anywhere. A host with its own data is chosen even if it has no free capacity now: the replica
     then waits rather than starting without the data.
     """
-    homes, rooms = dict[Slot, NodeId](), dict(hosts.rooms)
+    homes, rooms = dict(chosen), dict(hosts.rooms)
     for first in dict.fromkeys(group_of(state, slot) for slot in state.current_replicas if state.has_data(slot)):
         group = (first, *slots_on_same_host(state, first))
         services = [state.services[service_of(slot)] for slot in group]
         mounts = [mount for path, mount in fresh.items() if any(_writes(service, path) for service in services)]
         if not mounts or any(
-            home_of(state, slot) or slot in state.latest_moves or slot in state.active_promises for slot in group
+            slot in chosen or home_of(state, slot) or slot in state.latest_moves or slot in state.active_promises
+            for slot in group
         ):
             continue
         claims = {node: claim for node in sorted(rooms) if any(claim := _data_rank(mounts, found, node))}

@@ -15,11 +15,11 @@ from gary.core.commands.command import Command, Json
 from gary.core.commands.images.member_engines import rejecting_invalid_arguments
 from gary.core.commands.mounts.carry_over import writable_relative_mounts
 from gary.core.commands.node_interface import CommandedNode
+from gary.core.commands.peers import ask_each
 from gary.core.commands.preconditions import is_peer
 from gary.core.deployments.documents.state import Home
 from gary.core.host_policy import normalised
 from gary.core.path_search import HIDDEN, HashedPath, Search, SearchShared, salted_hash, trail
-from gary.core.tasks import TimedOut
 from gary.errors import CommandError, ErrorCode
 from gary.identity import DeploymentId, NodeId, service_of
 from gary.spec import Mount, Spec, SpecError, limits
@@ -27,7 +27,6 @@ from gary.spec.host_data import FILE, TREE, relative_path_suffix
 from gary.spec.readers import Record, flag, instance_of, integer, list_of, text
 
 ANSWER_WAIT_S = 10.0
-ASKED_AT_ONCE_MAX = 128
 SALT_SIZE_BYTES = 16
 COMPARISONS_MAX = 200
 COMPARISON_INTERVAL_S = 60.0
@@ -89,22 +88,15 @@ async def search_paths(
     ]
     arguments = {"deployment": id, "salt": salt, "sought": sought, "tails": list(tails), "shared": asks_shared}
     arguments["expected"] = [salted_hash(salt, mount.imprint) if _is_hash(mount.imprint) else "" for mount in mounts]
-    found, unasked = PathSearchResult(), [*others, here.node]
-
-    async def ask_in_turn() -> None:
-        while unasked:
-            node = unasked.pop()
-            request = here.tasks.call(node, ops.SEARCH_PATHS, arguments, ANSWER_WAIT_S)
-            if node == here.node:
-                request = here.tasks.timeout(request, ANSWER_WAIT_S, TimedOut("timed out reading the disk"))
-            try:
-                _add_reply(found, node, await request, mounts, tails.values())
-            except SpecError as error:
-                found.silent[node] = f"invalid reply: {error}"
-            except CommandError as error:
-                found.silent[node] = error.message
-
-    await here.tasks.all_of({turn: ask_in_turn() for turn in range(min(len(unasked), ASKED_AT_ONCE_MAX))})
+    found = PathSearchResult()
+    for node, reply in (await ask_each(here, [*others, here.node], ops.SEARCH_PATHS, arguments, ANSWER_WAIT_S)).items():
+        if isinstance(reply, CommandError):
+            found.silent[node] = reply.message
+            continue
+        try:
+            _add_reply(found, node, reply, mounts, tails.values())
+        except SpecError as error:
+            found.silent[node] = f"invalid reply: {error}"
     return found
 
 

@@ -15,6 +15,7 @@ from gary.core.deployments.node_interface import MemberNode
 from gary.identity import DeploymentId, Generation, Slot, index_of, service_of
 from gary.runtime.base import Container, Labels, StartRequest
 from gary.spec import Service
+from gary.spec.host_data import written_data
 
 DEFAULT_GRACE_S = 10.0
 
@@ -104,8 +105,10 @@ class ContainerOperations:
         host = self._node.cluster.display_name(self._node.node)
         named = specs.on_host(service, state.name, index_of(slot), self._node.node, host)
         replicated = self._node.replicator.mounts(self._id, state, slot)
-        hostname = kept_hostname(state, slot, service)
-        return StartRequest(name, state.name, labels, named, index_of(slot), replicated=replicated, hostname=hostname)
+        hostname, data = kept_hostname(state, slot, service), tuple(mount.target for mount in written_data(service))
+        return StartRequest(
+            name, state.name, labels, named, index_of(slot), replicated=replicated, hostname=hostname, data_targets=data
+        )
 
 
 def stop_grace_period_s(state: State, container: Container) -> float:

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
+from typing import TYPE_CHECKING
 
 from gary import frozen_text
 from gary import spec as specs
@@ -94,8 +95,12 @@ from gary.core.deployments.updates.replacements import wanted_fingerprint
 from gary.core.deployments.updates.slot_updater import SlotUpdater, is_replacement, with_update_delay
 from gary.host_faults import HostFault
 from gary.identity import Claim, DeploymentId, Generation, NodeId, Slot, is_one_off, service_of
+from gary.reasons import waiting_for
 from gary.runtime.base import Container, ContainerState, Health
 from gary.spec import RestartCondition, Service
+
+if TYPE_CHECKING:
+    from gary.core.deployments.containers.take_over import TakeOverSteps
 
 
 class SlotSupervisor:
@@ -125,6 +130,8 @@ class SlotSupervisor:
         """The jobs that have succeeded and do not count as completed yet, with the reasons."""
         self.handover = Handover(here)
         self.one_offs = OneOffs(id, here)
+        self.take_over: TakeOverSteps | None = None
+        """The steps of a take-over from Docker Compose, while this node performs one."""
 
     def containers(self) -> Containers:
         """Return this deployment's containers on this node, by slot. One-off containers are left out."""
@@ -134,7 +141,8 @@ class SlotSupervisor:
     @property
     def is_busy(self) -> bool:
         """Whether a container is being created, started or stopped."""
-        return bool(self._operations.busy) or self._updater.is_busy or self.one_offs.is_busy
+        others = (self._updater, self.one_offs, self.take_over)
+        return bool(self._operations.busy) or any(each is not None and each.is_busy for each in others)
 
     def is_operating(self, slots: Collection[Slot]) -> bool:
         """Whether a container of one of ``slots`` is being started or stopped, or a one-off container uses its data."""
@@ -489,6 +497,9 @@ class SlotSupervisor:
                 # A handover that the host's shutdown interrupted is not continued.
                 return replace(restated, yielding=self.handover.must_yield(state, promise.slot))
             return restated
+        if state.take_over and state.effective and not state.is_current(promise):  # Nothing runs, so nothing rolls.
+            self.restart_states.pop(promise.slot, None)
+            return replace(promise, generation=state.effective, state=PromiseState.STARTING, yielding=False, reason="")
         is_held = cannot_update(state, view, promise)
         update = None if is_held else self._updater.advance(state, view, promise, containers, now, wake_up)
         if isinstance(update, Promise):
@@ -502,6 +513,8 @@ class SlotSupervisor:
             if container is None or now - down_since < ENGINE_NOTICE_S:
                 return promise_without_engine(promise, now - down_since)
             stated = promise_with_living_process(promise)
+        if state.take_over and promise.slot in state.take_over.slots:  # Compose may still have what the slot needs.
+            stated = replace(stated, yielding=False)
         if update is not None and stated.state is PromiseState.HEALTHY:
             stated = with_update_delay(promise, stated, update)
         is_apart = is_separated_from_its_data(state, view, promise) or (
@@ -588,6 +601,9 @@ class SlotSupervisor:
 
     def _missing(self, state: State, view: ClusterView, promise: Promise, service: Service) -> str:
         """Return the dependency or network that the container waits for before it can start; empty if there is none."""
+        if state.take_over:
+            error = f": {self.take_over.error}" if self.take_over and self.take_over.error else ""
+            return waiting_for(f"the take-over from Docker Compose{error}")[:REASON_LENGTH_MAX]
         return (
             awaited_before_start(state, view, promise)
             or self._operations.attachments(state, promise.slot, service).missing
@@ -660,6 +676,9 @@ class SlotSupervisor:
         for operation in operations(
             wanted, unwanted, seen, self.restart_states, frozenset(self._operations.busy | being_read | held), now
         ):
+            if isinstance(operation, Start) and state.take_over:
+                self._prepare_for_take_over(state, operation, containers)
+                continue
             if isinstance(operation, Start) and self._is_start_blocked(state, view, operation.slot, operation.service):
                 continue
             if isinstance(operation, Start) and self._must_record_home(state, operation, durable_homes):
@@ -672,6 +691,14 @@ class SlotSupervisor:
             else:
                 self._operations.perform(state, operation)
         self._updater.operate(state, wanted, containers, being_read, now)
+
+    def _prepare_for_take_over(self, state: State, start: Start, containers: Containers) -> None:
+        """Create the slot's container while Compose still serves, so that only its start is left."""
+        if containers.get(start.slot) or (self.take_over is not None and not self.take_over.has_volumes):
+            return
+        attached = self._operations.attachments(state, start.slot, start.service)
+        if not attached.missing and self._operations.may_start(start.service, attached):
+            self._operations.create(state, start, is_first=False)
 
     def _draining(
         self,

@@ -54,7 +54,8 @@ def replicated_groups(state: State) -> Mapping[str, GroupSpec]:
     """
     if replicated_groups not in state.view_results:
         is_used = any(service.replicate is not None for service in state.services.values())
-        state.view_results[replicated_groups] = None, _find_groups(state) if is_used else {}
+        # A group begins by importing its data, so it waits until Compose has stopped.
+        state.view_results[replicated_groups] = None, _find_groups(state) if is_used and not state.take_over else {}
     found = state.view_results[replicated_groups][1]
     assert isinstance(found, dict)
     return found

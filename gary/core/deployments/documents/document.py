@@ -65,6 +65,7 @@ from gary.core.deployments.data.move_records import (
     encode_move,
     encode_reply,
 )
+from gary.core.deployments.data.take_over_records import TakeOver, decode_take_over, encode_take_over
 from gary.core.deployments.data.volume_locations import Location
 from gary.core.deployments.documents.document_entries import (
     ADDRESSES,
@@ -100,6 +101,7 @@ from gary.core.deployments.documents.document_entries import (
     SPECS,
     SUBNETS,
     SUPERSEDED,
+    TAKE_OVERS,
     TRIALS,
     VERDICTS,
     VIRTUALS,
@@ -318,6 +320,10 @@ class Draft:
 
     def move(self, move: Move) -> None:
         self._writes[MOVES, f"{self._node}/{move.slot}"] = _pack([move.turn, move.to])
+
+    def take_over(self, record: TakeOver) -> None:
+        assert record.node == self._node or not record.is_done
+        self._writes[TAKE_OVERS, self._node] = _pack(encode_take_over(record))
 
     def report_group(self, entry: GroupEntry) -> None:
         assert entry.record.home == self._node
@@ -562,6 +568,7 @@ class Document:
             hostname_records=tuple(registers(HOSTNAMES, _hostname)),
             located=tuple(registers(VOLUMES, _location)),
             moves=tuple(registers(MOVES, _move)),
+            take_overs=tuple(registers(TAKE_OVERS, lambda key, raw: decode_take_over(_unpack(raw)))),
             sends=tuple(registers(SENDS, lambda key, raw: decode_move(key.partition("/")[0], _unpack(raw)))),
             receives=tuple(registers(RECEIVES, lambda key, raw: decode_reply(key.partition("/")[0], _unpack(raw)))),
             groups=tuple(registers(GROUPS, lambda key, raw: decode_entry(key.partition("/")[0], _unpack(raw)))),

@@ -27,6 +27,7 @@ and every reader passes them on, even if it does not know the kind:
   meta/sends/<node>/<slot>         <node> moves the slot's group and its data to another node
   meta/receives/<node>/<source>/<slot>
                                    the reply of <node>, which is the target of that move
+  meta/takeovers/<node>            a take-over from Docker Compose that <node> has planned or finished
   meta/endings/<node>/<slot>       the slot's container on <node> has exited permanently
   meta/runs/<node>/<slot>          the last runs of a scheduled job on <node>
   meta/holds/<node>/<address>      whether <node> holds a floating address
@@ -94,6 +95,7 @@ RUNS = "runs"
 SEEDS = "seeds"
 SENDS = "sends"
 SUBNETS = "subnets"
+TAKE_OVERS = "takeovers"
 TRIALS = "trials"
 VIRTUALS = "virtuals"
 VOLUMES = "volumes"

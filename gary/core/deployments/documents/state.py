@@ -17,6 +17,7 @@ from gary import spec as specs
 from gary.core.deployments.data.backup_records import BackupRecord, RestoreRecord
 from gary.core.deployments.data.hostname_records import HostnameRecord
 from gary.core.deployments.data.move_records import DataMove, DataMoves, MoveReply
+from gary.core.deployments.data.take_over_records import TakeOver, unfinished
 from gary.core.deployments.data.volume_locations import Home as Home
 from gary.core.deployments.data.volume_locations import Location, VolumeLocations
 from gary.core.deployments.data.volume_locations import Move as Move
@@ -238,6 +239,7 @@ class State:
     located: tuple[Location, ...] = ()
     holds: tuple[AddressHold, ...] = ()
     hostname_records: tuple[HostnameRecord, ...] = ()
+    take_overs: tuple[TakeOver, ...] = ()
 
     @cached_property
     def view_results(self) -> dict[object, tuple[object, object]]:
@@ -392,6 +394,11 @@ class State:
     def hostname_of(self, slot: Slot) -> str:
         """Return the hostname that ``slot`` keeps, or an empty string if each of its containers has its own."""
         return self.hostnames[slot].name if slot in self.hostnames else ""
+
+    @cached_property
+    def take_over(self) -> TakeOver | None:
+        """The take-over from Docker Compose that the deployment's containers still wait for, if any."""
+        return unfinished(self.take_overs, self.instances) if self.take_overs else None
 
     @cached_property
     def data_moves(self) -> DataMoves:

@@ -360,7 +360,7 @@ def witnesses_needed(state: State, view: ClusterView) -> tuple[Slot, ...]:
 def is_dispensable(state: State, view: ClusterView) -> bool:
     """Whether this node may leave the deployment: it runs no slot, has no other task, and enough members remain."""
     entries = view.entry_nodes | state.data_moves.nodes | state.group_nodes | {*state.stopped_on.values()}
-    if state.runs_on(view.node) or view.node in entries:
+    if state.runs_on(view.node) or view.node in entries or (state.take_over and state.take_over.node == view.node):
         return False
     members = staying_members(state, view)
     runners = [node for node in members if state.runs_on(node) or node in entries]

@@ -236,7 +236,7 @@ class Recruitment:
     def _invite_entries(
         self, state: State, view: ClusterView, draft: Draft, now: float
     ) -> tuple[Mapping[NodeId, tuple[Slot, ...]], float]:
-        """Return the nodes to invite because they publish ports, receive data or vote, and when to call this again."""
+        """Return the nodes to invite for ports, data, votes or a take-over, and when to call this again."""
         members = live_members(state, view)
         own_share = {node for node in view.entry_nodes if rendezvous(node, members)[:1] == [view.node]}
         own_share.update(
@@ -244,6 +244,8 @@ class Recruitment:
         )
         for entry in state.group_entries.values():
             own_share.update(node for node in entry.nodes if entry.record.home == view.node and node in view.alive)
+        if state.take_over and state.take_over.node in view.alive:
+            own_share.update(node for node in (state.take_over.node,) if rendezvous(node, members)[:1] == [view.node])
         due = sorted(own_share - view.departing - view.behind - set(members))
         invited = [node for node in due if node not in self._invited_until]
         for node in invited:
@@ -292,6 +294,8 @@ class Recruitment:
         for slot, assignment in assignments.items():
             if not state.is_understood(slot):
                 continue  # Members with a newer Gary that understands the service will place it.
+            if state.take_over and slot in state.take_over.slots:
+                continue  # Its host takes it without an offer, because Compose still has its ports.
             if slot in self._slots_invited:
                 wake_up.by(self._slots_invited[slot][1])
                 continue

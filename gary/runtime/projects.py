@@ -1,0 +1,34 @@
+"""The optional interface of a runtime whose engine may also run projects of Docker Compose."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Protocol, runtime_checkable
+
+from gary.other_containers import EngineSurvey
+from gary.runtime.base import VolumeLabels
+from gary.spec import Service
+
+
+class Projects(Protocol):
+    """The containers and volumes of one engine, whoever has created them. Methods raise ``EngineUnavailable``."""
+
+    async def survey(self) -> EngineSurvey:
+        """Return all containers, running or not, and all named volumes."""
+
+    async def adopt(self, slot: VolumeLabels, application: str, volumes: Mapping[str, str]) -> None:
+        """Let the later containers of ``slot`` use these anonymous volumes, which are given by mount path."""
+
+    async def stop(self, container_id: str, service: Service) -> None:
+        """Stop a container as Compose would, and keep it stopped after a reboot. Raises ``StopFailed``."""
+
+    async def remove_networks(self, project: str, subnets: Sequence[str]) -> None:
+        """Remove the networks that Compose has created for ``project``, if they overlap one of ``subnets``."""
+
+
+@runtime_checkable
+class ProjectRuntime(Protocol):
+    """Optional interface for a runtime that Gary can take projects over on. Test for it with ``isinstance``."""
+
+    def projects(self) -> Projects:
+        """Return the access to the engine's other containers."""

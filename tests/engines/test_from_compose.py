@@ -1,0 +1,169 @@
+"""Tests deploys beside real Docker Compose: the guard against a second instance, existing volumes and take-overs."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from tests.engines.agents import CLI_TIMEOUT_S
+from tests.engines.engines import IMAGE
+from tests.engines.namespaces import run
+from tests.engines.requirement import docker_compose
+
+pytestmark = pytest.mark.engine
+
+WITHIN_S = 60.0
+REFUSED = 5
+DATA = ("/named", "/relative", "/anonymous")
+
+
+def service(**more):
+    """Each start adds the container's hostname to the file ``starts`` in each directory with data."""
+    line = (
+        f"for d in {' '.join(DATA)}; do [ -d $$d ] && hostname >> $$d/starts; done; trap exit TERM; sleep 9999 & wait"
+    )
+    return {"image": IMAGE, "command": ["sh", "-c", line], "pull_policy": "never", **more}
+
+
+def shop(**services):
+    return {"name": "shop", "services": services, "volumes": {"data": {}}}
+
+
+def write(host, directory, file):
+    """Write a Compose file on this host only, and return its path there."""
+    host.machine.outside(directory).mkdir(exist_ok=True)
+    (host.machine.outside(directory) / "compose.yaml").write_text(json.dumps(file))
+    return str(directory / "compose.yaml")
+
+
+def compose(host, path, *arguments):
+    command = host.machine.entering([docker_compose(), "--file", path, *arguments], host.agent.docker_environment)
+    return run(command, timeout_s=CLI_TIMEOUT_S)
+
+
+def under_compose(host):
+    return sorted(
+        each.labels["com.docker.compose.service"] for each in host.engine.containers("com.docker.compose.project")
+    )
+
+
+def starts(host, slot, directory):
+    (container,) = (each for each in host.running() if each.slot == slot)
+    return host.docker("exec", container.id, "cat", f"{directory}/starts").split()
+
+
+def test_a_deploy_never_shares_data_with_compose_and_finds_its_volume_after_compose_down(hosts):
+    with hosts.own_directories() as project:
+        first, second, home = hosts.start_agents(3)
+        file = shop(db=service(volumes=["data:/named", "./files:/relative"]))
+        path = write(home, project, file)
+        compose(home, path, "up", "--detach")
+        home.docker("run", "--detach", "--name", "backup", "--volume", "shop_data:/source", IMAGE, "sleep", "9999")
+
+        for flags in ((), ("--name", "other")):
+            refused = home.agent.run("deploy", path, *flags)
+            assert refused.exit_code == REFUSED, refused.talk
+            assert f"the container shop-db-1 on {home.name} is writing to" in " ".join(refused.talk.split())
+            assert "--take-over" in refused.talk
+        elsewhere = shop(db=service(volumes=["./files:/relative"]))
+        elsewhere["services"]["db"]["deploy"] = {"placement": {"constraints": [f"node.hostname == {second.name}"]}}
+        home.machine.outside(project / "elsewhere.yaml").write_text(json.dumps(elsewhere))
+        refused = home.agent.run("deploy", str(project / "elsewhere.yaml"))
+        assert "cannot upload ./files: the container shop-db-1 on this machine" in refused.talk
+        assert hosts.count() == 0
+
+        compose(home, path, "down")
+        first.agent.gary("deploy", write(first, project, shop(db=service(volumes=["data:/named"]))))
+        assert len(starts(home, "db/1", "/named")) == 2
+
+        first.agent.gary("stop", "shop")
+        compose(home, path, "up", "--detach")
+        first.agent.gary("start", "shop", "--detach")
+        said = "the container shop-db-1 writes to the same data"
+        hosts.eventually(lambda: said in str(first.agent.gary("status", "shop")), WITHIN_S, said)
+        assert hosts.count() == 0
+        compose(home, path, "down")
+        hosts.eventually(lambda: hosts.count() == 1, WITHIN_S, "the service starts once Compose has stopped")
+
+
+def test_a_take_over_from_a_laptop_keeps_all_data_the_image_the_port_and_the_hostname(hosts):
+    with hosts.own_directories() as project:
+        laptop, _, home = hosts.start_agents(3)
+        home.docker("build", "--tag", "db:latest", "-", stdin=f"FROM {IMAGE}\nVOLUME /anonymous\nRUN echo old > /v")
+        db = service(image="db:latest", restart="always", volumes=["data:/named", "./files:/relative"])
+        web = service(restart="on-failure", stop_signal="SIGKILL", ports=["8080:80"], depends_on=["db"])
+        file = shop(db=db, web=web)
+        path = write(home, project, file)
+        compose(home, path, "up", "--detach")
+        home.docker("tag", IMAGE, "db:latest")
+        hostname = home.docker("exec", "shop-db-1", "hostname").strip()
+        checkout = write(laptop, project / "checkout", file)
+        laptop.machine.outside(project / "checkout" / "files").mkdir()
+        laptop.machine.outside(project / "checkout" / "files" / "starts").write_text("sample\n")
+
+        done = laptop.agent.run("deploy", checkout, "--take-over")
+        assert done.exit_code == 0, done.talk
+        assert "Stop shop-web-1, shop-db-1, in that order" in done.talk
+        assert hosts.running()[home.name] == ["db/1", "web/1"]
+        assert under_compose(home) == []
+        assert [starts(home, "db/1", directory) for directory in DATA] == [[hostname] * 2] * 3
+        assert laptop.agent.run("exec", "shop/db", "--", "cat", "/v").output == "old\n"
+
+        # Neither a container nor the agent's memory is left to tell which anonymous volume the slot had.
+        laptop.agent.gary("stop", "shop")
+        home.power_off()
+        home.boot()
+        hosts.eventually(lambda: hosts.sees(laptop, hosts.hosts[:3]), WITHIN_S, "the host is back")
+        laptop.agent.gary("start", "shop")
+        assert under_compose(home) == []
+        assert [starts(home, "db/1", directory) for directory in DATA] == [[hostname] * 3] * 3
+
+        laptop.agent.gary("remove", "shop")
+        compose(home, path, "start")
+        assert home.docker("exec", "shop-db-1", "cat", "/anonymous/starts").split()[:3] == [hostname] * 3
+
+
+def test_a_take_over_that_cannot_prepare_leaves_compose_running_and_a_retry_takes_its_fixed_subnet(hosts):
+    with hosts.own_directories() as project:
+        (home,) = hosts.start_agents(1)
+        db = service(volumes=["data:/named"], networks={"fixed": {"ipv4_address": "172.29.7.9"}})
+        file = shop(db=db, web=service()) | {"networks": {"fixed": {"ipam": {"config": [{"subnet": "172.29.7.0/24"}]}}}}
+        path = write(home, project, file)
+        compose(home, path, "up", "--detach")
+        file["services"]["web"]["cpus"] = 4096  # The engine refuses to create such a container.
+        failed = home.agent.run("deploy", write(home, project, file), "--take-over", "--timeout", "4")
+        assert failed.exit_code == 1, failed.talk
+        assert "Compose still runs shop" in failed.talk
+        assert (under_compose(home), hosts.count()) == (["db", "web"], 0)
+        del file["services"]["web"]["cpus"]
+        home.agent.gary("deploy", write(home, project, file), "--take-over")
+        assert (under_compose(home), len(starts(home, "db/1", "/named"))) == ([], 2)
+        assert "inet 172.29.7." in home.agent.run("exec", "shop/db", "--", "ip", "address").output
+        home.agent.gary("remove", "shop")
+        compose(home, path, "up", "--detach", "--force-recreate")
+        assert len(home.docker("exec", "shop-db-1", "cat", "/named/starts").split()) == 3
+
+
+@pytest.mark.soak
+def test_a_deploy_is_refused_while_a_swarm_stack_writes_its_volume_and_finds_it_afterwards(hosts):
+    with hosts.own_directories() as project:
+        first, home = hosts.start_agents(2)
+        db = service(volumes=["data:/named"])
+        del db["pull_policy"]
+        path = write(home, project, {"version": "3.8", "services": {"db": db}, "volumes": {"data": {}}})
+        home.docker("swarm", "init", "--advertise-addr", home.ip)
+        try:
+            home.docker("stack", "deploy", "--resolve-image", "never", "--compose-file", path, "shop")
+            stack = "com.docker.stack.namespace"
+            hosts.eventually(lambda: home.engine.containers(stack), WITHIN_S, "the stack runs")
+            ours = write(first, project, shop(db=db))
+            for flags in ((), ("--take-over",)):
+                refused = first.agent.run("deploy", ours, *flags)
+                assert (refused.exit_code, "docker stack rm shop" in " ".join(refused.talk.split())) == (REFUSED, True)
+            home.docker("stack", "rm", "shop")
+            hosts.eventually(lambda: not home.engine.containers(stack), WITHIN_S, "the stack has stopped")
+        finally:
+            home.docker("swarm", "leave", "--force")
+        first.agent.gary("deploy", ours)
+        assert len(starts(home, "db/1", "/named")) == 2
