@@ -14,6 +14,8 @@ from gary.core.snapshot_requests import (
     DeleteSnapshots,
     DiscardLiveData,
     ExportData,
+    ExportedData,
+    FindExported,
     ImportData,
     ListStores,
     OfferSnapshot,
@@ -28,6 +30,7 @@ from gary.core.snapshot_requests import (
     WatchStore,
     anonymous_volumes_of,
 )
+from gary.data.base import DataKind, DataMount
 from gary.data.snapshots import (
     LIVE,
     Integrity,
@@ -111,6 +114,7 @@ class SnapshotStores:
         }
         self.handlers: dict[type, Callable[[Host, Any], Steps[object]]] = {
             ListStores: self._list,
+            FindExported: self._find_exported,
             OpenStore: self._open,
             CheckStore: self._check,
             WatchStore: self._watch_changes,
@@ -159,6 +163,18 @@ class SnapshotStores:
             *(ListedStore(store, it.path, 0, True, it.has_live_data, it.snapshots) for store, it in listings),
             *(ListedStore(store, "", 0, False, False, (), is_set_aside=True) for store in self.damaged_images[host]),
         )
+
+    def _find_exported(self, host: Host, request: FindExported) -> Steps[tuple[ExportedData, ...]]:
+        yield CHANGE_S
+        (_, tree), found = _snapshot(_opened(host, request.store), request.name), []
+        for key in sorted(tree.contents.keys() & host.data.contents.keys()):
+            if key.startswith(f"{request.store.deployment}:"):
+                _, slot, target = key.split(":", 2)
+                found.append(ExportedData(DataMount(DataKind.ANONYMOUS, target, slot), key))
+            else:
+                kind, volume = (DataKind.PATH, "") if key.startswith("/") else (DataKind.VOLUME, key)
+                found.append(ExportedData(DataMount(kind, key, request.store.name), volume))
+        return tuple(found)
 
     def _open(self, host: Host, request: OpenStore) -> Steps[StoreContents]:
         yield CHANGE_S

@@ -23,11 +23,14 @@ _ADMIN = f"{_DEPLOY} grant grant_role promote read_backup release remove remove_
 _SIGNED = "filtered_logs hello previous_logs staying summary"
 _CLUSTER = "admit drain expel plan_expulsion rotate undrain"
 _NOTIFY = "add_receiver receivers remove_receiver test_receivers"
-_CLUSTER_ADMIN = f"{_CLUSTER} {_NOTIFY} backups deploy events grant_cluster read_backup resolve restore trust"
+_CLUSTER_ADMIN = (
+    f"{_CLUSTER} {_NOTIFY} backups deploy events export_data grant_cluster read_backup resolve restore trust"
+)
 _NO_KEY = "holders host_stats nodes ps relay version"
 _NODES = """
     check_addresses check_replication clock data_capacity dial_back drain_node identify_image local_events
     local_host_stats lock_repository_creation order search_paths search_project share_notices version
+    export_left_data report_left_data
 """
 PERMITTED = {
     "socket": f"""
@@ -59,6 +62,9 @@ AFTER_0_14 = {
     "check_addresses",
     "end_run",
     "export_ca",
+    "export_data",
+    "export_left_data",
+    "report_left_data",
     "import_ca",
     "grant_cluster",
     "grant_role",

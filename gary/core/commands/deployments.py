@@ -45,6 +45,7 @@ from gary.core.commands.secrets import with_external_secrets
 from gary.core.deployments.containers.hostnames import set_hostnames
 from gary.core.deployments.data.home_nodes import GUESSED_TURN, HOMES_SINCE
 from gary.core.deployments.data.missing_mount_directories import without_used_directories
+from gary.core.deployments.data.replicated_groups import replicated_slots
 from gary.core.deployments.data.volume_locations import Location
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.document import Document, Draft
@@ -343,7 +344,8 @@ async def remove(here: CommandedNode, command: Command, deployment: Deployment) 
     for instance in sorted(state.instances):
         draft.remove(instance)
     await save(here, command, deployment, draft)
-    return {"removed": name}
+    homes = sorted({here.cluster.display_name(home.node) for home in state.home_by_slot.values()})
+    return {"removed": name, "has_replicated_data": bool(replicated_slots(state)), "data_hosts": homes}
 
 
 async def network(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
