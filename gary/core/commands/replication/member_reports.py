@@ -212,7 +212,8 @@ def _health(group: Group) -> tuple[bool, str]:
     own = {promise.slot: promise for promise in state.promises_of(local.here.node) if promise.slot in local.slots}
     finished = ReasonCode.COMPLETED, ReasonCode.NOT_COPIED
     healthy = {s for s, p in own.items() if p.state is PromiseState.HEALTHY or p.reason_code in finished}
-    failing = (f"{s}: {p.reason}" for s, p in own.items() if p.state is PromiseState.FAILING and s not in healthy)
+    awaited = healthy.union(s for s, p in own.items() if p.is_slow_to_start)
+    failing = (f"{s}: {p.reason}" for s, p in own.items() if p.state is PromiseState.FAILING and s not in awaited)
     return all(slot in healthy for slot in local.slots if state.wants(slot)), next(failing, "")
 
 
