@@ -150,11 +150,11 @@ def promotion_lines(app: str, plan: Answer) -> list[str]:
     what, target = f"{slots_of(plan)} of {app}", cell(plan.get("to"))
     if not (copy := as_mapping(plan.get("copy"))):
         return [f"{what} would continue on {target}, with the data that it has there"]
-    current = age(copy.get("current_age_s"))
+    current, old_home = age(copy.get("current_age_s")), cell(plan.get("old_home"))
     unchanged = f", which still had every write {current}" if current not in ("", age(copy.get("age_s"))) else ""
     return [
         f"the newest reachable copy of {what} is on {cell(copy.get('node_name'))}: {snapshot_phrase(copy)}{unchanged}",
-        f"it would start on {target}, without what {cell(plan.get('old_home'))} has written since",
+        f"it would start on {target}, without what {old_home} has written since, or had only in memory",
     ]
 
 
