@@ -17,7 +17,7 @@ from gary.cli.exit_codes import NotConverged
 from gary.core.replication import versions
 from gary.core.replication.versions import UPDATES_MAX
 from gary.data.snapshots import StoreContents
-from gary.spec import Condition, Dependency, FailureAction, Partition, Spec, Update
+from gary.spec import Condition, Dependency, FailureAction, Partition, RestartCondition, RestartPolicy, Spec, Update
 from simulations.content import snapshot_stores
 from simulations.content.host_data import Run
 from simulations.content.images import ContentFailed
@@ -133,6 +133,13 @@ def test_a_second_attempt_does_not_replace_the_snapshot_with_one_that_the_old_ve
     failures = [it.failure_of(version("broken", update=ROLLS_BACK)) for _ in range(2)]
     assert restore_in(failures[0]) == restore_in(failures[1])
     it.follow(failures[1])
+
+
+@pytest.mark.long
+def test_a_restore_starts_a_service_that_has_used_up_its_restarts(it: Updates) -> None:
+    never = RestartPolicy(RestartCondition.NONE)
+    it.start(restart=never)
+    it.follow(it.failure_of(version("broken", update=ROLLS_BACK, restart=never)))
 
 
 @pytest.mark.long

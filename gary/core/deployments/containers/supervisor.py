@@ -51,7 +51,7 @@ from gary.core.deployments.data.home_nodes import (
     works_with_data,
 )
 from gary.core.deployments.data.home_records import record_home
-from gary.core.deployments.data.replicated_groups import group_with
+from gary.core.deployments.data.replicated_groups import STOPPED_FOR_RESTORE, group_with
 from gary.core.deployments.data.restores import waiting_slots, while_restoring
 from gary.core.deployments.data.stopped_slots import clear_old_marks, mark_if_stopped
 from gary.core.deployments.documents.document import REASON_LENGTH_MAX, Draft
@@ -176,7 +176,7 @@ class SlotSupervisor:
         return {
             p.slot: reasons[p.slot]
             for p in own
-            if p.slot in reasons and state.terminal_status_of(p) is None
+            if p.slot in reasons and not _stays_exited(state, p, reasons[p.slot])
             if not (reasons[p.slot] == self.stopped_for_now.get(p.slot) and self._schedules.is_ready(state, p))
         }
 
@@ -805,6 +805,14 @@ class SlotSupervisor:
         if self._may_belong_elsewhere(state, slot) or self._missing(state, view, promise, service):
             return True
         return not self._operations.may_start(service, self._operations.attachments(state, slot, service))
+
+
+def _stays_exited(state: State, promise: Promise, reason: str) -> bool:
+    """Whether a pause leaves a permanent exit as it is. A server that has failed may work on restored data."""
+    status, service = state.terminal_status_of(promise), state.promised(promise)
+    if status is None or service is None or state.spec is None:
+        return status is not None
+    return reason != STOPPED_FOR_RESTORE or not status.reason or is_job(state.spec, service)
 
 
 def _is_unfinished_job(state: State, promise: Promise) -> bool:
