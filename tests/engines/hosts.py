@@ -38,6 +38,7 @@ for router in $(ls /run/netns); do
     done
     ip netns delete $router
     for table in $router $router-guard; do nft "add table ip $table; delete table ip $table"; done
+    nft "add table bridge $router; delete table bridge $router"
     while wg show ${router}0 >/dev/null 2>&1; do sleep 0.02; done
 done
 """
