@@ -65,12 +65,17 @@ def homes_to_retain(
 
 
 def _without_name(state: State, hostname: str) -> str:
-    return hostname.replace(_name_in_hostname(state), _APPLICATION) if hostname else ""
+    return hostname.replace(_name_in_hostname(state.name), _APPLICATION) if hostname else ""
 
 
-def _name_in_hostname(state: State) -> str:
+def hostname_in(home: Home, application: str) -> str:
+    """Return the hostname that a retained record keeps for its slot, or an empty string."""
+    return home.hostname.replace(_APPLICATION, _name_in_hostname(application))
+
+
+def _name_in_hostname(application: str) -> str:
     """Return the part of the application's name that even a shortened default hostname has."""
-    return state.name.replace("_", "-")[:_NAME_CHARACTERS_MAX]
+    return application.replace("_", "-")[:_NAME_CHARACTERS_MAX]
 
 
 def report_retained(state: State, node: NodeId, retained: Iterable[Home], draft: Draft) -> None:
@@ -84,7 +89,7 @@ def report_retained(state: State, node: NodeId, retained: Iterable[Home], draft:
         recorded, moved = state.recorded_homes.get(slot), state.latest_moves.get(slot)
         if service_of(slot) == _NO_SERVICE:
             continue
-        named, hostname = state.hostnames.get(slot), home.hostname.replace(_APPLICATION, _name_in_hostname(state))
+        named, hostname = state.hostnames.get(slot), hostname_in(home, state.name)
         if is_hostname(hostname) and (named is None or named.turn == ASSUMED):
             set_hostnames(state, node, {slot: hostname}, draft)
         if recorded is None:

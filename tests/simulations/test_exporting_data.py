@@ -50,6 +50,7 @@ def test_a_later_deploy_continues_with_what_compose_has_written(it: Console, par
 
     output = it.run("export-data shop")
     assert f"On {it.home.name}, run" in output
+    assert '    web:\n      hostname: "shop-web-1"\n' in output
     assert [writers(host) for host in it.cluster.hosts if writers(host)] == [[it.home.name]]
 
     write_under_compose(it.home)

@@ -33,9 +33,10 @@ def next_steps(app: str, result: Answer) -> Iterator[str]:
     if earlier := [name for row in rows for name in as_strings(row.get("earlier"))]:
         yield from ("", "What was in these places earlier is kept. Remove it when you no longer need it:")
         yield from (f"  {name}" for name in earlier)
-    if anonymous := [row for row in rows if row.get("kind") == "anonymous"]:
-        yield from ("", "Compose cannot find anonymous volumes. First add these mounts to the Compose file:")
-        yield from _named_mounts(anonymous)
+    if unknown := [row for row in rows if row.get("kind") == "anonymous" or row.get("hostname")]:
+        yield from ("", "Programs such as MongoDB need their hostname, and Compose cannot find anonymous volumes.")
+        yield "First add this to the Compose file, or save it as compose.override.yaml:"
+        yield from _additions(unknown)
     yield ""
     if len(hosts) > 1:
         yield f"The data is on {len(hosts)} hosts, and Compose needs it on one. To bring it to {hosts[0]}:"
@@ -56,18 +57,24 @@ def next_steps(app: str, result: Answer) -> Iterator[str]:
         yield "Compose may warn that it has not created a volume. It still uses that volume."
 
 
-def _named_mounts(rows: Sequence[Answer]) -> Iterator[str]:
-    """Yield YAML that mounts each anonymous volume as an external one. Replicas of a service get the first one's."""
+def _additions(rows: Sequence[Answer]) -> Iterator[str]:
+    """Yield YAML with each hostname, and each anonymous volume as an external one. Replicas get the first one's."""
     volumes: dict[str, dict[str, str]] = {}
+    hostnames: dict[str, str] = {}
     for row in rows:
-        mounts = volumes.setdefault(service_of(cell(row.get("slot"))), {})
-        mounts.setdefault(cell(row.get("target")), cell(row.get("name")))
+        mounts = volumes.setdefault(service := service_of(cell(row.get("slot"))), {})
+        if row.get("kind") == "anonymous":
+            mounts.setdefault(cell(row.get("target")), cell(row.get("name")))
+        if row.get("hostname"):
+            hostnames.setdefault(service, cell(row.get("hostname")))
     keys = {name: f"data-{name[:12]}" for mounts in volumes.values() for name in mounts.values()}
     yield "  services:"
     for service, mounts in volumes.items():
-        yield from (f"    {service}:", "      volumes:")
+        yield f"    {service}:"
+        yield from [f"      hostname: {json.dumps(hostnames[service])}"] if service in hostnames else ()
+        yield from ["      volumes:"] if mounts else ()
         yield from (f"        - {json.dumps(f'{keys[name]}:{target}')}" for target, name in mounts.items())
-    yield "  volumes:"
+    yield from ["  volumes:"] if keys else ()
     for name, key in keys.items():
         yield from (f"    {key}:", f"      name: {json.dumps(name)}", "      external: true")
 

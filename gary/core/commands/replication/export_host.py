@@ -20,6 +20,7 @@ from gary.core.failover.protocol import Voter
 from gary.core.failover.records import SavedGroup, Stage
 from gary.core.replication.node_interface import ReplicatingNode
 from gary.core.replication.removed_groups import RemovedGroup
+from gary.core.retained_data import hostname_in
 from gary.core.snapshot_requests import ListStores
 from gary.core.tasks import TaskFailed
 from gary.data.base import DataKind
@@ -165,7 +166,8 @@ async def _data(here: ExportingNode, id: DeploymentId, application: str, groups:
         if volume.is_anonymous and volume.labels and volume.labels.deployment == id and volume.labels.slot in ranks:
             slot = volume.labels.slot
             rows.setdefault(volume.name, _row(DataKind.ANONYMOUS, volume.name, slot, volume.target, ranks[slot]))
-    return list(rows.values())
+    hostnames = {home.slot: hostname_in(home, application) for home in homes}
+    return [{**row, "hostname": hostnames.get(row["slot"], "")} for row in rows.values()]
 
 
 def _ordinary(home: Home, application: str, volumes: Sequence[Volume]) -> Iterator[Json]:
