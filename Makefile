@@ -23,7 +23,7 @@ ON_ENGINES := engine
 ENGINE_TESTS :=
 # The tests of one file share their hosts.
 BOOTED = tests/installing --numprocesses 2 --dist loadfile $(ARGS)
-SOAK := $(addprefix soak-,properties simulations mutations seeds data moves hosts chaos networks upgrades package kernels classic old-docker pythons lowest)
+SOAK := $(addprefix soak-,properties simulations mutations seeds data moves programs hosts chaos networks upgrades package kernels classic old-docker pythons lowest)
 SOAK_EDIT_PARTS := $(addprefix soak-edits-,1 2 3 4)
 SOAK += $(SOAK_EDIT_PARTS) soak-real-edits
 export PIP_DISABLE_PIP_VERSION_CHECK := 1
@@ -114,13 +114,14 @@ SOAK_EDITS := tests/simulations/test_volume_sequences.py
 SOAK_REAL_EDITS := tests/engines/test_volume_sequences.py
 SOAK_DATA := $(patsubst %,tests/engines/test_%.py,backups failover one_offs store_images) tests/gary/backup tests/gary/runtime
 SOAK_MOVES := $(patsubst %,tests/engines/test_%.py,homes moving orders)
+SOAK_PROGRAMS := tests/programs
 SOAK_NETWORKS := $(patsubst %,tests/engines/test_%.py,claim_commands compose_parity networks networks_in_trouble proxies ssh)
 SOAK_UPGRADES := $(patsubst %,tests/engines/test_%.py,mixed_pythons upgrading volumes) tests/releases
 SOAK_KERNELS := tests/gary/data tests/gary/network
 SOAK_PYTHONS := tests/installing/test_pythons.py
 SOAK_LOWEST := tests/installing/test_lowest_versions.py
-SOAK_UNLISTED := $(addprefix --ignore=,$(SOAK_SIMULATIONS) $(SOAK_DATA) $(SOAK_MOVES) $(SOAK_NETWORKS) \
-	$(SOAK_UPGRADES) $(SOAK_KERNELS) $(SOAK_PYTHONS) $(SOAK_LOWEST) $(SOAK_REAL_EDITS))
+SOAK_UNLISTED := $(addprefix --ignore=,$(SOAK_SIMULATIONS) $(SOAK_DATA) $(SOAK_MOVES) $(SOAK_PROGRAMS) \
+	$(SOAK_NETWORKS) $(SOAK_UPGRADES) $(SOAK_KERNELS) $(SOAK_PYTHONS) $(SOAK_LOWEST) $(SOAK_REAL_EDITS))
 SOAK_PYTEST = $(PYTEST) --timeout 2400 --numprocesses 2 $(ARGS)
 
 soak-properties: ## Property tests with all their examples, and the model check of elections
@@ -150,6 +151,9 @@ soak-data: ## Replication and backups on real engines
 
 soak-moves: ## Data that stays on its host or moves, and the tour's application, on real engines
 	$(SOAK_PYTEST) -m soak $(SOAK_MOVES)
+
+soak-programs: ## Eight real programs, from Docker Compose through a failover and back
+	$(SOAK_PYTEST) -m soak $(SOAK_PROGRAMS)
 
 soak-hosts: ## Failing hosts and image transfers on real engines
 	$(SOAK_PYTEST) -m "soak and engine and not booted" $(SOAK_UNLISTED)

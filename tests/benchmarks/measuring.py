@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import re
+import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 POLL_INTERVAL_S = 0.01
@@ -39,6 +41,25 @@ def _megabytes(found: re.Match[str] | None) -> float:
     if found is None:
         raise ProcessLookupError("the process has exited")
     return int(found[1]) * 1024 / 1e6
+
+
+@contextlib.contextmanager
+def sampling(sample: Callable[[], object]) -> Iterator[None]:
+    """Call ``sample`` ten times a second during the block, and once more after it."""
+    is_over = threading.Event()
+
+    def run() -> None:
+        while not is_over.wait(0.1):
+            sample()
+
+    thread = threading.Thread(target=run)
+    thread.start()
+    try:
+        yield
+    finally:
+        is_over.set()
+        thread.join()
+    sample()
 
 
 def wait_until(condition: Callable[[], bool], timeout_s: float, what: str) -> None:

@@ -17,12 +17,11 @@ import random
 import signal
 import subprocess
 import tempfile
-import threading
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from tests.benchmarks.measuring import resident_mb, wait_until
+from tests.benchmarks.measuring import resident_mb, sampling, wait_until
 from tests.engines.applications import application
 from tests.engines.databases import Databases, databases
 from tests.engines.hosts import Cluster, Host, cluster
@@ -43,25 +42,6 @@ def seconds(work: Callable[[], object]) -> float:
     began = time.perf_counter()
     work()
     return time.perf_counter() - began
-
-
-@contextlib.contextmanager
-def sampling(sample: Callable[[], object]) -> Iterator[None]:
-    """Call ``sample`` ten times a second during the block, and once more after it."""
-    is_over = threading.Event()
-
-    def run() -> None:
-        while not is_over.wait(0.1):
-            sample()
-
-    thread = threading.Thread(target=run)
-    thread.start()
-    try:
-        yield
-    finally:
-        is_over.set()
-        thread.join()
-    sample()
 
 
 def by_rsync(source: Host, target: Host) -> float:

@@ -20,7 +20,8 @@ _failed = pytest.StashKey[bool]()
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Run the slowest modules first, so that the other workers are not left idle at the end."""
-    items.sort(key=lambda item: item.path.name not in ("test_failover.py", "test_orders.py", "test_upgrading.py"))
+    slowest = ("test_failover.py", "test_orders.py", "test_programs.py", "test_upgrading.py")
+    items.sort(key=lambda item: item.path.name not in slowest)
 
 
 @pytest.hookimpl(wrapper=True)

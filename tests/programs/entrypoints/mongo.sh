@@ -1,0 +1,2 @@
+chown -R nobody /data/db /data/configdb
+exec busybox su nobody -c "exec $*"

@@ -1,0 +1,2 @@
+chown nobody /prometheus
+exec busybox su nobody -c "exec $*"

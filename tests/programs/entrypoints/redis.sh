@@ -1,0 +1,2 @@
+chown -R nobody /data
+exec busybox su nobody -c "exec $* --protected-mode no"

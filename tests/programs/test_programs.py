@@ -1,0 +1,28 @@
+"""Tests that real programs keep their data from Docker Compose to Gary and back. ``pytest -rP`` shows each step."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.programs.clients import PROGRAMS, PostgreSQL, Program, Redis
+from tests.programs.journey import journey
+
+pytestmark = pytest.mark.engine
+
+
+@pytest.mark.parametrize(
+    "programs",
+    [
+        pytest.param((PostgreSQL, Redis), id="postgresql-and-redis"),
+        *(pytest.param((program,), id=program.name, marks=pytest.mark.soak) for program in PROGRAMS),
+    ],
+)
+def test_a_program_keeps_its_data_from_compose_through_a_failover_and_back(programs: tuple[type[Program], ...]) -> None:
+    with journey(*programs) as steps:
+        steps.start_under_compose()
+        steps.cut_power_under_compose()
+        steps.take_over()
+        steps.replicate()
+        steps.fail_over()
+        steps.move_back()
+        steps.return_to_compose()
