@@ -62,6 +62,7 @@ OTHERS = {
     "join --token none": 2,
     "release shop/web/9": 4,
     "move shop/web/9": 4,
+    "export-data shop": 5,
     "promote shop/web": 4,
     "snapshots shop/web": 4,
     "restore shop/web --snapshot 00000000": 4,

@@ -12,7 +12,7 @@ from gary.cli.terminal import print_stderr, print_stdout, progress_message, show
 
 
 def add_to(app: typer.Typer) -> None:
-    examples = example("gary remove shop", "gary export-data shop", "gary export-data shop --from node-2")
+    examples = example("gary export-data shop", "gary export-data shop --from node-2")
     app.command("export-data", epilog=examples)(export_data)
 
 

@@ -111,6 +111,7 @@ def test_every_command_that_a_message_quotes_is_valid() -> None:
 def test_every_flag_that_a_message_names_exists() -> None:
     known = set().union(*_flags_by_command().values())
     other_programs = ("gary/data/rsync.py", "gary/network/engine_rules.py", "gary/transfer/snapshot_streams.py")
+    other_programs += ("gary/cli/unsaved_data.py",)
     named = [
         (place, flag)
         for place, text in _messages()

@@ -14,7 +14,6 @@ from gary.core.failover.protocol import Position, Record, first_term
 from gary.core.failover.records import Stage, decode_position, decode_record, encode_record, name_of
 from gary.core.replication.history import kept_snapshots
 from gary.core.replication.operations import DATA_MISSING, Operation
-from gary.core.replication.versions import before_updates
 from gary.data.snapshots import StoreContents
 from gary.identity import NodeId, Slot
 from gary.reasons import ReasonCode
@@ -218,6 +217,8 @@ def _health(group: Group) -> tuple[bool, str]:
 
 
 def _snapshots(group: Group) -> list[ListedSnapshot]:
+    from gary.core.replication.versions import before_updates  # A plain status must not load replication.
+
     local = group.local
     kept = kept_snapshots(local.store.snapshots, local.record, local.here.node)
     updates = before_updates(local)
