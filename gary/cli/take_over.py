@@ -72,7 +72,7 @@ class TakeOver:
             now = _planned(self.agent, self.spec, self.request)
         except GaryError as error:
             return [f"Cannot tell whether Compose still runs {self.spec.name}: {error}", self._way_back()]
-        if now is None or _running(now) < _running(self.plan):
+        if now is None or not _running(now) or _running(now) < _running(self.plan):
             return [f"Compose no longer runs {self.spec.name}.", self._way_back()]
         cancel = shell_command("gary remove {}", self.spec.name)
         return [

@@ -6,7 +6,9 @@ from dataclasses import replace
 
 import pytest
 
+from gary import operations as ops
 from gary.core.host_policy import ALL, Policy
+from gary.core.trust.keys import KeyPair
 from gary.errors import CommandError, ErrorCode
 from gary.other_containers import OtherContainer, OtherMount, OtherVolume
 from gary.runtime.base import ContainerState
@@ -321,6 +323,28 @@ def test_nothing_starts_while_a_container_of_compose_cannot_be_stopped():
     assert "the container is stuck" in str(project.cluster.answer(project.cluster.hosts[0], "status", {"app": "shop"}))
     project.compose.stop_error = ""
     project.finish()
+
+
+def test_a_take_over_names_a_container_that_something_starts_again():
+    project = Project()
+    running = list(project.compose.containers)
+    request(project.cluster, project.spec, take_over=True)
+    project.run_until(lambda: project.compose.stopped)
+    project.compose.containers = running
+    project.cluster.run(3.0)
+    status = project.cluster.answer(project.cluster.hosts[0], "status", {"app": "shop"})
+    assert "has started shop-web-1 again" in str(status)
+    project.finish()
+
+
+def test_a_key_with_the_role_deploy_cannot_take_over():
+    project, key = Project(), KeyPair(b"k" * 32)
+    cluster, first = project.cluster, project.cluster.hosts[0]
+    cluster.answer(first, "grant_cluster", {"operator": cluster.operator(first, key).credential(""), "role": "deploy"})
+    cluster.run(3.0)
+    operator = cluster.operator(first, key, key_socket=True)
+    with pytest.raises(CommandError, match="needs the role admin: it stops containers of Compose"):
+        list(operator.command(ops.DEPLOY, {"spec": to_json(shop()), "take_over": True}))
 
 
 def test_a_removal_cancels_a_take_over():

@@ -95,6 +95,7 @@ class TakeOverSteps:
         self._replication = replication
         self._evaluate = evaluate
         self._is_compose_gone = False
+        self._stopped: set[str] = set()
         self._retry_at_s = 0.0
 
     def advance(self, record: TakeOver, containers: Containers, draft: Draft, now: float, wake_up: WakeUp) -> None:
@@ -123,9 +124,8 @@ class TakeOverSteps:
             return True
         if promise is None or not state.is_current(promise) or slot not in self._replication.durable_promises:
             return False
-        needs_subnet = not self._is_compose_gone and not fixed_subnets(state.spec).keys().isdisjoint(
-            networks_of(service)
-        )
+        has_fixed_subnet = not fixed_subnets(state.spec).keys().isdisjoint(networks_of(service))
+        needs_subnet = has_fixed_subnet and not self._is_compose_gone
         return bool(service.network_of) or needs_subnet or promised_container(state, containers, promise) is not None
 
     def _adopt(self, record: TakeOver, survey: EngineSurvey) -> None:
@@ -148,10 +148,15 @@ class TakeOverSteps:
         if not left:
             self._ask(RemoveNetworks(state.name, tuple(fixed_subnets(state.spec).values())), self._on_compose_gone)
             return
+        if returned := sorted(self._stopped.intersection(each.name for each in left)):
+            self._stopped.clear()
+            self._fail(f"another program, such as a systemd unit, has started {', '.join(returned)} again; disable it")
+            return
         step = stop_order(left, state.services)[0]
         names = ", ".join(container.name for container in step)
         self._node.events.tell("take-over", f"stopping Compose's {names}", deployment=state.name)
-        self._ask(StopOthers({each.id: state.services[each.service] for each in step}), lambda _: None)
+        request = StopOthers({each.id: state.services[each.service] for each in step})
+        self._ask(request, lambda _: self._stopped.update(each.name for each in step))
 
     def _on_compose_gone(self, _: object) -> None:
         self._is_compose_gone = True
@@ -169,10 +174,14 @@ class TakeOverSteps:
             self._evaluate(self._node.clock.now)
 
         def failed(reason: str) -> None:
-            if reason != self.error:
-                self._node.events.tell("take-over", reason, deployment=self._replication.state.name)
-            self.is_busy, self.error, self._retry_at_s = False, reason, self._node.clock.now + RETRY_S
+            self.is_busy = False
+            self._fail(reason)
             self._evaluate(self._node.clock.now)
 
         self.is_busy = True
         self._node.questions.ask(request, answered, failed)
+
+    def _fail(self, reason: str) -> None:
+        if reason != self.error:
+            self._node.events.tell("take-over", reason, deployment=self._replication.state.name)
+        self.error, self._retry_at_s = reason, self._node.clock.now + RETRY_S
