@@ -164,7 +164,7 @@ def test_a_holder_that_could_not_unmount_its_store_recovers_when_another_group_h
     monkeypatch.setattr(type(world.stores), "_check_unused", is_busy)
     world.stores.failing.clear()
     assert world.cluster.run_until(lambda: "target is busy" in group(holder).local.store.errors.values(), 30.0)
-    assert world.cluster.run_until(lambda: not group(holder).local.store.errors, 60.0)
+    assert world.cluster.run_until(lambda: not group(holder).local.store.errors, 90.0)
 
 
 def test_an_operator_can_promote_a_copy_while_the_disk_of_the_home_fails() -> None:

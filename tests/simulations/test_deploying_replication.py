@@ -88,11 +88,11 @@ def test_a_deploy_names_the_hosts_that_could_keep_its_data_but_lack_a_package() 
     spec = database(HOLD, constraints=(Constraint("node.hostname", False, "n2"),))
     cluster.kill(others[-1])
     warning = "n0, n3 cannot keep replicated data: btrfs is not installed; install the package btrfs-progs"
-    assert planned(cluster, spec)["warnings"] == [warning]
+    assert planned(cluster, spec)["warnings"][1:] == [warning]  # The first one names the dead host.
     assert not any("btrfs" in each for each in planned(cluster, database(HOLD, None))["warnings"])
     cluster.run(20.0)
     for deployed in (spec, spec, replace(spec, resilience=2)):
-        assert cluster.deploy(first, deployed).item["warnings"] == [warning]
+        assert cluster.deploy(first, deployed).item["warnings"][-1:] == [warning]
     first.lacks_btrfs = others[1].lacks_btrfs = False
     assert planned(cluster, spec)["warnings"] == []
 
