@@ -6,6 +6,7 @@ succeeded. The functions raise ``TransferFailed`` or ``OSError``.
 
 from __future__ import annotations
 
+import errno
 import fcntl
 import io
 import os
@@ -32,6 +33,7 @@ _HEARTBEAT_S: Final = 1.0
 _SEND_TIMEOUT_S: Final = 120.0
 _SPACE_CHECK_S: Final = 0.02
 _OUTPUT_BYTES_MAX: Final = 2000
+_DISK_FULL: Final = "cannot receive the snapshot: the disk is full"
 _CHROOT_NOTICE: Final = b"Chroot to /snapshots/incoming"
 _RECEIVE: Final = '{ zstd -dcq || kill $$; } | btrfs -q receive --chroot -m /snapshots "/snapshots/$0"'
 """The stream can write only inside its chroot, and can read only the store's snapshots."""
@@ -127,7 +129,9 @@ def receive(request: ReceiveSnapshot, count: Count) -> int:
                 count("snapshot_received_bytes", len(rest))
                 while rest:
                     rest = rest[os.write(stream.fileno(), rest) :]
-        if failure := receiver.failure():
+        if os.strerror(errno.ENOSPC) in (failure := receiver.failure()):  # A fast stream outruns the space check.
+            raise DiskFull(_DISK_FULL)
+        if failure:
             raise TransferFailed(f"cannot receive the snapshot: {failure}")
     return total
 
@@ -160,7 +164,7 @@ def _limiting_space(request: ReceiveSnapshot, receiver: _Program) -> Iterator[No
 
     def check() -> None:
         if free_bytes(request.directory) < request.reserve_bytes:
-            failures.append(DiskFull("cannot receive the snapshot: the disk is full"))
+            failures.append(DiskFull(_DISK_FULL))
         elif used_bytes(request.directory) > used_bytes_max:
             failures.append(TransferFailed("cannot receive the snapshot: it is much larger than announced"))
 

@@ -21,6 +21,7 @@ from gary.core.snapshot_requests import DeleteSnapshots, OpenStore, PullSnapshot
 from gary.data import btrfs
 from gary.data.read_ahead import read_changes_ahead
 from gary.data.store_directory import DATA, SnapshotRecord, copy_for_sending
+from gary.data.store_disks import ImageDisk
 from tests.benchmarks.measuring import wait_until
 from tests.gary.data.hosts import described, shell
 from tests.gary.data.stores import STORE, StoreHost
@@ -225,7 +226,12 @@ async def test_a_stream_can_only_create_the_named_snapshot(
 
 
 @pytest.mark.usefixtures("small_images")
-async def test_a_pull_makes_room_for_its_size_and_cannot_fill_the_image(home: StoreHost, holder: StoreHost) -> None:
+@pytest.mark.parametrize("is_stopped_in_time", [True, False])
+async def test_a_pull_makes_room_for_its_size_and_fails_cleanly_without_room(
+    home: StoreHost, holder: StoreHost, monkeypatch: pytest.MonkeyPatch, is_stopped_in_time: bool
+) -> None:
+    if not is_stopped_in_time:
+        monkeypatch.setattr(ImageDisk, "reserve_bytes", 0)
     data = await home.create_live()
     home.directory.make_room(300 * MB)
     shell(data, "head -c 300M /dev/zero > file")
