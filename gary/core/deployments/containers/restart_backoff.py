@@ -156,8 +156,8 @@ def engine_lost(restart_state: RestartState, away_since_s: float) -> RestartStat
 def _with_first_health(restart_state: RestartState, container: Container | None, *, has_data: bool) -> RestartState:
     """Spare a container with data until it is healthy, because it may be initializing or recovering that data.
 
-    Each run starts anew, because it may follow a crash. A restarted agent does not know whether a run has been healthy,
-    and spares it too (rule 5).
+    This holds for each run, because it may follow a crash. A restarted agent does not know whether a run has been
+    healthy, and spares it too (rule 5).
     """
     if not has_data or container is None or container.state is not ContainerState.RUNNING:
         return replace(restart_state, is_spared=False) if restart_state.is_spared else restart_state
