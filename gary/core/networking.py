@@ -104,8 +104,10 @@ class Networking:
         """The deployments that may have claimed a subnet since they were last checked."""
         self._connected: set[tuple[str, str]] = set()
         """The network and address of each container in the last applied configuration."""
-        self._unconnected: set[DeploymentId] = set()
-        """The deployments with a container that waits for its network to be set up."""
+        self._present: set[str] = set()
+        """The ids of the networks in the last applied configuration."""
+        self._waiting: set[DeploymentId] = set()
+        """The deployments that wait for a network to be set up or removed."""
         self._taken_ports: set[tuple[str, int]] = set()
         self._blocked_ports: dict[DeploymentId, set[tuple[str, int]]] = {}
         """The ingress ports that this host cannot forward, because it uses their network's range for something else."""
@@ -169,8 +171,14 @@ class Networking:
     def check(self, deployment: DeploymentId, attachments: Sequence[Attachment]) -> bool:
         is_ready = all((attachment.network, attachment.address) in self._connected for attachment in attachments)
         if not is_ready:
-            self._unconnected.add(deployment)
+            self._waiting.add(deployment)
         return is_ready
+
+    def are_gone(self, deployment: DeploymentId, networks: Iterable[str]) -> bool:
+        are_gone = self._present.isdisjoint(network_id(deployment, network) for network in networks)
+        if not are_gone:
+            self._waiting.add(deployment)
+        return are_gone
 
     def socket_identity(self, deployment: DeploymentId, service: Service) -> str | IoFailure:
         return self._sockets.identity(deployment, service)
@@ -327,7 +335,8 @@ class Networking:
         """Record the outcome of applying the network configuration, and schedule applying it again in ``again_s``."""
         self._is_busy, self._applied = False, wanted
         self._connected = {(network.id, client.address) for network in wanted.networks for client in network.clients}
-        waiting, self._unconnected = self._unconnected, set()
+        self._present = {network.id for network in wanted.networks}
+        waiting, self._waiting = self._waiting, set()
         for id in sorted(waiting & self._deployments.keys()):
             self._evaluate(id)
         self._applied_revision = self._revision

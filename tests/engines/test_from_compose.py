@@ -141,7 +141,7 @@ def test_a_take_over_that_cannot_prepare_leaves_compose_running_and_a_retry_take
         assert (under_compose(home), len(starts(home, "db/1", "/named"))) == ([], 2)
         assert "inet 172.29.7." in home.agent.run("exec", "shop/db", "--", "ip", "address").output
         home.agent.gary("remove", "shop")
-        hosts.eventually(lambda: "gary-" not in home.docker("network", "ls"), WITHIN_S, "the subnet is free")
+        assert "gary-" not in home.docker("network", "ls")
         compose(home, path, "up", "--detach", "--force-recreate")
         assert len(home.docker("exec", "shop-db-1", "cat", "/named/starts").split()) == 3
 

@@ -212,6 +212,19 @@ def test_networks_are_removed_after_the_last_container_of_a_removed_application(
     assert [network_of(each).applied for each in cluster.hosts] == [Wanted()] * 3
 
 
+@pytest.mark.parametrize("down", [0, 1])
+def test_a_host_reports_a_removal_as_finished_only_when_its_subnets_and_ports_are_free(down: int) -> None:
+    cluster = running()
+    for host in cluster.hosts[:down]:
+        cluster.kill(host)
+    hosts = cluster.hosts[down:]
+    cluster.answer(hosts[0], "remove", {"app": "shop"})
+    for _ in range(2000):
+        cluster.run(0.005)
+        assert all(host.agent.deployments or not network_of(host).applied.networks for host in hosts)
+    assert not any(host.agent.deployments for host in hosts)
+
+
 def test_connections_to_a_host_are_reset_if_it_dies_while_none_of_its_replicas_is_healthy() -> None:
     cluster = running(Spec("shop", (Service("web", image="web", mode=Mode.GLOBAL),)), hosts=2)
     survivor, victim = cluster.hosts

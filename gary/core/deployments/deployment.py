@@ -101,6 +101,8 @@ class Deployment:
         self._alarm_token = 0
         self._evaluate_at = now
         self._paused_until = now
+        self._is_emptied = False
+        """The deployment is removed, and its last container on this node is gone."""
         self._is_dropped = False
         """This node has deleted the document. The input that caused this may still call ``evaluate``."""
 
@@ -133,6 +135,8 @@ class Deployment:
     @property
     def network_state(self) -> State:
         """The state used to configure this host's networks. It also includes containers that are still stopping."""
+        if self._is_emptied and self.state.is_removed:
+            return replace(self.state, promises=(), subnets=())
         here = self._node
         containers = (*here.engines.containers(self.id), *here.engines.living(self.id))
         return self._network_state.of(self.local_state, here.node, here.boot_epoch, containers)
@@ -407,11 +411,15 @@ class Deployment:
     # Removal
 
     def _finish_removal(self, now: float, wake_up: WakeUp) -> None:
-        """Stop a removed deployment's containers in reverse dependency order, then keep only a tombstone."""
+        """Stop a removed deployment's containers in reverse dependency order, then keep only a tombstone.
+
+        Its networks go before the document. ``gary remove`` waits for that, so their subnets and ports are then free.
+        """
         self._stop_order.report_exits(now)
         state = self.state
-        nothing_is_left = self.slot_supervisor.stop_all(state, self._stop_order.waiting(now, wake_up))
+        self._is_emptied = self.slot_supervisor.stop_all(state, self._stop_order.waiting(now, wake_up))
         self.replication.end_waiting()
+        nothing_is_left = self._is_emptied and self._node.networks.are_gone(self.id, state.before_removal.networks)
         if nothing_is_left and not self.replication.unwritten:
             self._is_dropped = True
             self._node.drop_removed(self.id, sorted({g.instance for g in state.specs} | set(state.removed)))

@@ -62,6 +62,9 @@ class PrivateNetworks(Protocol):
     def check(self, deployment: DeploymentId, attachments: Sequence[Attachment]) -> bool:
         """Whether this host's network is set up for a container. If not, the deployment is evaluated once it is."""
 
+    def are_gone(self, deployment: DeploymentId, networks: Iterable[str]) -> bool:
+        """Whether this host has none of these networks. Otherwise, its next change evaluates the deployment."""
+
     def socket_identity(self, deployment: DeploymentId, service: Service) -> str | IoFailure:
         """Return the identity of the service's cluster socket, or why it has none. A change causes an evaluation."""
 
