@@ -26,8 +26,9 @@ from tests.engines.engines import IMAGE, image_archive, request
 from tests.engines.hosts import Cluster, Host
 from tests.engines.namespaces import address, run
 from tests.engines.releases import PRESENT
-from tests.engines.requirement import backup_tools, postgresql
+from tests.engines.requirement import backup_tools, postgresql, require_btrfs
 from tests.engines.sshd import GUEST, PASSWORD, Ssh, ssh_user
+from tests.engines.test_from_compose import compose, service, shop, under_compose, write
 
 pytestmark = pytest.mark.engine
 
@@ -351,6 +352,29 @@ def test_a_laptop_backs_up_and_restores_with_its_own_secret_file(scene: Scene) -
         gary("restore", "notes", "--repository", repository, "--secret-file", str(project / "backup.env"))
         assert gary("exec", "notes/db", "--", "cat", "/data/note") == "saved\n"
         gary("remove", "notes")
+
+
+@pytest.mark.soak
+def test_a_laptop_takes_over_a_project_of_compose_and_gives_its_replicated_data_back(scene: Scene) -> None:
+    require_btrfs()
+    home, file = scene.second, shop(db=service(volumes=["data:/named", "./files:/relative"])) | {"name": "blog"}
+    with scene.cluster.own_directories() as project:
+        path = write(home, project, file)
+        compose(home, path, "up", "--detach")
+        checkout = write(scene.laptop, project / "checkout", file)
+        scene.first.agent.gary("grant", "--cluster", scene.succeeds("-H", "ssh://h1", "key", "--cluster").strip(), "--role", "admin")
+
+        scene.succeeds("-H", "ssh://h1", "deploy", checkout, "--take-over")
+        assert under_compose(home) == []
+        write(scene.laptop, project / "checkout", file | {"x-gary": {"replicate": True}})
+        scene.succeeds("-H", "ssh://h1", "deploy", checkout)
+        scene.succeeds("-H", "ssh://h1", "remove", "blog")
+        assert f"On {home.name}," in scene.succeeds("-H", "ssh://h1", "export-data", "blog")
+
+        compose(home, path, "up", "--detach")
+        starts = [home.docker("exec", "blog-db-1", "cat", f"{each}/starts").split() for each in ("/named", "/relative")]
+        assert list(map(len, starts)) == [4, 4]
+        compose(home, path, "down")
 
 
 @pytest.mark.soak

@@ -70,13 +70,12 @@ def _debian(*packages: str) -> list[bytes]:
     return [image_archive(), _layer(root, sorted(root.iterdir()))]
 
 
-def _mongodb(*patterns: str) -> list[bytes]:
-    """Return busybox, the C library, and these files of conda-forge's MongoDB and its Python driver."""
+def _conda_forge(packages: Sequence[str], *patterns: str) -> list[bytes]:
+    """Return busybox, the C library, and those files of conda-forge's ``packages`` that match a pattern."""
     require_programs("micromamba")
-    root = UNPACKED / "mongodb"
+    root = UNPACKED / packages[0].partition("=")[0]
     prefix = root / "opt" / "conda"
     create = ["micromamba", "create", "--quiet", "--yes", "--override-channels", "--channel", "conda-forge"]
-    packages = ["mongodb=8.0", "pymongo=4", "python=3.12"]
     once(root, lambda: run([*create, "--prefix", str(prefix), *packages], timeout_s=DOWNLOAD_TIMEOUT_S))
     return [*_debian("libc6"), _layer(root, sorted(path for pattern in patterns for path in prefix.glob(pattern)))]
 
@@ -100,6 +99,13 @@ POSTGRES = Image(
     stop_signal="SIGINT",
 )
 REDIS = Image("redis", lambda: _installed("redis-server", "redis-cli"), "redis-server", ["/data"], directory="/data")
+NEWER_REDIS = Image(
+    "newer-redis",
+    lambda: _conda_forge(["redis-server=8"], "bin/redis-*", "lib/*.so*"),
+    "redis-server --protected-mode no",
+    volumes=["/data"],
+    directory="/data",
+)
 MARIADB = Image("mariadb", lambda: [image_archive(), mariadb_layer()], "mariadbd", ["/var/lib/mysql"])
 WORDPRESS = Image(
     "wordpress",
@@ -108,8 +114,11 @@ WORDPRESS = Image(
     volumes=["/var/www/html"],
     stop_signal="SIGWINCH",
 )
-MONGO = Image("mongo", lambda: _mongodb("bin/mongod", "lib/*.so*"), "mongod", ["/data/db", "/data/configdb"])
-PYMONGO = Image("pymongo", lambda: _mongodb("bin/python3*", "lib/python3.12", "lib/lib[bcflsuz]*.so*"))
+_MONGODB = ("mongodb=8.0", "pymongo=4", "python=3.12")
+MONGO = Image(
+    "mongo", lambda: _conda_forge(_MONGODB, "bin/mongod", "lib/*.so*"), "mongod", ["/data/db", "/data/configdb"]
+)
+PYMONGO = Image("pymongo", lambda: _conda_forge(_MONGODB, "bin/python3*", "lib/python3.12", "lib/lib[bcflsuz]*.so*"))
 RABBITMQ = Image(
     "rabbitmq",
     lambda: _debian("rabbitmq-server"),
