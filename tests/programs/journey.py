@@ -86,8 +86,7 @@ class Journey:
             self._wait_for_copies(project, time.monotonic())
             for service in project.services:
                 if service in self._replicated(project) and project.container(service)[0] is not self._origin:
-                    target = f"{project.name}/{service}"
-                    self._origin.agent.gary("move", target, "--to", self._origin.name, timeout_s=TIMEOUT_S)
+                    self._move_to_origin(project, service)
             self._check(program, "move")
             assert {project.container(service)[0] for service in self._replicated(project)} == {self._origin}
 
@@ -108,6 +107,12 @@ class Journey:
             assert not any(project.container(service)[1].slot for service in project.services)
 
         self._each(leave)
+
+    def _move_to_origin(self, project: Project, service: str) -> None:
+        """The host has just booted, and can have a current copy before the others learn that its engine is up."""
+        agent, move = self._origin.agent, ("move", f"{project.name}/{service}", "--to", self._origin.name)
+        project.eventually(lambda: agent.run(*move, "--dry-run").exit_code == 0, "the first host can run it again")
+        agent.gary(*move, timeout_s=TIMEOUT_S)
 
     def _each(self, step: Callable[[Program], None]) -> None:
         in_parallel(step, self._programs)
