@@ -218,7 +218,7 @@ PACKETS = [
     Probe("ping", lambda s: s.web.shell("ping -c 1 -W 3 db >/dev/null && echo up"), "up"),
     Probe("closed port", lambda s: "refused" in s.web.shell("timeout 3 nc db 81 2>&1 </dev/null"), True),
     Probe("client address from another host", lambda s: sees_client_address(s.vault, "db"), True),
-    Probe("client address", lambda s: sees_client_address(s.left, "web"), True, ("client addresses", False)),
+    Probe("client address", lambda s: sees_client_address(s.left, "web"), True),
     Probe("datagrams", lambda s: echoed(s.web.network, s.web.lookup("blog-web-1")[0], ECHO_PORT), DATAGRAM_SIZES),
     Probe("broadcast", lambda s: receives_broadcast(s.left, s.right), True, ("broadcast and multicast", False)),
 ]
