@@ -24,6 +24,7 @@ from gary.core.commands.dispatch import Commands
 from gary.core.commands.node_interface import LogReader
 from gary.core.conditions import Conditions
 from gary.core.content.manager import ContentManager
+from gary.core.deployments.data.retained_records import homes_to_retain
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_entries import MAPS
@@ -46,7 +47,7 @@ from gary.core.networking import Networking
 from gary.core.orphans import Orphans
 from gary.core.outbox import Outbox
 from gary.core.replication.manager import ReplicationManager
-from gary.core.retained_data import RetainedData, homes_to_retain
+from gary.core.retained_data import RetainedData
 from gary.core.rpc import Requests
 from gary.core.shared_networks import SharedNetworks
 from gary.core.stored_records import put_epoch

@@ -10,96 +10,13 @@ not, because the owners have not learned of the removal yet or are down. A later
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Container, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 
-from gary.core.deployments.containers.hostnames import set_hostnames
-from gary.core.deployments.data.home_nodes import GUESSED_TURN
-from gary.core.deployments.data.hostname_records import ASSUMED
-from gary.core.deployments.data.replicated_groups import replicated_slots
-from gary.core.deployments.data.volume_locations import Location
-from gary.core.deployments.documents.document import Draft
-from gary.core.deployments.documents.state import Home, Move, State
+from gary.core.deployments.documents.state import Home
 from gary.core.stored_records import drop_homes, put_homes, read_homes
-from gary.identity import DeploymentId, NodeId, index_of, service_of
-from gary.spec.hostnames import is_hostname
+from gary.identity import DeploymentId, NodeId
 from gary.storage.base import Write
-
-_NO_SERVICE = "+"
-"""The service in the record of a volume that no slot's home record lists."""
-_APPLICATION = "*"
-"""Stands for the application's name in a hostname, because only members may store that name (rule 2)."""
-_NAME_CHARACTERS_MAX = 50
-
-
-def homes_to_retain(
-    state: State, node: NodeId, expelled: Container[NodeId], name_of: Callable[[NodeId], str]
-) -> list[Home]:
-    """Return the volume locations that ``node`` remembers when it drops a deployment's document.
-
-    These are the volumes on its host and, after a removal, those on other nodes, which may be down at the next
-    deploy. Some locations are known only from an operator's command or from an earlier deployment.
-    """
-    last, locations = state.before_removal, state.before_removal.locations
-    homes = [
-        Home(move.to, slot, move.turn, 0, (), name_of(move.to))
-        for slot, move in last.latest_moves.items()
-        if move.to and slot not in last.recorded_homes
-    ]
-    own = (home for slot, home in last.data_at(node).items() if last.home_by_slot[slot].node in expelled)
-    for home in dict.fromkeys((*last.home_by_slot.values(), *own)):
-        claims = {source: locations.find(source, index_of(home.slot)) for source in home.sources}
-        kept = tuple(s for s, claim in claims.items() if claim and (claim.node == home.node or claim.node in expelled))
-        if kept or not home.sources:
-            homes.append(replace(home, sources=kept))
-    listed = {Location(n, index_of(h.slot), h.node, h.since, h.turn) for h in homes for n in locations.names(h.sources)}
-    homes += [
-        Home(claim.node, f"{_NO_SERVICE}/{claim.index}", claim.turn, claim.since, (claim.name,), name_of(claim.node))
-        for claim in locations.newest()
-        if claim.node and claim not in listed
-    ]
-    homes = [replace(home, hostname=_without_name(state, state.hostname_of(home.slot))) for home in homes]
-    copied = replicated_slots(last)  # These wait for a promotion if their home is expelled.
-    others = [h for h in homes if state.is_removed and h.node != node and (h.node not in expelled or h.slot in copied)]
-    return [*(replace(home, node="") for home in homes if home.node == node), *others]
-
-
-def _without_name(state: State, hostname: str) -> str:
-    return hostname.replace(_name_in_hostname(state.name), _APPLICATION) if hostname else ""
-
-
-def hostname_in(home: Home, application: str) -> str:
-    """Return the hostname that a retained record keeps for its slot, or an empty string."""
-    return home.hostname.replace(_APPLICATION, _name_in_hostname(application))
-
-
-def _name_in_hostname(application: str) -> str:
-    """Return the part of the application's name that even a shortened default hostname has."""
-    return application.replace("_", "-")[:_NAME_CHARACTERS_MAX]
-
-
-def report_retained(state: State, node: NodeId, retained: Iterable[Home], draft: Draft) -> None:
-    """Add to ``draft`` the locations and hostnames that ``node`` has retained, unless the document has newer ones."""
-    for home in sorted(retained, key=lambda home: (home.since, home.turn)):
-        slot, index = home.slot, index_of(home.slot)
-        for name in state.locations.names(home.sources):
-            known = state.locations.find(name, index)
-            if known is None or known.rank < (home.since, home.turn):
-                draft.locate(Location(name, index, home.node or node, home.since, home.turn))
-        recorded, moved = state.recorded_homes.get(slot), state.latest_moves.get(slot)
-        if service_of(slot) == _NO_SERVICE:
-            continue
-        named, hostname = state.hostnames.get(slot), hostname_in(home, state.name)
-        if is_hostname(hostname) and (named is None or named.turn == ASSUMED):
-            set_hostnames(state, node, {slot: hostname}, draft)
-        if recorded is None:
-            is_news = moved is None or (moved.turn == GUESSED_TURN and not home.node)
-        else:
-            is_news = not home.node and home.turn > recorded.turn and home.since >= recorded.since
-        if is_news and home.node:
-            draft.move(Move(slot, GUESSED_TURN, home.node))
-        elif is_news:
-            draft.settle(replace(home, node=node))
 
 
 class RetainedData:

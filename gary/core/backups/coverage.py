@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from gary.core.deployments.data.data_mounts import data_mounts, omitted_mounts
+from gary.core.deployments.data.data_places import stored_data
 from gary.core.deployments.documents.state import State
 from gary.identity import service_of
 from gary.spec import BackupMethod, Mode, RuntimeName, sources
@@ -19,7 +20,7 @@ def left_out(state: State) -> tuple[str, ...]:
         if service.pin is None and service.runtime is RuntimeName.DOCKER:
             lines.append(f"the image {service.image} of {name}: it is not pinned, so each host must find it by name")
     lines += [
-        f"the data of {slot}: it is scaled down or removed" for slot in state.home_by_slot if not state.wants(slot)
+        f"the data of {slot}: it is scaled down or removed" for slot in stored_data(state) if not state.wants(slot)
     ]
     return tuple(lines)
 

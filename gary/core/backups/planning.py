@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from gary.core.backup_requests import Reading
 from gary.core.deployments.data.data_mounts import data_mounts, uses_mount
+from gary.core.deployments.data.data_places import data_on, stored_data
 from gary.core.deployments.data.home_nodes import home_of
 from gary.core.deployments.data.restores import unfinished
 from gary.core.deployments.documents.state import PromiseState, State
@@ -46,7 +47,7 @@ def coordinators(state: State) -> list[NodeId]:
 
     Nodes with data come first, so that a directory repository is on the same host as the data.
     """
-    homes = {home_of(state, slot) for slot in state.home_by_slot if state.wants(slot)}
+    homes = {home_of(state, slot) for slot in stored_data(state) if state.wants(slot)}
     ranked = rendezvous(state.name, state.holders)
     return sorted(ranked, key=lambda node: (node not in homes, not state.promises_of(node)))
 
@@ -151,7 +152,7 @@ def replaceable_data(state: State, node: NodeId, parts: Sequence[BackupPart]) ->
         if service is None or not (mount.kind is DataKind.ANONYMOUS or mount in data_mounts(state, part.slots[:1])):
             raise TaskFailed(f"{part.slots[0]} does not write to {part} any more; deploy it with that mount")
         is_external = any(written.is_external and written.external_name == mount.name for written in service.mounts)
-        if mount.kind is DataKind.PATH or is_external or mount.slot in state.data_at(node):
+        if mount.kind is DataKind.PATH or is_external or mount.slot in data_on(state, node):
             replaceable.add(mount)
     return frozenset(replaceable)
 

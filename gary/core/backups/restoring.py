@@ -16,6 +16,7 @@ from gary.core.data_requests import PrepareCopy, SwitchToCopy
 from gary.core.deployments.containers.reconciler import promised_container
 from gary.core.deployments.data import restores
 from gary.core.deployments.data.backup_records import REASON_LENGTH_MAX, RestoreRecord
+from gary.core.deployments.data.data_places import data_on
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import PromiseState
 from gary.core.moves.node_interface import owner_of
@@ -111,7 +112,7 @@ class Restorer:
             promise.slot
             for promise in state.promises_of(node)
             if promise.slot in pending and promise.slot not in missing and not restores.dump_in(pending[promise.slot])
-            if promise.once_healthy or (state.has_data(promise.slot) and promise.slot in state.data_at(node))
+            if promise.once_healthy or (state.has_data(promise.slot) and promise.slot in data_on(state, node))
         ]
         if done and not self._deployment.slot_supervisor.stopped_for_now:
             self._write(replace(self._record(), done=(*self._record().done, *done)))

@@ -11,7 +11,7 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.deployments.data.data_check import described
 from gary.core.deployments.data.data_mounts import data_without_writer
-from gary.core.deployments.data.home_nodes import home_of
+from gary.core.deployments.data.data_places import all_copies, data_nodes, has_any_data, volume_nodes, with_retained
 from gary.core.deployments.data.replicated_groups import GroupSpec, can_continue, replicated_groups
 from gary.core.deployments.documents.state import State
 from gary.errors import CommandError, ErrorCode
@@ -26,10 +26,9 @@ def check_data_stays_reachable(here: CommandedNode, state: State, spec: Spec, pl
     Add the consequences to ``planned``, and return the services that data without a writer keeps on its host.
     """
     retained = here.retained_data.of(here.enrolment.id_of(spec.name)) if state.spec is None else ()
-    homes = (*state.homes, *(replace(home, node=home.node or here.node) for home in retained))
-    if not (homes or state.located or any(service.group for service in spec.services)):
+    after = replace(with_retained(state, retained, here.node), specs={Generation("", 0, here.node): spec}, groups=())
+    if not (has_any_data(after) or any(service.group for service in spec.services)):
         return set()
-    after = replace(state, specs={Generation("", 0, here.node): spec}, homes=homes, groups=())
     for slot in after.current_replicas:
         _check_one_host(here, state, after, slot)
     _check_old_stores(here, state, after)
@@ -52,9 +51,7 @@ def check_data_stays_reachable(here: CommandedNode, state: State, spec: Spec, pl
 
 def _check_one_home(here: CommandedNode, state: State, group: GroupSpec) -> None:
     """Refuse to join slots on different hosts. Those with only anonymous volumes have no claims that would show it."""
-    promises = (promise for slot in group.writers for promise in state.active_promises.get(slot, ()))
-    homes = {promise.slot: promise.node for promise in promises if promise.has_anonymous_data}
-    homes |= {slot: node for slot in group.writers if (node := home_of(state, slot) or state.stopped_on.get(slot))}
+    homes = data_nodes(state, group.writers)
     for slot, other in permutations(homes if group.joined else (), 2):
         is_new = service_of(other) not in state.sharing.get(service_of(slot), ())
         if is_new and homes[slot] != homes[other] and not sources(state.services[service_of(slot)]):
@@ -69,7 +66,7 @@ def _check_old_stores(here: CommandedNode, state: State, after: State) -> None:
     added = {name for each in after.services.values() for name in after.locations.names_used(each)}
     added.difference_update(*map(locations.names_used, state.services.values()))
     for entry in state.group_entries.values():
-        homes = () if entry.record.is_ended or entry.has_no_others else state.homes
+        homes = () if entry.record.is_ended or entry.has_no_others else all_copies(state)
         had = {name for home in homes if home.slot in entry.slots for name in locations.names(home.sources)}
         for name in sorted(added & had.difference(locations.names(entry.sources or ()))):
             claim = locations.find(name, index_of(entry.slots[0]))
@@ -82,8 +79,8 @@ def _check_old_stores(here: CommandedNode, state: State, after: State) -> None:
 
 
 def _check_one_host(here: CommandedNode, state: State, after: State, slot: Slot) -> None:
-    needed, nodes, name_of = after.locations.needed_by(slot), after.locations.nodes_of(slot), here.cluster.display_name
-    if nodes <= state.locations.nodes_of(slot):
+    needed, nodes, name_of = after.locations.needed_by(slot), volume_nodes(after, slot), here.cluster.display_name
+    if nodes <= volume_nodes(state, slot):
         return
     data = described(needed, name_of)
     for promise in state.active_promises.get(slot, ())[:1]:

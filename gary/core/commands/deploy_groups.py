@@ -16,9 +16,9 @@ from itertools import product
 from gary.core.commands.mounts.path_search import PathSearchResult
 from gary.core.commands.node_names import listed
 from gary.core.deployments.data.data_mounts import data_left_behind
-from gary.core.deployments.data.home_nodes import home_of
+from gary.core.deployments.data.data_places import where
 from gary.core.deployments.data.replicated_groups import is_replicating, replicated_groups
-from gary.core.deployments.documents.state import Home, State
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.data_affinity import are_counterparts
 from gary.core.deployments.scheduling.placement import AvailableResources, after, refusal, requirement
 from gary.errors import CommandError, ErrorCode
@@ -38,14 +38,13 @@ class Surroundings:
     - ``may_join``: all nodes can read ``Service.group``, and the hosts with data of an earlier deploy are known.
     - ``rooms``: the capacity of each host without the application.
     - ``waiting``: the services that cannot fail over as their file asks.
-    - ``homes``, ``stores``: the home records, and the IDs of the groups, that a removed deployment has left.
+    - ``stores``: the IDs of the groups that a removed deployment has left.
     """
 
     may_join: bool
     rooms: Sequence[AvailableResources]
     found: PathSearchResult
     waiting: Collection[str]
-    homes: tuple[Home, ...]
     stores: Collection[str]
 
 
@@ -55,7 +54,7 @@ def plan_groups(state: State, given: Spec, around: Surroundings) -> tuple[Spec, 
     for fault in replication_faults(given):
         raise CommandError(ErrorCode.REFUSED, f"{'.'.join(fault.keys)}: {fault.reason}", fault.hint)
     spec = _with_earlier_groups(given, _recorded(state, given, named))
-    planner = _Planner(replace(state, homes=(*state.homes, *around.homes)), around)
+    planner = _Planner(state, around)
     settled = {name for name, service in state.services.items() if service.replicate} | planner.with_stores(spec)
     new = [unit for unit in units_of(spec) if (settled | named).isdisjoint(_names(unit))]
     unplaced = {name for unit in new for name in _names(unit)}
@@ -160,10 +159,7 @@ class _Planner:
     def _places(self, state: State, services: Services) -> Iterator[frozenset[NodeId]]:
         """Yield the hosts that have each piece of the services' data, as far as it exists."""
         for service in services:
-            slot = f"{service.name}/1"
-            running = (promise.node for promise in state.active_promises.get(slot, ()) if promise.has_anonymous_data)
-            known = {home_of(state, slot), state.stopped_on.get(slot, ""), *state.locations.nodes_of(slot), *running}
-            yield from (frozenset((node,)) for node in known - {""})
+            yield from (frozenset((node,)) for node in where(state, f"{service.name}/1"))
             for mount in written_data(service):
                 imprints = self._around.found.imprints.get(mount.beside or host_path_of(mount), {})
                 having = frozenset(node for node, imprint in imprints.items() if imprint != EMPTY)

@@ -43,14 +43,15 @@ from gary.core.commands.preconditions import check_not_expelled
 from gary.core.commands.release_data import unshared_data_notes
 from gary.core.commands.secrets import with_external_secrets
 from gary.core.deployments.containers.hostnames import set_hostnames
-from gary.core.deployments.data.home_nodes import GUESSED_TURN, HOMES_SINCE
+from gary.core.deployments.data.data_places import stored_data, with_retained
+from gary.core.deployments.data.home_nodes import HOMES_SINCE
+from gary.core.deployments.data.home_records import assign_found
 from gary.core.deployments.data.missing_mount_directories import without_used_directories
 from gary.core.deployments.data.replicated_groups import replicated_slots
-from gary.core.deployments.data.volume_locations import Location
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.documents.document import Document, Draft
+from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.pending_deploy import PendingDeploy
-from gary.core.deployments.documents.state import Move, Promise, State
+from gary.core.deployments.documents.state import Promise, State
 from gary.core.deployments.generations.history import add_generation
 from gary.core.deployments.generations.history_records import Cause
 from gary.core.deployments.scheduling.assignment import resilience
@@ -233,10 +234,10 @@ def _grouped(
 
     cluster, id = here.cluster, here.enrolment.id_of(spec.name)
     readable = [max(state.format, here.upgrade.settled), *map(cluster.reads, (*cluster.alive, *cluster.away()))]
-    homes = tuple(replace(home, node=home.node or here.node) for home in here.retained_data.of(id))
-    may_join = min(filter(None, readable)) >= formats.NAMED_GROUPS and (bool(homes) or len(cluster.owners(id)) < 2)
-    around = Surroundings(may_join, _max_rooms(here, state), found, waiting, homes, here.replicator.left_behind(id))
-    return plan_groups(state, spec, around)
+    retained = here.retained_data.of(id)
+    may_join = min(filter(None, readable)) >= formats.NAMED_GROUPS and (bool(retained) or len(cluster.owners(id)) < 2)
+    around = Surroundings(may_join, _max_rooms(here, state), found, waiting, here.replicator.left_behind(id))
+    return plan_groups(with_retained(state, retained, here.node), spec, around)
 
 
 def _with_carried_over(here: CommandedNode, state: State, spec: Spec) -> Spec:
@@ -344,7 +345,7 @@ async def remove(here: CommandedNode, command: Command, deployment: Deployment) 
     for instance in sorted(state.instances):
         draft.remove(instance)
     await save(here, command, deployment, draft)
-    homes = sorted({here.cluster.display_name(home.node) for home in state.home_by_slot.values()})
+    homes = sorted({here.cluster.display_name(home.node) for home in stored_data(state).values()})
     return {"removed": name, "has_replicated_data": bool(replicated_slots(state)), "data_hosts": homes}
 
 
@@ -473,7 +474,7 @@ def _first_document(
     if (format := min(here.upgrade.settled, formats.AUTOMATIC)) > formats.FIRST:
         draft.raise_format(format)
     add_generation(draft, State(format=format), here.cluster.view(State()), generation, spec, _cause(here, command))
-    _record_home_nodes(seeding, spec, draft)
+    assign_found(draft, spec.name, seeding.homes, seeding.read_volumes)
     hostnames = {**(take_over.hostnames if take_over else {}), **_hostnames(command)}
     set_hostnames(State(format=format), here.node, hostnames, draft)
     if take_over is not None:
@@ -565,7 +566,7 @@ async def _write(
         return answer
     draft = deployment.document.draft()
     add_generation(draft, state, deployment.view(), generation, spec, _cause(here, command))
-    _record_home_nodes(seeding, spec, draft)
+    assign_found(draft, spec.name, seeding.homes, seeding.read_volumes)
     set_hostnames(state, here.node, _hostnames(command), draft)
     if command.operation is ops.RESTORE:
         restored_specs.release_lost_slots(draft, state, deployment.view(), spec, here.node)
@@ -681,13 +682,6 @@ def _add_mount_notes(seeding: MountPlan, planned: Json) -> None:
         planned["seeds_needless"] = seeding.needless
     if seeding.host_paths:
         planned["host_paths"] = seeding.host_paths
-
-
-def _record_home_nodes(seeding: MountPlan, spec: Spec, draft: Draft) -> None:
-    for name, node in sorted(seeding.read_volumes.items()):
-        draft.locate(Location(name.removeprefix(f"{spec.name}_"), "1", node, 0, GUESSED_TURN))
-    for slot, node in sorted(seeding.homes.items()):
-        draft.move(Move(slot, GUESSED_TURN, node))
 
 
 def _hostnames(command: Command) -> dict[Slot, str]:

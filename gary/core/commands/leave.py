@@ -8,9 +8,10 @@ from typing import TYPE_CHECKING
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import counted, listed
-from gary.core.commands.release_data import check_no_data_left_behind, release, slots_with_data_on
+from gary.core.commands.release_data import check_no_data_left_behind, slots_with_data_on
 from gary.core.commands.replication.node_removal import check_may_leave, groups_without
 from gary.core.commands.stuck_handovers import explain_stuck
+from gary.core.deployments.data.home_records import release
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import Promise
 from gary.core.failover.records import Stage
@@ -119,9 +120,8 @@ def _release_data(here: CommandedNode, command: Command) -> dict[Group, Handover
 def _abandon(here: CommandedNode, deployment: Deployment, slots: Iterable[Slot], to: NodeId = "") -> None:
     draft = deployment.document.draft()
     for slot in sorted(slots):
-        release(draft, deployment.state, slot, to)
-        if slot in deployment.handover.anonymous:
-            draft.release(here.node, slot)
+        anonymous_on = here.node if slot in deployment.handover.anonymous else ""
+        release(deployment.state, draft, slot, to, anonymous_on=anonymous_on)
         here.events.tell(
             "leave", "the replica's data is left behind on this host", deployment=deployment.name, slot=slot
         )

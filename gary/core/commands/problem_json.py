@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from gary.core.commands.command import Json
 from gary.core.commands.node_interface import CommandedNode
+from gary.core.deployments.data.data_places import all_copies
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.health.problems import Problem, host_problems, of_home, problems
@@ -24,7 +25,7 @@ Labels = tuple[tuple[str, str], ...]
 def problem_rows(here: CommandedNode, deployment: Deployment, surveys: Sequence[Survey] = ()) -> list[Json]:
     """Return the deployment's first problems. ``surveys`` adds what only the homes of replicated data know."""
     state = deployment.state
-    hosts = {home.node: home.host for home in state.homes if here.cluster.profile(home.node) is None}
+    hosts = {home.node: home.host for home in all_copies(state) if here.cluster.profile(home.node) is None}
 
     def names(node: NodeId) -> str:
         return hosts.get(node) or here.cluster.display_name(node)

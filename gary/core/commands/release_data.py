@@ -13,11 +13,11 @@ from gary.core.commands.preconditions import check_not_expelled
 from gary.core.commands.replication.survey import Survey, survey_held
 from gary.core.commands.slot_names import find_slot
 from gary.core.deployments.data.data_mounts import data_without_writer
+from gary.core.deployments.data.data_places import stopped_slots, stored_data
 from gary.core.deployments.data.home_nodes import HOMES_SINCE, home_of
-from gary.core.deployments.data.home_records import relocate
+from gary.core.deployments.data.home_records import release
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.documents.document import Draft
-from gary.core.deployments.documents.state import Move, PromiseState, State
+from gary.core.deployments.documents.state import PromiseState, State
 from gary.core.deployments.scheduling.assignment import SlotAssignment, is_believed_healthy
 from gary.core.deployments.scheduling.placement import refusal, requirement
 from gary.errors import CommandError, ErrorCode
@@ -52,7 +52,7 @@ def _check_no_copy(here: CommandedNode, deployment: Deployment, survey: Survey) 
 async def _release(here: CommandedNode, command: Command, deployment: Deployment, slot: Slot) -> Json:
     state = deployment.state
     situation = deployment.situation()
-    if slot not in situation and slot not in state.home_by_slot and slot not in state.stopped_on:
+    if slot not in situation and slot not in stored_data(state) and slot not in stopped_slots(state):
         raise CommandError(ErrorCode.NOT_FOUND, f"no such slot {slot!r}", "'gary status' lists the slots")
     to = ""
     if command["to"]:
@@ -69,7 +69,7 @@ async def _release(here: CommandedNode, command: Command, deployment: Deployment
     if beginnings := _initial_contents_notes(state, slot):
         answer["notes"] = beginnings
     draft = deployment.document.draft()
-    release(draft, state, slot, to)
+    release(state, draft, slot, to)
     await save(here, command, deployment, draft)
     return answer
 
@@ -116,7 +116,7 @@ def _check_releasable(here: CommandedNode, deployment: Deployment, situation: Sl
 
 def _data_left_behind(state: State, slot: Slot) -> list[Json]:
     """Return the volumes and paths that a released replica leaves behind, and the host that has them."""
-    home = state.home_by_slot.get(slot)
+    home = stored_data(state).get(slot)
     if home is None:
         return []
     return [{"node": home.node, "node_name": home.host, "sources": list(home.sources)}]
@@ -137,22 +137,6 @@ def _describe_initial_contents(mount: Mount) -> str:
         if mount.imprint == UNKNOWN
         else "starts with an empty directory"
     )
-
-
-def release(draft: Draft, state: State, slot: Slot, to: NodeId = "") -> None:
-    """Record in ``draft`` that ``slot`` is no longer bound to the node with its data. Bind it to ``to``, if given."""
-    if slot in state.stopped_on:
-        draft.release(state.stopped_on[slot], slot)
-    if (service := state.service(slot)) is not None:
-        locations = state.locations
-        for claim in locations.used_by(slot, service):
-            if claim.name in locations.names(specs.sources(service)) or not locations.is_written(claim.name):
-                relocate(state, draft, (claim.name,), claim.index, to)
-    if state.format >= HOMES_SINCE and (state.has_data(slot) or slot in state.home_by_slot):
-        draft.move(Move(slot, state.next_turn(slot), to))
-        return
-    for promise in state.active_promises.get(slot, ()):
-        draft.release(promise.node, slot)
 
 
 def unshared_data_notes(old: Spec | None, new: Spec) -> list[str]:
@@ -176,9 +160,9 @@ def slots_with_data_on(deployment: Deployment, node: NodeId) -> list[Slot]:
     ``node`` must be this node, which alone knows all its anonymous volumes.
     """
     state, anonymous = deployment.state, deployment.handover.anonymous
-    stopped = {slot for slot, host in state.stopped_on.items() if host == node}
+    stopped = {slot for slot, host in stopped_slots(state).items() if host == node}
     promised = {promise.slot for promise in state.promises_of(node)}
-    stated = {slot for slot, home in state.home_by_slot.items() if home.node == node}
+    stated = {slot for slot, home in stored_data(state).items() if home.node == node}
     readers = {slot for slot in promised if data_without_writer(state, (slot,))}
     return sorted(
         stopped | readers | {slot for slot in promised | stated if home_of(state, slot) == node or slot in anonymous}
@@ -191,6 +175,6 @@ def check_no_data_left_behind(deployments: Collection[Deployment], node: NodeId)
     if left:
         message = f"cannot leave: the data of {listed(left)} would be left behind on this host"
         hint = "add --move-data to move it to other hosts, or --abandon-data to start the service EMPTY on another host"
-        if any(node in deployment.state.stopped_on.values() for deployment in deployments):
+        if any(node in stopped_slots(deployment.state).values() for deployment in deployments):
             hint += "; anonymous volumes move only with a running replica, so use 'gary start' or 'gary scale' first"
         raise CommandError(ErrorCode.REFUSED, message, hint)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from gary.core.commands.command import Command
-from gary.core.commands.release_data import release
+from gary.core.deployments.data.home_records import release
 from gary.core.deployments.data.restores import restore_of, unfinished
 from gary.core.deployments.documents.document import Draft
 from gary.core.deployments.documents.state import State
@@ -59,7 +59,7 @@ def lost_slots(state: State, view: ClusterView, spec: Spec) -> list[Slot]:
 def release_lost_slots(draft: Draft, state: State, view: ClusterView, spec: Spec, here: NodeId) -> None:
     """Let the ``lost_slots`` start elsewhere, because the restore brings their data."""
     for slot in lost_slots(state, view, spec):
-        release(draft, state, slot, directory_homes(spec, here).get(slot, ""))
+        release(state, draft, slot, directory_homes(spec, here).get(slot, ""))
 
 
 def directory_homes(spec: Spec, here: NodeId) -> dict[Slot, NodeId]:

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 
 from gary.core.commands.node_names import ID_LENGTH_MIN, listed
 from gary.core.commands.status_json import Naming, with_last_known_names
+from gary.core.deployments.data.data_places import stored_data
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.assignment import is_wanted, wanted_slots
 from gary.core.deployments.scheduling.cluster_view import ClusterView
@@ -23,9 +24,9 @@ def find_slot(state: State, view: ClusterView, names: Naming, service: str, repl
     """
     names = with_last_known_names(state, names)
     exact = f"{service}/{replica}"
-    if exact in state.by_slot or exact in state.home_by_slot or is_wanted(state, view, exact):
+    if exact in state.by_slot or exact in stored_data(state) or is_wanted(state, view, exact):
         return exact
-    current = _of_service(service, (*wanted_slots(state, view), *state.active_promises, *state.home_by_slot))
+    current = _of_service(service, (*wanted_slots(state, view), *state.active_promises, *stored_data(state)))
     # A host that was set up again has its old name and a new ID. The name then means the live node.
     live = [slot for slot in current if index_of(slot) in view.alive]
     candidates = (live, current, _of_service(service, state.by_slot))

@@ -22,6 +22,7 @@ from gary.core.commands.replication.group_json import GroupJson
 from gary.core.commands.replication.survey import Survey, survey, survey_all, survey_held
 from gary.core.commands.schedule_json import schedules
 from gary.core.commands.volume_names import sizes_of
+from gary.core.deployments.data.data_places import data_on
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.scheduling.assignment import current_assignments, live_members
 from gary.errors import CommandError, ErrorCode
@@ -123,7 +124,7 @@ async def _reports(here: CommandedNode, deployment: Deployment, **flags: bool) -
 
 
 async def report(here: CommandedNode, command: Command, deployment: Deployment) -> Json:
-    sizes = await here.volumes.sizes() if command["sizes"] and deployment.state.data_at(here.node) else {}
+    sizes = await here.volumes.sizes() if command["sizes"] and data_on(deployment.state, here.node) else {}
     state, view = deployment.state, deployment.view()
     situation = current_assignments(state, view)
     declined = deployment.recruitment.missing_report(

@@ -20,6 +20,7 @@ from gary.core.commands.command import Json
 from gary.core.commands.replica_addresses import REPLICA
 from gary.core.deployments.containers.restart_backoff import RestartState
 from gary.core.deployments.data.data_mounts import uncopied_data
+from gary.core.deployments.data.data_places import all_copies, stored_data
 from gary.core.deployments.data.home_nodes import home_of, slots_on_same_host
 from gary.core.deployments.data.replicated_groups import replicated_slots
 from gary.core.deployments.documents.state import Promise, PromiseState, Role, State
@@ -451,7 +452,7 @@ def _role(state: State, node: NodeId) -> str:
 
 def with_last_known_names(state: State, names: Naming) -> Naming:
     """Wrap the node name lookup ``names`` to fall back to the last known name of a lost host that has data."""
-    hosts = {home.node: home.host for home in state.homes}
+    hosts = {home.node: home.host for home in all_copies(state)}
 
     def name(node: NodeId) -> str:
         known = names(node)
@@ -508,7 +509,7 @@ def data(state: State, names: Naming, reports: Mapping[NodeId, Json]) -> list[Js
         service = state.service(slot)
         if not node or service is None:
             continue
-        stated = state.home_by_slot.get(slot)
+        stated = stored_data(state).get(slot)
         sizes = reports.get(node, {}).get("sizes", {})
         for source in specs.sources(service) if stated is None else stated.sources:
             place = {"node": node, "node_name": names(node), "size_bytes": sizes.get(source)}

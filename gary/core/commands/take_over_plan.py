@@ -13,17 +13,17 @@ from gary.core.commands.mounts.initial_contents import Hosts, MountPlan
 from gary.core.commands.mounts.project_search import ProjectSearch
 from gary.core.commands.node_names import listed
 from gary.core.deployments.containers.take_over import anonymous_volumes, fixed_subnets, stop_order
+from gary.core.deployments.data.home_records import assign_first
 from gary.core.deployments.data.take_over_records import TakeOver
-from gary.core.deployments.data.volume_locations import Location
 from gary.core.deployments.documents.document import Draft
-from gary.core.deployments.documents.state import Move, State
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.placement import after, is_suitable, per_node_max, refusal, requirement
 from gary.errors import CommandError, ErrorCode
-from gary.identity import Generation, NodeId, Slot, index_of, service_of
+from gary.identity import Generation, NodeId, Slot, service_of
 from gary.other_containers import OtherContainer, OtherMount
 from gary.runtime.base import volume_name
 from gary.shell_commands import shell_command
-from gary.spec import Mode, Mount, MountType, Service, Spec, has_home, sources
+from gary.spec import Mode, Mount, MountType, Service, Spec, has_home
 from gary.spec.files import shown_path
 from gary.spec.host_data import FILE, has_initial_contents, is_system_path, written_data
 from gary.spec.limits import HOST_NAME
@@ -67,12 +67,7 @@ class TakeOverPlan:
         """
         containers = tuple((slot, container.name) for slot, container in self.replaced.items())
         draft.take_over(TakeOver(generation.instance, self.node, containers))
-        state = State(specs={generation: spec})
-        for slot in self.replaced:
-            if has_home(service := state.services[service_of(slot)]):
-                draft.move(Move(slot, 1, self.node))
-                for name in state.locations.names(sources(service)):
-                    draft.locate(Location(name, index_of(slot), self.node, generation.clock, 1))
+        assign_first(State(specs={generation: spec}), draft, self.replaced, self.node)
 
 
 def plan_take_over(

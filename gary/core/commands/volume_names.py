@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
+from gary.core.deployments.data.data_places import data_on
 from gary.core.deployments.deployment import Deployment
 from gary.identity import NodeId
 
@@ -20,5 +21,5 @@ def store_name(application: str, id: str) -> str:
 def sizes_of(deployment: Deployment, node: NodeId, sizes: Mapping[str, int]) -> dict[str, int]:
     """Return the size in bytes of each volume that holds the deployment's data on ``node``, keyed by mount source."""
     state = deployment.state
-    written = {source for home in state.data_at(node).values() for source in home.sources}
+    written = {source for home in data_on(state, node).values() for source in home.sources}
     return {source: sizes[name] for name, source in names_of(sorted(written), state.name).items() if name in sizes}

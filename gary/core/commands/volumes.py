@@ -8,7 +8,7 @@ from gary.core.commands.command import Command, Json, failing_as
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.replication.stores import is_store_name, list_stores, remove_store
 from gary.core.commands.volume_names import names_of
-from gary.core.deployments.data.home_nodes import home_of
+from gary.core.deployments.data.data_places import all_copies, stored_data, where
 from gary.core.deployments.documents.state import State
 from gary.core.io_requests import RemoveVolume, VolumesSeen
 from gary.errors import CommandError, ErrorCode
@@ -62,7 +62,7 @@ def _is_known(here: CommandedNode, volume: Volume) -> bool:
     """Whether a deployment has used this unlabelled volume on this host. A matching name is not enough."""
     id = _deployment_of(here, volume)
     deployment = here.deployments.get(id)
-    homes = here.retained_data.of(id) if deployment is None else deployment.state.homes
+    homes = here.retained_data.of(id) if deployment is None else all_copies(deployment.state)
     mounts = () if deployment is None else (m for service in deployment.state.services.values() for m in service.mounts)
     sources = {source for home in homes for source in home.sources} | {mount.source for mount in mounts}
     return volume.name in names_of(sources, volume.application)
@@ -94,11 +94,11 @@ def slots_needing(state: State, node: NodeId, volume: Volume) -> list[Slot]:
     if volume.is_anonymous:
         slot = "" if volume.labels is None else volume.labels.slot
         runs_here = state.wants(slot) and any(p.slot == slot for p in state.promises_of(node))
-        return [slot] if runs_here or node in (state.stopped_on.get(slot), home_of(state, slot)) else []
+        return [slot] if runs_here or node in where(state, slot) else []
     # A volume that no service mounts any more is still needed by the slots that wrote it last.
     claims = [c for c in state.locations.newest() if c.node == node and volume.name in names_of((c.name,), state.name)]
-    homes = (home for home in state.homes if home.node == node and volume.name in names_of(home.sources, state.name))
-    former = {home.slot for home in homes if claims and state.home_by_slot.get(home.slot) == home}
+    stored = (each for each in stored_data(state).values() if claims and each.node == node)
+    former = {each.slot for each in stored if volume.name in names_of(each.sources, state.name)}
     needed = ((slot, claim) for slot in state.current_replicas for claim in state.locations.needed_by(slot))
     users = {
         slot for slot, claim in needed if claim.node == node and volume.name in names_of((claim.name,), state.name)

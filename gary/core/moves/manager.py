@@ -7,6 +7,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING
 
 from gary.core.data_requests import ALL_SLOTS, KeepCopies
+from gary.core.deployments.data.data_places import data_on
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.jobs.scheduled_runs import is_scheduled
 from gary.core.moves.node_interface import MovingNode
@@ -143,7 +144,7 @@ class MoveManager:
             return False
         state, supervisor = deployment.state, deployment.slot_supervisor
         if slot == ALL_SLOTS:
-            own, stored = state.promises_of(self._node.node), state.data_at(self._node.node)
+            own, stored = state.promises_of(self._node.node), data_on(state, self._node.node)
             is_unplaced = any(state.wants(each) and not state.active_promises.get(each) for each in stored)
             return is_unplaced or any(not state.is_current(p) or self._awaits_container(id, p.slot) for p in own)
         promises = (promise for promise in state.promises_of(self._node.node) if promise.slot == slot)

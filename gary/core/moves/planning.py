@@ -12,6 +12,7 @@ from gary import operations as ops
 from gary.core.data_requests import FindData
 from gary.core.deployments.data.data_mounts import data_group, data_mounts, data_without_writer, omitted_mounts
 from gary.core.deployments.data.data_moves import digest_of, obstacle, refusal_to_receive, services_of
+from gary.core.deployments.data.data_places import data_nodes
 from gary.core.deployments.data.home_nodes import HOMES_SINCE
 from gary.core.deployments.data.move_records import DataMove
 from gary.core.deployments.data.replicated_groups import group_with, replicated_slots
@@ -127,9 +128,7 @@ def ranked_targets(state: State, slots: Sequence[Slot], free_containers: Mapping
 
     As for a new service, an application's data stays together, except for services that back each other up.
     """
-    promises = (promise for promises in state.active_promises.values() for promise in promises)
-    homes = {promise.slot: promise.node for promise in promises if promise.has_anonymous_data}
-    homes |= {slot: home.node for slot, home in state.home_by_slot.items() if state.wants(slot)}
+    homes = data_nodes(state, state.current_replicas)
     homes |= {slot: move.target for move in state.data_moves.unanswered for slot in move.slots}
     moving, others = services_of(state, slots).values(), services_of(state, homes.keys() - set(slots))
     together = Counter(homes[slot] for slot in others)

@@ -15,7 +15,7 @@ from gary.core.deployments.data.data_moves import (
     next_stage,
     obstacle,
 )
-from gary.core.deployments.data.home_records import take_home
+from gary.core.deployments.data.home_records import take_back
 from gary.core.deployments.data.move_records import ID_SIZE_BYTES, DataMove, MoveResult, MoveStage
 from gary.core.deployments.deployment import Deployment
 from gary.core.moves.node_interface import MovingNode, owner_of
@@ -71,8 +71,7 @@ class Sender:
             return
         state, draft = deployment.state, deployment.document.draft()
         for slot in move.slots:
-            if (home := state.home_by_slot.get(slot)) is not None and home.node == move.source:
-                take_home(self._node, state, draft, slot, moved_sources(state, move, slot), state.next_turn(slot) + 1)
+            take_back(self._node, state, draft, slot, moved_sources(state, move, slot))
         deployment.write(draft, self._node.clock.now)
         self._record(deployment, replace(move, stage=MoveStage.ENDED, reason=FORCED, is_forced=True), after)
 

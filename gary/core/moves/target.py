@@ -238,7 +238,7 @@ class Receiver:
         state, view, draft = deployment.state, deployment.view(), deployment.document.draft()
         for slot in move.slots:
             if (moved := moved_sources(state, move, slot)) or state.has_data(slot):
-                take_home(here, state, draft, slot, moved, state.next_turn(slot))
+                take_home(here, state, draft, slot, moved)
             if (before := state.promise(move.source, slot)) is not None and state.wants(slot):
                 deployment.slot_supervisor.claim(draft, state, view, slot, once_healthy=before.once_healthy)
                 inherit_completion(state, move.source, here.node, slot, draft)

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 
 from gary.core.data_requests import DataOwner
+from gary.core.deployments.data.group_homes import is_placed_by
 from gary.core.deployments.data.home_nodes import home_of
 from gary.core.deployments.data.replicated_groups import belongs_elsewhere, is_replicating
 from gary.core.deployments.data.restores import unfinished
@@ -452,8 +453,7 @@ class Group:
         entry = state.group_entries.get(local.id)
         if local.spec is not None or entry is None or entry.record.is_ended or local.voter.is_home:
             return False
-        home = state.home_by_slot.get(entry.slots[0]) if state.has_data(entry.slots[0]) else None
-        return home is not None and (home.node, home.turn) == (local.here.node, entry.turn)
+        return is_placed_by(state, entry, local.here.node)
 
     def _reason_before_beginning(self, slot: Slot) -> MissingContent | None:
         """A new slot first gets an ordinary container that is not started. If replication fails, the data stays put."""

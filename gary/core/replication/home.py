@@ -8,6 +8,7 @@ from dataclasses import replace
 from gary.core.deployments.containers.outages import ENGINE_NOTICE_S
 from gary.core.deployments.data.data_check import unheard_owners
 from gary.core.deployments.data.data_moves import STOPPED_FOR_MOVE, services_of
+from gary.core.deployments.data.group_homes import has_started_since_removal
 from gary.core.deployments.data.replicated_groups import STOPPED_FOR_RESTORE, is_replicating, replica_with_same_paths
 from gary.core.failover.protocol import RENEW_S, Position, Record, hand_over, reaches_minimum, revise, step_down
 from gary.core.failover.records import Kind, Stage, name_of
@@ -140,8 +141,7 @@ class Home:
     def awaited_owners(self) -> frozenset[NodeId]:
         """The nodes that may have taken over before the application was removed, and have not reported that yet."""
         group, state = self._group, self._group.state
-        home = state.recorded_homes.get(group.saved.store.name)
-        if home is not None and home.since >= state.first_clock:
+        if has_started_since_removal(state, group.saved.store.name):
             return frozenset()
         return (unheard_owners(group.here, group.deployment.id, state) & group.record.holders) - set(
             group.here.cluster.expelled

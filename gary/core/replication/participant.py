@@ -10,6 +10,7 @@ from gary.core import stored_records
 from gary.core.data_requests import DataOwner
 from gary.core.deployments.data.data_mounts import data_left_behind, data_mounts, written_in_any_spec
 from gary.core.deployments.data.data_moves import services_of
+from gary.core.deployments.data.data_places import all_copies
 from gary.core.deployments.data.replicated_groups import GroupSpec, is_replicating, replicated_groups
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
@@ -306,7 +307,7 @@ class Participant:
             return
         self._noted_specs = seen
         if before is None:
-            before = tuple(source for home in state.homes if home.slot in slots for source in home.sources)
+            before = tuple(source for home in all_copies(state) if home.slot in slots for source in home.sources)
         owned = {*before, *map(anonymous_volumes_of, slots), *written_in_any_spec(state, slots)}
         self.save(replace(self.saved, owned=tuple(sorted(owned))))
 

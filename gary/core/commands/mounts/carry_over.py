@@ -7,6 +7,7 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 
 from gary import spec as specs
+from gary.core.deployments.data.data_places import stored_data
 from gary.core.deployments.documents.state import PromiseState, State
 from gary.identity import service_of
 from gary.runtime.base import volume_name
@@ -92,7 +93,7 @@ def former_sources(state: State, spec: Spec) -> dict[str, str]:
     mounted = {mount.source for service in state.services.values() for mount in service.mounts}
     for service in spec.services:
         before = state.services.get(service.name, Service(service.name))
-        homes = (home for slot, home in state.home_by_slot.items() if service_of(slot) == service.name)
+        homes = (home for slot, home in stored_data(state).items() if service_of(slot) == service.name)
         dropped = {source for home in homes for source in home.sources} - mounted
         for mount in service.mounts:
             plain = {old.source for old in before.mounts if old.target == mount.target and _is_of_host(old)}

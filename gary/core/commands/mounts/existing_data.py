@@ -10,6 +10,7 @@ from gary.core.commands.mounts.initial_contents import Hosts, MountPlan
 from gary.core.commands.mounts.path_search import PathSearchResult
 from gary.core.commands.mounts.project_search import ProjectSearch
 from gary.core.commands.node_names import listed
+from gary.core.deployments.data.data_places import assigned_node, stored_data, volume_nodes
 from gary.core.deployments.data.home_nodes import group_of, slots_on_same_host
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.placement import is_suitable
@@ -134,8 +135,12 @@ def _replicas_by_services(state: State) -> Iterable[list[tuple[Slot, ...]]]:
 def _is_placed(state: State, group: Sequence[Slot]) -> bool:
     """Whether the group already has data on a host. A service without data goes where its new volume is."""
     has_anonymous_data = any(p.has_anonymous_data for slot in group for p in state.by_slot.get(slot, ()))
-    homes = (state.home_by_slot.get(slot) or state.latest_moves.get(slot) for slot in group)
-    return has_anonymous_data or any(homes) or any(state.locations.nodes_of(slot) for slot in group)
+    is_assigned = any(assigned_node(state, slot) is not None for slot in group)
+    return (
+        has_anonymous_data
+        or is_assigned
+        or any(slot in stored_data(state) or volume_nodes(state, slot) for slot in group)
+    )
 
 
 def _can_run(services: Iterable[Service], node: NodeId, hosts: Hosts) -> bool:

@@ -11,6 +11,7 @@ from dataclasses import replace
 
 from gary.core.commands.mounts.initial_contents import Hosts, MountPlan
 from gary.core.commands.mounts.path_search import PathSearchResult
+from gary.core.deployments.data.data_places import stopped_slots, stored_data
 from gary.core.deployments.data.home_nodes import home_of
 from gary.core.deployments.data.replicated_groups import GroupSpec, replicated_groups
 from gary.core.deployments.documents.state import State
@@ -67,9 +68,9 @@ def _present_home(state: State, group: GroupSpec, planned: Mapping[str, NodeId])
     """Return the node that has, or is about to get, other data of the group; or an empty string."""
     homes = (planned.get(slot) or home_of(state, slot) for slot in group.slots)
     written = {source for slot in group.writers for source in sources(state.services[service_of(slot)])}
-    former = (home.node for home in state.home_by_slot.values() if written.intersection(home.sources))
+    former = (home.node for home in stored_data(state).values() if written.intersection(home.sources))
     running = (promise.node for slot in group.slots for promise in state.active_promises.get(slot, ()))
-    return next(filter(None, (*homes, *former, *running, *map(state.stopped_on.get, group.slots))), "")
+    return next(filter(None, (*homes, *former, *running, *map(stopped_slots(state).get, group.slots))), "")
 
 
 def _check_searched(mount: Mount, nodes: Sequence[NodeId], found: PathSearchResult, hosts: Hosts) -> None:

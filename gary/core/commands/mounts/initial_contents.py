@@ -16,6 +16,7 @@ from gary.core.commands.mounts.carry_over import (
 from gary.core.commands.mounts.path_search import PathSearchResult
 from gary.core.commands.node_names import listed
 from gary.core.deployments.data.data_mounts import is_replicated_path
+from gary.core.deployments.data.data_places import all_copies, assigned_node, stored_data
 from gary.core.deployments.data.home_nodes import group_of, home_of, slots_on_same_host
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.placement import AvailableResources, after, is_suitable, refusal, requirement
@@ -207,7 +208,7 @@ def _nodes_writing(state: State, mount: Mount, homes: Mapping[Slot, NodeId]) -> 
     """Return the nodes on which a service writes to ``mount``, including those that ``homes`` assigns."""
     names = {name for name, service in state.services.items() if _writes(service, mount.beside)}
     nodes: set[NodeId] = set()
-    for slot in {*state.current_replicas, *state.active_promises, *state.home_by_slot}:
+    for slot in {*state.current_replicas, *state.active_promises, *stored_data(state)}:
         if service_of(slot) in names:
             nodes.update(
                 homes.get(grouped) or home_of(state, grouped) for grouped in (slot, *slots_on_same_host(state, slot))
@@ -263,7 +264,10 @@ def _choose_home_nodes(
         services = [state.services[service_of(slot)] for slot in group]
         mounts = [mount for path, mount in fresh.items() if any(_writes(service, path) for service in services)]
         if not mounts or any(
-            slot in chosen or home_of(state, slot) or slot in state.latest_moves or slot in state.active_promises
+            slot in chosen
+            or home_of(state, slot)
+            or assigned_node(state, slot) is not None
+            or slot in state.active_promises
             for slot in group
         ):
             continue
@@ -321,7 +325,7 @@ def _report_new_mount(state: State, mount: Mount, found: PathSearchResult, hosts
         plan.notes.append(f"{path} will be uploaded once ({_size(mount)}), to {mount.source} on the service's host")
     elif mount.imprint != UNKNOWN:
         plan.notes.append(f"{path} starts as an empty directory, at {mount.source} on the service's host")
-    writing = {home.node for home in state.homes if mount.source in home.sources}
+    writing = {home.node for home in all_copies(state) if mount.source in home.sources}
     winners = [node for node in own if node in users and node not in writing]
     if winners and mount.imprint.startswith((FILE, TREE)):
         differs = "may differ" if any(imprints[node] == UNKNOWN for node in winners) else "differs"

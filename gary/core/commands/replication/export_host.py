@@ -15,12 +15,12 @@ from gary.core.commands.deployment_lookup import held
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.replication.export_plan import LeftCopy, encode_copy
 from gary.core.commands.volume_names import names_of
+from gary.core.deployments.data.retained_records import hostname_in
 from gary.core.deployments.documents.state import Home
 from gary.core.failover.protocol import Voter
 from gary.core.failover.records import SavedGroup, Stage
 from gary.core.replication.node_interface import ReplicatingNode
 from gary.core.replication.removed_groups import RemovedGroup
-from gary.core.retained_data import hostname_in
 from gary.core.snapshot_requests import ListStores
 from gary.core.tasks import TaskFailed
 from gary.data.base import DataKind

@@ -15,6 +15,7 @@ from collections.abc import Mapping
 
 from gary import spec as specs
 from gary.core.deployments.containers.container_names import compose_name, container_name
+from gary.core.deployments.data.data_places import all_copies, stored_data
 from gary.core.deployments.data.home_nodes import HOMES_SINCE, works_with_data
 from gary.core.deployments.data.hostname_records import ASSUMED, HostnameRecord
 from gary.core.deployments.documents.document import Draft
@@ -30,9 +31,9 @@ def assume_hostname(state: State, node: NodeId, slot: Slot, draft: Draft) -> Non
     service = state.service(slot)
     if state.format < HOMES_SINCE or service is None or not has_default_hostname(service) or slot in state.hostnames:
         return
-    homes = {home.node for home in state.homes if home.slot == slot}
+    homes = {home.node for home in all_copies(state) if home.slot == slot}
     ran = [promise for promise in state.by_slot.get(slot, ()) if promise.once_healthy or promise.node in homes]
-    home = state.home_by_slot.get(slot) if state.has_data(slot) else None
+    home = stored_data(state).get(slot) if state.has_data(slot) else None
     last = max(ran, key=lambda promise: (home is not None and promise.node == home.node, promise.claim), default=None)
     if not works_with_data(state, slot, service, {slot} if last is not None and last.has_anonymous_data else ()):
         return

@@ -42,15 +42,15 @@ from gary.core.deployments.containers.reconciler import (
 from gary.core.deployments.containers.restart_backoff import RestartState, failed, observe, reset, settles_at_s
 from gary.core.deployments.data.data_check import missing_data
 from gary.core.deployments.data.data_moves import as_paused, awaits_switch, paused_slots
+from gary.core.deployments.data.data_places import data_on
 from gary.core.deployments.data.home_nodes import (
     HOMES_SINCE,
-    demoted_home,
     home_of,
     recorded_home_nodes,
     uses_data,
     works_with_data,
 )
-from gary.core.deployments.data.home_records import record_home
+from gary.core.deployments.data.home_records import give_way, record_home
 from gary.core.deployments.data.replicated_groups import STOPPED_FOR_RESTORE, group_with
 from gary.core.deployments.data.restores import waiting_slots, while_restoring
 from gary.core.deployments.data.stopped_slots import clear_old_marks, mark_if_stopped
@@ -409,13 +409,7 @@ class SlotSupervisor:
         restoring = waiting_slots(state, self._node.node)
         for promise in (own for own in state.promises_of(self._node.node) if own.slot not in waiting):
             stated = while_restoring(state, self._current_promise(state, view, promise, containers, now, wake_up))
-            home = (
-                demoted_home(state, promise.node, promise.slot)
-                if promise.slot in self._operations.without_data
-                else None
-            )
-            if home is not None:
-                draft.settle(home)
+            if promise.slot in self._operations.without_data and give_way(state, draft, promise.node, promise.slot):
                 stated = self._withdrawn(promise, Withdrawal(DATA_ELSEWHERE))
             stated = _with_exposed_ports(state, containers, self.handover.completed(state, view, stated))
             stated = mark_if_stopped(state, stated, self.handover.anonymous, draft)
@@ -783,7 +777,7 @@ class SlotSupervisor:
         """Whether this node must record on disk that it has the slot's data before it may start the container."""
         if state.format < HOMES_SINCE or not state.has_data(start.slot):
             return False
-        home = state.data_at(self._node.node).get(start.slot)
+        home = data_on(state, self._node.node).get(start.slot)
         return (
             start.slot not in durable_homes
             or home is None

@@ -1,8 +1,8 @@
-"""Record in the deployment's document that this node has a slot's data, which makes it the slot's home node."""
+"""Write where a slot's data is: a node takes it and becomes its home node, or an operator or a deploy assigns it."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 
 from gary import spec as specs
@@ -11,9 +11,10 @@ from gary.core.deployments.containers.reconciler import (
     promised_container,
 )
 from gary.core.deployments.data.data_check import missing_data
-from gary.core.deployments.data.home_nodes import GUESSED_TURN, HOMES_SINCE, slots_with_leftover_data
+from gary.core.deployments.data.home_nodes import GUESSED_TURN, HOMES_SINCE, demoted_home, slots_with_leftover_data
 from gary.core.deployments.data.missing_mount_directories import mounts_new_directory
 from gary.core.deployments.data.replicated_groups import replicated_slots
+from gary.core.deployments.data.retained_records import report_retained
 from gary.core.deployments.data.volume_locations import Location, since_after
 from gary.core.deployments.documents.document import Draft
 from gary.core.deployments.documents.document_sync import Replication
@@ -21,8 +22,7 @@ from gary.core.deployments.documents.state import Home, Move, Promise, State
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.assignment import live_members
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.core.retained_data import report_retained
-from gary.identity import DeploymentId, NodeId, Slot, index_of
+from gary.identity import DeploymentId, NodeId, Slot, index_of, service_of
 from gary.spec.host_data import has_initial_contents
 
 
@@ -67,13 +67,18 @@ def record_home(
     elif home is not None and not is_released:
         draft.settle(replace(home, sources=tuple(sorted({*written, *home.sources}))))
     elif home is not None or locations.nodes_of(slot):
-        take_home(here, state, draft, slot, written, state.next_turn(slot))
+        take_home(here, state, draft, slot, written)
 
 
-def take_home(here: MemberNode, state: State, draft: Draft, slot: Slot, sources: tuple[str, ...], turn: int) -> None:
-    """Make this node the slot's home node, and the one with the newest data of ``sources``."""
+def take_home(
+    here: MemberNode, state: State, draft: Draft, slot: Slot, sources: tuple[str, ...], turn: int | None = None
+) -> None:
+    """Make this node the slot's home node, and the one with the newest data of ``sources``.
+
+    Without a ``turn``, the new record outranks all that this node knows.
+    """
     assert state.effective is not None
-    index = index_of(slot)
+    index, turn = index_of(slot), state.next_turn(slot) if turn is None else turn
     # The new record replaces this node's earlier one, which may be the only claim to other volumes.
     earlier = {source for home in state.homes if (home.slot, home.node) == (slot, here.node) for source in home.sources}
     for source in sorted(earlier.difference(sources)):
@@ -85,12 +90,60 @@ def take_home(here: MemberNode, state: State, draft: Draft, slot: Slot, sources:
     draft.settle(Home(here.node, slot, turn, since, sources, here.cluster.display_name(here.node)))
 
 
-def relocate(state: State, draft: Draft, sources: Iterable[str], index: str, node: NodeId) -> None:
-    """Record that the newest data of ``sources`` is on ``node``. An empty ``node`` releases it."""
+def take_back(here: MemberNode, state: State, draft: Draft, slot: Slot, sources: tuple[str, ...]) -> None:
+    """Stay the slot's home node, even if the target of a move has taken it without this node knowing."""
+    if (home := state.home_by_slot.get(slot)) is not None and home.node == here.node:
+        take_home(here, state, draft, slot, sources, state.next_turn(slot) + 1)
+
+
+def give_way(state: State, draft: Draft, node: NodeId, slot: Slot) -> bool:
+    """Rank ``node``, which has no data of the slot yet, after the other nodes that claim it. Return whether any do."""
+    home = demoted_home(state, node, slot)
+    if home is not None:
+        draft.settle(home)
+    return home is not None
+
+
+def release(state: State, draft: Draft, slot: Slot, to: NodeId = "", *, anonymous_on: NodeId = "") -> None:
+    """Record that ``slot`` is no longer bound to the node with its data. Bind it to ``to``, if given.
+
+    ``anonymous_on``: a node that has anonymous volumes of the slot, which the document may not show yet.
+    """
     assert state.effective is not None
-    for name in state.locations.names(sources):
-        since = since_after(state.locations.claims_to((name,), index), state.effective.clock, 1)
-        draft.locate(Location(name, index, node, since, 1))
+    service, locations = state.service(slot), state.locations
+    written = locations.names(specs.sources(service)) if service else ()
+    for claim in locations.used_by(slot, service) if service else ():
+        belongs_to_another_service = claim.name not in written and locations.is_written(claim.name)
+        for name in () if belongs_to_another_service else locations.names((claim.name,)):
+            since = since_after(locations.claims_to((name,), claim.index), state.effective.clock, 1)
+            draft.locate(Location(name, claim.index, to, since, 1))
+    nodes = [state.stopped_on.get(slot, ""), anonymous_on]
+    if state.format >= HOMES_SINCE and (state.has_data(slot) or slot in state.home_by_slot):
+        draft.move(Move(slot, state.next_turn(slot), to))
+    else:
+        nodes += [promise.node for promise in state.active_promises.get(slot, ())]
+    for node in filter(None, nodes):
+        draft.release(node, slot)
+
+
+def assign_found(draft: Draft, name: str, slots: Mapping[Slot, NodeId], volumes: Mapping[str, NodeId]) -> None:
+    """Send new ``slots``, and the readers of ``volumes``, to the nodes where a deploy has found data.
+
+    Any record that a node has kept from an earlier deployment with this ``name`` outranks that.
+    """
+    for volume, node in sorted(volumes.items()):
+        draft.locate(Location(volume.removeprefix(f"{name}_"), "1", node, 0, GUESSED_TURN))
+    for slot, node in sorted(slots.items()):
+        draft.move(Move(slot, GUESSED_TURN, node))
+
+
+def assign_first(state: State, draft: Draft, slots: Iterable[Slot], node: NodeId) -> None:
+    """Bind ``slots`` of a new deployment to ``node``, whatever data an earlier one with its name has left."""
+    assert state.effective is not None
+    for slot in filter(state.has_data, slots):
+        draft.move(Move(slot, 1, node))
+        for name in state.locations.names(specs.sources(state.services[service_of(slot)])):
+            draft.locate(Location(name, index_of(slot), node, state.effective.clock, 1))
 
 
 def _follow_former_group(state: State, promise: Promise, draft: Draft) -> None:

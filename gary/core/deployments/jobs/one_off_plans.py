@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
+from gary.core.deployments.data.data_places import stored_data
 from gary.core.deployments.data.home_nodes import slots_on_same_host
 from gary.core.deployments.data.replicated_groups import group_with
 from gary.core.deployments.data.volume_locations import overlaps
@@ -46,7 +47,7 @@ def place_of(state: State, view: ClusterView, service: Service, slot: Slot = "")
     writers = [other for other in state.services.values() if overlaps(sources(other), used)]
     closest = (own, *slots_on_same_host(state, own))
     data = [home for other in writers if has_home(other) and (home := _slot_with_data(state, other, closest))]
-    nodes = {each: state.home_by_slot[each].node for each in data}
+    nodes = {each: stored_data(state)[each].node for each in data}
     for claim in state.locations.used_by(own, service):
         if claim.node and not state.locations.is_written(claim.name):
             nodes[claim.name] = claim.node
@@ -75,7 +76,7 @@ def _ranked(slots: Iterable[Slot], closest: tuple[Slot, ...]) -> list[Slot]:
 
 def _slot_with_data(state: State, writer: Service, closest: tuple[Slot, ...]) -> Slot:
     """Return the replica of ``writer`` whose data to use; empty if the service has no replicas and never had any."""
-    homes = _ranked((slot for slot in state.home_by_slot if service_of(slot) == writer.name), closest)
+    homes = _ranked((slot for slot in stored_data(state) if service_of(slot) == writer.name), closest)
     is_chosen = service_of(closest[0]) == writer.name
     if homes and (not is_chosen or homes[0] == closest[0]):
         return homes[0]
@@ -95,7 +96,7 @@ def _running_slot(state: State, view: ClusterView, name: str, closest: tuple[Slo
 def _neighbours(state: State, node: NodeId, data: list[Slot]) -> list[Slot]:
     """Return the other replicas on ``node`` that use the same volumes as ``data``. Replicated ones have their own."""
     names = {service_of(slot) for slot in data if group_with(state, slot) is None}
-    local = (slot for slot, home in state.home_by_slot.items() if home.node == node and slot not in data)
+    local = (slot for slot, home in stored_data(state).items() if home.node == node and slot not in data)
     return sorted((slot for slot in local if service_of(slot) in names), key=slot_order)
 
 

@@ -18,6 +18,7 @@ from itertools import count
 
 from gary.core.deployments.containers.container_operations import DEFAULT_GRACE_S, ContainerOperations
 from gary.core.deployments.data.data_check import missing_data
+from gary.core.deployments.data.data_places import stored_data
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.networks.attachments import NetworkAttachments, network_attachments, reason_to_decline
 from gary.core.deployments.next_evaluation import WakeUp
@@ -182,7 +183,7 @@ class OneOffs:
         for slot in slots:
             if slot in stopped:
                 return f"it uses the data of {slot} ({stopped[slot]})"
-            if (home := state.home_by_slot.get(slot)) is None or home.node != here.node:
+            if (home := stored_data(state).get(slot)) is None or home.node != here.node:
                 return f"the data of {slot} is no longer on its node"
         return ""
 

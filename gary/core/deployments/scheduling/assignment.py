@@ -15,6 +15,14 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
+from gary.core.deployments.data.data_places import (
+    assigned_node,
+    data_on,
+    is_abandoned,
+    stopped_slots,
+    stored_data,
+    volume_nodes,
+)
 from gary.core.deployments.data.home_nodes import (
     follows_owner,
     home_of,
@@ -138,9 +146,8 @@ def _may_try_another_node(state: State, slot: Slot) -> bool:
 
 def _is_still_running(state: State, promise: Promise) -> bool:
     """Whether the last report of a node whose agent is down shows a healthy container that should stay there."""
-    moved = state.latest_moves.get(promise.slot)
-    has_moved = moved is not None and moved.to != promise.node and promise.slot not in state.home_by_slot
-    is_released = has_moved or (promise.node, promise.slot) in state.releases
+    has_moved = assigned_node(state, promise.slot) not in (None, promise.node)
+    is_released = has_moved or is_abandoned(state, promise.node, promise.slot)
     is_replaced = is_released or state.is_superseded(promise)
     return promise.state is PromiseState.HEALTHY and not promise.yielding and not is_replaced
 
@@ -234,8 +241,8 @@ def _partner_elsewhere(state: State, view: ClusterView, own: Promise) -> Withdra
 
 def _other_node_with_volumes(state: State, own: Promise) -> NodeId:
     """Return the other node that has all the data that the slot's current version mounts; empty if there is none."""
-    nodes = state.locations.nodes_of(own.slot) if state.homes or state.located else frozenset()
-    if len(nodes) != 1 or own.node in nodes or (state.has_data(own.slot) and own.slot in state.home_by_slot):
+    nodes = volume_nodes(state, own.slot)
+    if len(nodes) != 1 or own.node in nodes or (state.has_data(own.slot) and own.slot in stored_data(state)):
         return ""
     return min(nodes)
 
@@ -259,11 +266,10 @@ def _data_elsewhere(state: State, view: ClusterView, own: Promise) -> Withdrawal
     A slot that has already run on this node has data here too, so it keeps running. It is withdrawn only when an
     operator has moved it and the target node is up.
     """
-    home, moved = state.home_by_slot.get(own.slot), state.latest_moves.get(own.slot)
-    is_homeless = home is None and home_of(state, own.slot) != own.node
-    if is_homeless and moved is not None and moved.to != own.node and moved.to in view.alive:
-        return Withdrawal("an operator moved the replica to another node", moved.to)
-    has_run = own.once_healthy or own.state is PromiseState.HEALTHY or own.slot in state.data_at(own.node)
+    home, target = stored_data(state).get(own.slot), assigned_node(state, own.slot)
+    if target and target in view.alive and own.node not in (target, home_of(state, own.slot)):
+        return Withdrawal("an operator moved the replica to another node", target)
+    has_run = own.once_healthy or own.state is PromiseState.HEALTHY or own.slot in data_on(state, own.node)
     if home is not None and home.node != own.node and not has_run:
         return Withdrawal(DATA_ELSEWHERE, home.node)
     return None
@@ -359,7 +365,7 @@ def witnesses_needed(state: State, view: ClusterView) -> tuple[Slot, ...]:
 
 def is_dispensable(state: State, view: ClusterView) -> bool:
     """Whether this node may leave the deployment: it runs no slot, has no other task, and enough members remain."""
-    entries = view.entry_nodes | state.data_moves.nodes | state.group_nodes | {*state.stopped_on.values()}
+    entries = view.entry_nodes | state.data_moves.nodes | state.group_nodes | {*stopped_slots(state).values()}
     if state.runs_on(view.node) or view.node in entries or (state.take_over and state.take_over.node == view.node):
         return False
     members = staying_members(state, view)

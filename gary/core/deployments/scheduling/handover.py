@@ -17,6 +17,7 @@ from dataclasses import replace
 
 from gary.core.deployments.containers.outages import engine_down_since
 from gary.core.deployments.containers.reconciler import Containers
+from gary.core.deployments.data.data_places import is_abandoned, stored_data
 from gary.core.deployments.data.home_nodes import HOMES_SINCE, group_of, home_of, is_stateful, places
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.jobs.scheduled_runs import open_run
@@ -147,7 +148,7 @@ class Handover:
         """
         advertising = self._node.advertising
         if advertising.is_leaving:
-            return slot not in self.anonymous or (self._node.node, slot) in state.releases
+            return slot not in self.anonymous or is_abandoned(state, self._node.node, slot)
         if not advertising.is_draining and slot not in self._requested_until:
             return False
         return slot not in self._running_jobs and not self.is_stateful(state, slot)
@@ -156,7 +157,7 @@ class Handover:
         """Return the slots that stay on this node while it is drained, including those that only have data here."""
         node = self._node.node
         running = (promise.slot for promise in state.promises_of(node) if self.is_stateful(state, promise.slot))
-        stored = (slot for slot in state.home_by_slot if home_of(state, slot) == node)
+        stored = (slot for slot in stored_data(state) if home_of(state, slot) == node)
         return sorted({*running, *stored}, key=slot_order)
 
     def completed(self, state: State, view: ClusterView, stated: Promise) -> Promise:
@@ -189,4 +190,4 @@ class Handover:
     def _has_to_stay(self, state: State, view: ClusterView, slot: Slot) -> bool:
         """Whether the slot cannot move because its own or a co-located service's data is on this node."""
         node = self._node.node
-        return places(state, view, slot) == {node} or (slot in self._written and (node, slot) not in state.releases)
+        return places(state, view, slot) == {node} or (slot in self._written and not is_abandoned(state, node, slot))

@@ -16,6 +16,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from gary import formats
+from gary.core.deployments.data.data_places import stored_data
 from gary.core.deployments.data.home_nodes import group_of, home_of, places
 from gary.core.deployments.documents.document import Draft
 from gary.core.deployments.documents.document_sync import Replication
@@ -556,7 +557,7 @@ def _homes(state: State, kept: Mapping[NodeId, Sequence[Slot]]) -> list[tuple[No
     """Return the node and the service of each replica that has data, or will have it once it starts there."""
     anonymous = recorded_anonymous(state)
     nodes = {slot: node for node, slots in kept.items() for slot in slots}
-    nodes |= {slot: home for slot in state.home_by_slot if (home := home_of(state, slot))}
+    nodes |= {slot: home for slot in stored_data(state) if (home := home_of(state, slot))}
     services = ((slot, node, state.service(slot)) for slot, node in nodes.items())
     return [(node, each) for slot, node, each in services if each and (slot in anonymous or declares_data(each))]
 
