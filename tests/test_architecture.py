@@ -175,7 +175,7 @@ def test_the_agent_process_does_not_load_modules_that_it_does_not_need() -> None
     useless = {
         *("typer", "rich", "pydantic", "yaml", "argparse", "gary.cli", "gary.compose"),
         *("prometheus_client", "tomllib", "frozenlist._frozenlist", "cronsim", "gary.backup.restic"),
-        *("aiohttp.web_app", "aiohttp.web_urldispatcher", "html.entities", "gary.engine.containers"),
+        *("aiohttp.web_app", "aiohttp.web_urldispatcher", "gary.engine.containers"),
         *("gary.core.replication.participant", "gary.daemon.fence", "gary.daemon.snapshot_host"),
         *("gary.core.commands.doctor.facts", "gary.core.commands.placement_facts"),
         *("apprise", "requests", "gary.core.notifications", "gary.daemon.notifications"),
@@ -189,11 +189,6 @@ def test_the_agent_process_does_not_load_modules_that_it_does_not_need() -> None
         [sys.executable, "-c", code], cwd=REPOSITORY, capture_output=True, text=True, timeout=60, check=True
     )
     assert ended.stdout == "[]\n"
-
-
-def test_an_extension_of_the_agent_gets_the_whole_html_module() -> None:
-    code = "from gary.daemon import launch; launch.load(); import html; assert html.unescape('&lt;') == '<'"
-    subprocess.run([sys.executable, "-c", code], cwd=REPOSITORY, timeout=60, check=True)
 
 
 def test_the_top_level_has_only_the_expected_entries() -> None:

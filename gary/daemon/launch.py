@@ -13,10 +13,7 @@ import ssl
 import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from dataclasses import FrozenInstanceError, fields
 from pathlib import Path
-from types import ModuleType
-from typing import Any
 
 from gary.config import decode
 from gary.daemon.log_format import print_startup_error
@@ -46,49 +43,8 @@ def load() -> None:
         stack.enter_context(_temporary_env("FROZENLIST_NO_EXTENSIONS", "1"))
         if _is_ca_file_redundant():  # aiohttp parses all of it on import (2 MB).
             stack.enter_context(_temporary_env("SSL_CERT_FILE", os.devnull))
-        if "html" not in sys.modules:
-            stack.enter_context(_without_html_entities())
         importlib.import_module("gary.daemon.daemon")
-    _share_dataclass_methods()
     gc.collect()  # The runtimes and the transport are imported next, into the memory that this frees.
-
-
-def _share_dataclass_methods() -> None:
-    """Replace the generated methods that do the same in each of Gary's frozen dataclasses with slots (3 MB).
-
-    The generated ``__setattr__`` also refers to the class as it was without slots, so Python keeps every class twice.
-    """
-    for each in gc.get_objects():
-        is_own = isinstance(each, type) and str(each.__module__).partition(".")[0] in ("gary", "gossip", "crdt")
-        own = vars(each) if is_own else {}
-        if "__slots__" not in own or "__dataclass_params__" not in own:
-            continue
-        if "__weakref__" in own and "__weakref__" not in own["__slots__"]:  # Python 3.11.2 copies the old class's.
-            del each.__weakref__
-        if own["__dataclass_params__"].frozen:
-            each.__setattr__ = each.__delattr__ = _refuse_change
-            if hasattr(own.get("__repr__"), "__wrapped__"):  # A method from the class's source has no wrapper.
-                each.__repr__ = _represent
-
-
-def _refuse_change(self: object, name: str, value: object = None) -> None:
-    raise FrozenInstanceError(f"cannot assign to field {name!r}")
-
-
-def _represent(self: Any) -> str:
-    shown = (f"{field.name}={getattr(self, field.name)!r}" for field in fields(self) if field.repr)
-    return f"{type(self).__qualname__}({', '.join(shown)})"
-
-
-@contextmanager
-def _without_html_entities() -> Iterator[None]:
-    """aiohttp imports ``html`` only for ``escape``, which needs no table of entities. Later imports get all of it."""
-    vars(sys.modules.setdefault("html.entities", ModuleType("html.entities")))["html5"] = {}
-    try:
-        yield
-    finally:
-        sys.modules.pop("html", None)
-        del sys.modules["html.entities"]
 
 
 def _is_ca_file_redundant() -> bool:

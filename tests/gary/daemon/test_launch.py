@@ -106,36 +106,3 @@ def test_an_agent_reports_a_runtime_or_transport_that_is_not_installed(tmp_path:
     )
     assert result.returncode == 1
     assert re.fullmatch("error: .*installed.*\n", result.stderr)
-
-
-_SAMPLES = """
-import dataclasses, gc, sys
-from gary.daemon import launch
-if sys.argv[1] == "loaded":
-    launch.load()
-import gary.daemon.daemon
-gc.collect()
-classes = (each for each in gc.get_objects() if isinstance(each, type) and dataclasses.is_dataclass(each))
-for each in (each for each in classes if each.__module__.startswith(("gary.", "gossip.", "crdt."))):
-    sample = object.__new__(each)
-    for field in dataclasses.fields(each):
-        object.__setattr__(sample, field.name, field.name.encode())
-    try:
-        setattr(sample, dataclasses.fields(each)[0].name, b"changed")
-    except (IndexError, dataclasses.FrozenInstanceError):
-        pass
-    print(each.__module__, repr(sample))
-"""
-
-
-def _dataclass_samples(how: str) -> list[str]:
-    """Return the text of one instance of each dataclass in memory, after an attempt to change that instance."""
-    command = [sys.executable, "-c", _SAMPLES, how]
-    return subprocess.check_output(command, cwd=REPOSITORY, text=True, timeout=60).splitlines()
-
-
-def test_a_loaded_agent_keeps_each_dataclass_once_and_with_the_same_behaviour() -> None:
-    """The text hides secret fields, and IDs are hashes of it."""
-    loaded = _dataclass_samples("loaded")
-    assert len(loaded) > 300
-    assert sorted(loaded) == sorted(set(_dataclass_samples("plain")))
