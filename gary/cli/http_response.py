@@ -1,4 +1,4 @@
-"""Read the HTTP/1.1 response of a local server: the agent or the Docker engine.
+"""Read the HTTP/1.1 response of the agent.
 
 ``http.client`` is not used, because it loads ``ssl`` and ``email``, which take a sixth of a short command's time.
 """

@@ -11,6 +11,7 @@ import socket
 import ssl
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final, cast
+from urllib.parse import quote
 
 from gary.engine import api_versions
 from gary.engine.dialing import dial
@@ -134,8 +135,25 @@ class EngineApi:
     def _api_version(self) -> str:
         return api_versions.negotiate(self._cached_get("/version"))
 
+    def _dial(self) -> contextlib.AbstractContextManager[socket.socket]:
+        return dial(self._url)
+
     def _get(self, target: str) -> Any:
         return self.query("GET", target)
+
+    @property
+    def is_podman(self) -> bool:
+        return api_versions.is_podman(self._cached_get("/version"))
+
+    def inspect_image(self, name: str) -> Json | None:
+        """Return the ``docker inspect`` data of the image with this name or ID, or None if the engine has none."""
+        version = self._api_version()
+        try:
+            return dict(self._get(f"/images/{quote(name, safe='/:@')}/json"))
+        except EngineError as error:
+            if error.status not in (301, 400, 404):  # The engine returns 301 or 400 for an invalid name.
+                raise
+        return None if self._api_version() == version else self.inspect_image(name)
 
     @engine_errors()
     def query(self, method: str, target: str, body: Json | None = None, timeout_s: float = REQUEST_S_MAX) -> Any:
@@ -180,7 +198,7 @@ class EngineApi:
         target = target if target in ("/version", "/_ping") else f"/v{self._api_version()}{target}"
         with contextlib.ExitStack() as stack:
             with engine_errors():
-                sock = stack.enter_context(dial(self._url))
+                sock = stack.enter_context(self._dial())
                 self._connections.add(sock)
                 stack.callback(self._connections.discard, sock)
                 if self._is_interrupted:
@@ -210,6 +228,24 @@ class EngineApi:
             message = f"the container engine returned an error: {reason[-_MESSAGE_CHARACTERS_MAX:]}"
             raise EngineError(message, response.status, reason)
         return answer
+
+
+class ConnectedEngine(EngineApi):
+    """Sends all its requests over one open ``connection``, so threads cannot share it."""
+
+    def __init__(self, connection: socket.socket, timeout_s: float) -> None:
+        super().__init__("")
+        self._connection = connection
+        self._timeout_s = timeout_s
+
+    def info(self) -> Json:
+        return dict(self._get("/info"))
+
+    def _dial(self) -> contextlib.AbstractContextManager[socket.socket]:
+        return contextlib.nullcontext(self._connection)
+
+    def _get(self, target: str) -> Any:
+        return self.query("GET", target, timeout_s=self._timeout_s)
 
 
 def error_message(body: bytes) -> str:

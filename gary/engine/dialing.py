@@ -7,7 +7,7 @@ import os
 import socket
 import ssl
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final
 from urllib.parse import SplitResult, urlsplit
@@ -25,7 +25,7 @@ def dial(url: str) -> Iterator[socket.socket]:
             connection.connect(url.removeprefix("unix://"))
             yield connection
     elif address.scheme == "ssh" and address.hostname:
-        with _over_ssh(address) as connection:
+        with through_docker(_ssh_command(address)) as connection:
             yield connection
     elif address.scheme in ("tcp", "http", "https") and address.hostname:
         with _over_tcp(address) as connection:
@@ -61,18 +61,25 @@ def _over_tcp(address: SplitResult) -> socket.socket:
         return context.wrap_socket(plain, server_hostname=address.hostname)
 
 
-@contextlib.contextmanager
-def _over_ssh(address: SplitResult) -> Iterator[socket.socket]:
-    """Connect to a remote engine by running ``docker system dial-stdio`` over SSH, as the Docker CLI does."""
+def _ssh_command(address: SplitResult) -> list[str]:
     command = ["ssh", "-T", "-o", "BatchMode=yes", "-o", f"ConnectTimeout={CONNECT_S_MAX}"]
     command += ["-o", "ServerAliveInterval=10"]  # In batch mode, Debian's default notices a dead host after 15 minutes.
     command += ["-l", address.username] if address.username else []
     command += ["-p", str(address.port)] if address.port else []
-    command += ["--", str(address.hostname), "docker", "system", "dial-stdio"]
-    ours, theirs = socket.socketpair()
-    with ours, theirs, subprocess.Popen(command, stdin=theirs.fileno(), stdout=theirs.fileno()) as ssh:
+    return [*command, "--", str(address.hostname)]
+
+
+@contextlib.contextmanager
+def through_docker(prefix: Sequence[str] = (), stderr: int | None = None) -> Iterator[socket.socket]:
+    """Connect to the engine of the ``docker`` command, which knows the contexts. ``prefix`` runs it elsewhere."""
+    command, (ours, theirs) = [*prefix, "docker", "system", "dial-stdio"], socket.socketpair()
+    with (
+        ours,
+        theirs,
+        subprocess.Popen(command, stdin=theirs.fileno(), stdout=theirs.fileno(), stderr=stderr) as docker,
+    ):
         theirs.close()
         try:
             yield ours
         finally:
-            ssh.kill()
+            docker.kill()

@@ -12,7 +12,6 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote
 
-from gary.engine import api_versions
 from gary.engine.client import EngineApi, EngineError, Response, engine_errors, error_message
 from gary.spec.pins import Pin
 from gary.transfer import archives, image_identity
@@ -144,7 +143,7 @@ class Engine(EngineApi):
         """
         if self._has_containerds_store:
             return len(self._blobs_for(layers, self._summary_from_files))
-        return 0 if self._is_podman else max(self._shared_layers(layers).values(), default=0)
+        return 0 if self.is_podman else max(self._shared_layers(layers).values(), default=0)
 
     def _shared_layers(self, layers: Sequence[str]) -> dict[str, int]:
         """Map the ID of each recent image to the number of base layers that it shares with the diff IDs ``layers``."""
@@ -255,15 +254,11 @@ class Engine(EngineApi):
 
     @property
     def _has_containerds_store(self) -> bool:
-        return not self._is_podman and "io.containerd.snapshotter" in str(self._cached_get("/info").get("DriverStatus"))
-
-    @property
-    def _is_podman(self) -> bool:
-        return api_versions.is_podman(self._cached_get("/version"))
+        return not self.is_podman and "io.containerd.snapshotter" in str(self._cached_get("/info").get("DriverStatus"))
 
     @property
     def _files(self) -> EngineFiles | None:
-        if not self._url.startswith("unix://") or self._is_podman:
+        if not self._url.startswith("unix://") or self.is_podman:
             return None
         from gary.transfer.engine_files import EngineFiles
 
@@ -309,13 +304,7 @@ class Engine(EngineApi):
 
     def inspect(self, name: str) -> Mapping[str, Any] | None:
         """Return the ``docker inspect`` data of the image with this name or ID, or None if the engine has none."""
-        version = self._api_version()
-        try:
-            return dict(self.query("GET", f"/images/{quote(image_identity.exact_name(name), safe='/:@')}/json"))
-        except EngineError as error:
-            if error.status not in (301, 400, 404):  # The engine returns 301 or 400 for an invalid name.
-                raise
-        return None if self._api_version() == version else self.inspect(name)
+        return self.inspect_image(image_identity.exact_name(name))
 
     def has_volume(self, name: str) -> bool:
         try:

@@ -15,7 +15,6 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import cached_property
 from typing import IO, TYPE_CHECKING, Any, Final
 
-from gary.cli.images.engine_queries import inspect_images
 from gary.cli.terminal import print_stderr
 from gary.engine import api_versions
 from gary.errors import CommandError, ErrorCode
@@ -106,17 +105,32 @@ class Docker:
             return []
 
     def _look_at_all(self, names: Collection[str]) -> dict[str, Pin | None]:
-        try:
-            answer = inspect_images(names, ANSWER_TIMEOUT_S)
-        except TimeoutError as error:
-            raise _timeout_error() from error
         with ThreadPoolExecutor(_PARALLEL_INSPECTS) as pool:
-            if answer is None:
+            if (images := self._inspect_through_api(names)) is None:
                 return dict(zip(names, pool.map(self.look, names), strict=True))
-            images, info = answer
-            if info:
-                self._info = info
             return dict(zip(images, pool.map(self._pin, images, images.values()), strict=True))
+
+    def _inspect_through_api(self, names: Collection[str]) -> dict[str, Mapping[str, Any]] | None:
+        """Inspect those images that exist over one connection, because a run of ``docker`` takes longer than a request.
+
+        Return None if that does not work, or if the engine is Podman, whose command may use another store than its API.
+        """
+        from gary.engine.client import ConnectedEngine, EngineError
+        from gary.engine.dialing import through_docker
+
+        try:
+            with through_docker(stderr=subprocess.DEVNULL) as connection:
+                engine = ConnectedEngine(connection, ANSWER_TIMEOUT_S)
+                if engine.is_podman:
+                    return None
+                images = {name: image for name in names if (image := engine.inspect_image(exact_name(name)))}
+                if not all(map(id_in, images.values())):  # ``docker info`` would also run every installed plugin.
+                    self._info = engine.info()
+        except (OSError, EngineError) as error:
+            if isinstance(error.__cause__, TimeoutError):
+                raise _timeout_error() from error
+            return None
+        return images
 
     def look(self, name: str) -> Pin | None:
         """Resolve an image name or ID in the local engine. Return None if it is missing or cannot be exported."""
