@@ -32,10 +32,13 @@ unexport PYTHONDONTWRITEBYTECODE
 
 # How many examples Hypothesis tries, see tests/conftest.py.
 PROFILE := fast
+QUICK_TESTS = $(PYTEST) -m "not (engine or long or soak)" --hypothesis-profile $(PROFILE) --numprocesses auto $(ARGS)
+# pytest's exit code if none of the given tests is a quick one.
+NO_TESTS := 5
 
 MAKEFLAGS += --no-print-directory
 .DEFAULT_GOAL := help
-.PHONY: help package wheel env demo test quick check check-foreground check-background soak soak-edits $(SOAK) lint long engines booted simulations seeds chaos short-chaos compiled format docs lock clean
+.PHONY: help package wheel env demo test changed quick check check-foreground check-background soak soak-edits $(SOAK) lint long engines booted simulations seeds chaos short-chaos compiled format docs lock clean
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1\t\2/p' $(MAKEFILE_LIST) | expand -t 18
@@ -55,9 +58,13 @@ demo: $(STAMP) ## Start five agents on this machine, kill one, and watch the rec
 	@$(BIN)/gary demo
 
 test: $(STAMP) ## Run the quick tests and one end-to-end test; needs no root and no Docker
-	$(PYTEST) -m "not (engine or long or soak)" --hypothesis-profile $(PROFILE) --numprocesses auto $(ARGS)
+	$(QUICK_TESTS)
 
-quick: lint test ## Run lint, type checks and the quick tests; use this before each commit
+changed: lint ## Run lint, type checks and the quick tests of the packages that you have changed; use this while you work
+	@tests=$$($(BIN)/python -m tests.changed) && if [ -z "$$tests" ]; then echo "No changed package has tests."; \
+		else $(QUICK_TESTS) --quiet $$tests || [ $$? = $(NO_TESTS) ]; fi
+
+quick: lint test ## Run lint, type checks and all quick tests; use this before each commit
 
 check $(SOAK): export GARY_REQUIRE_ENGINES := 1
 check $(SOAK): export GARY_TEST_COMPOSE := $(abspath $(COMPOSE))
