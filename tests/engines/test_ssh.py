@@ -362,7 +362,9 @@ def test_a_laptop_takes_over_a_project_of_compose_and_gives_its_replicated_data_
         path = write(home, project, file)
         compose(home, path, "up", "--detach")
         checkout = write(scene.laptop, project / "checkout", file)
-        scene.first.agent.gary("grant", "--cluster", scene.succeeds("-H", "ssh://h1", "key", "--cluster").strip(), "--role", "admin")
+        scene.first.agent.gary(
+            "grant", "--cluster", scene.succeeds("-H", "ssh://h1", "key", "--cluster").strip(), "--role", "admin"
+        )
 
         scene.succeeds("-H", "ssh://h1", "deploy", checkout, "--take-over")
         assert under_compose(home) == []
