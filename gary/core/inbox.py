@@ -6,7 +6,7 @@ from crdt import CorruptReplica
 from gary import formats
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.document import Document
-from gary.core.deployments.scheduling.volunteer_search import TOO_OLD
+from gary.core.deployments.scheduling.suitability import TOO_OLD
 from gary.core.messages import (
     Acceptance,
     Acquaintance,

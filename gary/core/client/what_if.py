@@ -11,6 +11,7 @@ from enum import StrEnum
 from typing import Any
 
 from gary.core.capabilities import Capabilities
+from gary.core.deployments.scheduling.grades import Fitness, Grade
 from gary.core.deployments.scheduling.placement import (
     ZONE,
     AvailableResources,
@@ -20,7 +21,6 @@ from gary.core.deployments.scheduling.placement import (
     distribute,
     requirement,
 )
-from gary.core.replication.grades import Fitness, Grade
 from gary.identity import NodeId, Slot, service_of, slot_order
 from gary.spec import Partition, Port, Resources, RuntimeName, Service
 
@@ -98,9 +98,17 @@ def _room(node: Json) -> AvailableResources:
     )
 
 
-def _fitness(copy: Json) -> Fitness:
-    found = copy.get("fitness")  # Gary 0.14 does not send it.
+def _fitness(found: Json | None) -> Fitness:
     return Fitness() if found is None else Fitness(Grade(found["grade"]), found["reason"])
+
+
+def _fitness_of_copy(copy: Json) -> Fitness:
+    return _fitness(copy.get("fitness"))  # Gary 0.14 does not send it.
+
+
+def fault_on(node: NodeId, facts: Json) -> Fitness:
+    """Return the worst fault of ``node`` for the service or the address that ``facts`` describes."""
+    return _fitness(facts.get("faults", {}).get(node))  # Gary 0.15 does not send them.
 
 
 class _Application:
@@ -173,8 +181,8 @@ class _Application:
         newest = min(copies, key=lambda copy: (not copy["is_recent"], copy["age_s"]))
         # The best holder first fetches the newest copy. With ``failover``, only a voter can be elected.
         voting = [copy for copy in copies if any(copy["node"] in voters for voters in group["voters"])]
-        best = min(voting or copies, key=lambda copy: (_fitness(copy).grade, copy is not newest))
-        grade, why = _fitness(best)
+        best = min(voting or copies, key=lambda copy: (_fitness_of_copy(copy).grade, copy is not newest))
+        grade, why = _fitness_of_copy(best)
         if reason := group.get("uncopied"):
             return Prediction(self._name, slot, Outcome.STAYS_DOWN, reason, remedy=Remedy.PROMOTE_PARTIAL)
         if group["mode"] == Partition.HOLD:
@@ -199,13 +207,15 @@ class _Application:
             if row["node"] in self._rooms:
                 kept.setdefault(row["node"], []).append(row["slot"])
         members = {node: self._rooms[node].zone for node in (*self._facts["members"], *kept) if node in self._rooms}
-        result = distribute([*vacancies.values()], [*self._rooms.values()], kept, members, sizes=self._sizes)
+        faulty = {(node, name) for name, service in self._services.items() for node in service.get("faults", ())}
+        result = distribute([*vacancies.values()], [*self._rooms.values()], kept, members, faulty, sizes=self._sizes)
         targets = {slot: node for node, slots in result.invited.items() for slot in slots}
         for row in rows:
             if target := targets.get(slot := row["slot"]):
                 self._occupy(target, vacancies[slot].service)
-                reason = "it starts with empty volumes" if row["has_data"] else ""
-                yield Prediction(self._name, slot, Outcome.MOVES, reason, target)
+                fault = fault_on(target, self._services[service_of(slot)]).reason
+                notes = "it starts with empty volumes" if row["has_data"] else "", fault
+                yield Prediction(self._name, slot, Outcome.MOVES, "; ".join(filter(None, notes)), target)
             else:
                 reasons = sorted(set(result.declined[slot].values()))
                 yield Prediction(self._name, slot, Outcome.DOES_NOT_FIT, "; ".join(reasons))

@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 
-from gary.core.client.what_if import Json, Prediction
+from gary.core.client.what_if import Json, Prediction, fault_on
 from gary.identity import NodeId, rendezvous, service_of
 
 _Hosts = Mapping[str, set[NodeId]]
@@ -64,10 +64,13 @@ def _of_application(
     for row in (row for row in facts.get("addresses", ()) if row["node"] in lost):
         objections = {node: why for why, nodes in row["unsuitable"].items() for node in nodes if node in survivors}
         able = rendezvous(row["address"], [node for node in survivors if node in members and node not in objections])
-        # Of the nodes that will serve the most services, one that does not wait for a new replica takes it first.
-        to = max(able, key=lambda node: (_served(row, running, node), _served(row, staying, node)), default="")
+        # As in ``address_holders``, the services count before faults. Among equals, a node that does not wait for a new
+        # replica takes the address first.
+        ranks = {n: (-_served(row, running, n), fault_on(n, row).grade, -_served(row, staying, n)) for n in able}
+        to = min(able, key=ranks.__getitem__, default="")
         if to and _served(row, running, to):
-            yield AddressPrediction(facts["name"], row["services"], AddressOutcome.MOVES, row["address"], to)
+            fault = fault_on(to, row).reason
+            yield AddressPrediction(facts["name"], row["services"], AddressOutcome.MOVES, row["address"], to, fault)
             continue
         reason = "none of its services would run"
         if objections and (len(objections) == len(survivors) or any(running[name] for name in row["services"])):

@@ -16,6 +16,7 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.jobs.one_off_plans import NoPlace, Place, place_of
 from gary.core.deployments.scheduling.assignment import live_members
 from gary.core.deployments.scheduling.placement import is_suitable, supports
+from gary.core.deployments.scheduling.suitability import fault_fitness
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, rendezvous
 from gary.spec import Network, RuntimeName, Service, SpecError
@@ -75,7 +76,7 @@ def _choose_node(
     local = (node for node in place.preferred if node == here.node)
     others = rendezvous(service.name, members)
     # Data without a home is found again only if the order never changes.
-    ranked = sorted((*local, *place.preferred, *others), key=lambda node: view.severity(node, service))
+    ranked = sorted((*local, *place.preferred, *others), key=lambda node: fault_fitness(view, node, service).grade)
     for node in (chosen, *(others if place.homeless else ranked)):
         room = here.cluster.room(node) if isinstance(node, str) and node in members else None
         if room and supports(RuntimeName.DOCKER, room) and is_suitable(service, room, is_running_there=False):

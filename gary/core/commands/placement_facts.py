@@ -7,7 +7,7 @@ on capacity, and the client places the replicas of all of them.
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
 from gary.core.commands.address_json import could_use_address
@@ -20,15 +20,15 @@ from gary.core.deployments.data.data_mounts import data_left_behind
 from gary.core.deployments.data.home_nodes import group_of, network_owner
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.networks.address_holders import holder_of
+from gary.core.deployments.networks.address_holders import holder_of, host_fitness
 from gary.core.deployments.scheduling.assignment import assignment_of, current_assignments, live_members
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.core.deployments.scheduling.placement import NO_NETWORKS, per_node_max, refusal, requirement
-from gary.core.deployments.scheduling.volunteer_search import TOO_OLD
+from gary.core.deployments.scheduling.grades import Fitness, Grade
+from gary.core.deployments.scheduling.placement import per_node_max, refusal, requirement
+from gary.core.deployments.scheduling.suitability import fault_fitness, incompatibility
 from gary.core.failover.protocol import reaches_minimum
-from gary.core.replication.grades import Fitness
 from gary.identity import NodeId, service_of
-from gary.spec import Mode, Partition, Service, has_home, needs_network, sources
+from gary.spec import Mode, Partition, Service, has_home, sources
 from gary.spec.floating_addresses import needs_local_replica
 
 
@@ -39,7 +39,7 @@ async def placement_facts(here: CommandedNode, command: Command, deployment: Dep
     return {
         "name": state.name,
         "members": list(live_members(state, view)),
-        "services": [_service(here, view, service) for service in state.services.values()],
+        "services": [_service(here, state, view, service) for service in state.services.values()],
         "slots": list(_slots(state, view)),
         "addresses": [_address(state, view, address) for address in state.address_users],
         "host_addresses": {
@@ -50,17 +50,22 @@ async def placement_facts(here: CommandedNode, command: Command, deployment: Dep
     }
 
 
-def _service(here: CommandedNode, view: ClusterView, service: Service) -> Json:
-    """Describe one replica's needs. ``unsuitable`` lists, by reason, the nodes that no free capacity would help."""
+def _service(here: CommandedNode, state: State, view: ClusterView, service: Service) -> Json:
+    """Describe one replica's needs.
+
+    ``unsuitable`` lists, by reason, the nodes that no free capacity would help. ``faults``: the nodes that are a last
+    resort.
+    """
     needed, unsuitable = requirement(service), dict[str, list[NodeId]]()
-    lacking = here.networks.lacking(view.alive) if needs_network(service) else ()
+    faults = {node: fault_fitness(view, node, service) for node in sorted(view.faults)}
+    unable = {node: fault for node, (grade, fault) in faults.items() if grade is Grade.UNABLE}
     for node in sorted(view.alive):
         if (room := here.cluster.room(node)) is None:
             continue
         empty = replace(
             room, free_cpus=needed.cpus, free_memory_bytes=sys.maxsize, free_containers=1, ports=frozenset()
         )
-        if reason := TOO_OLD if node in view.behind else NO_NETWORKS if node in lacking else refusal(needed, empty):
+        if reason := incompatibility(here, state, [service], node) or unable.get(node) or refusal(needed, empty):
             unsuitable.setdefault(reason, []).append(node)
     return {
         "name": service.name,
@@ -71,6 +76,7 @@ def _service(here: CommandedNode, view: ClusterView, service: Service) -> Json:
         "per_node_max": per_node_max(service),
         "spread": list(service.spread),
         "unsuitable": unsuitable,
+        "faults": _faults(faults),
     }
 
 
@@ -101,6 +107,7 @@ def _address(state: State, view: ClusterView, address: str) -> Json:
         "services": [service.name for service in users],
         "local": [service.name for service in users if needs_local_replica(service)],
         "unsuitable": unsuitable,
+        "faults": _faults({node: host_fitness(state, view, address, node) for node in sorted(view.alive)}),
     }
 
 
@@ -126,6 +133,10 @@ def _slots(state: State, view: ClusterView) -> Iterator[Json]:
 
 def _fitness(fitness: Fitness) -> Json:
     return {"grade": fitness.grade.value, "reason": fitness.reason}
+
+
+def _faults(by_node: Mapping[NodeId, Fitness]) -> Json:
+    return {node: _fitness(fitness) for node, fitness in by_node.items() if fitness.reason}
 
 
 def _group(here: CommandedNode, state: State, json: GroupJson, survey: Survey) -> Json:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 
@@ -11,19 +9,18 @@ from gary import formats
 from gary import operations as ops
 from gary.core.data_requests import FindData
 from gary.core.deployments.data.data_mounts import data_group, data_mounts, data_without_writer, omitted_mounts
-from gary.core.deployments.data.data_moves import digest_of, obstacle, refusal_to_receive, services_of
-from gary.core.deployments.data.data_places import data_nodes
+from gary.core.deployments.data.data_moves import digest_of, obstacle
 from gary.core.deployments.data.home_nodes import HOMES_SINCE
 from gary.core.deployments.data.move_records import DataMove
 from gary.core.deployments.data.replicated_groups import group_with, replicated_slots
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.documents.state import State
-from gary.core.deployments.scheduling.data_affinity import are_counterparts
+from gary.core.deployments.scheduling.suitability import assess
 from gary.core.moves.node_interface import REQUEST_TIMEOUT_S, MovingNode, owner_of
+from gary.core.moves.target_choice import move_targets, reason_for_no_target
 from gary.core.tasks import Future, TaskFailed, TimedOut
 from gary.data.base import DataKind, FoundData
 from gary.errors import CommandError, ErrorCode
-from gary.identity import DeploymentId, NodeId, Slot, rendezvous
+from gary.identity import DeploymentId, NodeId, Slot
 
 REPLY_S = 5.0
 """After this long, the client is told that planning continues, and asks again."""
@@ -31,7 +28,6 @@ PLAN_S = 30.0
 """How long a finished plan waits for the client's next request."""
 PLANS_MAX = 16
 TARGETS_ASKED_MAX = 8
-REASONS_SHOWN_MAX = 5
 MOUNTS_MAX = 256
 _STATUS_HINT = "nothing was moved; 'gary status' shows the state of each replica"
 
@@ -83,16 +79,14 @@ class Planner:
     async def _choose(self, deployment: Deployment, move: DataMove, to: NodeId) -> DataMove:
         """Ask the suitable nodes, the best first, until one has the programs and the space for the copy."""
         here, state = self._node, deployment.state
-        refusals = {node: self._refusal(state, move, node) for node in sorted(here.cluster.alive) if to in ("", node)}
-        refusals.pop(here.node, None)
-        suitable = [node for node, reason in refusals.items() if not reason]
-        free = {node: room.free_containers for node in suitable if (room := here.cluster.advertised(node))}
+        source = assess(here, state, move.slots, here.node).grade
+        targets, refusals = move_targets(here, state, move.slots, to, source)
         size_bytes = sum(found.size_bytes for found in move.data if found.mount.kind is not DataKind.PATH)
-        for node in ranked_targets(state, move.slots, free)[:TARGETS_ASKED_MAX]:
+        for node in targets[:TARGETS_ASKED_MAX]:
             refusals[node] = await self._lack_of_space(node, size_bytes)
             if not refusals[node]:
                 return replace(move, target=node)
-        raise self._no_target(move, refusals)
+        raise _refused(move, reason_for_no_target(here, refusals))
 
     async def _lack_of_space(self, node: NodeId, size_bytes: int) -> str:
         try:
@@ -106,35 +100,6 @@ class Planner:
         if free < size_bytes:
             return f"the volumes need {size_bytes / 1e6:,.0f} MB, but {max(0, free) / 1e6:,.0f} MB is free"
         return ""
-
-    def _refusal(self, state: State, move: DataMove, node: NodeId) -> str:
-        room = self._node.cluster.advertised(node)
-        if room is None:
-            return "it has not reported its resources yet"
-        if self._node.cluster.reads(node) < state.format:
-            return "its Gary version is too old for the application"
-        return refusal_to_receive(state, move.slots, room)
-
-    def _no_target(self, move: DataMove, refusals: Mapping[NodeId, str]) -> CommandError:
-        names = self._node.cluster.display_name
-        reasons = sorted(f"{names(node)}: {reason}" for node, reason in refusals.items() if reason)
-        more = len(reasons) - REASONS_SHOWN_MAX
-        shown = "; ".join(reasons[:REASONS_SHOWN_MAX]) + (f"; and {more} more nodes" if more > 0 else "")
-        return _refused(move, shown or "no other node is reachable")
-
-
-def ranked_targets(state: State, slots: Sequence[Slot], free_containers: Mapping[NodeId, int]) -> list[NodeId]:
-    """Return the nodes in ``free_containers``, the best target for ``slots`` first.
-
-    As for a new service, an application's data stays together, except for services that back each other up.
-    """
-    homes = data_nodes(state, state.current_replicas)
-    homes |= {slot: move.target for move in state.data_moves.unanswered for slot in move.slots}
-    moving, others = services_of(state, slots).values(), services_of(state, homes.keys() - set(slots))
-    together = Counter(homes[slot] for slot in others)
-    avoided = {homes[slot] for slot, other in others.items() if any(are_counterparts(one, other) for one in moving)}
-    nodes = rendezvous(slots[0], free_containers)
-    return sorted(nodes, key=lambda node: (node in avoided, -together[node], -free_containers[node]))
 
 
 def _checked_move(deployment: Deployment, node: NodeId, slot: Slot) -> DataMove:

@@ -18,7 +18,6 @@ from gary.core.deployments.data.data_moves import (
     incoming_services,
     moved_sources,
     obstacle,
-    refusal_to_receive,
     services_of,
 )
 from gary.core.deployments.data.home_records import take_home
@@ -27,6 +26,7 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.document import Draft
 from gary.core.deployments.documents.state import PromiseState
 from gary.core.deployments.networks.attachments import reason_to_decline
+from gary.core.deployments.scheduling.suitability import refusal_to_receive
 from gary.core.moves.node_interface import REQUEST_TIMEOUT_S, MovingNode, owner_of
 from gary.spec import Service
 

@@ -17,6 +17,7 @@ from gary.core.deployments.data.replicated_groups import (
     mode_of,
 )
 from gary.core.deployments.data.restores import unfinished
+from gary.core.deployments.scheduling.grades import Grade
 from gary.core.failover.protocol import (
     RENEW_S,
     WAIT_S,
@@ -35,7 +36,6 @@ from gary.core.failover.protocol import (
 )
 from gary.core.failover.records import Intent, Kind, Stage, Takeover, name_of
 from gary.core.replication.document_entry import publish
-from gary.core.replication.grades import Grade
 from gary.core.replication.lease import Lease
 from gary.core.replication.operations import Promotion
 from gary.core.replication.participant import Participant

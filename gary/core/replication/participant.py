@@ -14,6 +14,7 @@ from gary.core.deployments.data.data_places import all_copies
 from gary.core.deployments.data.replicated_groups import GroupSpec, is_replicating, replicated_groups
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
+from gary.core.deployments.scheduling.grades import Fitness
 from gary.core.failover.protocol import (
     BOOT_WAIT_S,
     NO_TERM,
@@ -43,7 +44,6 @@ from gary.core.messages import GroupReport
 from gary.core.moves.node_interface import owner_of
 from gary.core.replication.batches import Batches
 from gary.core.replication.fitness import SelfReport, fitness_of
-from gary.core.replication.grades import Fitness
 from gary.core.replication.local_store import LocalStore
 from gary.core.replication.node_interface import ReplicatingNode
 from gary.core.replication.start_failures import StartFailures

@@ -6,12 +6,12 @@ from dataclasses import replace
 
 from gary.core.deployments.data.data_moves import services_of
 from gary.core.deployments.scheduling.assignment import live_members
+from gary.core.deployments.scheduling.grades import Grade
 from gary.core.deployments.scheduling.placement import is_suitable
 from gary.core.failover.protocol import Record, change_voters, revise
 from gary.core.replication.choices import OTHER_VOTERS, choose_holders, choose_voters
 from gary.core.replication.declined_nodes import DeclinedNodes
 from gary.core.replication.fitness import SelfReport, fitness_of
-from gary.core.replication.grades import Grade
 from gary.core.replication.participant import Participant
 from gary.identity import NodeId, rendezvous
 from gary.spec import Partition

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from typing import TYPE_CHECKING
 
 from gary.core.commands.command import Json
@@ -11,13 +12,12 @@ from gary.core.commands.replication.group_json import GroupJson
 from gary.core.commands.replication.member_reports import MOVE, operation_id
 from gary.core.commands.replication.survey import STATUS_HINT, Survey
 from gary.core.deployments.data.data_mounts import data_left_behind
-from gary.core.deployments.data.data_moves import refusal_to_receive
 from gary.core.deployments.data.replicated_groups import group_with
 from gary.core.deployments.data.restores import unfinished
 from gary.core.deployments.deployment import Deployment
-from gary.core.moves.planning import REASONS_SHOWN_MAX, ranked_targets
-from gary.core.replication.fitness import SelfReport, fitness_of
-from gary.core.replication.grades import Grade
+from gary.core.deployments.scheduling.grades import Grade
+from gary.core.deployments.scheduling.suitability import assess
+from gary.core.moves.target_choice import move_targets, reason_for_no_target
 from gary.core.replication.operations import Handover
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, Slot
@@ -44,7 +44,10 @@ def begin_handover(here: CommandedNode, group: Group, to: NodeId, *, is_dry_run:
         return _row(group, running.target, running)
     if reason := _reason_not_to_begin(here, group):
         raise _refused(group, reason)
-    target = _target(here, group, to)
+    targets, refusals = move_targets(local.here, local.state, local.slots, to, local.fitness(here.node).grade)
+    if not targets:
+        raise _refused(group, reason_for_no_target(local.here, refusals))
+    target = min(targets, key=partial(_rank, group))
     return _row(group, target, None if is_dry_run else group.hand_over(target))
 
 
@@ -89,41 +92,15 @@ def _reason_not_to_begin(here: CommandedNode, group: Group) -> str:
     return group.home.failure() or data_left_behind(local.state, local.slots)
 
 
-def _target(here: CommandedNode, group: Group, to: NodeId) -> NodeId:
-    """Return the best node that may run the group. Holders come first, because they need only the latest changes."""
-    local, cluster = group.local, here.cluster
-    refusals, free = {}, {}
-    for node in sorted(node for node in cluster.alive if to in ("", node) and node != here.node):
-        room = cluster.advertised(node)
-        if room is None:
-            refusals[node] = "it has not reported its resources yet"
-        elif cluster.reads(node) < local.state.format:
-            refusals[node] = "its Gary version is too old for the application"
-        elif reason := refusal_to_receive(local.state, local.slots, room):
-            refusals[node] = reason
-        elif (fitness := fitness_of(here, local.state, local.slots, node, SelfReport())).grade >= Grade.FAULTY and (
-            fitness.grade > local.fitness(here.node).grade
-        ):
-            refusals[node] = fitness.reason
-        else:
-            free[node] = room.free_containers
-
-    def rank(node: NodeId) -> tuple[Grade, bool, bool]:
-        report = local.report_of(node) if node in local.record.holders else None
-        grade = (
-            local.fitness(node) if report else fitness_of(here, local.state, local.slots, node, SelfReport())
-        ).grade
-        is_declined = node in group.home.recruiting.declined.reasons
-        return (
-            Grade.UNABLE if is_declined else grade,
-            report is None or report.newest is None,
-            node not in local.record.all_voters,
-        )
-
-    if not free:
-        reasons = sorted(f"{local.name(node)}: {reason}" for node, reason in refusals.items())
-        raise _refused(group, "; ".join(reasons[:REASONS_SHOWN_MAX]) or "no other node is reachable")
-    return min(ranked_targets(local.state, local.slots, free), key=rank)
+def _rank(group: Group, node: NodeId) -> tuple[Grade, bool, bool]:
+    """Rank a target, lower first. Of equally fit ones, holders come first: they need only the latest changes."""
+    local = group.local
+    report = local.report_of(node) if node in local.record.holders else None
+    # Only a holder fetches the images, so the report of a mere voter would make it look unable.
+    fitness = local.fitness(node) if report else assess(local.here, local.state, local.slots, node)
+    is_declined = node in group.home.recruiting.declined.reasons
+    has_copy = report is not None and report.newest is not None
+    return Grade.UNABLE if is_declined else fitness.grade, not has_copy, node not in local.record.all_voters
 
 
 def _row(group: Group, target: NodeId, handover: Handover | None) -> Json:

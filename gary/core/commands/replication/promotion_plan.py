@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from gary.core.commands.node_names import listed
 from gary.core.commands.replication.member_reports import ListedSnapshot
 from gary.core.commands.replication.survey import Survey
-from gary.core.replication.grades import Grade
+from gary.core.deployments.scheduling.grades import Grade
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
 

@@ -22,9 +22,9 @@ from gary.core.deployments.data.replicated_groups import (
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.assignment import live_members
+from gary.core.deployments.scheduling.grades import Fitness
 from gary.core.failover.protocol import Record
 from gary.core.replication.fitness import SelfReport, fitness_of
-from gary.core.replication.grades import Fitness
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, Slot, index_of, service_of
 from gary.shell_commands import shell_command

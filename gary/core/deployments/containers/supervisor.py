@@ -79,8 +79,9 @@ from gary.core.deployments.scheduling.assignment import (
     reason_to_withdraw,
     replaced_nodes,
 )
-from gary.core.deployments.scheduling.cluster_view import UNUSABLE, ClusterView
+from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.faulty_hosts import cannot_update
+from gary.core.deployments.scheduling.grades import Grade
 from gary.core.deployments.scheduling.handover import Handover
 from gary.core.deployments.scheduling.placement import (
     DATA_ELSEWHERE,
@@ -90,6 +91,7 @@ from gary.core.deployments.scheduling.placement import (
     refusal,
     requirement,
 )
+from gary.core.deployments.scheduling.suitability import fault_fitness
 from gary.core.deployments.updates.choose_settings import is_job, restart_policy
 from gary.core.deployments.updates.replacements import wanted_fingerprint
 from gary.core.deployments.updates.slot_updater import SlotUpdater, is_replacement, with_update_delay
@@ -626,7 +628,7 @@ class SlotSupervisor:
         """
         if stated.state is not PromiseState.FAILING or not stated.yielding or before.yielding:
             return False
-        if view.severity(stated.node, state.promised(stated)) == UNUSABLE:
+        if fault_fitness(view, stated.node, state.promised(stated)).grade is Grade.UNABLE:
             return False
         return not self.handover.must_yield(state, stated.slot) and engine_down_since(self._node, state, stated) is None
 

@@ -29,10 +29,9 @@ from gary.core.deployments.data.volume_locations import overlaps
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.scheduling.assignment import live_promises
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.core.deployments.scheduling.placement import AvailableResources, after, per_node_max, refusal, requirement
 from gary.core.deployments.updates.replacements import wanted_fingerprint
 from gary.data.base import DataKind, DataMount
-from gary.identity import NodeId, Slot, service_of
+from gary.identity import NodeId, Slot
 from gary.spec import Service, sources
 from gary.spec.host_data import source_of
 
@@ -139,24 +138,6 @@ def incoming_services(state: State, node: NodeId) -> list[Service]:
     """Return the services that are being moved to ``node``, which needs their images and files first."""
     slots = (slot for move in state.data_moves.unanswered if move.target == node for slot in move.slots)
     return list(services_of(state, filter(state.wants, slots)).values())
-
-
-def refusal_to_receive(state: State, slots: Sequence[Slot], room: AvailableResources) -> str:
-    """Return why the node with the free resources ``room`` cannot take ``slots``, or an empty string if it can."""
-    promised = [promise.slot for promise in state.promises_of(room.node)]
-    stored = [slot for slot in state.data_at(room.node) if slot not in slots]
-    for other in sorted({*promised, *stored}):
-        if any(slot == other or share_data(state, slot, other) for slot in slots):
-            return f"{other} uses the same volumes or paths there"
-    for slot, service in services_of(state, filter(state.wants, slots)).items():
-        limit, needed = per_node_max(service), requirement(service)
-        if limit and sum(service_of(other) == service.name for other in promised) >= limit:
-            return f"the limit of replicas per node ({limit}) is reached"
-        if reason := refusal(needed, room):
-            return reason
-        room = after(room, needed)
-        promised.append(slot)
-    return ""
 
 
 def has_expected_data(state: State, move: DataMove) -> bool:

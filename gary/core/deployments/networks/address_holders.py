@@ -17,21 +17,23 @@ from gary.core.deployments.networks.address_holds import AddressHold, HoldState
 from gary.core.deployments.networks.traffic_targets import may_run, reachable, serves
 from gary.core.deployments.scheduling.assignment import live_members, live_promises
 from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.core.deployments.scheduling.grades import Fitness, Grade
+from gary.core.deployments.scheduling.suitability import fault_fitness
 from gary.host_faults import HostFault
 from gary.identity import NodeId, rendezvous, service_of
 from gary.spec import Service
 from gary.spec.floating_addresses import needs_local_replica
 
 
-class Grade(NamedTuple):
+class AddressGrade(NamedTuple):
     """How well a node would serve an address. Lower is better, and earlier fields count first.
 
-    ``unserved``: how many of the address's services it cannot serve. ``severity``: that of its host's faults.
+    ``unserved``: how many of the address's services it cannot serve. ``host``: the grade of its host's faults.
     ``is_leaving``: it is draining, or hands a replica over.
     """
 
     unserved: int
-    severity: int = 0
+    host: Grade = Grade.ABLE
     is_leaving: bool = False
 
 
@@ -59,16 +61,21 @@ def holder_of(state: State, view: ClusterView, address: str) -> AddressHold | No
     return live_holder(state, view, address) or (lost if lost and lost.node in view.awaited else None)
 
 
-def grade(state: State, view: ClusterView, address: str, node: NodeId) -> Grade:
+def grade(state: State, view: ClusterView, address: str, node: NodeId) -> AddressGrade:
     users = state.address_users[address]
     served = [(service, replicas) for service in users if (replicas := _replicas_for(state, view, service, node))]
     if not served or any(view.cannot_hold(node, service, address) for service in users):
-        return Grade(len(users))
+        return AddressGrade(len(users))
     is_handing_over = any(needs_local_replica(each) and all(p.yielding for p in replicas) for each, replicas in served)
+    is_leaving = node in view.draining or is_handing_over
+    return AddressGrade(len(users) - len(served), host_fitness(state, view, address, node).grade, is_leaving)
+
+
+def host_fitness(state: State, view: ClusterView, address: str, node: NodeId) -> Fitness:
+    """Return the worst fault of ``node`` that affects the address's services."""
     if _is_cut_off(view, node):
         view = replace(view, faults={node: (*view.faults.get(node, ()), HostFault.TUNNEL_BLOCKED)})
-    severity = max(view.severity(node, service) for service in users)
-    return Grade(len(users) - len(served), severity, node in view.draining or is_handing_over)
+    return fault_fitness(view, node, *state.address_users[address])
 
 
 def _is_cut_off(view: ClusterView, node: NodeId) -> bool:
@@ -109,8 +116,10 @@ def successors(state: State, view: ClusterView, address: str) -> list[NodeId]:
     Nodes that have failed to take it come last.
     """
     holder = live_holder(state, view, address)
-    to_beat = Grade(len(state.address_users[address])) if holder is None else grade(state, view, address, holder.node)
-    if to_beat == Grade(0):
+    to_beat = (
+        AddressGrade(len(state.address_users[address])) if holder is None else grade(state, view, address, holder.node)
+    )
+    if to_beat == AddressGrade(0):
         return []
     grades = {node: grade(state, view, address, node) for node in rendezvous(address, live_members(state, view))}
     failed = {each.node for each in valid_holds(state, view, address) if each.problem}

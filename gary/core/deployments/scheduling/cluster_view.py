@@ -11,9 +11,15 @@ from gary.host_faults import Condition, HostFault
 from gary.identity import NodeId
 from gary.spec import RuntimeName, Service
 
-DEGRADED, UNUSABLE = 1, 2
-"""The severities of faults. A degraded host can still start a replica, and an unusable one cannot."""
-_DEGRADING = (HostFault.DATA_UNWRITABLE, HostFault.TUNNEL_BLOCKED, HostFault.FORWARDING_BLOCKED, HostFault.ADDRESS_GONE)
+
+def faults_affecting(faults: tuple[HostFault, ...], service: Service | None) -> tuple[HostFault, ...]:
+    """Return those of a host's ``faults`` that are in the parts of it that ``service`` uses."""
+    if not faults or service is None:
+        return faults
+    needs_no_engine = service.runtime is RuntimeName.PROCESS or not service.image
+    if needs_no_engine:
+        return tuple(fault for fault in faults if fault is HostFault.STATE_UNWRITABLE)
+    return tuple(fault for fault in faults if fault.condition is not Condition.NETWORK or networks_of(service))
 
 
 class BootEpochs(Protocol):
@@ -67,19 +73,7 @@ class ClusterView:
     cannot_hold: Callable[[NodeId, Service, str], str] = field(default=lambda *_: "", compare=False, repr=False)
 
     def faults_for(self, node: NodeId, service: Service | None) -> tuple[HostFault, ...]:
-        """Return the faults of ``node`` in the parts of its host that ``service`` uses."""
-        faults = self.faults.get(node, ())
-        if not faults or service is None:
-            return faults
-        if service.runtime is RuntimeName.PROCESS or not service.image:
-            return tuple(fault for fault in faults if fault is HostFault.STATE_UNWRITABLE)
-        return tuple(fault for fault in faults if fault.condition is not Condition.NETWORK or networks_of(service))
-
-    def severity(self, node: NodeId, service: Service | None) -> int:
-        """Return how bad ``node`` is for ``service``: 0, ``DEGRADED`` or ``UNUSABLE``."""
-        if node not in self.faults:
-            return 0
-        return max((DEGRADED if each in _DEGRADING else UNUSABLE for each in self.faults_for(node, service)), default=0)
+        return faults_affecting(self.faults.get(node, ()), service)
 
     @property
     def unwritable(self) -> frozenset[NodeId]:

@@ -1,14 +1,16 @@
 """Decide which slots leave a host that has a fault, and which hosts may take them. No IO.
 
-A fault is a preference. A slot leaves only for a node with a lower ``ClusterView.severity``, and a node with a fault
-takes new work only if no other can. So a fault on all hosts moves nothing and blocks nothing.
+A fault is a preference. A slot leaves only for a node with a better grade (see ``suitability``), and a node with a
+fault takes new work only if no other can. So a fault on all hosts moves nothing and blocks nothing.
 """
 
 from __future__ import annotations
 
 from gary.core.deployments.data.home_nodes import HOMES_SINCE, is_stateful, slots_on_same_host
 from gary.core.deployments.documents.state import Promise, PromiseState, State
-from gary.core.deployments.scheduling.cluster_view import UNUSABLE, ClusterView
+from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.core.deployments.scheduling.grades import Grade
+from gary.core.deployments.scheduling.suitability import fault_fitness
 from gary.core.deployments.updates.choose_settings import is_job
 from gary.host_faults import HostFault
 from gary.identity import NodeId
@@ -42,9 +44,9 @@ def writes_data(state: State, promise: Promise) -> bool:
 
 
 def has_better_node(view: ClusterView, node: NodeId, service: Service | None) -> bool:
-    severity = view.severity(node, service)
+    severity = fault_fitness(view, node, service).grade
     return severity > 0 and any(
-        view.severity(each, service) < severity for each in view.alive if each not in view.draining
+        fault_fitness(view, each, service).grade < severity for each in view.alive if each not in view.draining
     )
 
 
@@ -52,15 +54,16 @@ def fault_objection(
     view: ClusterView, node: NodeId, service: Service, holder: Promise | None, *, is_last_resort: bool
 ) -> str:
     """Return the fault because of which ``node`` should not take a slot from ``holder``; empty if there is none."""
-    faults = view.faults_for(node, service)
-    if not faults or service.mode is Mode.GLOBAL:
+    grade, fault = fault_fitness(view, node, service)
+    if not fault or service.mode is Mode.GLOBAL:
         return ""
-    if holder is not None and holder.node not in view.draining:
-        theirs = view.severity(holder.node, service)
-        has_failed_by_itself = holder.state is PromiseState.FAILING and theirs < UNUSABLE
-        if view.severity(node, service) >= (UNUSABLE if has_failed_by_itself else theirs):
-            return faults[0].cause
-    return faults[0].cause if not is_last_resort and has_better_node(view, node, service) else ""
+    if holder is not None and holder.node not in view.draining:  # The slot could stay, so a move must improve it.
+        theirs = fault_fitness(view, holder.node, service).grade
+        # A replica that fails on a host which can start it is down, so any host that can start it is worth a try.
+        has_failed_by_itself = holder.state is PromiseState.FAILING and theirs < Grade.UNABLE
+        if grade >= (Grade.UNABLE if has_failed_by_itself else theirs):
+            return fault
+    return fault if not is_last_resort and has_better_node(view, node, service) else ""
 
 
 def cannot_update(state: State, view: ClusterView, promise: Promise) -> bool:

@@ -300,13 +300,13 @@ def distribute(
 
     ``kept``: the deployment's slots that each node already runs. ``occupied_nodes``: the advertised resources of those
     nodes. ``members``: the zone of each node that runs a slot or stores the document. ``failing``: the (node, service)
-    pairs that have just failed. A node without an entry in ``sizes`` counts as idle. ``homes``: the node and the
-    service of each stateful replica that the deployment already has.
+    pairs that have just failed, or are likely to. A node without an entry in ``sizes`` counts as idle. ``homes``: the
+    node and the service of each stateful replica that the deployment already has.
 
     Slots that must run together go to a node that has capacity for most of them. Among such nodes, the order of
     preference is:
 
-    1. The service has not just failed there. Otherwise a failing node would always win by having the fewest replicas.
+    1. None of the services is failing there. Otherwise a failing node would always win by having the fewest replicas.
     2. The service's ``spread`` preferences.
     3. For a stateful service with one replica, the node has the application's other data (see ``data_affinity``).
     4. The node's zone has no replica of the service yet.
@@ -344,7 +344,7 @@ def distribute(
         chosen = min(
             possible,
             key=lambda node: (
-                (node, name) in failing,
+                any((node, service.name) in failing for service in services),
                 crowding.get(node, ()),
                 nearness.get(node, ()),
                 counts.rank(node, name),

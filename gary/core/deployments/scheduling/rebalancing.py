@@ -26,6 +26,7 @@ from gary.core.deployments.scheduling.placement import (
     unmet_constraint,
 )
 from gary.core.deployments.scheduling.replica_counts import ReplicaCounts
+from gary.core.deployments.scheduling.suitability import fault_fitness
 from gary.core.deployments.updates.choose_settings import is_job
 from gary.identity import NodeId, Slot, service_of
 from gary.spec import Service, needs_network
@@ -187,7 +188,7 @@ class _Plan:
         return {node: (crowding.get(node, ()), counts.rank(node, service_of(group[0]))) for node in nodes}
 
     def _faulty(self, slot: Slot) -> list[NodeId]:
-        return [node for node in self._view.faults if self._view.severity(node, self._service(slot))]
+        return [node for node in self._view.faults if fault_fitness(self._view, node, self._service(slot)).reason]
 
     def _kept(self, without: Collection[Slot]) -> dict[NodeId, list[Slot]]:
         kept: dict[NodeId, list[Slot]] = {}

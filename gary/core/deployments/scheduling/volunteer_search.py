@@ -33,10 +33,11 @@ from gary.core.deployments.scheduling.assignment import (
     staying_members,
     witnesses_needed,
 )
-from gary.core.deployments.scheduling.cluster_view import UNUSABLE, ClusterView
+from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.data_affinity import declares_data, prefers_home
 from gary.core.deployments.scheduling.failover_delay import FailoverDelay, Timeouts
 from gary.core.deployments.scheduling.faulty_hosts import fault_objection
+from gary.core.deployments.scheduling.grades import Grade
 from gary.core.deployments.scheduling.handover import recorded_anonymous
 from gary.core.deployments.scheduling.placement import (
     NO_NETWORKS,
@@ -52,6 +53,7 @@ from gary.core.deployments.scheduling.placement import (
     sample,
     unsuitable,
 )
+from gary.core.deployments.scheduling.suitability import TOO_OLD, fault_fitness
 from gary.core.messages import Acceptance, CallForVolunteers, ContactAnswer, Offer
 from gary.core.node_profile import MEMORY_STEP_BYTES
 from gary.identity import WITNESS, DeploymentId, Generation, NodeId, Slot, rendezvous, service_of
@@ -70,7 +72,6 @@ WITNESS_DELAY_S = (5.0, 20.0)
 WITNESS_DELAY_FACTOR_MAX = 4.0
 """That wait grows with the node's ``burst_factor``, up to this factor."""
 WITNESSES = "witness"
-TOO_OLD = "the node's Gary version is too old to read the deployment"
 
 
 @dataclass(frozen=True, slots=True)
@@ -455,7 +456,8 @@ class Recruitment:
         sizes = self._sizes((room.node for room in rooms), len(live_members(state, view)))
         failing = self._failing(state, now)
         for node in view.faults:
-            failing.update((node, v.service.name) for v in vacancies if view.severity(node, v.service) == UNUSABLE)
+            unable = (v for v in vacancies if fault_fitness(view, node, v.service).grade is Grade.UNABLE)
+            failing.update((node, vacancy.service.name) for vacancy in unable)
         homes = _homes(state, kept)
         distribution = distribute(vacancies, rooms, kept, zones, failing, self._resources(kept), sizes, homes)
         invited = dict(distribution.invited)

@@ -11,9 +11,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from gary import formats
 from gary.core.deployments.documents.state import State
+from gary.core.deployments.scheduling.grades import Fitness, Grade
 from gary.core.deployments.scheduling.placement import AvailableResources
-from gary.core.replication.fitness import AssessingNode, Fitness, Grade, SelfReport, fitness_of, is_worth_moving
+from gary.core.deployments.scheduling.suitability import AssessingNode
+from gary.core.replication.fitness import SelfReport, fitness_of, is_worth_moving
 from gary.host_faults import Condition, HostFault
 from gary.identity import Generation
 from gary.spec import Service, Spec
@@ -39,6 +42,7 @@ class Known:
             faults={NODE: self.faults, LIVE: tuple(HostFault)},
             unreachable={NODE: self.unreachable},
             room={NODE: self.room}.get,
+            reads=lambda node: formats.READS,
         )
         here = SimpleNamespace(cluster=cluster, networks=SimpleNamespace(lacking=lambda nodes: []))
         state = State(specs={Generation(NODE, 1, LIVE): Spec("shop", (service,))})
@@ -80,6 +84,7 @@ def test_a_home_gives_way_to_an_able_holder_exactly_if_it_is_broken(known: Known
 @given(KNOWN)
 def test_a_node_is_unable_exactly_if_it_cannot_start_the_service(known: Known) -> None:
     blocking = {HostFault.ENGINE_NOT_RESPONDING, HostFault.CANNOT_START_CONTAINERS, HostFault.STATE_UNWRITABLE}
+    blocking |= {HostFault.NETWORK_NOT_CONFIGURED, HostFault.ENGINE_NETWORKS_BROKEN}
     assert (known.fitness().grade is Grade.UNABLE) == bool(known.said.obstacle or blocking.intersection(known.faults))
 
 
