@@ -71,6 +71,8 @@ def finish_move(agent: Client, app: str, move: Answer, *, is_quiet: bool) -> Ans
     if last.get("step") == "failed":
         message = f"cannot move {output.slots_of(last)}: {cell(last.get('reason'))}"
         hint = f"the service and its data stay on {cell(last.get('from'))}"
+        if last.get("is_replicated"):  # A shutdown or a fault that ends a move can pass the service on by itself.
+            hint += ", unless that host shuts down or fails"
         raise CommandError(ErrorCode.UNAVAILABLE, message, hint, {"move": last})
     return last
 

@@ -48,8 +48,15 @@ def finish_operation(
         if not is_quiet and (line := operation_line(state)) and line != shown:
             print_stderr(*wrapped(line))
             shown = line
-    message = f"cannot get the progress for {UNKNOWN_S_MAX:g} s; the agent on {cell(begun.get('to'))} may have stopped"
-    raise CommandError(ErrorCode.UNAVAILABLE, message, f"see '{shell_command('gary status {}', app)}'")
+    lost = f"cannot get the progress for {UNKNOWN_S_MAX:g} s; the agent on {cell(begun.get('to'))} may have stopped"
+    status = f"see '{shell_command('gary status {}', app)}'"
+    if starting_since is not None:
+        lines = (lost, status, *_kept_lines(app, state))
+        raise NotConverged(
+            f"the data is ready on {cell(state.get('to'))}, but the service has not been seen to be healthy",
+            *(f"      {line}" for line in lines),
+        )
+    raise CommandError(ErrorCode.UNAVAILABLE, lost, f"the command may still have taken effect; {status}")
 
 
 def restore_snapshot(

@@ -18,7 +18,7 @@ def test_a_move_ends_when_a_deploy_turns_replication_off(stage):
     cluster, handover = world.cluster, group_on(home).hand_over(target.node)
     reached = {
         "copying": lambda: True,
-        "stopped": lambda: handover.stopping_since is not None,
+        "stopped": lambda: handover.stops_services,
         "handed over": lambda: handover.is_over,
         "arrived": lambda: group_on(target).local.voter.is_home,
     }

@@ -128,6 +128,6 @@ def test_abandoned_data_waits_on_a_holder_that_is_not_ready():
 def test_abandoned_data_continues_from_a_copy_if_the_handover_fails():
     world, home, _ = settled(6, Partition.HOLD)
     world.cluster.post(home, "leave", {"abandon_data": True})
-    assert world.cluster.run_until(lambda: group_on(home).home.handover, 1.0, 0.001)
-    group_on(home).home.handover.end("no space left on device")
+    assert world.cluster.run_until(lambda: group_on(home).home.move, 1.0, 0.001)
+    group_on(home).home.move.cancel("no space left on device")
     assert writers(world.until_served(30.0, but=home))[0] == home.name

@@ -110,9 +110,9 @@ def test_only_the_target_of_a_move_pulls_while_the_service_is_stopped():
     handover = group_on(old).hand_over(target.node)
     assert world.cluster.run_until(lambda: handover.step == "sending the final snapshot", 30.0, step_s=0.01)
     world.cluster.run(0.3)
-    offered = group_on(old).transfers.offered
-    assert (handover.awaited in offered[target.node], handover.awaited in offered[other.node]) == (True, False)
-    assert world.cluster.run_until(lambda: group_on(other).local.store.newest > handover.awaited, 15.0)
+    offered, final = group_on(old).transfers.offered, handover.final
+    assert (final in offered[target.node], final in offered[other.node]) == (True, False)
+    assert world.cluster.run_until(lambda: group_on(other).local.store.newest > final, 15.0)
 
 
 @pytest.mark.parametrize("partition", [Partition.FAILOVER, Partition.HEAL])

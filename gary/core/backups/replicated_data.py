@@ -65,9 +65,8 @@ async def import_restored(job: Job, group: Group, owner: DataOwner, mounts: tupl
         while not operation.is_over:
             await job.tasks.sleep(STOP_POLL_S)
     finally:
-        if not operation.is_over:
-            operation.end("the restore was cancelled")
-            group.local.wake(group.local.now)
+        operation.cancel("the restore was cancelled")
+        group.local.wake(group.local.now)
     if operation.error:
         raise TaskFailed(operation.error)
 

@@ -14,9 +14,9 @@ from gary.core.commands.stuck_handovers import explain_stuck
 from gary.core.deployments.data.home_records import release
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import Promise
+from gary.core.deployments.scheduling.grades import Grade
 from gary.core.failover.records import Stage
-from gary.core.replication.grades import Grade
-from gary.core.replication.operations import Handover
+from gary.core.replication.successors import best_holder
 from gary.core.rpc import Responder
 from gary.core.tasks import Cancelled, TimedOut, wait_for
 from gary.errors import CommandError, ErrorCode
@@ -25,6 +25,7 @@ from gary.shell_commands import shell_command
 
 if TYPE_CHECKING:
     from gary.core.replication.group import Group
+    from gary.core.replication.handover import Move
 
 POLL_S = 0.25
 HOLDER_WAIT_S = 30.0
@@ -63,7 +64,7 @@ async def leave(here: CommandedNode, command: Command) -> Json:
     return {"left": True, "message": "left the cluster"}
 
 
-async def _wait_until_empty(here: CommandedNode, command: Command, handovers: dict[Group, Handover]) -> None:
+async def _wait_until_empty(here: CommandedNode, command: Command, handovers: dict[Group, Move | None]) -> None:
     until, shown = here.clock.now + command["timeout_s"], ""
     while True:
         _abandon_failed_handovers(here, handovers, command.responder)
@@ -94,13 +95,13 @@ def _set_leaving(here: CommandedNode, *, is_leaving: bool) -> None:
     here.announce_offers()
 
 
-def _release_data(here: CommandedNode, command: Command) -> dict[Group, Handover]:
+def _release_data(here: CommandedNode, command: Command) -> dict[Group, Move | None]:
     """Release the replicas whose data is on this node, so that they can start elsewhere.
 
-    A replicated group is handed over to a holder. Raises ``CommandError`` if there are such replicas without
-    ``--abandon-data``, or if a group needs this node.
+    A replicated group is handed over to a holder; its move is None if it cannot begin. Raises ``CommandError`` if
+    there are such replicas without ``--abandon-data``, or if a group needs this node.
     """
-    handovers: dict[Group, Handover] = {}
+    handovers: dict[Group, Move | None] = {}
     if not command.has_flag("abandon_data"):
         check_no_data_left_behind(here.deployments.values(), here.node)
         check_may_leave(here, abandons_data=False)
@@ -109,8 +110,7 @@ def _release_data(here: CommandedNode, command: Command) -> dict[Group, Handover
     check_may_leave(here, abandons_data=True)
     for group in here.replicator.all_groups():
         if group.local.voter.is_home and group.local.spec is not None and (holder := _holder_for(group)):
-            failed = Handover(began_at=here.clock.now, error="its data is not ready on this node")
-            handovers[group] = group.hand_over(holder) if group.local.saved.stage is Stage.READY else failed
+            handovers[group] = group.hand_over(holder) if group.local.saved.stage is Stage.READY else None
     for deployment in here.deployments.values():
         moving = {slot for g in handovers if g.local.deployment is deployment for slot in g.local.slots}
         _abandon(here, deployment, set(slots_with_data_on(deployment, here.node)) - moving)
@@ -129,21 +129,26 @@ def _abandon(here: CommandedNode, deployment: Deployment, slots: Iterable[Slot],
     here.evaluate(deployment.id)
 
 
-def _abandon_failed_handovers(here: CommandedNode, handovers: dict[Group, Handover], responder: Responder) -> None:
+def _abandon_failed_handovers(here: CommandedNode, handovers: dict[Group, Move | None], responder: Responder) -> None:
     """Let the groups that cannot send their last writes continue from a holder's copy."""
     for group, handover in list(handovers.items()):
-        local, error = group.local, handover.error or group.home.failure()
-        report = local.report_of(handover.target)
-        if report is not None and report.newest and local.now >= handover.began_at + HOLDER_WAIT_S:
-            grade, reason = local.fitness(handover.target)
-            error = error or (reason if grade is Grade.UNABLE else "")
+        local = group.local
+        error = "its data is not ready on this node" if handover is None else _reason_to_abandon(group, handover)
         if error and local.voter.is_home and (holder := _holder_for(group)):
             del handovers[group]
-            handover.end(error)
+            if handover is not None:
+                handover.cancel(error)
             name = f"{local.deployment.name}/{local.saved.store.name}"
             responder.item({"message": f"{name} continues from the last copy on {local.name(holder)}: {error}"})
             slots = set(slots_with_data_on(local.deployment, here.node)).intersection(local.slots)
             _abandon(here, local.deployment, slots, holder)
+
+
+def _reason_to_abandon(group: Group, move: Move) -> str:
+    local, report = group.local, group.local.report_of(move.target)
+    has_waited = report is not None and report.newest and local.now >= move.began_at + HOLDER_WAIT_S
+    grade, reason = local.fitness(move.target)
+    return move.error or group.home.failure() or (reason if has_waited and grade is Grade.UNABLE else "")
 
 
 def _check_still_home(here: CommandedNode) -> None:
@@ -200,4 +205,4 @@ def _holder_for(group: Group) -> NodeId:
     local = group.local
     up = {node: local.report_of(node) for node in sorted(local.record.holders) if node in local.here.cluster.alive}
     usable = (node for node, report in up.items() if report is None or report.newest or not report.problem)
-    return group.home.best_holder() or next(usable, "")
+    return best_holder(local) or next(usable, "")

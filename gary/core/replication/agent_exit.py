@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 
 from gary.core.clock import Clock
 from gary.core.replication.group import Group
+from gary.core.replication.successors import successor_at_shutdown
 
 POLL_S = 0.1
 FLUSH_S_MAX = 10.0
@@ -28,7 +29,7 @@ def prepare_exit(groups: Sequence[Group], clock: Clock, handover_s: float, ready
                 flush.end("it took too long")
             if flush.is_over:
                 del flushes[group]
-                if handover_s and not flush.error and group.home.successor():
+                if handover_s and not flush.error and successor_at_shutdown(group.local):
                     group.shut_down()
         if now < until and (flushes or any(group.is_shutting_down for group in groups)):
             clock.after(POLL_S, check)

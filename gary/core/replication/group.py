@@ -35,21 +35,16 @@ from gary.core.failover.records import Intent, Kind, Report, SavedGroup, Snapsho
 from gary.core.replication.batches import Batches
 from gary.core.replication.candidacy import Candidacy
 from gary.core.replication.document_entry import publish
+from gary.core.replication.handover import SHUTTING_DOWN, Move
 from gary.core.replication.history import kept_snapshots, replaced, surplus
 from gary.core.replication.home import Home
 from gary.core.replication.job_results import JobResults
 from gary.core.replication.late_copies import LateCopies
 from gary.core.replication.lease import Lease
 from gary.core.replication.node_interface import ReplicatingNode
-from gary.core.replication.operations import (
-    DATA_MISSING,
-    Handover,
-    Promotion,
-    Restoration,
-    RestoredImport,
-    SnapshotHold,
-)
+from gary.core.replication.operations import DATA_MISSING, Promotion, SnapshotHold
 from gary.core.replication.participant import Participant
+from gary.core.replication.restores import RestoredImport, SnapshotRestore
 from gary.core.replication.scrubs import Scrubs
 from gary.core.replication.transfers import Transfers
 from gary.core.replication.versions import needed_for_rollbacks
@@ -190,15 +185,17 @@ class Group:
         local.note_owned()
         local.starts.observe()
         self._check_host()
-        self._scrubs.advance(self.home.restoration)
+        self._scrubs.advance(self.home.snapshot_restore)
         if self._must_step_down():
-            self.home.end_operations("another node has taken over")
+            # Until this home is deposed, the next one may continue from the data of a committed restore.
+            end = self.home.cancel_operations if local.voter.is_home else self.home.end_operations
+            end("another node has taken over")
             self._step_down()
         elif local.voter.is_home:
             self.candidacy.advance(has_failed=bool(self.home.data_failure()) or self.home.resignation.is_running)
             self.home.advance(is_candidate=self.candidacy.election is not None)
         else:
-            self.home.resignation.end()
+            self.home.end_operations("this node is no longer the home")
             self._clean_up()
             self._copy()
             self._remind_successor()
@@ -372,7 +369,9 @@ class Group:
     def _needed(self) -> set[Position]:
         """Return the snapshots that increments, backups and restores need."""
         local, home, nodes = self.local, self.home, self.local.record.nodes
-        restoring = None if home.restoration is None or home.restoration.is_over else home.restoration.position
+        restoring = (
+            None if home.snapshot_restore is None or home.snapshot_restore.is_over else home.snapshot_restore.position
+        )
         needed = {local.saved.start_from, restoring, *(hold.position for hold in home.holds if not hold.is_over)}
         needed.update((local.store.newest, *self._scrubs.needed()))
         # The other holders may be one snapshot behind when they have to copy from each other.
@@ -471,30 +470,24 @@ class Group:
 
     # Commands. Each returns an operation that the caller can watch, or raises ``CommandError``.
 
-    def hand_over(self, target: NodeId) -> Handover:
+    def hand_over(self, target: NodeId) -> Move:
         """Move the group to ``target`` without losing a write. The operation is over once the target may take over."""
-        current = self.home.handover
-        if current is not None and not current.is_over and current.target == target:
+        if isinstance(current := self.home.operation, Move) and current.target == target:
             return current
         self._check_idle_home()
-        self.home.recruiting.declined.forget(target)
-        self.home.handover = Handover(began_at=self.local.now, target=target)
-        return self.home.handover
+        return self.home.begin_move(target)
 
-    def restore(self, position: Position, source: NodeId) -> Restoration:
+    def restore(self, position: Position, source: NodeId) -> SnapshotRestore:
         """Go back to the snapshot at ``position``, which ``source`` has. The present state is kept as a snapshot."""
         self._check_idle_home()
         self.local.store.forget_failure(PullSnapshot)
-        self.home.restoration = Restoration(began_at=self.local.now, position=position, source=source)
-        return self.home.restoration
+        return self.home.begin_restore(position, source)
 
     def import_restored(self, owner: DataOwner, mounts: tuple[DataMount, ...]) -> RestoredImport:
         """Import the ordinary ``mounts`` and the owner's anonymous volumes. The present state is kept as a snapshot."""
         self._check_idle_home()
         self.local.store.forget_failure(ImportData)
-        request = ImportData(self.local.saved.store, owner, mounts)
-        self.home.restored_import = RestoredImport(began_at=self.local.now, request=request)
-        return self.home.restored_import
+        return self.home.begin_import(ImportData(self.local.saved.store, owner, mounts))
 
     def hold_snapshot(self) -> SnapshotHold:
         """Take a snapshot, and keep it until the caller ends the hold. Its ``position`` is set once it exists."""
@@ -524,17 +517,15 @@ class Group:
 
     def shut_down(self) -> None:
         """Stop the services and send a final snapshot, because the host or its agent is shutting down."""
-        local = self.local
-        if local.voter.is_home and local.saved.stage is Stage.READY:
-            self.home.end_operations("the host or its agent is shutting down")
-            self.home.handover = Handover(began_at=local.now, is_shutdown=True, stopping_since=local.now)
-            local.wake(local.now)
+        # A node that is still taking over has no writes to send. One that is restoring a snapshot will have.
+        if self.local.voter.is_home and (self.local.saved.stage is Stage.READY or self.home.is_operating):
+            self.home.begin_shutdown()
 
     @property
     def is_shutting_down(self) -> bool:
         """Whether the final snapshot is still to be sent, the successor has not answered, or a write is pending."""
-        local, handover = self.local, self.home.handover
-        if handover is None or not handover.is_shutdown:
+        local, handover = self.local, self.home.shutdown
+        if handover is None:
             return not local.is_durable and not local.here.write_queue.failure
         is_pending = local.record.home == local.here.node and local.record.successor in local.here.cluster.alive
         return not handover.is_over or is_pending or not local.is_durable
@@ -543,6 +534,8 @@ class Group:
         local, home = self.local, self.home
         if not local.voter.is_home or local.spec is None or local.saved.stage is not Stage.READY:
             raise CommandError(ErrorCode.CONFLICT, "the replicated data is not ready on this node", "see 'gary status'")
+        if home.shutdown is not None:
+            raise CommandError(ErrorCode.CONFLICT, SHUTTING_DOWN, "see 'gary status'")
         if home.is_operating:
             raise CommandError(ErrorCode.CONFLICT, "a move or a restore of the service is running")
         if reason := local.deployment.slot_supervisor.one_offs.reason_to_wait(local.data_slots):

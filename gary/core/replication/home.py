@@ -1,4 +1,4 @@
-"""The home's work for a group: prepare the live data, take snapshots, renew the lease, and hand the group over."""
+"""The home's work for a group: prepare the live data, take snapshots, renew the lease, and run operations."""
 
 from __future__ import annotations
 
@@ -7,56 +7,47 @@ from dataclasses import replace
 
 from gary.core.deployments.containers.outages import ENGINE_NOTICE_S
 from gary.core.deployments.data.data_check import unheard_owners
-from gary.core.deployments.data.data_moves import STOPPED_FOR_MOVE, services_of
 from gary.core.deployments.data.group_homes import has_started_since_removal
-from gary.core.deployments.data.replicated_groups import STOPPED_FOR_RESTORE, is_replicating, replica_with_same_paths
-from gary.core.failover.protocol import RENEW_S, Position, Record, hand_over, reaches_minimum, revise, step_down
+from gary.core.deployments.data.replicated_groups import is_replicating, replica_with_same_paths
+from gary.core.failover.protocol import RENEW_S, Position, Record, reaches_minimum, revise, step_down
 from gary.core.failover.records import Kind, Stage, name_of
 from gary.core.replication.document_entry import publish
 from gary.core.replication.flushes import Flush
-from gary.core.replication.grades import Grade
-from gary.core.replication.history import is_in_lineage, sources_at
+from gary.core.replication.handover import LAST_WRITES_S, SHUTTING_DOWN, Handover, Move, Shutdown
 from gary.core.replication.lease import Lease, next_renewal_at
-from gary.core.replication.operations import DATA_MISSING, Handover, Restoration, RestoredImport, SnapshotHold
+from gary.core.replication.operations import DATA_MISSING, HomeOperation, Phase, SnapshotHold
 from gary.core.replication.participant import Participant
 from gary.core.replication.recruiting import Recruiting
-from gary.core.replication.resignation import LAST_WRITES_S, NOTICE_S, Resignation
+from gary.core.replication.resignation import NOTICE_S, Resignation
+from gary.core.replication.restores import STOPPED_FOR_IMPORT, Restore, RestoredImport, SnapshotRestore
 from gary.core.replication.snapshot_schedule import SnapshotSchedule
 from gary.core.replication.transfers import Transfers
 from gary.core.replication.versions import Versions
 from gary.core.replication.write_checks import CHECK_S, IDLE_CHECK_S
-from gary.core.snapshot_requests import (
-    ExportData,
-    ImportData,
-    OpenStore,
-    PullSnapshot,
-    StartFromSnapshot,
-    TakeSnapshot,
-)
+from gary.core.snapshot_requests import ExportData, ImportData, OpenStore, StartFromSnapshot, TakeSnapshot
 from gary.host_faults import HostFault
 from gary.identity import NodeId, Slot
 from gary.spec import Partition
 
-CATCH_UP_S = 3.0
-"""A move stops the services once the target has received a snapshot within this time, or after ``PASSES_MAX``."""
-PASSES_MAX = 4
 OPEN_S_MAX = 10.0
 IDLE_ADVANCE_S = 3 * RENEW_S
 """A home advances a group with each renewal, and this much later if its data does not change."""
-STOPPED_S_MAX = 60.0
-"""How long a move may keep the services stopped, in addition to their ``stop_grace_period``."""
 
 
 class Home:
-    """Acts while this node is the group's home. ``handover`` and ``restoration`` are the latest ones."""
+    """Acts while this node is the group's home.
+
+    It advances one ``operation`` at a time. ``move``, ``snapshot_restore`` and ``shutdown`` are the latest of their
+    kinds, whose results are still asked for when they are over.
+    """
 
     def __init__(self, group: Participant, lease: Lease, transfers: Transfers) -> None:
         self.recruiting = Recruiting(group)
         self.resignation = Resignation(group, lease, self)
         self.versions = Versions(group)
-        self.handover: Handover | None = None
-        self.restoration: Restoration | None = None
-        self.restored_import: RestoredImport | None = None
+        self.move: Move | None = None
+        self.snapshot_restore: SnapshotRestore | None = None
+        self.shutdown: Shutdown | None = None
         self.holds: list[SnapshotHold] = []
         self.may_export = True
         """False while a group with a path around one of this group's has yet to export it."""
@@ -64,6 +55,8 @@ class Home:
         self._lease = lease
         self._transfers = transfers
         self._schedule = SnapshotSchedule(group, transfers)
+        self._operations: list[HomeOperation] = []
+        """The current operation, and those that wait for it. A shutdown stays when it is over."""
         self._had_stopped = False
         self._open_by = group.now + OPEN_S_MAX
         self._opened_at, self._announced_at = group.now - RENEW_S, -math.inf
@@ -72,9 +65,9 @@ class Home:
 
     def reason_to_stop(self) -> str:
         group, errors = self._group, self._group.store.errors
-        is_importing = self.restored_import is not None and not self.restored_import.is_over
-        if Stage.IMPORTING in (group.saved.stage, group.durable.stage) or is_importing:
-            return errors.get(ImportData) or "stopped while its data is moved into replicated storage"
+        stopping = next((each for each in self._operations if each.stops_services), None)
+        if Stage.IMPORTING in (group.saved.stage, group.durable.stage):
+            return errors.get(ImportData) or STOPPED_FOR_IMPORT
         if self._is_exporting() and (other := self.export_conflict):
             return (
                 f"its data stays replicated, because {other} uses the same volumes on this host; "
@@ -83,17 +76,13 @@ class Home:
         if self._is_exporting():
             failure = errors.get(ExportData) or errors.get(TakeSnapshot)
             return failure or "stopped while its data is moved out of replicated storage"
-        if self._is_restoring():
-            return errors.get(StartFromSnapshot) or STOPPED_FOR_RESTORE
         if Stage.STARTING in (group.saved.stage, group.durable.stage):
-            return errors.get(StartFromSnapshot) or "stopped until its data is ready to start from a snapshot"
-        handover = self.handover
-        if handover is not None and handover.is_shutdown:
-            return "stopped because the host or its agent is shutting down"
-        if handover is not None and not handover.is_over and handover.stopping_since is not None:
-            return STOPPED_FOR_MOVE
-        if fault := self.resignation.stopped_for:
-            return f"stopped to continue on another host: {fault}"
+            reason = (
+                stopping.reason_to_stop() if stopping else "stopped until its data is ready to start from a snapshot"
+            )
+            return errors.get(StartFromSnapshot) or reason
+        if stopping:
+            return stopping.reason_to_stop()
         if group.saved.is_fenced and self._lease.has_expired:
             disk_error = group.here.write_queue.failure and f"cannot write to disk: {group.here.write_queue.failure}"
             reason = self.failure() or disk_error or self._lease.error or "no other voter has renewed the lease"
@@ -122,12 +111,6 @@ class Home:
         return away_since is not None and not self._group.awaits_engine() and self._group.is_due(away_since + for_s)
 
     @property
-    def is_operating(self) -> bool:
-        """Whether a move, a restore or a resignation is running."""
-        operations = (self.handover, self.restoration, self.restored_import)
-        return self.resignation.is_running or any(each is not None and not each.is_over for each in operations)
-
-    @property
     def export_conflict(self) -> Slot:
         """The replica whose ordinary data an export of this group would replace, or an empty string."""
         return replica_with_same_paths(self._group.state, self._group.slots)
@@ -147,19 +130,74 @@ class Home:
             group.here.cluster.expelled
         )
 
-    def _is_restoring(self) -> bool:
-        asked = self.restoration
-        return asked is not None and not asked.is_over and asked.is_verified
+    # Operations
+
+    @property
+    def operation(self) -> HomeOperation | None:
+        return next((each for each in self._operations if not each.is_over), None)
+
+    @property
+    def is_operating(self) -> bool:
+        return self.operation is not None
+
+    def begin_move(self, target: NodeId) -> Move:
+        self.recruiting.declined.forget(target)
+        self.move = Move(self._group, self.holds, target)
+        self._operations.append(self.move)
+        return self.move
+
+    def begin_restore(self, position: Position, source: NodeId) -> SnapshotRestore:
+        self.snapshot_restore = SnapshotRestore(self._group, self._transfers, position, source)
+        self._operations.append(self.snapshot_restore)
+        return self.snapshot_restore
+
+    def begin_import(self, request: ImportData) -> RestoredImport:
+        self._operations.append(operation := RestoredImport(self._group, request, self._schedule.note_replaced))
+        return operation
+
+    def begin_shutdown(self) -> None:
+        """Cancel the current operation, or wait for it if it is committed, and then hand over."""
+        self.cancel_operations(SHUTTING_DOWN)
+        self.shutdown = Shutdown(self._group, self.holds)
+        self._operations.append(self.shutdown)
+
+    def interrupt_with(self, operation: HomeOperation) -> None:
+        """Put a resignation before an operation that this host cannot finish. That continues if the home stays."""
+        self._operations.insert(0, operation)
+
+    def cancel_operations(self, reason: str) -> None:
+        """End the operations that are not committed, and the holds that still wait."""
+        for operation in self._operations:
+            operation.cancel(reason)
+        self.resignation.forget_fault()
+        self.versions.end_holds()
+        for hold in self.holds:
+            if not hold.is_over and (hold.position is None or isinstance(hold, Flush)):
+                hold.end(reason)
+
+    def end_operations(self, error: str) -> None:
+        """End the committed operations too, because the group does not continue from this node's live data."""
+        for operation in self._operations:
+            operation.end(error)
+        self.cancel_operations(error)
+
+    @property
+    def _handovers(self) -> list[Handover]:
+        return [each for each in self._operations if isinstance(each, Handover)]
+
+    @property
+    def _target(self) -> NodeId:
+        """The node to which the current operation hands over, or an empty string."""
+        return operation.target if isinstance(operation := self.operation, Handover) else ""
 
     # Steps
 
     def advance(self, *, is_candidate: bool) -> None:
         """Do what is due. A candidate keeps its record unchanged, because the votes refer to it."""
-        group, handover = self._group, self.handover
-        is_stopped = handover and not (handover.is_over or handover.is_shutdown or handover.stopping_since is None)
-        group.only_puller = handover.target if handover and is_stopped else ""
-        is_copying = handover and not handover.is_over and handover.stopping_since is None
-        group.scrubs_asked = {handover.target: handover.scrub_number} if handover and is_copying else {}
+        self._operations = [each for each in self._operations if not each.is_over or each is self.shutdown]
+        group, move = self._group, self.move if self.operation is self.move else None
+        group.only_puller = move.target if move and move.stops_services else ""
+        group.scrubs_asked = {move.target: move.scrub_number} if move and not move.stops_services else {}
         self._schedule.advance()
         self._flush_last_writes()
         if not is_candidate:
@@ -187,14 +225,6 @@ class Home:
         group, stored = self._group, self._group.durable
         is_ready = stored.stage is group.saved.stage is Stage.READY and group.store.has_live_data
         return is_ready and stored.voter.live == group.voter.live
-
-    def end_operations(self, error: str) -> None:
-        self.resignation.end()
-        self.versions.end_holds()
-        waiting = (hold for hold in self.holds if hold.position is None or isinstance(hold, Flush))
-        for operation in (self.handover, self.restoration, self.restored_import, *waiting):
-            if operation is not None and not operation.is_over:
-                operation.end(error)
 
     def _keep_lease(self, *, is_candidate: bool) -> None:
         group, lease, spec = self._group, self._lease, self._group.spec
@@ -232,30 +262,21 @@ class Home:
     def _raise_minimum(self) -> None:
         group = self._group
         is_known = group.store.contents is not None and (not self._schedule.is_starting or group.is_due(self._open_by))
-        if is_known and not self._has_final_snapshot():
+        # The copies of services that have stopped for a handover do not get older.
+        if is_known and not any(each.is_complete and each.stops_services for each in self._handovers):
             group.save_voter(revise(group.voter, replace(group.record, minimum=self._schedule.minimum(group.now))))
 
-    def _has_final_snapshot(self) -> bool:
-        """Whether the services are stopped and a snapshot has all their writes. That snapshot never gets too old."""
-        handover = self.handover
-        if self.resignation.has_final_snapshot:
-            return True
-        if handover is None or handover.stopping_since is None or handover.awaited is None:
-            return False
-        return handover.is_shutdown or not handover.is_over
-
     def _keep_record(self) -> None:
-        group, lease, handover = self._group, self._lease, self.handover
+        group, lease = self._group, self._lease
         leased = lease.record if group.saved.is_fenced and lease.is_held and not lease.is_removing else None
-        target = "" if handover is None or handover.is_over else handover.target
         group.save(replace(group.saved, slots=group.data_slots))
-        self.recruiting.advance(leased, target)
+        self.recruiting.advance(leased, self._target)
         publish(group, self.recruiting.witness)
 
     def _keep_data(self) -> None:
-        group, saved = self._group, self._group.saved
+        group, saved, operation = self._group, self._group.saved, self.operation
         if self._is_exporting():
-            self.end_operations("the service is no longer replicated")
+            self.cancel_operations("the service is no longer replicated")
             if not self.export_conflict and self.may_export:
                 self._export()
         elif saved.stage is Stage.IMPORTING:
@@ -265,16 +286,14 @@ class Home:
         elif saved.stage is Stage.STARTING:
             if group.has_stopped() and saved.start_from is not None and not self.data_failure():
                 group.store.change(StartFromSnapshot(saved.store, name_of(saved.start_from)), self._prepared)
-        elif self.restoration is not None and not self.restoration.is_over:
-            self._restore(self.restoration)
-        elif self.restored_import is not None and not self.restored_import.is_over:
-            self._import_restored(self.restored_import)
+        elif isinstance(operation, Restore):
+            operation.advance()
         elif not group.store.has_live_data:
-            if not self.resignation.is_running and (self.is_operating or self.holds):
+            if not self.resignation.is_running and (operation or self.holds):
                 self.end_operations(DATA_MISSING)
         else:
-            if self.handover is not None and not self.handover.is_over:
-                self._hand_over(self.handover)
+            if isinstance(operation, Move | Shutdown):  # A resignation must also advance while the disk fails.
+                operation.advance()
             if group.voter.is_home:
                 self._take_due_snapshot()
 
@@ -284,8 +303,8 @@ class Home:
         source = group.store.find(group.saved.start_from)
         versions = () if source is None else source.versions or ()
         group.save(replace(group.saved, stage=Stage.READY, start_from=None, versions=versions))
-        if self.restoration is not None and not self.restoration.is_over and self.restoration.kept is not None:
-            self.restoration.end()
+        if self.snapshot_restore is not None and self.snapshot_restore.phase is Phase.COMMITTED:
+            self.snapshot_restore.succeed()
 
     # Snapshots
 
@@ -309,7 +328,7 @@ class Home:
                 group.wake(group.now)
             if flush.error and group.voter.is_home:
                 group.tell(f"cannot copy the latest writes: {flush.error}")
-        self.holds = [hold for hold in self.holds if not hold.is_over]
+        self.holds[:] = [hold for hold in self.holds if not hold.is_over]
 
     def _flush_last_writes(self) -> None:
         """Flush when a failure has stopped the writers."""
@@ -325,30 +344,29 @@ class Home:
     def _take_due_snapshot(self) -> None:
         group, spec, contents = self._group, self._group.spec, self._group.store.contents
         waiting = [hold for hold in self.holds if hold.position is None and not hold.is_over]
-        handover = self.handover
-        is_final = handover and handover.stopping_since is not None and (handover.is_shutdown or not handover.is_over)
-        # A handover cannot stop the services without their engine, so it takes no final snapshot then.
-        is_stuck = self.resignation.is_running or (group.host_obstacle() and not self._has_final_snapshot())
-        if spec is None or contents is None or (is_final and not is_stuck):
+        if spec is None or contents is None:
+            return
+        if final := next(filter(None, (each.final for each in self._handovers if each.stops_services)), None):
+            for hold in waiting:  # Another snapshot would have the same writes, and would have to be sent too.
+                hold.position = final
             return
         if waiting and (error := group.store.errors.get(TakeSnapshot)):
             for hold in waiting:
                 hold.end(error)
         is_new_term = group.store.newest is None or group.store.newest.term != group.record.term
         is_due = self._schedule.is_due(spec.settings) and not contents.is_short_of_space
-        if (is_due and not self.resignation.stopped_for) or is_new_term or waiting:
+        is_paused = any(each.pauses_snapshots for each in self._handovers)
+        if (is_due and not is_paused) or is_new_term or waiting:
             self._take_snapshot(waiting)
 
-    def _take_snapshot(self, holds: list[SnapshotHold], handover: Handover | None = None) -> None:
+    def _take_snapshot(self, holds: list[SnapshotHold]) -> None:
         group, began_at = self._group, self._group.now
 
         def taken(position: Position) -> None:
             self._announced_at = -math.inf
             self._schedule.note_taken(position, began_at)
             for hold in holds:
-                hold.position = position
-            if handover is not None:
-                handover.awaited, handover.awaited_since = position, group.now
+                hold.position, hold.taken_at = position, group.now
 
         group.take_snapshot(group.record.term, taken)
 
@@ -369,10 +387,9 @@ class Home:
             lacks_copy = report is not None and node in group.record.holders and report.newest != group.store.newest
             if node in group.here.cluster.alive and (not is_informed or lacks_copy):
                 behind.add(node)
-        is_moving = self.handover is not None and not self.handover.is_over
-        if self.handover is not None and is_moving:
-            behind |= {self.handover.target}
-        pause_s = 0.5 if is_moving else RENEW_S
+        if self._target:
+            behind.add(self._target)
+        pause_s = 0.5 if isinstance(self.operation, Handover) else RENEW_S
         if behind and group.is_due(self._announced_at + pause_s):
             self._announced_at = group.now
             group.send(behind, Kind.QUERY)
@@ -388,175 +405,7 @@ class Home:
             self._opened_at = group.now
             group.store.open(group.saved.store, group.store.size_bytes)
 
-    # Operations
-
-    def _restore(self, restoration: Restoration) -> None:
-        group, store = self._group, self._group.store
-
-        def start_from_snapshot(kept: Position) -> None:
-            restoration.kept, restoration.step = kept, "replacing the data"
-            if group.voter.is_home:
-                group.save(replace(group.saved, stage=Stage.STARTING, start_from=restoration.position))
-
-        if store.find(restoration.position) is None:
-            restoration.step = f"copying the snapshot from {group.name(restoration.source)}"
-            if restoration.source == group.here.node or restoration.source not in group.here.cluster.alive:
-                restoration.end("the snapshot is no longer available")
-            elif error := store.errors.get(PullSnapshot):
-                store.forget_failure(PullSnapshot)
-                restoration.end(error)
-            else:
-                self._transfers.pull(restoration.source, restoration.position)
-        elif conflict := self._conflict_with(restoration.position):
-            restoration.end(conflict)
-        elif not restoration.is_verified:
-            restoration.step = "verifying the snapshot"
-        elif not group.has_stopped():
-            restoration.step = "stopping the services"
-        elif not store.has_live_data:
-            start_from_snapshot(restoration.position)
-        elif error := store.errors.get(TakeSnapshot):
-            store.forget_failure(TakeSnapshot)
-            restoration.end(error)
-        else:
-            group.take_snapshot(group.record.term, start_from_snapshot, "the state before a restore")
-
-    def _conflict_with(self, position: Position) -> str:
-        """Return why a snapshot cannot be restored. It would empty a volume, or bring back one that has left."""
-        then, now = sources_at(self._group.store.snapshots, position), self._group.sources
-        if then is None or now is None or then == now or is_in_lineage(self._group.record, position):
-            return ""
-        return (
-            f"the snapshot is from when the service had other volumes ({', '.join(then) or 'only anonymous ones'}); "
-            "first deploy a file in which it has exactly those"
-        )
-
-    def _import_restored(self, operation: RestoredImport) -> None:
-        group, store = self._group, self._group.store
-
-        def keep(position: Position) -> None:
-            operation.kept = position
-
-        def imported() -> None:
-            self._schedule.note_replaced()
-            group.save(replace(group.saved, versions=()))
-            if not operation.is_over:
-                operation.end()
-
-        if not group.has_stopped():
-            return
-        if error := store.errors.get(ImportData) or store.errors.get(TakeSnapshot):
-            operation.end(error)
-        elif store.has_live_data and operation.kept is None:
-            group.take_snapshot(group.record.term, keep, "the state before a restore")
-        else:
-            store.change(operation.request, imported)
-
-    def _hand_over(self, handover: Handover) -> None:
-        group = self._group
-        if handover.is_shutdown:
-            handover.target = self.successor()
-        if error := self._reason_to_give_up(handover):
-            handover.end(error)
-            group.tell(f"cannot hand over: {error}")
-        elif handover.stopping_since is None:
-            self._catch_up(handover)
-        elif not group.has_stopped():
-            handover.step = "stopping the services"
-        elif handover.awaited is None:
-            self._take_snapshot([], handover)
-        else:
-            self._finish(handover, handover.awaited)
-
-    def successor(self) -> NodeId:
-        """Return the holder that should take over at a shutdown, or an empty string."""
-        spec = self._group.spec
-        return "" if spec is None or spec.mode is Partition.HOLD else self.best_holder()
-
-    def best_holder(self) -> NodeId:
-        """Return the holder that is best able to take over now, or an empty string."""
-        group = self._group
-        copying = (node for node in self.ranked_holders() if not group.reports[node][0].problem)
-        return next((node for node in copying if group.fitness(node).grade < Grade.UNABLE), "")
-
-    def ranked_holders(self, since: float = -math.inf) -> list[NodeId]:
-        """Return the holders that may succeed this home and have reported a copy ``since``, best first."""
-        group, ranks = self._group, {}
-        for node in sorted(filter(self._may_succeed, group.record.holders)):
-            if (report := group.report_of(node, since)) and report.newest:
-                ranks[node] = -group.fitness(node).grade, report.newest
-        return sorted(ranks, key=lambda node: ranks[node], reverse=True)
-
-    def _may_succeed(self, node: NodeId) -> bool:
-        group, voters = self._group, self._group.record.voters
-        is_eligible = voters == (frozenset({group.here.node}),) or (len(voters) == 1 and node in voters[0])
-        return is_eligible and node in group.here.cluster.alive
-
-    def _reason_to_give_up(self, handover: Handover) -> str:
-        group, target = self._group, handover.target
-        report = group.report_of(target, since=handover.began_at)
-        if error := group.store.errors.get(TakeSnapshot):
-            return error
-        if handover.is_shutdown:
-            return ""
-        if target not in group.here.cluster.alive:
-            return f"{group.name(target)} is down"
-        if report is not None and report.problem and group.is_due(handover.began_at + RENEW_S):
-            return f"{group.name(target)}: {report.problem}"
-        if handover.stopping_since is None:
-            return ""
-        grace_s = max((s.stop_grace_period_s for s in services_of(group.state, group.data_slots).values()), default=0.0)
-        if group.is_due(handover.stopping_since + grace_s + STOPPED_S_MAX):
-            return f"it took too long: {handover.step}"
-        return ""
-
-    def _catch_up(self, handover: Handover) -> None:
-        """Bring the target up to date while the services run, so that the final snapshot is small."""
-        group, name = self._group, self._group.name(handover.target)
-        report = group.report_of(handover.target, since=handover.began_at)
-        if handover.awaited is None:
-            handover.step = f"copying the data to {name}"
-            self._take_snapshot([], handover)
-        elif report is None or report.newest is None or report.newest < handover.awaited:
-            return
-        elif report.scrub is not None and report.scrub.passed != handover.scrub_number:
-            handover.step = f"verifying the copy on {name}"
-        elif (fitness := group.fitness(handover.target)).grade is Grade.UNABLE:
-            handover.step = f"waiting for {name}: {fitness.reason}"
-        elif not self._may_succeed(handover.target):
-            handover.step = f"waiting for {name}: it is not a voter yet"
-        else:
-            handover.awaited, handover.passes = None, handover.passes + 1
-            if group.now - handover.awaited_since <= CATCH_UP_S or handover.passes >= PASSES_MAX:
-                handover.stopping_since = group.now
-            group.wake(group.now)
-
-    def _finish(self, handover: Handover, final: Position) -> None:
-        group, record = self._group, self._group.record
-        if final.term != record.term:
-            handover.awaited = None
-            group.wake(group.now)
-            return
-        handover.step = "sending the final snapshot"
-        if handover.is_shutdown and record.minimum < final.sequence:
-            group.save_voter(revise(group.voter, replace(record, minimum=final.sequence)))
-            group.send(record.nodes, Kind.QUERY)
-        reports = {node: group.report_of(node) for node in record.holders if node in group.here.cluster.alive}
-        waiting = {node for node, report in reports.items() if report is None or report.newest != final}
-        if not handover.target:
-            if all((report := reports[node]) is not None and report.problem for node in waiting):
-                handover.end()
-        elif handover.target in reports.keys() - waiting and self._may_succeed(handover.target):
-            self.release(handover.target, final)
-            handover.end()
-
-    def release(self, target: NodeId, final: Position) -> None:
-        """Give up the live data. The services have stopped, and ``target`` has their ``final`` snapshot."""
-        group = self._group
-        self.resignation.end()
-        group.save(replace(group.saved, voter=hand_over(group.voter, target, final.sequence), stage=Stage.RELEASED))
-        group.send(group.record.nodes, Kind.QUERY)
-        group.tell(f"handed over to {group.name(target)}")
+    # Ending replication
 
     def _export(self) -> None:
         """Move the data back into ordinary volumes, and end the group."""

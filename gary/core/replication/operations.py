@@ -1,17 +1,17 @@
-"""The progress of what an operator or a shutdown has asked a group to do. A restart of the agent ends it."""
+"""The progress of what an operator, a shutdown or a fault has asked a group to do. A restart of the agent ends it."""
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
+from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from enum import IntEnum, auto
+from typing import TypeVar
 
 from gary.core.failover.protocol import Position
-from gary.identity import NodeId
-
-if TYPE_CHECKING:
-    from gary.core.snapshot_requests import ImportData
 
 DATA_MISSING = "its replicated data is missing on this host"
+T = TypeVar("T")
 
 
 @dataclass(slots=True, kw_only=True)
@@ -27,42 +27,53 @@ class Operation:
         self.is_over, self.error = True, error
 
 
-@dataclass(slots=True, kw_only=True)
-class Handover(Operation):
-    """Moves the group to ``target``. For a shutdown the home chooses that, or only sends a final snapshot.
+class Phase(IntEnum):
+    CATCHING_UP = auto()
+    """The services run while data is copied and verified."""
+    STOPPING = auto()
+    FINAL_SNAPSHOT = auto()
+    """The services have stopped, and a snapshot keeps their last writes."""
+    COMMITTED = auto()
+    """The home has done something that it cannot take back."""
 
-    ``awaited``: the snapshot that the target must have before the next step.
+
+class HomeOperation(Operation, ABC):
+    """A handover or a restore. The home advances one at a time.
+
+    Two rules make its result agree with the data. Once it has ended, it changes nothing. Once it is committed, it
+    cannot be cancelled, and ends only when its outcome is known.
     """
 
-    target: NodeId = ""
-    is_shutdown: bool = False
-    stopping_since: float | None = None
-    awaited: Position | None = None
-    awaited_since: float = 0.0
-    passes: int = 0
+    phase = Phase.CATCHING_UP
+
+    @abstractmethod
+    def advance(self) -> None: ...
+
+    @abstractmethod
+    def reason_to_stop(self) -> str:
+        """Return what to show for the stopped services while ``stops_services``."""
 
     @property
-    def scrub_number(self) -> int:
-        """Identifies the scrub that the target must pass."""
-        return 1 + round(self.began_at * 10**6)
+    def stops_services(self) -> bool:
+        return self.phase >= Phase.STOPPING and not self.is_over
 
+    def cancel(self, reason: str) -> None:
+        """End with the error ``reason``, unless it is too late for that."""
+        if self.phase is not Phase.COMMITTED:
+            self.end(reason)
 
-@dataclass(slots=True, kw_only=True)
-class Restoration(Operation):
-    """Replaces the live data with the snapshot at ``position``, which is on ``source``. ``kept``: the state before."""
+    def end(self, error: str = "") -> None:
+        """Set the result, which never changes afterwards."""
+        if not self.is_over:
+            super().end(error)
+            self._clean_up()
 
-    position: Position
-    source: NodeId
-    kept: Position | None = None
-    is_verified: bool = False
+    def _clean_up(self) -> None:
+        """Give back what the operation has used."""
 
-
-@dataclass(slots=True, kw_only=True)
-class RestoredImport(Operation):
-    """Sends ``request`` for data that was restored from a backup. ``kept``: the state before."""
-
-    request: ImportData
-    kept: Position | None = None
+    def unless_over(self, callback: Callable[[T], None]) -> Callable[[T], None]:
+        """Wrap the callback of a request, whose answer may arrive after the operation has ended."""
+        return lambda answer: None if self.is_over else callback(answer)
 
 
 @dataclass(slots=True, kw_only=True)
@@ -77,3 +88,4 @@ class SnapshotHold(Operation):
     """Takes a new snapshot, and protects it from thinning until the hold has ended."""
 
     position: Position | None = None
+    taken_at: float = 0.0

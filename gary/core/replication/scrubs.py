@@ -13,8 +13,8 @@ from collections.abc import Callable
 
 from gary.core.failover.protocol import Position
 from gary.core.failover.records import Kind, Stage, name_of
-from gary.core.replication.operations import Restoration
 from gary.core.replication.participant import Participant
+from gary.core.replication.restores import SnapshotRestore
 from gary.core.snapshot_requests import ScrubSnapshot
 from gary.data.snapshots import ScrubCursor, ScrubStep, StoreContents
 
@@ -39,7 +39,7 @@ class Scrubs:
         self._started_at = self._began_at = self._step_at = self._rested_at = group.now
         self._read_errors = 0
         self._asked = 0
-        self._restoration: Restoration | None = None
+        self._restoration: SnapshotRestore | None = None
         self._restoration_cursor = ScrubCursor()
         self._was_damaged = self._was_home_down = self._has_seen_home = False
         self._start: Position | None = None
@@ -53,7 +53,7 @@ class Scrubs:
             return set()
         return set([s.position for s in group.store.snapshots if s.position.term < group.record.term][-1:])
 
-    def advance(self, restoration: Restoration | None) -> None:
+    def advance(self, restoration: SnapshotRestore | None) -> None:
         group, store = self._group, self._group.store
         self._report()
         if store.is_busy:
@@ -103,12 +103,12 @@ class Scrubs:
             self._rested_at = group.now + max(AGAIN_S, REST * (group.now - self._began_at))
             group.send({group.record.home}, Kind.REPLY)
 
-    def _check_restored(self, restoration: Restoration) -> None:
+    def _check_restored(self, restoration: SnapshotRestore) -> None:
         group, store = self._group, self._group.store
 
         def stepped(step: ScrubStep) -> None:
             if step.is_damaged:
-                restoration.end(
+                restoration.cancel(
                     f"the snapshot is damaged on {group.name(group.here.node)}: {step.contents.integrity.cause}; "
                     "choose another one, or first use 'gary move' to continue on a host with an intact copy"
                 )
@@ -122,11 +122,11 @@ class Scrubs:
             store.forget_failure(ScrubSnapshot)
         if error := store.errors.get(ScrubSnapshot):
             store.forget_failure(ScrubSnapshot)
-            restoration.end(error)
+            restoration.cancel(error)
         elif not restoration.is_verified and (snapshot := store.find(restoration.position)) is not None:
             now_s = group.here.clock.wall_s()
             request = ScrubSnapshot(group.saved.store, snapshot.name, self._restoration_cursor, now_s, is_newest=False)
-            self._step(request, stepped, is_awaited=True)
+            self._step(request, restoration.unless_over(stepped), is_awaited=True)
 
     def _step(self, request: ScrubSnapshot, stepped: Callable[[ScrubStep], None], *, is_awaited: bool) -> None:
         group, began_at = self._group, self._group.now

@@ -18,12 +18,13 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.scheduling.grades import Grade
 from gary.core.deployments.scheduling.suitability import assess
 from gary.core.moves.target_choice import move_targets, reason_for_no_target
-from gary.core.replication.operations import Handover
+from gary.core.replication.operations import Phase
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, Slot
 
 if TYPE_CHECKING:
     from gary.core.replication.group import Group
+    from gary.core.replication.handover import Move
 
 _UNUSED: Json = {"copied_bytes": None, "data": [], "left_out": [], "set_aside": [], "is_replicated": True}
 """The fields of a move that only a copy of files fills in."""
@@ -56,9 +57,8 @@ def cancel_handover(group: Group) -> Json:
     if (running := _running(group)) is None:
         message = f"{group.local.slots[0]} is not being moved"
         raise CommandError(ErrorCode.CONFLICT, message, "'gary status' shows where it runs")
-    running.end("the move was cancelled")
+    running.cancel("the move was cancelled")
     group.local.tell(f"the move to {group.local.name(running.target)} was cancelled")
-    group.local.wake(group.local.now)
     return {**_row(group, running.target, running), "step": "failed", "reason": running.error}
 
 
@@ -73,9 +73,9 @@ def handover_rows(json: GroupJson, surveys: Sequence[Survey]) -> list[Json]:
     ]
 
 
-def _running(group: Group) -> Handover | None:
-    handover = group.home.handover
-    return None if handover is None or handover.is_over or handover.is_shutdown else handover
+def _running(group: Group) -> Move | None:
+    move = group.home.move
+    return None if move is None or move.is_over else move
 
 
 def _reason_not_to_begin(here: CommandedNode, group: Group) -> str:
@@ -103,7 +103,7 @@ def _rank(group: Group, node: NodeId) -> tuple[Grade, bool, bool]:
     return Grade.UNABLE if is_declined else fitness.grade, not has_copy, node not in local.record.all_voters
 
 
-def _row(group: Group, target: NodeId, handover: Handover | None) -> Json:
+def _row(group: Group, target: NodeId, handover: Move | None) -> Json:
     local, snapshots = group.local, group.local.store.snapshots
     report = local.report_of(target) if target in local.record.holders else None
     return {
@@ -112,7 +112,7 @@ def _row(group: Group, target: NodeId, handover: Handover | None) -> Json:
         "slots": list(local.slots),
         "from": local.name(local.here.node),
         "to": local.name(target),
-        "step": "planned" if handover is None else "copying" if handover.stopping_since is None else "stopped",
+        "step": "planned" if handover is None else "copying" if handover.phase is Phase.CATCHING_UP else "stopped",
         "reason": "",
         "down": [],
         "size_bytes": snapshots[-1].size_bytes if snapshots else None,

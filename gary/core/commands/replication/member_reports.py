@@ -13,7 +13,7 @@ from gary.core.deployments.documents.state import PromiseState
 from gary.core.failover.protocol import Position, Record, first_term
 from gary.core.failover.records import Stage, decode_position, decode_record, encode_record, name_of
 from gary.core.replication.history import kept_snapshots
-from gary.core.replication.operations import DATA_MISSING, Operation
+from gary.core.replication.operations import DATA_MISSING, Operation, Phase
 from gary.data.snapshots import StoreContents
 from gary.identity import NodeId, Slot
 from gary.reasons import ReasonCode
@@ -242,11 +242,10 @@ def _operations(group: Group) -> list[OperationProgress]:
         return OperationProgress(id, kind, target, operation.step, operation.is_over, operation.error, **more)
 
     node, found = group.local.here.node, []
-    if (handover := group.home.handover) is not None and not handover.is_shutdown:
-        found.append(progress(MOVE, handover, handover.target, has_stopped=handover.stopping_since is not None))
-    if (restoration := group.home.restoration) is not None:
-        kept = short_id(restoration.kept) if restoration.kept and restoration.kept != restoration.position else ""
-        found.append(progress(RESTORE, restoration, node, kept=kept))
+    if (move := group.home.move) is not None:
+        found.append(progress(MOVE, move, move.target, has_stopped=move.phase >= Phase.STOPPING))
+    if (restore := group.home.snapshot_restore) is not None:
+        found.append(progress(RESTORE, restore, restore.node, kept=short_id(restore.kept) if restore.kept else ""))
     if (promotion := group.candidacy.promotion) is not None:
         found.append(progress(PROMOTION, promotion, node))
     return found

@@ -156,7 +156,7 @@ def _doomed(group: Group, snapshot: Snapshot) -> tuple[str, ...]:
     Raises ``CommandError`` if it must stay.
     """
     local, home, node = group.local, group.home, group.local.here.node
-    operations = (o for o in (home.restoration, *home.holds) if o is not None and not o.is_over)
+    operations = (o for o in (home.snapshot_restore, *home.holds) if o is not None and not o.is_over)
     if snapshot not in kept_snapshots(local.store.snapshots, local.record, node):
         raise _not_removable("it is part of the history")
     if snapshot.position in (local.saved.start_from, *(operation.position for operation in operations)):

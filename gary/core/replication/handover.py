@@ -1,0 +1,257 @@
+"""Pass a group on to a holder without losing a write: for a move, a shutdown or a resignation.
+
+1. ``CATCHING_UP``: the holder copies while the services run, so that the final snapshot is small.
+2. ``STOPPING``: the home stops the services.
+3. ``FINAL_SNAPSHOT``: it takes a snapshot, and waits until the holder has it.
+4. ``COMMITTED``: it names the holder as its successor, and gives up its live data.
+"""
+
+from __future__ import annotations
+
+import math
+from abc import abstractmethod
+from dataclasses import replace
+from enum import Enum, auto
+from typing import NamedTuple
+
+from gary.core.deployments.data.data_moves import STOPPED_FOR_MOVE, services_of
+from gary.core.deployments.scheduling.grades import Grade
+from gary.core.failover.protocol import RENEW_S, Position, hand_over, revise
+from gary.core.failover.records import Kind, Stage
+from gary.core.replication.flushes import Flush
+from gary.core.replication.operations import HomeOperation, Phase, SnapshotHold
+from gary.core.replication.participant import Participant
+from gary.core.replication.successors import may_succeed, successor_at_shutdown
+from gary.core.snapshot_requests import TakeSnapshot
+from gary.identity import NodeId
+
+CATCH_UP_S = 3.0
+"""A move stops the services once the target has received a snapshot within this time, or after ``PASSES_MAX``."""
+PASSES_MAX = 4
+LAST_WRITES_S = 60.0
+SHUTTING_DOWN = "the host or its agent is shutting down"
+
+
+class OnFailure(Enum):
+    RESUME = auto()
+    STAY_STOPPED = auto()
+    RESIGN = auto()
+    """Let the holders take over from the copies that they have."""
+
+
+class Rules(NamedTuple):
+    """``limit_s``: the time for stopping the services and sending the final snapshot.
+    ``adds_grace``: the services' ``stop_grace_period`` is added to that.
+    ``patience_s``: how long a snapshot waits while no holder can copy, or None if the handover watches its target.
+    """
+
+    limit_s: float
+    adds_grace: bool
+    patience_s: float | None
+    on_failure: OnFailure
+
+
+MOVE = Rules(LAST_WRITES_S, True, None, OnFailure.RESUME)
+SHUTDOWN = Rules(math.inf, False, None, OnFailure.STAY_STOPPED)
+"""The agent's exit is its time limit."""
+RESIGN_WHILE_SERVING = Rules(LAST_WRITES_S, False, 10.0, OnFailure.RESUME)
+"""A faulty home that still serves is better than lost writes."""
+RESIGN_AFTER_FAILED_START = Rules(LAST_WRITES_S, False, 30.0, OnFailure.RESUME)
+"""The application may be at fault, so another host is not worth lost writes."""
+RESIGN_WHILE_DOWN = Rules(LAST_WRITES_S, False, 30.0, OnFailure.RESIGN)
+"""Nothing serves here. It waits longer for a holder than a serving home, because giving up loses writes."""
+
+
+class Handover(HomeOperation):
+    """``holds``: the home's list, for which it takes snapshots. ``hold``: the one that this handover waits for.
+
+    ``is_complete``: the services had stopped before ``hold`` began, so its snapshot has every write.
+    """
+
+    def __init__(self, group: Participant, holds: list[SnapshotHold], rules: Rules, target: NodeId = "") -> None:
+        super().__init__(began_at=group.now)
+        self.target = target
+        self.hold: SnapshotHold | None = None
+        self.is_complete = False
+        self._group = group
+        self._holds = holds
+        self._rules = rules
+        self._stopping_since = math.inf
+
+    @property
+    def stops_services(self) -> bool:
+        return super().stops_services or self._rules.on_failure is OnFailure.STAY_STOPPED
+
+    @property
+    def pauses_snapshots(self) -> bool:
+        """Whether regular snapshots would only delay the final one. Without their engine, the services keep writing."""
+        return self.stops_services and (self.is_complete or not self._group.host_obstacle())
+
+    @property
+    def final(self) -> Position | None:
+        """The snapshot that has every write. If the home has begun a new term since, it is that term's first."""
+        newest = self._group.store.newest
+        is_taken = self.is_complete and self.hold is not None and self.hold.position is not None
+        return newest if is_taken and newest is not None and newest.term == self._group.record.term else None
+
+    def advance(self) -> None:
+        if error := self._reason_to_give_up():
+            self._give_up(error)
+        elif self.phase > Phase.CATCHING_UP:
+            self._send_last_writes()
+        elif self._catch_up():
+            self._stop_services()
+
+    @abstractmethod
+    def _reason_to_give_up(self) -> str:
+        """Return why the handover has lost its purpose, or an empty string."""
+
+    def _catch_up(self) -> bool:
+        """Take the next step while the services run. Return whether it is time to stop them."""
+        return True
+
+    def _stop_services(self) -> None:
+        self._drop_hold()
+        self.phase, self.step, self._stopping_since = Phase.STOPPING, "stopping the services", self._group.now
+        self._group.wake(self._group.now)
+
+    def _send_last_writes(self) -> None:
+        if self.phase is Phase.STOPPING and self._group.has_stopped():
+            self.phase, self.step, self.is_complete = Phase.FINAL_SNAPSHOT, "sending the final snapshot", True
+            self._ask_for_snapshot()
+        if self._is_overdue():
+            self._fail(f"it took too long: {self.step}")
+        elif self.hold is not None and self.hold.error:
+            self._fail(self.hold.error)
+        else:
+            self._finish()
+
+    def _is_overdue(self) -> bool:
+        group, rules = self._group, self._rules
+        services = services_of(group.state, group.data_slots).values() if rules.adds_grace else ()
+        grace_s = max((service.stop_grace_period_s for service in services), default=0.0)
+        return group.is_due(self._stopping_since + grace_s + rules.limit_s)
+
+    def _finish(self) -> None:
+        self._release_to(self.target)
+
+    def _release_to(self, target: NodeId) -> None:
+        """Give up the live data, if ``target`` has the final snapshot and nothing can change that any more."""
+        group, final, report = self._group, self.final, self._group.report_of(target)
+        is_settled = group.has_stopped() and group.is_durable and not group.store.is_busy
+        is_ready = target in group.record.holders and may_succeed(group, target)
+        if is_settled and is_ready and final is not None and report is not None and report.newest == final:
+            self._release(target, final)
+
+    def _release(self, target: NodeId, final: Position) -> None:
+        group, self.phase = self._group, Phase.COMMITTED
+        self.end()
+        group.save(replace(group.saved, voter=hand_over(group.voter, target, final.sequence), stage=Stage.RELEASED))
+        group.send(group.record.nodes, Kind.QUERY)
+        group.tell(f"handed over to {group.name(target)}")
+
+    def _fail(self, error: str) -> None:
+        """Called if the last writes cannot be sent."""
+        self._give_up(error)
+
+    def _give_up(self, error: str) -> None:
+        self._group.tell(f"cannot hand over: {error}")
+        self.end(error)
+
+    def _ask_for_snapshot(self) -> None:
+        now, patience_s = self._group.now, self._rules.patience_s
+        self._drop_hold()
+        if patience_s is None:
+            self.hold = SnapshotHold(began_at=now)
+        else:
+            self.hold = Flush(began_at=now, patience_s=patience_s, possible_at=now)
+        self._holds.append(self.hold)
+        self._group.wake(now)
+
+    def _drop_hold(self) -> None:
+        self._end_hold()
+        self.hold = None
+
+    def _end_hold(self) -> None:
+        if self.hold is not None and not self.hold.is_over:
+            self.hold.end()
+
+    def _clean_up(self) -> None:
+        self._end_hold()
+        self._group.wake(self._group.now)
+
+
+class Move(Handover):
+    """Hands over to the ``target`` that an operator has asked for. It need not have a copy yet."""
+
+    def __init__(self, group: Participant, holds: list[SnapshotHold], target: NodeId) -> None:
+        super().__init__(group, holds, MOVE, target)
+        self._passes = 0
+
+    @property
+    def scrub_number(self) -> int:
+        """Identifies the scrub that the target must pass."""
+        return 1 + round(self.began_at * 10**6)
+
+    def reason_to_stop(self) -> str:
+        return STOPPED_FOR_MOVE
+
+    def _reason_to_give_up(self) -> str:
+        group, report = self._group, self._group.report_of(self.target, since=self.began_at)
+        if error := group.store.errors.get(TakeSnapshot) or (self.hold and self.hold.error):
+            return error
+        if self.target not in group.here.cluster.alive:
+            return f"{group.name(self.target)} is down"
+        # The target's first reports may be about an earlier attempt.
+        if report is not None and report.problem and group.is_due(self.began_at + RENEW_S):
+            return f"{group.name(self.target)}: {report.problem}"
+        return ""
+
+    def _catch_up(self) -> bool:
+        group, hold, name = self._group, self.hold, self._group.name(self.target)
+        report = group.report_of(self.target, since=self.began_at)
+        if hold is None:
+            self.step = f"copying the data to {name}"
+            self._ask_for_snapshot()
+        elif hold.position is None or report is None or report.newest is None or report.newest < hold.position:
+            return False
+        elif report.scrub is not None and report.scrub.passed != self.scrub_number:
+            self.step = f"verifying the copy on {name}"
+        elif (fitness := group.fitness(self.target)).grade is Grade.UNABLE:
+            self.step = f"waiting for {name}: {fitness.reason}"
+        elif not may_succeed(group, self.target):
+            self.step = f"waiting for {name}: it is not a voter yet"
+        else:
+            self._passes += 1
+            self._drop_hold()
+            group.wake(group.now)
+            return group.now - hold.taken_at <= CATCH_UP_S or self._passes >= PASSES_MAX
+        return False
+
+
+class Shutdown(Handover):
+    """Stops the services at once. If no holder may take over, it only sends them all the final snapshot."""
+
+    def __init__(self, group: Participant, holds: list[SnapshotHold]) -> None:
+        super().__init__(group, holds, SHUTDOWN)
+        self._stop_services()
+
+    def reason_to_stop(self) -> str:
+        return f"stopped because {SHUTTING_DOWN}"
+
+    def _reason_to_give_up(self) -> str:
+        return self._group.store.errors.get(TakeSnapshot, "")
+
+    def _finish(self) -> None:
+        group, record, final = self._group, self._group.record, self.final
+        self.target = successor_at_shutdown(group)
+        if final is None:
+            return
+        if record.minimum < final.sequence:  # If the agent exits too early, no node starts without the last writes.
+            group.save_voter(revise(group.voter, replace(record, minimum=final.sequence)))
+            group.send(record.nodes, Kind.QUERY)
+        reports = (group.report_of(node) for node in record.holders if node in group.here.cluster.alive)
+        if self.target:
+            self._release_to(self.target)
+        elif all(report is not None and (report.newest == final or report.problem) for report in reports):
+            self.end()
