@@ -26,8 +26,8 @@ pytestmark = pytest.mark.long
 
 Strike = Callable[[Cluster], None]
 """Gives a host its fault. A choice calls it once, just before the host is chosen."""
-Choice = Callable[[Strike], str]
-"""Returns the name of the chosen host."""
+Choice = Callable[[Strike], set[str]]
+"""Returns the names of the chosen hosts. Two members may each place the same replica, until one withdraws."""
 
 WEB = {"app": "shop", "slot": "web"}
 STATELESS = app(1)
@@ -60,57 +60,56 @@ def report(name: str, fault: HostFault, cluster: Cluster) -> None:
     cluster.run(2.0)
 
 
-def runner(cluster: Cluster, but: Host | None = None) -> str:
-    """Wait until a host other than ``but`` runs a replica, and return its name."""
+def runners(cluster: Cluster, but: Host | None = None) -> set[str]:
+    """Wait until hosts other than ``but`` run a replica, and return their names."""
 
-    def others() -> list[str]:
-        return [name for name in per_host(cluster) if but is None or name != but.name]
+    def others() -> set[str]:
+        return {name for name in per_host(cluster) if but is None or name != but.name}
 
     assert cluster.run_until(lambda: bool(others()), 60.0, 0.5)
-    (name,) = others()
-    return name
+    return others()
 
 
-def deploy(strike: Strike) -> str:
+def deploy(strike: Strike) -> set[str]:
     strike(cluster := three_hosts())
     cluster.deploy(cluster.hosts[0], STATELESS)
-    return runner(cluster)
+    return runners(cluster)
 
 
-def failover(spec: Spec, strike: Strike) -> str:
+def failover(spec: Spec, strike: Strike) -> set[str]:
     cluster, host = running(spec, strike)
     cluster.kill(host)
-    return runner(cluster, but=host)
+    return runners(cluster, but=host)
 
 
-def move(spec: Spec, strike: Strike) -> str:
+def move(spec: Spec, strike: Strike) -> set[str]:
     cluster, host = running(spec, strike)
-    return str(cluster.answer(host, "move", WEB)["to"])
+    return {cluster.answer(host, "move", WEB)["to"]}
 
 
-def drain(strike: Strike) -> str:
+def drain(strike: Strike) -> set[str]:
     cluster, host = running(STATELESS, strike)
     cluster.answer(host, "drain")
-    return runner(cluster, but=host)
+    return runners(cluster, but=host)
 
 
-def drain_with_data(strike: Strike) -> str:
+def drain_with_data(strike: Strike) -> set[str]:
     """Send the commands of ``gary drain --move-data``."""
     cluster, host = running(FILES, strike)
     (row,) = cluster.answer(host, "drain")["staying"]
     cluster.answer(host, "move", {"app": row["application"], "slot": row["slot"]})
-    return runner(cluster, but=host)
+    return runners(cluster, but=host)
 
 
-def promote(strike: Strike) -> str:
+def promote(strike: Strike) -> set[str]:
     cluster, host = running(HELD, strike)
     cluster.kill(host)
     cluster.run(15.0)
     assert cluster.command(cluster.live()[0], "promote", {**WEB, "force": True}).error is None
-    return runner(cluster, but=host)
+    return runners(cluster, but=host)
 
 
-def rebalance(strike: Strike) -> str:
+def rebalance(strike: Strike) -> set[str]:
     first, *others = (cluster := three_hosts()).hosts
     for host in others:
         cluster.answer(host, "drain")
@@ -121,28 +120,26 @@ def rebalance(strike: Strike) -> str:
     (planned,) = cluster.answer(first, "rebalance", {"app": "shop", "dry_run": True})["moves"]
     (made,) = cluster.answer(first, "rebalance", {"app": "shop"})["moves"]
     assert planned["to"] == made["to"]
-    return str(made["to"])
+    return {made["to"]}
 
 
-def run(strike: Strike) -> str:
+def run(strike: Strike) -> set[str]:
     cluster, host = running(STATELESS, strike)
-    return str(Run(cluster, host).node.name)
+    return {Run(cluster, host).node.name}
 
 
-def holder(strike: Strike) -> str:
+def holder(strike: Strike) -> set[str]:
     cluster, home = running(database(Partition.HOLD, None), strike)
     assert cluster.deploy(home, database(Partition.HOLD, Replicate(copies=1))).error is None
     assert cluster.run_until(lambda: any(snapshots(each) for each in cluster.hosts if each is not home), 60.0, 0.5)
-    (name,) = (each.name for each in cluster.hosts if each is not home and snapshots(each))
-    return name
+    return {each.name for each in cluster.hosts if each is not home and snapshots(each)}
 
 
-def address(strike: Strike) -> str:
+def address(strike: Strike) -> set[str]:
     cluster, host = running(FLOATING, strike)
     cluster.kill(host)
     assert cluster.run_until(lambda: bool(set(cluster.lan.holders(ADDRESS)) - {host}), 30.0, 0.1)
-    (successor,) = set(cluster.lan.holders(ADDRESS)) - {host}
-    return successor.name
+    return {each.name for each in cluster.lan.holders(ADDRESS) if each is not host}
 
 
 def loss_of(cluster: Cluster, host: Host, rows: str = "replicas") -> Any:
@@ -150,8 +147,8 @@ def loss_of(cluster: Cluster, host: Host, rows: str = "replicas") -> Any:
     return row
 
 
-def what_if(spec: Spec, rows: str, strike: Strike) -> str:
-    return str(loss_of(*running(spec, strike), rows)["to"])
+def what_if(spec: Spec, rows: str, strike: Strike) -> set[str]:
+    return {loss_of(*running(spec, strike), rows)["to"]}
 
 
 CHOICES: dict[str, Choice] = {
@@ -175,14 +172,17 @@ CHOICES: dict[str, Choice] = {
 
 @cache
 def usual_host(choice: str) -> str:
-    return CHOICES[choice](lambda cluster: cluster.run(2.0))
+    (name,) = CHOICES[choice](lambda cluster: cluster.run(2.0))
+    return name
 
 
 @pytest.mark.parametrize("fault", HostFault, ids=lambda fault: fault.name)
 @pytest.mark.parametrize("choice", CHOICES)
 def test_a_sound_host_is_chosen_instead_of_a_faulty_one(choice: str, fault: HostFault) -> None:
     faulty = usual_host(choice)
-    assert CHOICES[choice](partial(report, faulty, fault)) in {"n0", "n1", "n2"} - {faulty}
+    chosen = CHOICES[choice](partial(report, faulty, fault))
+    assert chosen
+    assert chosen <= {"n0", "n1", "n2"} - {faulty}
 
 
 def with_faulty_peers(spec: Spec, fault: HostFault) -> tuple[Cluster, Host]:
