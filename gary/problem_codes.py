@@ -1,26 +1,80 @@
-"""The codes of a deployment's problems, other than the faults of hosts. They are in JSON output and in metrics."""
+"""The kinds of a deployment's problems, and how serious each is. The codes are in JSON output and in metrics."""
 
 from enum import StrEnum
+from typing import NamedTuple
 
 
 class ProblemCode(StrEnum):
+    """All codes but those of the faults of hosts, which are the names of ``HostFault``."""
+
     UNREACHABLE = "unreachable"
     PORT_CLOSED = "port_closed"
     RUN_OVERDUE = "run_overdue"
-    DATA_NOT_SERVED = "data_not_served"
     ADDRESS_FAILING = "address_failing"
     ADDRESS_NOT_HELD = "address_not_held"
     NODE_NOT_RESPONDING = "node_not_responding"
     REPLICA_FAILING = "replica_failing"
     REPLICA_NOT_HEALTHY = "replica_not_healthy"
+    REPLICA_UNPLACED = "replica_unplaced"
+    DATA_NOT_SERVED = "data_not_served"
+    DATA_DAMAGED = "data_damaged"
+    DATA_NOT_REPLICATED = "data_not_replicated"
+    DATA_UNREACHABLE = "data_unreachable"
+    PROMOTION_NEEDED = "promotion_needed"
+    COPY_DAMAGED = "copy_damaged"
+    COPY_LATE = "copy_late"
+    COPY_UNREACHABLE = "copy_unreachable"
+    COPY_UNPLACED = "copy_unplaced"
+    REPLICATION_INCOMPLETE = "replication_incomplete"
+    BACKUP_FAILED = "backup_failed"
+    BACKUP_OVERDUE = "backup_overdue"
+    JOB_FAILED = "job_failed"
+    UPDATE_FAILED = "update_failed"
 
 
-ROUTINE = (
-    ProblemCode.NODE_NOT_RESPONDING,
-    ProblemCode.REPLICA_FAILING,
-    ProblemCode.REPLICA_NOT_HEALTHY,
-    ProblemCode.ADDRESS_NOT_HELD,
-)
-"""Failures that are logged as ``member``, ``promise`` and ``address`` events, and that ``gary doctor`` only warns
-about.
-"""
+class ProblemKind(NamedTuple):
+    """How a kind of problem is presented.
+
+    - ``degrades``: it makes the application ``degraded``.
+    - ``is_warning``: ``gary doctor`` only warns about it. ``check``: the check that reports it there.
+    - ``is_logged``: it has ``problem`` events. The other kinds are logged where they happen, or not at all.
+    """
+
+    degrades: bool = True
+    is_warning: bool = False
+    check: str = "applications"
+    is_logged: bool = False
+
+
+_FAULT = ProblemKind(is_logged=True)
+_KINDS: dict[str, ProblemKind] = {
+    # Each deploy and each failover passes through these, so they must not fail ``gary doctor``.
+    ProblemCode.ADDRESS_NOT_HELD: ProblemKind(is_warning=True),
+    ProblemCode.NODE_NOT_RESPONDING: ProblemKind(is_warning=True),
+    ProblemCode.REPLICA_FAILING: ProblemKind(is_warning=True),
+    ProblemCode.REPLICA_NOT_HEALTHY: ProblemKind(is_warning=True),
+    ProblemCode.REPLICA_UNPLACED: ProblemKind(is_warning=True),
+    # The service runs on data that is not what the file asks for.
+    ProblemCode.DATA_DAMAGED: ProblemKind(check="replication"),
+    ProblemCode.DATA_NOT_REPLICATED: ProblemKind(is_warning=True, check="replication"),
+    # These say what an operator can do about a replica that has one of the problems above.
+    ProblemCode.DATA_UNREACHABLE: ProblemKind(degrades=False, is_warning=True, check="data"),
+    ProblemCode.PROMOTION_NEEDED: ProblemKind(degrades=False, is_warning=True, check="replication"),
+    # Clients are served, but the loss of a host would cost more than the file allows.
+    ProblemCode.COPY_DAMAGED: ProblemKind(degrades=False, check="replication"),
+    ProblemCode.COPY_LATE: ProblemKind(degrades=False, check="replication"),
+    ProblemCode.BACKUP_FAILED: ProblemKind(degrades=False, check="backups"),
+    ProblemCode.BACKUP_OVERDUE: ProblemKind(degrades=False, check="backups"),
+    # A small cluster, or one with a host under maintenance, has these for good reasons.
+    ProblemCode.COPY_UNREACHABLE: ProblemKind(degrades=False, is_warning=True, check="replication"),
+    ProblemCode.COPY_UNPLACED: ProblemKind(degrades=False, is_warning=True, check="replication"),
+    ProblemCode.REPLICATION_INCOMPLETE: ProblemKind(degrades=False, is_warning=True, check="replication"),
+    # These last until the next run or deploy, which must not wait for them to end.
+    ProblemCode.JOB_FAILED: ProblemKind(degrades=False, is_warning=True),
+    ProblemCode.UPDATE_FAILED: ProblemKind(degrades=False, is_warning=True),
+}
+
+
+def kind_of(code: str, *, degrades: bool = True) -> ProblemKind:
+    """Return the kind of ``code``. For a code of a later version, ``degrades`` is what its agent has said."""
+    return _KINDS.get(code, _FAULT if degrades else ProblemKind(degrades=False, is_warning=True))

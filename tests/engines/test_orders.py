@@ -75,10 +75,10 @@ def test_the_application_is_built_updated_and_rolled_back_and_survives_each_host
         # On a slow machine, the build and the image transfers alone take a minute and a half.
         return first.agent.run("deploy", *files, timeout_s=420)
 
-    def assert_doctor_passes() -> None:
+    def assert_doctor_passes(*accepted: str) -> None:
         def problems(host: Host) -> list[object]:
             findings = host.agent.run("doctor", "--json").json()["findings"]
-            return [finding for finding in findings if finding["verdict"] != "ok"]
+            return [finding for finding in findings if finding["verdict"] != "ok" and finding["what"] not in accepted]
 
         # The tunnel to a host that has just returned takes a few seconds to come up.
         deadline = time.monotonic() + PATIENCE_S / 4
@@ -118,7 +118,7 @@ def test_the_application_is_built_updated_and_rolled_back_and_survives_each_host
     assert [host for host in orders.hosts if host.engine.volumes()] == [home]
     database = "postgresql://postgres:example@127.0.0.1"
     assert Inside(home, "db/1").run("/bin/psql", database, "-Atc", "select count(*) from migrations").strip() == "1"
-    assert_doctor_passes()
+    assert_doctor_passes("the update of orders/app failed")
 
 
 @pytest.mark.soak

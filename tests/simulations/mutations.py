@@ -632,9 +632,9 @@ MUTATIONS = (
     Mutation(
         check="requests",
         bug="an application with a problem is whole",
-        file="gary/core/commands/status.py",
-        old='"degraded" if found else condition',
-        new="condition",
+        file="gary/core/commands/problem_json.py",
+        old='"degraded" if degrading else ',
+        new="",
         scenario="tunnel-blocked",
     ),
     Mutation(
@@ -668,6 +668,14 @@ MUTATIONS = (
         old="self._command.repeat()",
         new="pass",
         scenario="address-claimed-on-both-sides",
+    ),
+    Mutation(
+        check="problems",
+        bug="a replica that waits for a dead host is no problem",
+        file="gary/core/deployments/health/problems.py",
+        old="yield from down or [unplaced]",
+        new="yield from () if down else [unplaced]",
+        scenario="held-home-lost",
     ),
     Mutation(
         check="answering",

@@ -10,9 +10,9 @@ import pytest
 
 from gary import formats
 from gary import operations as ops
-from gary.core.backups.history import OVERDUE_S
 from gary.core.backups.planning import coordinator
 from gary.core.backups.slot_backup import ABANDONED_S
+from gary.core.deployments.data.backup_history import OVERDUE_S
 from gary.core.deployments.documents.state import PromiseState, State
 from gary.errors import CommandError, ErrorCode
 from gary.operations import OPERATIONS

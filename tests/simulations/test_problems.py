@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -10,17 +11,22 @@ import pytest
 from gary.api.metrics import Metrics
 from gary.cli.deploy_wait import DeployWatch, Progress
 from gary.cli.output.nodes import nodes_table
-from gary.cli.output.problems import degraded_lines
+from gary.cli.output.problems import degraded_lines, other_lines
 from gary.cli.output.status import status_page
 from gary.cli.terminal import show
 from gary.compose import load
 from gary.core.agent import Agent
 from gary.core.commands.doctor.conditions import application_findings
-from gary.core.commands.problem_json import problem_gauges
+from gary.core.commands.problem_json import PROBLEMS_MAX, problem_gauges
 from gary.operations import OPERATIONS
+from gary.runtime.memory import Behaviour
+from gary.spec import Partition, Spec
+from simulations.checkers.problems import Problems
+from simulations.cluster import Cluster
 from simulations.host import Host
-from tests.simulations.replicated import Replicated, database
-from tests.simulations.support import cluster_of, settled
+from tests.simulations.replicated import OFTEN, Replicated, database
+from tests.simulations.support import app, cluster_of, settled
+from tests.simulations.test_notifications import Phone
 
 
 class Shop:
@@ -177,3 +183,143 @@ def test_a_home_without_a_lease_has_an_event_and_a_metric_until_it_serves_again(
         f"began on {line}",
         f"ended on {line}",
     ]
+
+
+def findings(cluster: Cluster, host: Host, check: str) -> list[tuple[str, str]]:
+    rows = cluster.answer(host, "doctor")["findings"]
+    return [(row["verdict"], row["what"]) for row in rows if row["check"] == check]
+
+
+def codes(status: Mapping[str, Any]) -> tuple[str, list[str], list[str]]:
+    degrading, others = ([row["code"] for row in status[key]] for key in ("problems", "other_problems"))
+    return status["state"], degrading, others
+
+
+def test_a_replica_that_was_never_placed_has_a_problem_a_metric_and_a_finding() -> None:
+    cluster = cluster_of(2, 1)
+    host = cluster.hosts[0]
+    assert isinstance(host.agent, Agent)
+    cluster.deploy(host, app(3, replicas_per_node_max=1))
+    cluster.run(15.0)
+    assert degraded_lines(cluster.answer(host, "ps")) == [
+        "shop is degraded; see: gary status shop",
+        "  web/3 has no node",
+    ]
+    assert problem_gauges(host.agent.here)["problems"] == {(("host", ""), ("cause", "replica_unplaced")): 1}
+    assert findings(cluster, host, "applications") == [("warning", "shop is degraded")]
+    cluster.answer(host, "scale", {"app": "shop", "services": {"web": 2}})
+    cluster.run(15.0)
+    assert codes(cluster.answer(host, "status", {"app": "shop"})) == ("whole", [], [])
+
+
+def test_the_metric_counts_problems_beyond_those_that_a_status_lists() -> None:
+    cluster = cluster_of(1, 1)
+    (host,) = cluster.hosts
+    assert isinstance(host.agent, Agent)
+    host.engine.behave("img", Behaviour(ends_after_s=0.5, exit_code=1))
+    (failing,) = app(1).services
+    crowded = replace(failing, name="api", image="fine", replicas=PROBLEMS_MAX + 2, replicas_per_node_max=1)
+    cluster.deploy(host, Spec("shop", (crowded, failing), 1))
+
+    def causes() -> set[str]:
+        assert isinstance(host.agent, Agent)
+        return {dict(labels)["cause"] for labels in problem_gauges(host.agent.here)["problems"]}
+
+    assert cluster.run_until(lambda: causes() == {"replica_unplaced", "replica_failing"}, 30.0, 0.5)
+
+
+def test_doctor_does_not_call_the_copy_of_a_dead_host_current() -> None:
+    world = Replicated()
+    home, cluster = world.deploy(database(replicate=replace(OFTEN, max_data_loss_s=600.0))), world.cluster
+    cluster.run(30.0)
+    dead, live = (host for host in cluster.hosts if host is not home)
+    assert findings(cluster, home, "replication") == [
+        ("ok", f"shop/web/1 has a current copy on {dead.name}, {live.name}")
+    ]
+    cluster.kill(dead)
+    cluster.run(15.0)
+    assert findings(cluster, home, "replication") == [
+        ("warning", f"the copy of shop/web/1 on {dead.name} is unreachable")
+    ]
+    assert codes(cluster.answer(home, "status", {"app": "shop"})) == ("whole", [], ["copy_unreachable"])
+
+
+@pytest.mark.parametrize(
+    ("is_on_home", "expected"), [(True, ("degraded", ["data_damaged"], [])), (False, ("whole", [], ["copy_damaged"]))]
+)
+def test_damage_degrades_an_application_only_on_its_home(is_on_home: bool, expected: object) -> None:
+    world = Replicated()
+    home, cluster = world.deploy(database(Partition.HOLD)), world.cluster
+    cluster.run(20.0)
+    host, stores = next(each for each in cluster.hosts if (each is home) == is_on_home), cluster.transfer_service.stores
+    assert isinstance(agent := host.agent, Agent)
+    stores.damage(host)
+    stores.blocks[next(iter(host.data.stores.values()))].read_errors += 1
+    assert cluster.run_until(lambda: bool(agent.gauges()["copies_damaged"]), 90.0, 0.05)
+    metric, code = ("problems", "data_damaged") if is_on_home else ("other_problems", "copy_damaged")
+    assert problem_gauges(agent.here)[metric] == {(("host", host.name), ("cause", code)): 1}
+    assert codes(cluster.answer(host, "status", {"app": "shop"})) == expected
+
+
+def test_data_that_cannot_be_replicated_has_a_problem_and_a_message_until_it_is() -> None:
+    cluster = Replicated().cluster
+    phone = Phone(cluster)
+    for host in cluster.hosts:
+        host.lacks_btrfs = True
+    replicated = database(Partition.HOLD)
+    settled(cluster, replace(replicated, services=tuple(replace(each, replicate=None) for each in replicated.services)))
+    cluster.deploy(cluster.hosts[0], replicated)
+    assert phone.during(200.0) == ["the data of shop/web/1 is not replicated"]
+    assert codes(cluster.answer(cluster.hosts[0], "status", {"app": "shop"})) == (
+        "degraded",
+        ["data_not_replicated"],
+        [],
+    )
+    for host in cluster.hosts:
+        host.lacks_btrfs = False
+    assert phone.during(200.0) == ["Resolved: the data of shop/web/1 is not replicated"]
+
+
+def test_a_failed_job_is_reported_on_every_host_but_does_not_degrade() -> None:
+    shop, title = Shop("x-gary: {schedule: '* * * * *'}"), "the job shop/web failed"
+    shop.host.engine.behave("web", Behaviour(ends_after_s=2.0, exit_code=3))
+    shop.cluster.run(70.0)
+    assert codes(shop.ask("status", app="shop")) == ("whole", [], ["job_failed"])
+    assert shop.deploy_progress() is Progress.WHOLE
+    (line,) = other_lines(shop.ask("ps")["deployments"][0])
+    assert (line.startswith(title), line.endswith("run: gary logs shop/web --previous")) == (True, True)
+    assert findings(shop.cluster, shop.witness, "applications") == [("warning", title)]
+    assert [each.what for each in application_findings(shop.ask("doctor")["other_deployments"])] == [title]
+
+
+def test_a_code_of_a_later_version_is_as_serious_as_the_list_that_has_it() -> None:
+    row = {"node_name": "n1", "code": "later", "cause": "a cause", "fix": "a fix"}
+    summary = {"name": "shop", "problems": [row], "other_problems": [{**row, "title": "shop is odd"}]}
+    assert [(each.verdict, each.what) for each in application_findings([summary])] == [
+        ("problem", "shop is degraded"),
+        ("warning", "shop is odd"),
+    ]
+
+
+def test_the_late_copies_of_an_older_agent_are_still_shown() -> None:
+    summary = {"name": "shop", "problems": [], "replication": {"late_copies": 2}}
+    assert other_lines(summary) == ["shop has 2 late copies; see: gary status shop"]
+
+
+@pytest.mark.parametrize(
+    ("target", "fault", "expected"),
+    [
+        ("gary.core.deployments.health.problems._of_replica", lambda *_: (), "although web/2 does not run"),
+        ("gary.core.commands.problem_json.PROBLEMS_MAX", 0, "calls shop degraded, but names no problem"),
+    ],
+)
+def test_the_simulator_demands_a_problem_for_a_degraded_application(
+    monkeypatch: pytest.MonkeyPatch, target: str, fault: object, expected: str
+) -> None:
+    cluster, honest, checker = cluster_of(1, 1), Problems(), Problems()
+    cluster.deploy(cluster.hosts[0], app(2, replicas_per_node_max=1))
+    cluster.run(10.0)
+    honest.look(cluster)
+    monkeypatch.setattr(target, fault)
+    checker.look(cluster)
+    assert (honest.findings, [each.said.endswith(expected) for each in checker.findings]) == ([], [True])

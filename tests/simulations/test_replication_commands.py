@@ -214,7 +214,7 @@ def test_a_late_copy_shows_everywhere_until_it_recovers(it: Console) -> None:
     it.cluster.kill(lost)
     it.cluster.run(40.0)
     assert [copy["node_name"] for copy in it.group()["copies"] if copy["is_late"]] == [lost.name]
-    assert "shop has 1 late copy" in it.run("ps")
+    assert f"the copy of shop/web/1 on {lost.name} is late" in it.run("ps")
     findings = it.cluster.command(it.at, "doctor", {}).item["findings"]
     assert f"the copy of shop/web/1 on {lost.name} is late" in [finding["what"] for finding in findings]
     gauges = it.home.agent.gauges()
@@ -236,7 +236,8 @@ def test_status_says_why_there_are_too_few_copies(it: Console) -> None:
     it.cluster.run(60.0)
     (problem,) = it.group()["problems"]
     assert problem.startswith(f"1 of 2 copies: {others[0].name}: ")
-    assert "shop has 1 late copy" in it.run("ps")
+    assert f"shop/web/1 is not fully replicated: {problem}" in it.run("ps")
+    assert it.json("ps")["deployments"][0]["replication"]["late_copies"] == 1
 
 
 def test_a_restore_names_the_snapshot_that_keeps_the_state_before(it: Console) -> None:

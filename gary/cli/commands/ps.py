@@ -43,12 +43,14 @@ def ps(
     if as_json:
         print_json(answer)
         return
-    from gary.cli.output.problems import degraded_lines
+    from gary.cli.output.cells import rows_of
+    from gary.cli.output.problems import degraded_lines, other_lines
     from gary.cli.output.ps import ps_table
-    from gary.cli.output.replication import summary_lines
 
     show(ps_table(answer))
-    print_stdout(*degraded_lines(answer), *summary_lines(answer))
+    print_stdout(
+        *degraded_lines(answer), *(line for row in rows_of(answer, "deployments") for line in other_lines(row))
+    )
     if unanswered := answer.get("unanswered"):
         print_stderr(f"{len(unanswered)} more not shown: their nodes did not respond in time")
     if withheld := answer.get("withheld"):

@@ -16,7 +16,7 @@ from gary.cli.output.addresses import port_list
 from gary.cli.output.backups import age, status_lines
 from gary.cli.output.cells import as_mapping, local_time, reason_cell, rows_of
 from gary.cli.output.events import event_line
-from gary.cli.output.problems import causes_with_fixes
+from gary.cli.output.problems import causes_with_fixes, other_titles
 from gary.cli.output.replica_table import displayed_slots, problem_lines
 from gary.errors import CommandError, ErrorCode
 from gary.shell_commands import shell_command
@@ -34,7 +34,7 @@ def application_page(data: PageData, app: str, source: str) -> list[Node]:
     if status is None:
         return [data.placeholder("status", app, True)]
     copies = as_mapping(status.get("resilience"))
-    problems = lines([*causes_with_fixes(status), *problem_lines(status)])
+    problems = lines([*causes_with_fixes(status), *problem_lines(status), *other_titles(status)])
     events = data.fetch(
         ("events", app), lambda agent: [each for each in agent.stream(ops.EVENTS, app=app) if "at" in each]
     )

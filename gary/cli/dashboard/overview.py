@@ -7,8 +7,8 @@ from gary.cli.application_names import is_application
 from gary.cli.client import Answer
 from gary.cli.dashboard.elements import Command, Node, actions, badge, link, meter, note, section, table, tag
 from gary.cli.dashboard.page_data import PageData
-from gary.cli.output.cells import as_mapping, rows_of
-from gary.cli.output.problems import first_causes
+from gary.cli.output.cells import rows_of
+from gary.cli.output.problems import first_causes, other_lines
 from gary.cli.output.sizes import format_size
 from gary.cli.what_if import unlisted_lines
 from gary.core.commands.node_names import counted, listed
@@ -70,14 +70,7 @@ def _totals(applications: list[Answer], hosts: list[Answer]) -> Node:
 
 
 def _attention(row: Answer) -> list[str]:
-    replication = as_mapping(row.get("replication"))
-    return [
-        *first_causes(row),
-        *(f"{slot} waits for you to promote a copy" for slot in replication.get("waiting", ())),
-        *(f"{slot} is not replicated" for slot in replication.get("not_replicated", ())),
-        *(f"{slot} has damaged data" for slot in replication.get("damaged", ())),
-        *([f"late copies: {replication['late_copies']}"] if replication.get("late_copies") else ()),
-    ]
+    return [*first_causes(row), *other_lines(row)]
 
 
 def _application_rank(row: Answer) -> tuple[bool, bool, bool]:

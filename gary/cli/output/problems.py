@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from gary.cli.output.cells import cell, rows_of
+from gary.cli.output.cells import as_mapping, as_strings, cell, rows_of
 from gary.problem_codes import ProblemCode
 from gary.shell_commands import shell_command
 
@@ -12,10 +12,12 @@ if TYPE_CHECKING:
     from gary.cli.client import Answer
 
 _CAUSES_SHOWN = 3
+_OF_REPLICAS = (ProblemCode.REPLICA_FAILING, ProblemCode.REPLICA_UNPLACED)
 
 
 def _cause(row: Answer) -> str:
-    return ": ".join(cell(row[key]) for key in ("node_name", "cause") if row.get(key))
+    subject = row.get("title") or row.get("node_name")
+    return ": ".join(cell(part) for part in (subject, row.get("cause")) if part)
 
 
 def first_causes(answer: Answer) -> list[str]:
@@ -23,13 +25,43 @@ def first_causes(answer: Answer) -> list[str]:
 
 
 def causes_with_fixes(answer: Answer) -> list[str]:
-    """Return a line for each problem. Failing replicas are left out, because ``problem_lines`` lists them."""
-    rows = (row for row in rows_of(answer, "problems") if row.get("code") != ProblemCode.REPLICA_FAILING)
+    """Return a line for each problem. Failing and unplaced replicas are left out: ``problem_lines`` lists them."""
+    rows = (row for row in rows_of(answer, "problems") if row.get("code") not in _OF_REPLICAS)
     return [f"{_cause(row)}; {cell(row.get('fix'))}" for row in rows]
 
 
+def other_titles(answer: Answer) -> list[str]:
+    """Name the problems that do not make an application degraded, above the sections that explain them."""
+    return [cell(row.get("title")) for row in rows_of(answer, "other_problems")]
+
+
+def other_lines(summary: Answer) -> list[str]:
+    """Return a line for each of the first such problems in a row of ``gary ps``."""
+    if "other_problems" not in summary:
+        return _lines_of_older_agent(summary)
+    rows = rows_of(summary, "other_problems")
+    lines = [f"{_cause(row)}; {cell(row.get('fix'))}" for row in rows[:_CAUSES_SHOWN]]
+    more = shell_command("for more problems, see: gary status {}", cell(summary.get("name")))
+    return lines + [more] * (len(rows) > _CAUSES_SHOWN)
+
+
+def _lines_of_older_agent(summary: Answer) -> list[str]:
+    """Before 0.16, an agent sent only counts and names for replicated data."""
+    app, groups, lines = cell(summary.get("name")), as_mapping(summary.get("replication")), []
+    status = shell_command("gary status {}", app)
+    for slot in as_strings(groups.get("waiting")):
+        promote = shell_command("gary promote {}/{}", app, slot)
+        lines.append(f"{app}/{slot} is not running; to start it from its newest copy, run: {promote}")
+    if late := groups.get("late_copies"):
+        lines.append(f"{app} has {cell(late)} late {'copy' if late == 1 else 'copies'}; see: {status}")
+    for key, trouble in (("damaged", "damaged on a host"), ("not_replicated", "not replicated")):
+        if slots := ", ".join(as_strings(groups.get(key))):
+            lines.append(f"the data of {slots} of {app} is {trouble}; see: {status}")
+    return lines
+
+
 def degraded_lines(listing: Answer) -> list[str]:
-    """Return the lines below the table of ``gary ps``."""
+    """Return the lines below the table of ``gary ps`` that say why applications are degraded."""
     lines = []
     for row in rows_of(listing, "deployments"):
         if causes := first_causes(row):

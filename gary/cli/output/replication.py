@@ -106,24 +106,6 @@ def _restore_advice(app: str, group: Answer) -> list[str]:
     return lines
 
 
-def summary_lines(listing: Answer) -> list[str]:
-    """Return a line for each problem with replicated data in the response to ``gary ps``."""
-    lines = []
-    for row in rows_of(listing, "deployments"):
-        app, summary = cell(row.get("name")), as_mapping(row.get("replication"))
-        status = shell_command("gary status {}", app)
-        for slot in as_strings(summary.get("waiting")):
-            promote = shell_command("gary promote {}/{}", app, slot)
-            lines.append(f"{app}/{slot} is not running; to start it from its newest copy, run: {promote}")
-        if slots := ", ".join(as_strings(summary.get("damaged"))):
-            lines.append(f"the data of {slots} of {app} is damaged on a host; see: {status}")
-        if late := summary.get("late_copies"):
-            lines.append(f"{app} has {late} late {'copy' if late == 1 else 'copies'}; see: {status}")
-        if slots := ", ".join(as_strings(summary.get("not_replicated"))):
-            lines.append(f"the data of {slots} of {app} is not replicated; see: {status}")
-    return lines
-
-
 def snapshot_phrase(snapshot: Answer) -> str:
     return (
         f"snapshot {cell(snapshot.get('id'))} of {local_time(snapshot.get('taken_at'))} ({age(snapshot.get('age_s'))})"

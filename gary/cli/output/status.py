@@ -14,7 +14,7 @@ from gary.cli.output.cells import as_mapping, as_strings, cell, healthy_ratio, l
 from gary.cli.output.images import images_table, replication_line, under_replicated
 from gary.cli.output.moves import slots_of, step_line
 from gary.cli.output.networks import application_networks_table, network_containers_table
-from gary.cli.output.problems import causes_with_fixes
+from gary.cli.output.problems import causes_with_fixes, other_titles
 from gary.cli.output.replica_table import problem_lines, slots_table, unlisted_counts
 from gary.cli.output.replication import replication_section
 from gary.cli.output.schedules import schedule_parts
@@ -40,7 +40,7 @@ def status_page(answer: Answer) -> RenderableType:
     )
     table = slots_table(answer, _SLOTS_SHOWN if unlisted_counts(answer) else None)
     content = [network_containers_table(answer)] if answer.get("network") else [services_table(answer), "", table]
-    parts: list[RenderableType] = [head, *map(indented, causes_with_fixes(answer))]
+    parts: list[RenderableType] = [head, *map(indented, (*causes_with_fixes(answer), *other_titles(answer)))]
     parts += ["", *content, *address_parts(answer), "", _members_table(answer)]
     if rows_of(answer, "images"):
         parts += ["", images_table(answer)]

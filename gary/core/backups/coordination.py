@@ -21,13 +21,13 @@ from gary.core.backups.catalog import BackupName, Manifest, Role
 from gary.core.backups.checking import check_repository, damage_message, is_check_due
 from gary.core.backups.coverage import left_out
 from gary.core.backups.creation import create_repository
-from gary.core.backups.history import last_record, repository_hash
 from gary.core.backups.job import Job
 from gary.core.backups.node_interface import POLL_S, BackupNode, Json
 from gary.core.backups.planning import coordinators, obstacle, slots_by_node
 from gary.core.content.artifacts import artifacts_of, contents_in, key_of
 from gary.core.content.io_requests import Fetch
 from gary.core.content.peer_requests import PeerRequests
+from gary.core.deployments.data.backup_history import last_record, repository_hash
 from gary.core.deployments.data.backup_records import REASON_LENGTH_MAX, BackupRecord, RepositoryCheck
 from gary.core.deployments.deployment import Deployment
 from gary.core.tasks import Cancelled, Future, TaskFailed

@@ -6,9 +6,10 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING
 
-from gary.core.backups.history import age_s, backup_of, check_age_s, is_overdue, last_record
 from gary.core.backups.node_interface import EXITING, POLL_S, BackupNode
+from gary.core.deployments.data.backup_history import age_s, backup_of, check_age_s, last_record
 from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.health.problems import of_backups
 from gary.identity import DeploymentId, Slot
 
 if TYPE_CHECKING:
@@ -61,7 +62,7 @@ class BackupManager:
             backup = backup_of(work.deployment.state)
             if backup is not None and (record := last_record(work.deployment.state, backup)) is not None:
                 ages.append(age_s(record, now_s))
-                failing += bool(record.failure) or is_overdue(backup, record, now_s)
+                failing += any(of_backups(work.deployment.state, now_s))
         return int(max(ages)), failing
 
     def highest_check_age_s(self) -> int:

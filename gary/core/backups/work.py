@@ -7,11 +7,11 @@ from collections.abc import Callable
 
 from gary.core.backups.catalog import BackupName
 from gary.core.backups.coordination import BackupRun
-from gary.core.backups.history import due_at_s, last_record
 from gary.core.backups.node_interface import EXITING, BackupNode, Json
 from gary.core.backups.planning import coordinator, obstacle, would_interrupt_start
 from gary.core.backups.restoring import Restorer
 from gary.core.backups.slot_backup import SlotBackup
+from gary.core.deployments.data.backup_history import due_at_s, last_record
 from gary.core.deployments.data.restores import restore_of
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.scheduling.assignment import current_assignments, is_believed_healthy

@@ -6,10 +6,10 @@ import math
 from collections.abc import Callable
 
 from gary.core.backups.coverage import left_out, stopping_services
-from gary.core.backups.history import age_s, backup_of, check_age_s, due_at_s, is_overdue, last_record
 from gary.core.commands.command import Json
 from gary.core.commands.node_names import listed
 from gary.core.deployments.data import restores
+from gary.core.deployments.data.backup_history import age_s, backup_of, check_age_s, due_at_s, is_overdue, last_record
 from gary.core.deployments.documents.state import State
 from gary.identity import Generation, NodeId
 from gary.spec import BackupMethod, Spec

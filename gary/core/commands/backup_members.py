@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from gary.core.backups.creation import CreationLock
-from gary.core.backups.history import backup_of
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
+from gary.core.deployments.data.backup_history import backup_of
 from gary.core.deployments.deployment import Deployment
 from gary.errors import CommandError, ErrorCode
 

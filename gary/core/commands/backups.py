@@ -17,7 +17,6 @@ from gary.core.backup_requests import Access, ListSnapshots, ReadManifest, Resto
 from gary.core.backups import catalog
 from gary.core.backups.catalog import CompleteBackup, Manifest
 from gary.core.backups.coordination import describe_part, saved_contents
-from gary.core.backups.history import backup_of
 from gary.core.backups.job import Job
 from gary.core.backups.node_interface import POLL_S
 from gary.core.backups.planning import coordinator, repository_of
@@ -29,6 +28,7 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.commands.preconditions import check_not_expelled
 from gary.core.commands.restored_specs import check_backup_secret, lost_slots
+from gary.core.deployments.data.backup_history import backup_of
 from gary.core.deployments.deployment import Deployment
 from gary.core.tasks import TaskFailed
 from gary.errors import CommandError, ErrorCode

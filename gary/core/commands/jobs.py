@@ -10,6 +10,7 @@ from collections.abc import Iterable
 
 from gary.core.commands.command import Json
 from gary.core.deployments.documents.state import Promise, PromiseState, State
+from gary.core.deployments.health.problems import is_completed_and_unassigned
 from gary.core.deployments.jobs.scheduled_runs import is_scheduled, open_run
 from gary.core.deployments.scheduling.assignment import SlotAssignment
 from gary.core.deployments.updates.choose_settings import is_job
@@ -31,14 +32,6 @@ def has_completed(state: State, promise: Promise) -> bool:
     """Whether the replica's container has exited successfully and will not be restarted."""
     status = state.terminal_status_of(promise)
     return promise.reason_code is ReasonCode.COMPLETED if status is None else not status.reason
-
-
-def is_completed_and_unassigned(state: State, assignment: SlotAssignment) -> bool:
-    """Whether the slot is unassigned only because it has completed, and it has no data on an unreachable host."""
-    status = state.last_terminal_statuses.get(assignment.slot)
-    if status is None or assignment.holder is not None or assignment.held or state.has_data(assignment.slot):
-        return False
-    return state.has_completed(assignment.slot, status.node)
 
 
 def exited(state: State, situation: Iterable[SlotAssignment]) -> list[Slot]:

@@ -3,46 +3,53 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING
+from collections.abc import Iterable, Sequence
 
 from gary.core.commands.command import Json
 from gary.core.commands.node_interface import CommandedNode
-from gary.core.deployments.data.data_places import all_copies
+from gary.core.commands.replication.group_json import GroupJson
+from gary.core.commands.replication.survey import Survey
+from gary.core.commands.status_json import is_converged, with_last_known_names
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.health.problems import Problem, host_problems, of_home, problems
-from gary.identity import NodeId
+from gary.core.deployments.health.problems import Naming, Problem, host_problems, problems
 from gossip import Status
-
-if TYPE_CHECKING:
-    from gary.core.commands.replication.survey import Survey
 
 PROBLEMS_MAX = 20
 Labels = tuple[tuple[str, str], ...]
 
 
-def problem_rows(here: CommandedNode, deployment: Deployment, surveys: Sequence[Survey] = ()) -> list[Json]:
-    """Return the deployment's first problems. ``surveys`` adds what only the homes of replicated data know."""
-    state = deployment.state
-    hosts = {home.node: home.host for home in all_copies(state) if here.cluster.profile(home.node) is None}
+def verdict(here: CommandedNode, deployment: Deployment, surveys: Sequence[Survey] = ()) -> Json:
+    """Return the deployment's overall state and its first problems. ``surveys`` adds what only other members know.
 
-    def names(node: NodeId) -> str:
-        return hosts.get(node) or here.cluster.display_name(node)
+    Released clients take every entry of ``problems`` for a cause of ``degraded``, so the rest is in ``other_problems``.
+    """
+    state, names = deployment.state, _names(here, deployment)
+    found = _problems(here, deployment, surveys)
+    degrading, others = [each for each in found if each.degrades], [each for each in found if not each.degrades]
+    may_be_outdated = not deployment.replication.is_synced and not state.is_shared_resource
+    awaits_replication = any(
+        each.spec is not None and not each.is_active and state.active_promises.get(each.name) for each in surveys
+    )
+    converged = is_converged(state, deployment.view()) and not may_be_outdated and not awaits_replication
+    return {
+        "state": "degraded" if degrading else "whole" if converged else "converging",
+        "converged": converged,
+        "problems": [problem.to_json(names) for problem in degrading[:PROBLEMS_MAX]],
+        "other_problems": [problem.to_json(names) for problem in others[:PROBLEMS_MAX]],
+    }
 
+
+def _names(here: CommandedNode, deployment: Deployment) -> Naming:
+    return with_last_known_names(deployment.state, here.cluster.display_name)
+
+
+def _problems(here: CommandedNode, deployment: Deployment, surveys: Sequence[Survey] = ()) -> list[Problem]:
+    state, names = deployment.state, _names(here, deployment)
     members = filter(None, map(here.swim.member, state.holders))
     suspects = {member.node for member in members if member.status is Status.SUSPECT}
-    found = problems(state, deployment.view(), here.cluster.paths, names, here.clock.wall_s(), suspects)
-    found += (
-        _of_homes(state, surveys) if surveys else of_home(state, here.node, here.replicator.failures(deployment.id))
-    )
-    return [problem.to_json(names) for problem in found[:PROBLEMS_MAX]]
-
-
-def _of_homes(state: State, surveys: Sequence[Survey]) -> Iterator[Problem]:
-    for each in surveys:
-        if each.is_active and each.home is not None and each.home.failure:
-            yield from of_home(state, each.record.home, {each.slots: each.home.failure})
+    groups = [*map(GroupJson(here, deployment).health, surveys)] if surveys else here.replicator.health(deployment.id)
+    return problems(state, deployment.view(), here.cluster.paths, names, here.clock.wall_s(), suspects, groups)
 
 
 def host_problem_rows(here: CommandedNode) -> list[Json]:
@@ -55,11 +62,14 @@ def host_problem_rows(here: CommandedNode) -> list[Json]:
 def problem_gauges(here: CommandedNode) -> dict[str, Counter[Labels]]:
     """Count problems by host and cause. The labels name no application, because metrics need no access."""
 
-    def labels(rows: Sequence[Json]) -> set[Labels]:
-        return {(("host", row["node_name"] or ""), ("cause", row["code"])) for row in rows}
+    def labels(found: Iterable[Problem], names: Naming) -> set[Labels]:
+        return {(("host", names(each.node) if each.node else ""), ("cause", str(each.code))) for each in found}
 
-    held = (each for each in here.deployments.values() if each.state.effective is not None)
-    return {
-        "problems": Counter(found for deployment in held for found in labels(problem_rows(here, deployment))),
-        "host_faults": Counter(labels([row for row in host_problem_rows(here) if row["node"] == here.node])),
-    }
+    degrading, others = Counter[Labels](), Counter[Labels]()
+    for deployment in (each for each in here.deployments.values() if each.state.effective is not None):
+        found, names = _problems(here, deployment), _names(here, deployment)
+        degrading.update(labels((each for each in found if each.degrades), names))
+        others.update(labels((each for each in found if not each.degrades), names))
+    names = here.cluster.display_name
+    faults = Counter(labels(host_problems(here.node, here.cluster.view(State()), names), names))
+    return {"problems": degrading, "other_problems": others, "host_faults": faults}

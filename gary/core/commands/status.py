@@ -15,7 +15,7 @@ from gary.core.commands.grant_json import grant_row
 from gary.core.commands.move_json import move_row
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.peers import ask_all
-from gary.core.commands.problem_json import problem_rows
+from gary.core.commands.problem_json import verdict
 from gary.core.commands.rebalance import violation_rows
 from gary.core.commands.replica_addresses import all_replicas, local_replicas
 from gary.core.commands.replication.group_json import GroupJson
@@ -49,17 +49,8 @@ async def summary(here: CommandedNode, command: Command, deployment: Deployment)
 
 def _summarise(here: CommandedNode, deployment: Deployment, surveys: Sequence[Survey]) -> Json:
     row = status_json.summary(deployment.state, deployment.view(), deployment.id, here.cluster.display_name)
-    row |= _verdict(here, row["state"], deployment, surveys)
+    row |= verdict(here, deployment, surveys)
     return row | GroupJson(here, deployment).summary(surveys) if surveys else row
-
-
-def _verdict(here: CommandedNode, condition: str, deployment: Deployment, surveys: Sequence[Survey]) -> Json:
-    """Return the overall state with its causes. ``condition`` is the state according to the document alone."""
-    condition = _with_replication(condition, deployment, surveys)
-    if condition == "whole" and not deployment.replication.is_synced and not deployment.state.is_shared_resource:
-        condition = "converging"  # The document may be outdated.
-    found = problem_rows(here, deployment, surveys)
-    return {"state": "degraded" if found else condition, "converged": condition == "whole", "problems": found}
 
 
 # One deployment
@@ -75,7 +66,7 @@ async def status(here: CommandedNode, command: Command, deployment: Deployment) 
     networked = networks.nodes_with_networked_containers(state, view)
     return {
         **status,
-        **_verdict(here, status["state"], deployment, surveys),
+        **verdict(here, deployment, surveys),
         "images": content.images(state, view, names, reports),
         "moves": [move_row(state, view, names, move) for move in state.data_moves.unanswered],
         "schedules": schedules(state, view, names, here.clock.wall_s()),
@@ -166,18 +157,3 @@ def _waiting(here: CommandedNode, deployment: Deployment) -> Json | None:
     unable = deployment.unable_to_read(specs.needed_format(waiting.spec))
     needs = specs.needs(waiting.spec, deployment.state.format)
     return {"nodes": sorted(map(here.cluster.display_name, unable)), "needs": list(needs)}
-
-
-def _with_replication(condition: str, deployment: Deployment, surveys: Sequence[Survey]) -> str:
-    """Return the deployment's overall state. It is not whole while a service's data is damaged or not replicated."""
-    if condition == "whole" and any(each.home is not None and each.home.damage for each in surveys):
-        return "degraded"
-    pending = [
-        each.reports.get(promise.node)
-        for each in surveys
-        if each.spec is not None and not each.is_active
-        for promise in deployment.state.active_promises.get(each.name, ())
-    ]
-    if condition != "whole" or not pending:
-        return condition
-    return "degraded" if any(report and report.errors for report in pending) else "converging"

@@ -24,7 +24,7 @@ from gary.core.deployments.data.data_places import all_copies, stored_data
 from gary.core.deployments.data.home_nodes import home_of, slots_on_same_host
 from gary.core.deployments.data.replicated_groups import replicated_slots
 from gary.core.deployments.documents.state import Promise, PromiseState, Role, State
-from gary.core.deployments.health.problems import is_left_over
+from gary.core.deployments.health.problems import is_completed_and_unassigned, is_left_over
 from gary.core.deployments.jobs.scheduled_runs import is_update_after_run
 from gary.core.deployments.networks.address_claims import is_internal
 from gary.core.deployments.networks.addresses import SharedEndpoint
@@ -201,7 +201,7 @@ def is_converged(state: State, view: ClusterView) -> bool:
     wanted, to_complete = dict.fromkeys(wanted_slots(state, view)), jobs.names(state)
     for slot in wanted:
         live = [each for each in live_promises(state, view, slot) if not is_left_over(state, view, each)]
-        if not live and jobs.is_completed_and_unassigned(state, keeping_of(state, view, slot)):
+        if not live and is_completed_and_unassigned(state, keeping_of(state, view, slot)):
             continue
         if (
             len(live) != 1
@@ -224,28 +224,12 @@ def is_converged(state: State, view: ClusterView) -> bool:
     )
 
 
-def condition(state: State, view: ClusterView) -> str:
-    """Return the deployment's overall state.
-
-    It is ``whole`` if it has converged, ``degraded`` if a replica is unassigned or failing, and
-    otherwise ``converging``.
-    """
-    if is_converged(state, view):
-        return "whole"
-    for assignment in current_assignments(state, view).values():
-        if jobs.is_completed_and_unassigned(state, assignment):
-            continue
-        if assignment.holder is None or assignment.holder.state is PromiseState.FAILING:
-            return "degraded"
-    return "converging"
-
-
 def healthy_slots(state: State, view: ClusterView) -> list[Slot]:
     return [
         slot
         for slot, assignment in current_assignments(state, view).items()
         if (assignment.holder is not None and is_believed_healthy(assignment.holder, view))
-        or jobs.is_completed_and_unassigned(state, assignment)
+        or is_completed_and_unassigned(state, assignment)
     ]
 
 
@@ -309,7 +293,6 @@ def summary(state: State, view: ClusterView, deployment: str, names: Naming) -> 
         "wanted": len(wanted_slots(state, view)),
         "healthy": len(healthy) - len(exited),
         "exited": len(exited),
-        "state": condition(state, view),
         "members": sorted(names(node) for node in live_members(state, view)),
         **network(state, view, names),
         **secret(state, view),
@@ -337,7 +320,7 @@ def status(
     holders = [assignment.holder for assignment in situation.values() if assignment.holder is not None]
     healthy = Counter(service_of(holder.slot) for holder in holders if is_believed_healthy(holder, view))
     updated = Counter(service_of(holder.slot) for holder in holders if state.is_current(holder))
-    done = {slot for slot, assignment in situation.items() if jobs.is_completed_and_unassigned(state, assignment)}
+    done = {slot for slot, assignment in situation.items() if is_completed_and_unassigned(state, assignment)}
     healthy.update(map(service_of, done))
     updated.update(map(service_of, done))
     counted = (
@@ -366,7 +349,6 @@ def status(
         "id": deployment,
         "generation": state.number(state.effective),
         "stamp": stamp(state.effective),
-        "state": condition(state, view),
         "services": [
             {
                 "name": service.name,
@@ -548,7 +530,7 @@ def _slot_row(
         "node": None,
         "node_name": None,
         "generation": None,
-        "current": jobs.is_completed_and_unassigned(state, assignment),
+        "current": is_completed_and_unassigned(state, assignment),
         "reason": f"last ran on {', '.join(names(node) for node in assignment.lost)}" if assignment.lost else "",
         "reason_code": (ReasonCode.OTHER if assignment.lost else ReasonCode.NONE).value,
         "restarts": 0,

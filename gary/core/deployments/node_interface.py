@@ -17,6 +17,7 @@ from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations.external_secret_values import Value
 from gary.core.deployments.generations.secret_access import SecretAccess
+from gary.core.deployments.health.group_health import GroupHealth
 from gary.core.deployments.networks.addresses import SharedEndpoint
 from gary.core.deployments.networks.network_shares import Shared
 from gary.core.effects import Effect
@@ -171,8 +172,8 @@ class Replicator(Protocol):
     def look_soon(self, deployment: DeploymentId) -> None:
         """Schedule a check of the deployment's groups, because the next step may be due."""
 
-    def failures(self, deployment: DeploymentId) -> Mapping[tuple[Slot, ...], str]:
-        """Return why this node does not serve the groups whose home it is, by their slots."""
+    def health(self, deployment: DeploymentId) -> Sequence[GroupHealth]:
+        """Return what this node knows about the health of each of the deployment's groups."""
 
     def reasons_to_stop(self, deployment: DeploymentId) -> Mapping[Slot, str]:
         """Return the slots whose containers must not run on this node now, each with the reason."""

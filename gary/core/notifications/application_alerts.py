@@ -1,18 +1,18 @@
-"""Find the problems of an application that are worth a message. No IO."""
+"""Turn the problems of an application into alerts, and add its failovers and piled replicas. No IO."""
 
 from __future__ import annotations
 
 import hashlib
 import math
 from collections.abc import Iterator
+from functools import partial
 
-from gary.core.backups.history import backup_of, is_overdue, last_record
+from gary.core.deployments.data.replicated_groups import is_replicating, replicated_groups
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.health.problems import of_home, problems
-from gary.core.deployments.jobs.run_records import RunResult
-from gary.core.deployments.jobs.scheduled_runs import recent_runs
-from gary.core.deployments.scheduling.assignment import current_assignments, is_wanted
+from gary.core.deployments.health.group_health import GroupHealth
+from gary.core.deployments.health.problems import Problem, of_group, problems
+from gary.core.deployments.scheduling.assignment import current_assignments
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.rebalancing import relocations
 from gary.core.notifications.host_alerts import PLANNED_S, name_of, patience_for
@@ -26,39 +26,44 @@ from gary.shell_commands import shell_command
 LASTING_S = 60.0
 """What Gary repairs within this time is not reported."""
 PILED_S = 300.0
-_OUTCOMES = (RunResult.SUCCEEDED, RunResult.FAILED, RunResult.MISSED)
+ROLLBACK_S = 5.0
+"""The alert about a failed update waits this long, so that it can tell of the rollback."""
 
 
 def of_document(here: NotifyingNode, deployment: Deployment) -> Iterator[Alert]:
     """Yield the alerts that every member can see."""
     id, state, view = deployment.id, deployment.state, deployment.view()
-    yield from _degraded(here, id, state, view)
+    for problem in problems(state, view, here.cluster.paths, partial(name_of, here), here.clock.wall_s()):
+        yield from _degraded(here, id, state, problem) if problem.degrades else _failed(id, problem)
     yield from _failovers(here, id, state)
-    yield from _updates(id, state)
-    yield from _backups(id, state, here.clock.wall_s())
-    yield from _jobs(id, state, view)
     yield from _piles(here, id, state, view)
 
 
 def of_copies(here: NotifyingNode, deployment: Deployment) -> Iterator[Alert]:
     """Yield the alerts about replicated data that only this node can see."""
-    id, state = deployment.id, deployment.state
-    for group_id, group in here.replicator.groups(id).items():
-        local, late = group.local, group.late_copies
-        name, action = f"{state.name}/{local.saved.store.name}", _status(state)
-        if damage := local.store.damage:
-            title = f"the data of {name} on {name_of(here, here.node)} is damaged"
-            subject = Subject(Kind.DAMAGED, id, here.node, group_id)
-            yield Alert(subject, title, f"Check that host's disk: {damage}", action, is_local=True)
-        causes = [f"the copy on {name_of(here, node)} is behind" for node in late.holders if node in here.cluster.alive]
-        if causes := sorted(causes) + ["too few hosts keep a copy"] * bool(late.unplaced):
-            detail = f"A failover would lose more than max_data_loss, or cannot happen: {'; '.join(causes)}."
-            subject = Subject(Kind.LATE, id, "", group_id)
-            yield Alert(subject, f"a copy of {name} is late", detail, action, LASTING_S, is_local=True)
-        if local.spec is not None and (failure := group.failure()):
-            for problem in of_home(state, here.node, {local.slots: failure}):
-                subject, detail = Subject(Kind.UNSERVED, id, "", group_id), describe(problem.cause)
-                yield Alert(subject, f"{name} is not running", detail, action, LASTING_S, is_local=True)
+    for group in here.replicator.health(deployment.id):
+        for problem in of_group(deployment.state, group, partial(name_of, here)):
+            yield from _of_group(here, deployment, group, problem)
+
+
+def _of_group(here: NotifyingNode, deployment: Deployment, group: GroupHealth, problem: Problem) -> Iterator[Alert]:
+    def alert(kind: Kind, node: NodeId, title: str, detail: str, patience_s: float = LASTING_S) -> Alert:
+        subject = Subject(kind, deployment.id, node, group.id)
+        return Alert(subject, title, detail, _status(deployment.state), patience_s, is_local=True)
+
+    name, host = f"{deployment.name}/{group.slots[0]}", name_of(here, problem.node)
+    late, risk = f"a copy of {name} is late", "A failover would lose more than max_data_loss, or cannot happen"
+    match problem.code:
+        case ProblemCode.DATA_DAMAGED | ProblemCode.COPY_DAMAGED:
+            yield alert(Kind.DAMAGED, problem.node, problem.title, f"Check that host's disk: {problem.cause}", 0.0)
+        case ProblemCode.DATA_NOT_SERVED:
+            yield alert(Kind.UNSERVED, "", f"{name} is not running", describe(problem.cause))
+        case ProblemCode.DATA_NOT_REPLICATED:
+            yield alert(Kind.UNREPLICATED, problem.node, problem.title, f"On {host}: {problem.cause}")
+        case ProblemCode.COPY_LATE if problem.node in here.cluster.alive:  # A host that is down has its own alert.
+            yield alert(Kind.LATE, "", late, f"{risk}: the copy on {host} is behind.")
+        case ProblemCode.COPY_UNPLACED:
+            yield alert(Kind.LATE, "", late, f"{risk}: {problem.cause}.")
 
 
 def is_undecided(node: NodeId, state: State, subject: Subject) -> bool:
@@ -69,6 +74,9 @@ def is_undecided(node: NodeId, state: State, subject: Subject) -> bool:
             return entry is not None and not entry.record.is_ended and entry.record.home != node
         case Kind.DAMAGED:
             return entry is not None and subject.node != node and subject.node in entry.nodes
+        case Kind.UNREPLICATED:
+            is_pending = subject.item in replicated_groups(state) and not is_replicating(state, subject.item)
+            return is_pending and subject.node != node and subject.node in state.holders
     return subject.kind == Kind.FAILOVER
 
 
@@ -81,24 +89,38 @@ def _status(state: State) -> str:
     return f"Run: {shell_command('gary status {}', state.name)}"
 
 
-def _degraded(here: NotifyingNode, id: DeploymentId, state: State, view: ClusterView) -> Iterator[Alert]:
-    def alert(cause: str, detail: str, patience_s: float) -> Alert:
-        title = f"{state.name} is degraded"
-        return Alert(Subject(Kind.DEGRADED, id), title, detail, _status(state), max(LASTING_S, patience_s), cause)
+def _capitalised(text: str) -> str:
+    return text[:1].upper() + text[1:]
 
-    for problem in problems(state, view, here.cluster.paths, here.cluster.display_name, here.clock.wall_s()):
-        host, node = name_of(here, problem.node), problem.node
-        if problem.code == ProblemCode.NODE_NOT_RESPONDING:
-            yield alert(node, f"It waits for {host}, which is down.", patience_for(here, node))
-        else:
-            cause = problem.code if problem.code == ProblemCode.REPLICA_FAILING else f"{problem.code} {node}"
-            detail = f"On {host}, {problem.cause}" if node else problem.cause
-            yield alert(cause, detail, PLANNED_S * here.cluster.is_drained(node))
-    for slot, assignment in current_assignments(state, view).items():
-        if assignment.holder is None and not (assignment.lost or assignment.held):
-            ending = state.last_terminal_statuses.get(slot)
-            if ending is None or not state.has_completed(slot, ending.node):
-                yield alert(slot, f"No host can run {slot}.", 0.0)
+
+def _degraded(here: NotifyingNode, id: DeploymentId, state: State, problem: Problem) -> Iterator[Alert]:
+    """Each ``cause`` has its own time, so that a series of short problems, as in a deploy, makes no message."""
+    node, host = problem.node, name_of(here, problem.node)
+    cause, detail = f"{problem.code} {node}", f"On {host}, {problem.cause}" if node else problem.cause
+    patience_s = PLANNED_S * here.cluster.is_drained(node)
+    match problem.code:
+        case ProblemCode.NODE_NOT_RESPONDING:
+            detail, patience_s = f"It waits for {host}, which is down.", patience_for(here, node)
+        case ProblemCode.REPLICA_FAILING:  # It stays one problem while the replica is tried on other hosts.
+            cause = problem.code
+        case ProblemCode.REPLICA_UNPLACED:
+            cause, detail = problem.item, f"No host can run {problem.item}."
+    title = f"{state.name} is degraded"
+    yield Alert(Subject(Kind.DEGRADED, id), title, detail, _status(state), max(LASTING_S, patience_s), cause)
+
+
+def _failed(id: DeploymentId, problem: Problem) -> Iterator[Alert]:
+    """A replica that waits for its data has no alert here, because it also has a problem that degrades."""
+    title, action = problem.title, _capitalised(problem.fix)
+    match problem.code:
+        case ProblemCode.UPDATE_FAILED:
+            yield Alert(_about(Kind.UPDATE, id, problem.item), title, problem.cause, action, ROLLBACK_S)
+        case ProblemCode.JOB_FAILED:
+            yield Alert(_about(Kind.JOB, id, problem.item), title, _capitalised(problem.cause), action)
+        case ProblemCode.BACKUP_FAILED:
+            yield Alert(Subject(Kind.BACKUP, id), title, problem.cause, action)
+        case ProblemCode.BACKUP_OVERDUE:
+            yield Alert(Subject(Kind.BACKUP, id), title, f"{_capitalised(problem.cause)}.", action, LASTING_S)
 
 
 def _failovers(here: NotifyingNode, id: DeploymentId, state: State) -> Iterator[Alert]:
@@ -109,41 +131,6 @@ def _failovers(here: NotifyingNode, id: DeploymentId, state: State) -> Iterator[
             time = f"{at_s // 3600 % 24:02}:{at_s // 60 % 60:02}:{at_s % 60:02} UTC"
             detail = f"{name_of(here, home)} took over from {name_of(here, former)} at {time}."
             yield Alert(Subject(Kind.FAILOVER, id, home, f"{entry.group} {at_s}"), title, detail, _status(state))
-
-
-def _updates(id: DeploymentId, state: State) -> Iterator[Alert]:
-    details = {service_of(each.slot): f"{each.slot}: {each.reason}" for each in state.failed_updates}
-    details |= {name: f"Gary rolled it back. {each.reason}" for name, each in state.rolled_back.items()}
-    for name in sorted(details.keys() & state.services.keys()):
-        title, action = f"the update of {state.name}/{name} failed", _logs(state, name)
-        yield Alert(_about(Kind.UPDATE, id, name), title, describe(details[name]), action, 5.0)
-
-
-def _logs(state: State, service: str) -> str:
-    return f"Run: {shell_command('gary logs {}/{} --previous', state.name, service)}"
-
-
-def _backups(id: DeploymentId, state: State, now_s: float) -> Iterator[Alert]:
-    if (backup := backup_of(state)) is None or (record := last_record(state, backup)) is None:
-        return
-    subject, action = Subject(Kind.BACKUP, id), f"Fix that, and run: {shell_command('gary backup {}', state.name)}"
-    if failure := record.failure or record.check.damage:
-        yield Alert(subject, f"the backup of {state.name} failed", failure, action)
-    elif is_overdue(backup, record, now_s):
-        detail = "The scheduled backup has not completed."
-        action = f"Run: {shell_command('gary backup {}', state.name)}"
-        yield Alert(subject, f"the backup of {state.name} is overdue", detail, action, LASTING_S)
-
-
-def _jobs(id: DeploymentId, state: State, view: ClusterView) -> Iterator[Alert]:
-    for slot in state.runs_by_slot:
-        runs, service = [run for run in recent_runs(state, slot) if run.result in _OUTCOMES], state.service(slot)
-        if service is None or not service.schedule or not is_wanted(state, view, slot):
-            continue
-        if runs and (last := runs[-1]).result is not RunResult.SUCCEEDED:
-            title, detail = f"the job {state.name}/{service.name} failed", f"Its last run: {describe(last.reason)}"
-            action = _logs(state, service.name) if last.result is RunResult.FAILED else _status(state)
-            yield Alert(_about(Kind.JOB, id, service.name), title, detail, action)
 
 
 def _piles(here: NotifyingNode, id: DeploymentId, state: State, view: ClusterView) -> Iterator[Alert]:

@@ -43,6 +43,7 @@ class Kind(StrEnum):
     UNSERVED = "unserved"
     DEGRADED = "degraded"
     DAMAGED = "damaged"
+    UNREPLICATED = "unreplicated"
     LATE = "late"
     UPDATE = "update"
     BACKUP = "backup"

@@ -13,6 +13,7 @@ from gary.core import stored_records
 from gary.core.deployments.data.replicated_groups import group_with, is_replicating, replicated_groups
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
+from gary.core.deployments.health.group_health import GroupHealth
 from gary.core.deployments.node_interface import MissingContent, UncopiedResult
 from gary.core.failover.protocol import Voter, step_down
 from gary.core.failover.records import SavedGroup, Stage, decode_saved, encode_saved
@@ -260,9 +261,12 @@ class ReplicationManager:
         groups = self.groups(deployment).values()
         return {slot: reason for group in groups if (reason := group.reason_to_stop()) for slot in group.local.slots}
 
-    def failures(self, deployment: DeploymentId) -> dict[tuple[Slot, ...], str]:
-        groups = (group for group in self.groups(deployment).values() if group.local.spec is not None)
-        return {group.local.slots: failure for group in groups if (failure := group.failure())}
+    def health(self, deployment: DeploymentId) -> list[GroupHealth]:
+        if not (groups := self.groups(deployment)):
+            return []
+        from gary.core.replication.own_health import own_health
+
+        return [own_health(group) for group in groups.values()]
 
     def is_reclaiming(self, deployment: DeploymentId, slot: Slot) -> bool:
         return any(slot in group.local.slots and group.is_reclaiming for group in self.groups(deployment).values())

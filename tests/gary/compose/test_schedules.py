@@ -12,7 +12,7 @@ import pytest
 from gary import formats
 from gary.compose import ComposeErrors, load
 from gary.compose.schedules import time_zone
-from gary.core.backups.history import due_at_s
+from gary.core.deployments.data.backup_history import due_at_s
 from gary.spec import (
     Action,
     RestartCondition,

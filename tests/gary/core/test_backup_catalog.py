@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from gary.core.backup_requests import Snapshot
 from gary.core.backups import catalog
 from gary.core.backups.catalog import BackupName, Manifest, Role
-from gary.core.backups.history import due_at_s
+from gary.core.deployments.data.backup_history import due_at_s
 from gary.core.deployments.data.backup_records import (
     BackupRecord,
     RepositoryCheck,

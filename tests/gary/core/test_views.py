@@ -10,6 +10,7 @@ import pytest
 from gary.core.commands import status_json
 from gary.core.deployments.containers.restart_backoff import RestartState
 from gary.core.deployments.documents.state import DocumentMember, Home, PromiseState, Role
+from gary.core.deployments.health.problems import problems
 from gary.identity import NodeId
 from gary.runtime.base import Container, ContainerState, Labels, PublishedPort
 from gary.spec import Mount, MountType, Partition, RuntimeName
@@ -50,7 +51,7 @@ def test_an_assessment_depends_on_the_state_and_liveness_of_the_promise(promised
 
 def test_a_deployment_is_converged_with_one_healthy_current_replica_per_slot_and_enough_members() -> None:
     doc_state = state(promise(A), promise(B, "web/2"), specs=TWO)
-    assert status_json.condition(doc_state, view()) == "whole"
+    assert status_json.is_converged(doc_state, view())
     for other in (
         state(promise(A), promise(B, "web/2", state=STARTING), specs=TWO),
         state(promise(A), promise(B, "web/2"), promise(C, "web/2", lamport=2), specs=TWO),
@@ -60,13 +61,13 @@ def test_a_deployment_is_converged_with_one_healthy_current_replica_per_slot_and
         state(promise(A), promise(B, "web/2"), specs=TWO, members=members(A, B)),
         state(promise(A), promise(B, "web/2"), specs={**TWO, G2: spec(service(image="other:1", replicas=2))}),
     ):
-        assert status_json.condition(other, view()) == "converging"
+        assert (status_json.is_converged(other, view()), problems(other, view(), {}, str, 0.0)) == (False, [])
     for broken in (
         state(promise(A), specs=TWO),
         state(promise(A), promise(D, "web/2"), specs=TWO),
         state(promise(A), promise(B, "web/2", state=FAILING), specs=TWO),
     ):
-        assert status_json.condition(broken, view()) == "degraded"
+        assert [each.degrades for each in problems(broken, view(), {}, str, 0.0)] == [True]
 
 
 def test_a_summary_is_one_line() -> None:
@@ -80,7 +81,6 @@ def test_a_summary_is_one_line() -> None:
         "wanted": 2,
         "healthy": 1,
         "exited": 0,
-        "state": "converging",
         "members": ["host-1", "host-2", "host-3"],
     }
 

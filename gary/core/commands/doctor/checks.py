@@ -35,7 +35,6 @@ CHECKS: tuple[Check, ...] = (
     peers.members,
     capacity.drained,
     capacity.capacity,
-    deployments.data,
     deployments.backups,
     deployments.replication,
     peers.names,

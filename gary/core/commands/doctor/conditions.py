@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any
 
 from gary.core.commands.doctor.findings import Finding, Severity
-from gary.problem_codes import ROUTINE
+from gary.problem_codes import kind_of
 
 if TYPE_CHECKING:
     from gary.core.commands.doctor.facts import HostFacts
@@ -28,11 +28,15 @@ def applications(facts: HostFacts) -> Iterable[Finding]:
 def application_findings(summaries: Iterable[Mapping[str, Any]]) -> Iterable[Finding]:
     """Report the problems in rows of ``gary ps``, which may come from other nodes."""
     for summary in summaries:
-        rows = summary.get("problems")
-        for row in (row for row in rows if isinstance(row, dict)) if isinstance(rows, list) else ():
-            severity = Severity.WARNING if row.get("code") in ROUTINE else Severity.PROBLEM
-            what = f"{summary.get('name')} is degraded"
-            yield Finding("applications", severity, what, _with_host(row), str(row.get("fix")))
+        for key in ("problems", "other_problems"):
+            rows = summary.get(key)
+            for row in (row for row in rows if isinstance(row, dict)) if isinstance(rows, list) else ():
+                kind, title = kind_of(str(row.get("code")), degrades=key == "problems"), row.get("title")
+                what, why = (
+                    (title, row.get("cause")) if title else (f"{summary.get('name')} is degraded", _with_host(row))
+                )
+                severity = Severity.WARNING if kind.is_warning else Severity.PROBLEM
+                yield Finding(kind.check, severity, str(what), str(why), str(row.get("fix")))
 
 
 def _with_host(row: Mapping[str, Any]) -> str:

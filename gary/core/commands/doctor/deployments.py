@@ -1,4 +1,4 @@
-"""``gary doctor`` checks of what services need to start: their data, and the transfer of images and files."""
+"""``gary doctor`` checks of backups, copies and transfers. An application's problems are in ``conditions.py``."""
 
 from __future__ import annotations
 
@@ -10,29 +10,14 @@ from gary.core.commands.node_names import counted, listed
 from gary.shell_commands import shell_command
 
 
-def data(facts: HostFacts) -> Iterable[Finding]:
-    """Report each replica that cannot run because the host with its data is unreachable."""
-    for held in facts.held:
-        what = f"{held.slot} is not running: its data is on {listed(held.hosts)}"
-        remedy = (
-            "bring that host back online. Only if it is permanently lost: restore a backup on another host and run "
-            f"'{shell_command('gary release {} --to HOST', held.slot)}'; without --to the service starts EMPTY"
-        )
-        yield Finding("data", Severity.WARNING, what, "Gary does not start a service without its data", remedy)
-
-
 def backups(facts: HostFacts) -> Iterable[Finding]:
-    """Report the age of each application's last complete backup, and why there may be no newer one."""
+    """Report the age of each application's last complete backup, unless a problem is reported instead."""
     for found in facts.backups:
         name, now = found.application, shell_command("gary backup {}", found.application)
         last = f"{name} has no complete backup"
         if found.age_s is not None:
             last = f"the last complete backup of {name} is {format_duration(found.age_s)} old"
-        if found.failure:
-            yield Finding("backups", Severity.PROBLEM, last, f"it failed: {found.failure}", f"fix that, and run: {now}")
-        elif found.is_overdue:
-            yield Finding("backups", Severity.PROBLEM, last, "a scheduled backup is overdue", f"run: {now}")
-        elif found.is_paused:
+        if found.is_paused:
             remedy = "deploy the application again, once its original no longer runs elsewhere"
             yield Finding(
                 "backups", Severity.WARNING, last, "a restore has paused its scheduled backups and jobs", remedy
@@ -48,27 +33,14 @@ def backups(facts: HostFacts) -> Iterable[Finding]:
 
 
 def replication(facts: HostFacts) -> Iterable[Finding]:
-    """Report each replicated group's copies, and whether it waits for an operator."""
+    """Report each replicated group's current copies, and give advice about its snapshots."""
     for group in facts.replication:
-        slot, status = group.slot, shell_command("gary status {}", group.slot.partition("/")[0])
-        for host, cause, remedy in group.damaged:
-            yield Finding("replication", Severity.PROBLEM, f"the data of {slot} on {host} is damaged", cause, remedy)
+        slot = group.slot
         for host, remedy in group.unordered:
             what = f"snapshots of {slot} that {host} takes can have empty or incomplete files"
             why = "its btrfs is mounted without flushoncommit; that harms programs that do not sync, such as git"
             yield Finding("replication", Severity.WARNING, what, why, remedy)
-        if group.waiting:
-            promote = shell_command("gary promote {}", slot)
-            remedy = f"bring the hosts back online, or start from the newest copy with: {promote}"
-            yield Finding("replication", Severity.WARNING, f"{slot} is not running", group.waiting, remedy)
-        elif group.late:
-            what = f"the copy of {slot} on {listed(group.late)} is late"
-            why = "it is missing or older than max_data_loss"
-            yield Finding("replication", Severity.PROBLEM, what, why, f"to see the cause, run: {status}")
-        elif group.problems:
-            what = f"{slot} is not fully replicated"
-            yield Finding("replication", Severity.WARNING, what, "; ".join(group.problems), "fix that, or add a node")
-        elif group.current:
+        if group.current:
             yield Finding("replication", Severity.OK, f"{slot} has a current copy on {listed(group.current)}")
         if group.kept:
             what = f"{slot} has {counted(group.kept, 'kept snapshot')}"

@@ -11,7 +11,6 @@ from typing import Any
 
 from gary import formats
 from gary import operations as ops
-from gary.core.backups import history
 from gary.core.certificate_requests import YEARS
 from gary.core.commands.command import Command, Json
 from gary.core.commands.deployment_lookup import locate_others
@@ -30,18 +29,17 @@ from gary.core.commands.doctor.facts import (
     PeerFacts,
     RangeFacts,
     ReplicationFacts,
-    SlotWaitingForData,
     TrustFacts,
     TunnelFacts,
     UpgradeFacts,
 )
 from gary.core.commands.node_interface import CommandedNode
-from gary.core.commands.problem_json import host_problem_rows, problem_rows
-from gary.core.commands.replication.group_json import GroupJson, needs_operator
+from gary.core.commands.problem_json import host_problem_rows, verdict
+from gary.core.commands.replication.group_json import GroupJson
 from gary.core.commands.replication.survey import survey_all
-from gary.core.commands.status_json import with_last_known_names
 from gary.core.commands.upgrade import formats_by_node
-from gary.core.deployments.health.problems import of_fault
+from gary.core.deployments.data import backup_history
+from gary.core.deployments.health.problems import of_backups, of_fault, of_group
 from gary.core.io_requests import DiskFacts, InspectDisk, ListRoutes, MeasureLogs, ProbePort, ProbeTunnel
 from gary.core.node_profile import PROTOCOL
 from gary.core.tasks import TaskFailed, TimedOut
@@ -83,7 +81,6 @@ class _Examination:
         self._ranges: RangeFacts | None = None
         self._replication: list[ReplicationFacts] = []
         self._applications: list[Mapping[str, Any]] = []
-        self._promotable: set[str] = set()
 
     async def collect(self) -> HostFacts:
         """Return the facts once all are collected, or those that are known at the timeout."""
@@ -144,21 +141,16 @@ class _Examination:
     async def _survey(self) -> None:
         for deployment, found in (await survey_all(self._node)).items():
             if deployment.state.effective is not None:
-                self._applications.append(
-                    {"name": deployment.name, "problems": problem_rows(self._node, deployment, found)}
-                )
-            for row in GroupJson(self._node, deployment).groups(found):
-                late = tuple(copy["node_name"] for copy in row["copies"] if copy["is_late"])
-                arrived = (copy["node_name"] for copy in row["copies"] if copy["age_s"] is not None)
-                waiting = row["waiting"]["reason"] if needs_operator(row) else ""
-                name, current = f"{deployment.name}/{row['name']}", tuple(h for h in arrived if h not in late)
-                damaged = tuple((each["node_name"], each["cause"], each["remedy"]) for each in row["damaged"])
+                self._applications.append({"name": deployment.name, **verdict(self._node, deployment, found)})
+            described = GroupJson(self._node, deployment)
+            troubled = {
+                each.id for each in found if any(of_group(deployment.state, described.health(each), described.names))
+            }
+            for row in described.groups(found):
+                arrived = tuple(copy["node_name"] for copy in row["copies"] if copy["age_s"] is not None)
+                name, current = f"{deployment.name}/{row['name']}", () if row["id"] in troubled else arrived
                 unordered = tuple((each["node_name"], each["remedy"]) for each in row["unordered"])
-                facts = ReplicationFacts(
-                    name, current, late, waiting, tuple(row["problems"]), len(row["kept"]), damaged, unordered
-                )
-                self._replication.append(facts)
-                self._promotable.update(f"{deployment.name}/{slot}" for slot in row["slots"] if current or late)
+                self._replication.append(ReplicationFacts(name, current, len(row["kept"]), unordered))
 
     async def _compare_clock(self, node: NodeId) -> None:
         """Read a peer's clock, and then test the connection to its file transfer port, if that is a fixed one."""
@@ -224,7 +216,6 @@ class _Examination:
             transfer_ports=tuple(sorted(self._transfer_ports.values())),
             failed_downloads=tuple(sorted(set(self._failed_downloads()))),
             backups=tuple(sorted(self._backups(), key=lambda backups: backups.application)),
-            held=tuple(sorted(self._slots_waiting_for_data(), key=lambda held: held.slot)),
             replication=tuple(sorted(self._replication, key=lambda group: group.slot)),
             capacities=tuple(self._capacities()),
             drained=tuple(sorted(map(here.cluster.display_name, filter(here.cluster.is_drained, here.cluster.alive)))),
@@ -241,30 +232,15 @@ class _Examination:
     def _backups(self) -> Iterator[BackupFacts]:
         now_s = self._node.clock.wall_s()
         for deployment in self._node.deployments.values():
-            if (backup := history.backup_of(deployment.state)) is None:
+            state = deployment.state
+            if (backup := backup_history.backup_of(state)) is None or any(of_backups(state, now_s)):
                 continue
-            if (record := history.last_record(deployment.state, backup)) is None:
+            if (record := backup_history.last_record(state, backup)) is None:
                 yield BackupFacts(deployment.name, None, is_paused=backup.is_paused)
                 continue
-            age_s, is_overdue = (
-                history.age_s(record, now_s) if record.good else None,
-                history.is_overdue(backup, record, now_s),
-            )
-            check_age_s = history.check_age_s(record, now_s) if record.check.number else None
-            yield BackupFacts(
-                deployment.name, age_s, record.failure, record.warning, is_overdue, backup.is_paused, check_age_s
-            )
-
-    def _slots_waiting_for_data(self) -> Iterator[SlotWaitingForData]:
-        for deployment in self._node.deployments.values():
-            name = with_last_known_names(deployment.state, self._node.cluster.display_name)
-            for slot, assignment in deployment.situation().items():
-                if (
-                    assignment.held
-                    and assignment.holder is None
-                    and f"{deployment.name}/{slot}" not in self._promotable
-                ):
-                    yield SlotWaitingForData(f"{deployment.name}/{slot}", tuple(map(name, sorted(assignment.places))))
+            age_s = backup_history.age_s(record, now_s) if record.good else None
+            check_age_s = backup_history.check_age_s(record, now_s) if record.check.number else None
+            yield BackupFacts(deployment.name, age_s, record.warning, backup.is_paused, check_age_s)
 
     def _failed_downloads(self) -> Iterator[str]:
         for id, deployment in self._node.deployments.items():

@@ -41,33 +41,17 @@ class PeerFacts:
 
 
 @dataclass(frozen=True, slots=True)
-class SlotWaitingForData:
-    """A replica that is not running because the ``hosts`` that have its data are unreachable.
-
-    ``slot`` has the form ``APP/SERVICE/INDEX``.
-    """
-
-    slot: str
-    hosts: tuple[str, ...]
-
-
-@dataclass(frozen=True, slots=True)
 class ReplicationFacts:
     """The copies of one replicated group, whose ``slot`` has the form ``APP/SERVICE/INDEX``.
 
-    ``current`` and ``late``: the hosts of its copies. ``waiting``: why it does not run until an operator promotes it.
-    ``problems``: why it has too few copies. ``kept``: the number of snapshots that only an operator removes.
-    ``damaged``: the host, the cause and the remedy of each damaged copy.
+    ``current``: the hosts of its copies, unless the group has a problem.
+    ``kept``: the number of snapshots that only an operator removes.
     ``unordered``: each host whose snapshots do not keep the order of writes, and the remedy.
     """
 
     slot: str
     current: tuple[str, ...] = ()
-    late: tuple[str, ...] = ()
-    waiting: str = ""
-    problems: tuple[str, ...] = ()
     kept: int = 0
-    damaged: tuple[tuple[str, str, str], ...] = ()
     unordered: tuple[tuple[str, str], ...] = ()
 
 
@@ -77,9 +61,7 @@ class BackupFacts:
 
     application: str
     age_s: float | None
-    failure: str = ""
     warning: str = ""
-    is_overdue: bool = False
     is_paused: bool = False
     check_age_s: float | None = None
 
@@ -243,7 +225,7 @@ class HostFacts:
     failed_conditions: frozenset[Condition] = frozenset()
     """Those of this host."""
     applications: tuple[Mapping[str, Any], ...] = ()
-    """The ``name`` and the ``problems`` of each application that this node is a member of."""
+    """The ``name``, ``problems`` and ``other_problems`` of each application that this node is a member of."""
     disk: DiskFacts | None = None
     write_failure: str | None = None
     """The error of the last disk write, or empty if the write succeeded."""
@@ -274,7 +256,6 @@ class HostFacts:
     """The peers whose transfer port was probed, each with the error or an empty string."""
     backups: tuple[BackupFacts, ...] = ()
     """Covers only the deployments that this node is a member of."""
-    held: tuple[SlotWaitingForData, ...] = ()
     replication: tuple[ReplicationFacts, ...] = ()
     """Covers only the deployments that this node is a member of."""
     drained: tuple[str, ...] = ()

@@ -15,6 +15,7 @@ from gary.core.commands.volume_names import store_name
 from gary.core.deployments.data.data_mounts import data_left_behind
 from gary.core.deployments.data.home_nodes import home_of
 from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.health.group_health import Damage, GroupHealth, awaiting_import
 from gary.core.failover.protocol import reaches_minimum
 from gary.core.replication.fitness import SelfReport, fitness_of, is_worth_moving
 from gary.core.replication.grades import Grade
@@ -67,9 +68,8 @@ class GroupJson:
             "copies": copies,
             "late_copies": sum(copy["is_late"] for copy in copies) + (survey.home.unplaced if survey.home else 0),
             "damaged": [
-                {"node_name": names(node), "cause": cause, "remedy": remedy}
-                for node, report in sorted(survey.reports.items())
-                for cause, remedy in self._damage(survey, report)
+                {"node_name": names(each.node), "cause": each.cause, "remedy": each.fix}
+                for each in self._damage(survey)
             ],
             "unordered": [
                 {"node_name": names(node), "remedy": report.unordered_remedy}
@@ -90,6 +90,30 @@ class GroupJson:
                 for progress in report.operations
             ],
         }
+
+    def health(self, survey: Survey) -> GroupHealth:
+        """Return what the reachable members know about the group's health."""
+        record, home, (code, reason) = survey.record, survey.home, self.waiting(survey)
+        holders = sorted(record.holders if survey.is_active else (), key=self.names)
+        copies = [self._copy(survey, node) for node in holders]
+        importers = [] if survey.is_active else awaiting_import(self._state, survey.id)
+        errors = {node: report.errors for node, report in survey.reports.items() if node in importers and report.errors}
+        has_ended = survey.spec is None and not survey.is_active
+        data_home = record.home if survey.is_active else home_of(self._state, survey.name)
+        return GroupHealth(
+            survey.id,
+            survey.slots,
+            record.home,
+            failure=home.failure if survey.is_active and home is not None else "",
+            waiting=reason if code not in _NO_PROMOTION else "",
+            import_errors=tuple((node, "; ".join(errors[node])) for node in sorted(errors)),
+            damage=tuple(self._damage(survey)),
+            has_copies=any(copy["is_late"] or copy["age_s"] is not None for copy in copies),
+            late=tuple(copy["node"] for copy in copies if copy["is_late"]),
+            unreachable=tuple(copy["node"] for copy in copies if not copy["is_reachable"]),
+            unplaced=0 if home is None else home.unplaced,
+            shortfalls=() if errors or has_ended else tuple(self._problems(survey, data_home)),
+        )
 
     def _copy(self, survey: Survey, node: NodeId) -> Json:
         report, home = survey.reports.get(node), survey.home
@@ -115,15 +139,14 @@ class GroupJson:
             else None,
         }
 
-    def _damage(self, survey: Survey, report: MemberReport) -> Iterator[tuple[str, str]]:
-        if report.damage:
-            yield report.damage, self._remedy(survey, report)
-        for id in report.damaged_images:
-            remove = shell_command("gary volumes --remove {}", store_name(self._name, id))
-            yield (
-                "a disk image with unreadable metadata was set aside, with any snapshots that were kept in it",
-                f"check that host's disk; once the copies are current, run there: {remove}",
-            )
+    def _damage(self, survey: Survey) -> Iterator[Damage]:
+        for node, report in sorted(survey.reports.items()):
+            if report.damage:
+                yield Damage(node, report.damage, self._remedy(survey, report), is_live=report is survey.home)
+            for id in report.damaged_images:
+                cause = "a disk image with unreadable metadata was set aside, with any snapshots that were kept in it"
+                remove = shell_command("gary volumes --remove {}", store_name(self._name, id))
+                yield Damage(node, cause, f"check that host's disk; once the copies are current, run there: {remove}")
 
     def _remedy(self, survey: Survey, damaged: MemberReport) -> str:
         intact = [node for node, _ in survey.copies() if node in survey.record.holders]

@@ -10,7 +10,7 @@ from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.identity import DeploymentId
-from gary.problem_codes import ROUTINE
+from gary.problem_codes import kind_of
 
 if TYPE_CHECKING:
     from gary.core.deployments.health.problems import Problem
@@ -22,19 +22,18 @@ class ProblemLog:
         self._logged: list[Problem] = []
 
     def consider(self, id: DeploymentId, state: State, view: ClusterView, wake_up: WakeUp) -> None:
-        paths, failures = self._node.cluster.paths, self._node.replicator.failures(id)
-        may_have_any = paths or failures or view.faults or view.unreachable or view.entries or state.runs
+        paths, groups = self._node.cluster.paths, [each for each in self._node.replicator.health(id) if each.failure]
+        may_have_any = paths or groups or view.faults or view.unreachable or view.entries or state.runs
         if not (self._logged or may_have_any or state.address_users):
             return
-        from gary.core.deployments.health.problems import of_home, problems
+        from gary.core.deployments.health.problems import problems
 
         clock, names = self._node.clock, self._node.cluster.display_name
         for _, _, overdue_s in overdue_times(state, view):
             if overdue_s > clock.wall_s():
                 wake_up.by(overdue_s - clock.wall_offset_s)
-        before, found = self._logged, problems(state, view, paths, names, clock.wall_s())
-        found += of_home(state, view.node, failures)
-        self._logged = [each for each in found if each.code not in ROUTINE]
+        before, found = self._logged, problems(state, view, paths, names, clock.wall_s(), groups=groups)
+        self._logged = [each for each in found if kind_of(each.code).is_logged]
         for change, listed, others in (("ended", before, self._logged), ("began", self._logged, before)):
             for problem in (each for each in listed if each not in others):
                 where = f" on {names(problem.node)}" if problem.node else ""

@@ -1,20 +1,25 @@
-"""List what keeps a deployment from serving its clients, each with its host, its cause and a fix. No IO.
+"""List what is wrong with a deployment, each problem with its host, its cause and a fix. No IO.
 
-A deployment with a problem is not ``whole``. All commands, the events and the metrics show this one list.
+This is the only place that decides it. Status, doctor, events, notifications, metrics and the dashboard present the
+list. ``gary/problem_codes.py`` says which kinds make a deployment ``degraded``.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 
+from gary.core.deployments.data.backup_history import backup_of, is_overdue, last_record
 from gary.core.deployments.documents.state import Promise, PromiseState, State
-from gary.core.deployments.jobs.scheduled_runs import overdue_times
+from gary.core.deployments.health.group_health import GroupHealth
+from gary.core.deployments.jobs.run_records import RunResult
+from gary.core.deployments.jobs.scheduled_runs import overdue_times, recent_runs
 from gary.core.deployments.networks.address_claims import forwarding_network, networks_in_order
 from gary.core.deployments.networks.address_holders import grade, holder_of, serving_replicas, successors, valid_holds
 from gary.core.deployments.networks.addresses import networks_of
 from gary.core.deployments.scheduling.assignment import (
+    SlotAssignment,
     current_assignments,
     is_believed_healthy,
     is_wanted,
@@ -24,28 +29,40 @@ from gary.core.deployments.scheduling.assignment import (
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.path_reports import PathReport
 from gary.host_faults import Condition, HostFault
-from gary.identity import NodeId, Slot, service_of
-from gary.problem_codes import ProblemCode
+from gary.identity import NodeId, service_of
+from gary.problem_codes import ProblemCode, kind_of
 from gary.reasons import ReasonCode, describe
 from gary.shell_commands import shell_command
 from gary.spec import Service
 
 Naming = Callable[[NodeId], str]
 _CHECK_HOST = "check the host, its network and its agent"
+_OUTCOMES = (RunResult.SUCCEEDED, RunResult.FAILED, RunResult.MISSED)
 
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """``node`` is empty if no host is at fault. ``code`` is a ``ProblemCode``, or the name of a ``HostFault``."""
+    """``node`` is empty if no host is at fault. ``code`` is a ``ProblemCode``, or the name of a ``HostFault``.
+
+    ``title`` says what is wrong, if there is more to say than that the application is degraded. ``item``: the
+    replica without a node, or the service whose job or update has failed.
+    """
 
     node: NodeId
     code: str
     cause: str
     fix: str
+    title: str = ""
+    item: str = ""
+
+    @property
+    def degrades(self) -> bool:
+        return kind_of(self.code).degrades
 
     def to_json(self, names: Naming) -> dict[str, object]:
         host = {"node": self.node or None, "node_name": names(self.node) if self.node else None}
-        return {**host, "code": str(self.code), "cause": self.cause, "fix": self.fix}
+        title = {"title": self.title} if self.title else {}
+        return {**host, "code": str(self.code), "cause": self.cause, "fix": self.fix, **title}
 
 
 def of_fault(node: NodeId, fault: HostFault) -> Problem:
@@ -59,14 +76,6 @@ def of_paths(node: NodeId, view: ClusterView, names: Naming, is_needed: Callable
         if peer in view.alive and is_needed(peer) and all(each.condition is not Condition.NETWORK for each in faults):
             fix = "allow the WireGuard port (by default UDP 51820) between the two hosts"
             yield Problem(node, ProblemCode.UNREACHABLE, f"container traffic does not reach {names(peer)}", fix)
-
-
-def of_home(state: State, node: NodeId, failures: Mapping[tuple[Slot, ...], str]) -> Iterator[Problem]:
-    """``failures``: why the home ``node`` does not serve replicated data, by the slots of each group."""
-    for slots, failure in failures.items():
-        if any(promise.once_healthy and promise.slot in slots for promise in state.promises_of(node)):
-            fix = shell_command("for the state of its copies, see: gary status {}", state.name)
-            yield Problem(node, ProblemCode.DATA_NOT_SERVED, f"the data of {slots[0]} is not served: {failure}", fix)
 
 
 def host_problems(node: NodeId, view: ClusterView, names: Naming) -> list[Problem]:
@@ -84,16 +93,26 @@ def problems(
     names: Naming,
     now_s: float,
     suspects: Collection[NodeId] = (),
+    groups: Sequence[GroupHealth] = (),
 ) -> list[Problem]:
-    """Return the deployment's problems at the Unix time ``now_s``. ``suspects``: live nodes that miss their probes."""
+    """Return the deployment's problems at the Unix time ``now_s``.
+
+    ``suspects``: live nodes that miss their probes. ``groups``: what the caller knows about the replicated data.
+    """
     if state.is_shared_resource:
         return []  # The applications that use it have the problems.
+    assignments = current_assignments(state, view).values()
     found = (
         *(_of_hosts(state, view, names, suspects) if view.faults or view.unreachable or suspects else ()),
         *_of_ports(state, view, paths),
         *(problem for address in state.address_users for problem in _of_address(state, view, address)),
         *_of_runs(state, view, now_s),
-        *_of_replicas(state, view),
+        *(problem for each in assignments for problem in _of_replica(state, view, each)),
+        *(problem for group in groups for problem in of_group(state, group, names)),
+        *(problem for each in assignments if each.held for problem in _of_held_replica(state, each, groups, names)),
+        *of_backups(state, now_s),
+        *_of_jobs(state, view),
+        *_of_updates(state),
     )
     return list(dict.fromkeys(found))
 
@@ -116,6 +135,14 @@ def is_left_over(state: State, view: ClusterView, promise: Promise) -> bool:
         return False
     others = (each for each in live_promises(state, view, promise.slot) if each.node not in view.unwritable)
     return not is_wanted(state, view, promise.slot) or any(is_believed_healthy(each, view) for each in others)
+
+
+def is_completed_and_unassigned(state: State, assignment: SlotAssignment) -> bool:
+    """Whether the slot is unassigned only because it has completed, and it has no data on an unreachable host."""
+    status = state.last_terminal_statuses.get(assignment.slot)
+    if status is None or assignment.holder is not None or assignment.held or state.has_data(assignment.slot):
+        return False
+    return state.has_completed(assignment.slot, status.node)
 
 
 def _published_on(state: State, view: ClusterView, node: NodeId) -> list[Service]:
@@ -208,25 +235,115 @@ def _of_runs(state: State, view: ClusterView, now_s: float) -> Iterator[Problem]
             )
 
 
-def _of_replicas(state: State, view: ClusterView) -> Iterator[Problem]:
-    for slot, assignment in current_assignments(state, view).items():
-        holder = assignment.holder
-        if holder is None:
-            lost = (node for node in assignment.lost if not _is_done(state, slot, node))
-            awaited = sorted(assignment.places) if assignment.held else lost
-            yield from (_not_responding(node) for node in awaited if node not in view.alive)
-        elif holder.is_slow_to_start:
-            cause = f"{slot} has not passed its health check yet, and keeps running in case it is preparing its data"
-            logs = shell_command("gary logs {}/{}", state.name, slot)
-            restart = shell_command("gary restart {}/{}", state.name, service_of(slot))
-            fix = f"wait, and follow it with '{logs}'; only if it makes no progress, run '{restart}'"
-            yield Problem(holder.node, ProblemCode.REPLICA_NOT_HEALTHY, cause, fix)
-        elif holder.state is PromiseState.FAILING:
-            cause = f"{service_of(slot)} is failing" + (f": {describe(holder.reason)}" if holder.reason else "")
-            yield Problem(
-                holder.node, ProblemCode.REPLICA_FAILING, cause, shell_command("see: gary status {}", state.name)
-            )
+def _see_status(state: State) -> str:
+    return shell_command("see: gary status {}", state.name)
 
 
-def _is_done(state: State, slot: Slot, node: NodeId) -> bool:
-    return not state.has_data(slot) and state.has_completed(slot, node)
+def _of_replica(state: State, view: ClusterView, assignment: SlotAssignment) -> Iterator[Problem]:
+    slot, holder = assignment.slot, assignment.holder
+    if is_completed_and_unassigned(state, assignment):
+        return
+    if holder is None:
+        # If the replica waits for a host that is down, that host is the cause, and is named once for all its replicas.
+        awaited = sorted(assignment.places) if assignment.held else assignment.lost
+        down = [_not_responding(node) for node in awaited if node not in view.alive]
+        unplaced = Problem("", ProblemCode.REPLICA_UNPLACED, f"{slot} has no node", _see_status(state), item=slot)
+        yield from down or [unplaced]
+    elif holder.is_slow_to_start:
+        cause = f"{slot} has not passed its health check yet, and keeps running in case it is preparing its data"
+        logs = shell_command("gary logs {}/{}", state.name, slot)
+        restart = shell_command("gary restart {}/{}", state.name, service_of(slot))
+        fix = f"wait, and follow it with '{logs}'; only if it makes no progress, run '{restart}'"
+        yield Problem(holder.node, ProblemCode.REPLICA_NOT_HEALTHY, cause, fix)
+    elif holder.state is PromiseState.FAILING:
+        cause = f"{service_of(slot)} is failing" + (f": {describe(holder.reason)}" if holder.reason else "")
+        yield Problem(holder.node, ProblemCode.REPLICA_FAILING, cause, _see_status(state))
+
+
+def _of_held_replica(
+    state: State, assignment: SlotAssignment, groups: Sequence[GroupHealth], names: Naming
+) -> Iterator[Problem]:
+    # A release starts the service without data, so it must not be suggested while there is a copy to promote.
+    if any(group.has_copies and assignment.slot in group.slots for group in groups):
+        return
+    name, hosts = f"{state.name}/{assignment.slot}", ", ".join(map(names, sorted(assignment.places)))
+    fix = (
+        "bring that host back online. Only if it is permanently lost: restore a backup on another host and run "
+        f"'{shell_command('gary release {} --to HOST', name)}'; without --to the service starts EMPTY"
+    )
+    title = f"{name} is not running: its data is on {hosts}"
+    yield Problem("", ProblemCode.DATA_UNREACHABLE, "Gary does not start a service without its data", fix, title)
+
+
+def of_group(state: State, group: GroupHealth, names: Naming) -> Iterator[Problem]:
+    """Yield the problems of one group of replicated data."""
+    name = f"{state.name}/{group.slots[0]}"
+    # A new home has no lease at first. That is a step of the deploy, until its services have been healthy.
+    has_served = any(each.once_healthy and each.slot in group.slots for each in state.promises_of(group.home))
+    if group.failure and has_served:
+        cause = f"the data of {group.slots[0]} is not served: {group.failure}"
+        fix = shell_command("for the state of its copies, see: gary status {}", state.name)
+        yield Problem(group.home, ProblemCode.DATA_NOT_SERVED, cause, fix)
+    for node, error in group.import_errors:
+        title = f"the data of {name} is not replicated"
+        yield Problem(node, ProblemCode.DATA_NOT_REPLICATED, error, f"fix that on {names(node)}", title)
+    for node, cause, fix, is_live in group.damage:
+        code = ProblemCode.DATA_DAMAGED if is_live else ProblemCode.COPY_DAMAGED
+        yield Problem(node, code, cause, fix, f"the data of {name} on {names(node)} is damaged")
+    if group.waiting:  # The copies cannot catch up before the group has a home again.
+        promote = shell_command("gary promote {}", name)
+        fix = f"bring the hosts back online, or start from the newest copy with: {promote}"
+        yield Problem("", ProblemCode.PROMOTION_NEEDED, group.waiting, fix, f"{name} is not running")
+    else:
+        yield from _of_copies(state, group, name, names)
+
+
+def _of_copies(state: State, group: GroupHealth, name: str, names: Naming) -> Iterator[Problem]:
+    for node in dict.fromkeys((*group.late, *group.unreachable)):
+        copy = f"the copy of {name} on {names(node)}"
+        if node in group.late:
+            cause, fix = "it is missing or older than max_data_loss", _see_status(state)
+            yield Problem(node, ProblemCode.COPY_LATE, cause, fix, f"{copy} is late")
+        else:  # It may have every write, but nothing can start from it.
+            cause = "a failover cannot use it"
+            yield Problem(node, ProblemCode.COPY_UNREACHABLE, cause, _CHECK_HOST, f"{copy} is unreachable")
+    if group.unplaced or group.shortfalls:
+        code = ProblemCode.COPY_UNPLACED if group.unplaced else ProblemCode.REPLICATION_INCOMPLETE
+        cause = "; ".join(group.shortfalls) or "too few hosts keep a copy"
+        yield Problem("", code, cause, "fix that, or add a node", f"{name} is not fully replicated")
+
+
+def of_backups(state: State, now_s: float) -> Iterator[Problem]:
+    if (backup := backup_of(state)) is None or (record := last_record(state, backup)) is None:
+        return
+    name, run = f"the backup of {state.name}", shell_command("run: gary backup {}", state.name)
+    if failure := record.failure or record.check.damage:
+        yield Problem("", ProblemCode.BACKUP_FAILED, failure, f"fix that, and {run}", f"{name} failed")
+    elif is_overdue(backup, record, now_s):
+        cause = "the scheduled backup has not completed"
+        yield Problem("", ProblemCode.BACKUP_OVERDUE, cause, run, f"{name} is overdue")
+
+
+def _read_logs(state: State, service: str) -> str:
+    return shell_command("run: gary logs {}/{} --previous", state.name, service)
+
+
+def _of_jobs(state: State, view: ClusterView) -> Iterator[Problem]:
+    for slot in state.runs_by_slot:
+        runs, service = [run for run in recent_runs(state, slot) if run.result in _OUTCOMES], state.service(slot)
+        # The records of runs outlive a schedule that was removed, and a service that was stopped.
+        if service is None or not service.schedule or not is_wanted(state, view, slot):
+            continue
+        if runs and (last := runs[-1]).result is not RunResult.SUCCEEDED:
+            title, cause = f"the job {state.name}/{service.name} failed", f"its last run: {describe(last.reason)}"
+            has_logs = last.result is RunResult.FAILED
+            fix = _read_logs(state, service.name) if has_logs else shell_command("run: gary status {}", state.name)
+            yield Problem("", ProblemCode.JOB_FAILED, cause, fix, title, service.name)
+
+
+def _of_updates(state: State) -> Iterator[Problem]:
+    causes = {service_of(each.slot): f"{each.slot}: {each.reason}" for each in state.failed_updates}
+    causes |= {name: f"Gary rolled it back. {each.reason}" for name, each in state.rolled_back.items()}
+    for name in sorted(causes.keys() & state.services.keys()):
+        title = f"the update of {state.name}/{name} failed"
+        yield Problem("", ProblemCode.UPDATE_FAILED, describe(causes[name]), _read_logs(state, name), title, name)

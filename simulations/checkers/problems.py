@@ -1,0 +1,50 @@
+"""Check that an agent can always say why an application is degraded."""
+
+from __future__ import annotations
+
+from gary.core.agent import Agent
+from gary.core.commands.problem_json import verdict
+from gary.core.deployments.documents.state import PromiseState, State
+from gary.identity import DeploymentId, Slot
+from simulations.checkers.base import Checker
+from simulations.cluster import Cluster
+
+
+class Problems(Checker):
+    """Checks the verdict that each agent would put into ``gary ps``, without the messages of that command.
+
+    The agent derives ``degraded`` from its problems. So the checker also finds the replicas that do not run by itself.
+    """
+
+    name = "problems"
+    about = "an application with a missing or failing replica is degraded, and each degraded one has a problem"
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._checked: dict[tuple[str, DeploymentId], tuple[State, int]] = {}
+
+    def look(self, cluster: Cluster) -> None:
+        for host in cluster.live():
+            if not isinstance(agent := host.agent, Agent):  # Released versions have no problem for some of these.
+                continue
+            for id, deployment in agent.deployments.items():
+                state, revision = deployment.state, agent.here.cluster.revision
+                last = self._checked.get((host.name, id))
+                is_unchanged = last is not None and last[0] is state and last[1] == revision
+                if state.spec is None or is_unchanged:
+                    continue
+                self._checked[host.name, id] = state, revision
+                said = verdict(agent.here, deployment)
+                if said["state"] == "degraded" and not said["problems"]:
+                    self.found(cluster, f"{host.name} calls {state.name} degraded, but names no problem")
+                elif said["state"] != "degraded" and (slot := _broken_replica(agent, state)):
+                    self.found(cluster, f"{host.name} names no problem of {state.name}, although {slot} does not run")
+
+
+def _broken_replica(agent: Agent, state: State) -> Slot | None:
+    """Return a replica that no live node runs or starts, as far as ``agent`` knows. One that has ended is excused."""
+    for slot in state.current_replicas:
+        live = (promise for promise in state.active_promises.get(slot, ()) if promise.node in agent.alive)
+        if slot not in state.last_terminal_statuses and all(each.state is PromiseState.FAILING for each in live):
+            return slot
+    return None
