@@ -210,3 +210,15 @@ def test_data_moves_to_a_faulty_host_only_from_one_that_is_no_better(spec: Spec)
 def test_what_if_names_the_fault_if_only_faulty_hosts_remain(fault: HostFault, outcome: str) -> None:
     row = loss_of(*with_faulty_peers(STATELESS, fault))
     assert (row["outcome"], row["reason"]) == (outcome, fault.cause)
+
+
+def test_a_sound_host_in_the_same_zone_keeps_a_copy_before_a_faulty_one_in_another() -> None:
+    cluster = Cluster(4, 1, has_private_networks=True)
+    for host, zone in zip(cluster.hosts, "aabc", strict=True):
+        host.labels = {"zone": zone}
+    cluster.form()
+    for name in ("n2", "n3"):
+        report(name, HostFault.TUNNEL_BLOCKED, cluster)
+    settled(cluster, HELD)
+    assert cluster.run_until(lambda: sum(bool(snapshots(host)) for host in cluster.hosts) == 3, 30.0, 0.5)
+    assert all(map(snapshots, cluster.hosts[:2]))

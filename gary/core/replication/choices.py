@@ -21,10 +21,12 @@ def choose_holders(
     zones: Mapping[NodeId, str],
     home_zone: str,
     preferred: Sequence[NodeId],
+    faulty: Collection[NodeId] = (),
 ) -> frozenset[NodeId]:
     """Return the next holders. A holder is dropped only when enough others have a ``complete`` copy.
 
     ``candidates``: the nodes that could be added, best first. ``preferred``: the holders to drop last.
+    ``faulty``: the candidates to add last, whatever their zones, because they could not serve after a failover.
     """
     good = [node for node in dict.fromkeys((*preferred, *sorted(current))) if node in current and node not in lost]
     ready = [node for node in good if node in complete]
@@ -33,7 +35,7 @@ def choose_holders(
     free = [node for node in candidates if node not in current]
     while free and len(good) < copies:
         used = {home_zone, *(zones.get(node, "") for node in good)}
-        good.append(min(free, key=lambda node: zones.get(node, "") in used))
+        good.append(min(free, key=lambda node: (node in faulty, zones.get(node, "") in used)))
         free.remove(good[-1])
     return frozenset([*good, *sorted(current.difference(good))][:HOLDERS_MAX])
 

@@ -8,10 +8,10 @@ from gary.core.deployments.data.data_moves import services_of
 from gary.core.deployments.scheduling.assignment import live_members
 from gary.core.deployments.scheduling.grades import Grade
 from gary.core.deployments.scheduling.placement import is_suitable
+from gary.core.deployments.scheduling.suitability import assess
 from gary.core.failover.protocol import Record, change_voters, revise
 from gary.core.replication.choices import OTHER_VOTERS, choose_holders, choose_voters
 from gary.core.replication.declined_nodes import DeclinedNodes
-from gary.core.replication.fitness import SelfReport, fitness_of
 from gary.core.replication.participant import Participant
 from gary.identity import NodeId, rendezvous
 from gary.spec import Partition
@@ -106,6 +106,7 @@ class Recruiting:
             zones=zones,
             home_zone=zones[group.here.node],
             preferred=[target, *sorted(record.all_voters)],
+            faulty={node for node in candidates if self._grade(node) >= Grade.FAULTY},
         )
         return current | chosen | {target} if target else chosen
 
@@ -118,13 +119,11 @@ class Recruiting:
             if room and all(is_suitable(s, room, is_running_there=False) for s in services):
                 found[node] = self._grade(node)
         holding = {node for entry in state.group_entries.values() for node in entry.record.holders}
-        if group.spec is not None and sum(each < Grade.FAULTY for each in found.values()) >= group.spec.settings.copies:
-            found = {node: grade for node, grade in found.items() if grade < Grade.FAULTY}  # Zones matter less.
         return sorted(found, key=lambda node: (found[node], node not in holding, node not in state.holders))
 
     def _grade(self, node: NodeId) -> Grade:
         """Assess a node by its profile alone, because only a holder fetches the images."""
-        return fitness_of(self._group.here, self._group.state, self._group.slots, node, SelfReport()).grade
+        return assess(self._group.here, self._group.state, self._group.slots, node).grade
 
     def _has_better_replacement(self, node: NodeId) -> bool:
         """Whether ``node`` is a holder with a fault, and a node without one could keep its copy."""
