@@ -171,6 +171,32 @@ def test_there_is_no_import_cycle_between_modules() -> None:
     TopologicalSorter(imports).prepare()
 
 
+DATA_RECORDS = {
+    *("homes", "located", "releases", "home_by_slot", "recorded_homes", "latest_moves", "stopped_on"),
+    *("data_at", "next_turn", "nodes_of", "state.moves"),
+    *("draft.settle", "draft.move", "draft.locate", "draft.release", "draft.cancel_release"),
+}
+"""The attributes of ``State`` and ``Draft`` that read or write the records of where data is."""
+PLANNED_HOMES = {"plan.homes", "seeding.homes"}
+
+
+def _data_records_in(source: str) -> set[str]:
+    attributes = (node for node in ast.walk(ast.parse(source)) if isinstance(node, ast.Attribute))
+    used = {f"{ast.unparse(node.value).rpartition('.')[2]}.{node.attr}" for node in attributes} - PLANNED_HOMES
+    return {each for each in used if {each, each.partition(".")[2]} & DATA_RECORDS}
+
+
+def test_only_one_package_reads_and_writes_the_records_of_where_data_is() -> None:
+    owners = {REPOSITORY / "gary/core/deployments" / name for name in ("data", "documents")}
+    found = {file: _data_records_in(file.read_text()) for file in _sources("gary") if file.parent not in owners}
+    assert {file: used for file, used in found.items() if used} == {}, "use data_places.py and home_records.py"
+
+
+@pytest.mark.parametrize("code", ["group.state.moves", "coming().homes", "a.locations.nodes_of(b)", "draft.move(a)"])
+def test_a_second_reader_or_writer_of_the_data_records_is_noticed(code: str) -> None:
+    assert _data_records_in(code)
+
+
 def test_the_agent_process_does_not_load_modules_that_it_does_not_need() -> None:
     useless = {
         *("typer", "rich", "pydantic", "yaml", "argparse", "gary.cli", "gary.compose"),
