@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from itertools import groupby
 from typing import Any
 
 import pytest
@@ -148,3 +149,16 @@ def test_a_node_of_an_older_release_never_gets_a_replicated_application_and_is_n
     it.deploy(database(HOLD))
     it.cluster.run(30.0)
     assert (len(it.holders()), older.storage.load().documents) == (2, {})
+
+
+def test_no_member_calls_an_application_whole_while_its_home_begins_to_replicate() -> None:
+    it = Replicated()
+    home = it.deploy(database(HOLD, None))
+    other = next(host for host in it.cluster.hosts if host is not home)
+    home.timing.write_s = (1.0, 1.0)
+    it.cluster.deploy(other, database(HOLD))
+    states = []
+    for _ in range(400):
+        it.cluster.run(0.05)
+        states.append(it.cluster.answer(other, "status", {"app": "shop"})["state"])
+    assert [state for state, _ in groupby(states)] == ["converging", "whole"]
