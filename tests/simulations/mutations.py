@@ -617,7 +617,7 @@ MUTATIONS = (
         check="requests",
         bug="a faulty host keeps its replicas",
         file="gary/core/deployments/scheduling/faulty_hosts.py",
-        old="return severity > 0 and any(",
+        old="return grade is not Grade.ABLE and any(",
         new="return False and any(",
         scenario="engines-hang",
     ),

@@ -16,9 +16,9 @@ from gary.core.deployments.data.data_mounts import data_left_behind
 from gary.core.deployments.data.home_nodes import home_of
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.health.group_health import Damage, GroupHealth, awaiting_import
+from gary.core.deployments.scheduling.grades import Grade
 from gary.core.failover.protocol import reaches_minimum
 from gary.core.replication.fitness import SelfReport, fitness_of, is_worth_moving
-from gary.core.replication.grades import Grade
 from gary.host_faults import HostFault
 from gary.identity import NodeId
 from gary.shell_commands import shell_command

@@ -27,6 +27,7 @@ from gary.core.deployments.scheduling.assignment import (
     live_promises,
 )
 from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.core.deployments.scheduling.suitability import faults_for
 from gary.core.path_reports import PathReport
 from gary.host_faults import Condition, HostFault
 from gary.identity import NodeId, service_of
@@ -169,7 +170,7 @@ def _of_hosts(state: State, view: ClusterView, names: Naming, suspects: Collecti
         own = work[node]
         if fault is HostFault.TUNNEL_BLOCKED:
             return any(connects(node, peer) or connects(peer, node) for peer in view.alive)
-        if any(fault in view.faults_for(node, service) for service in own.services):
+        if any(fault in faults_for(view, node, service) for service in own.services):
             return True
         if fault.condition is Condition.NETWORK:
             return bool(own.forwards)

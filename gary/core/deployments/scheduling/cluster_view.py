@@ -6,20 +6,9 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from gary.core.deployments.networks.addresses import networks_of
-from gary.host_faults import Condition, HostFault
+from gary.host_faults import HostFault
 from gary.identity import NodeId
-from gary.spec import RuntimeName, Service
-
-
-def faults_affecting(faults: tuple[HostFault, ...], service: Service | None) -> tuple[HostFault, ...]:
-    """Return those of a host's ``faults`` that are in the parts of it that ``service`` uses."""
-    if not faults or service is None:
-        return faults
-    needs_no_engine = service.runtime is RuntimeName.PROCESS or not service.image
-    if needs_no_engine:
-        return tuple(fault for fault in faults if fault is HostFault.STATE_UNWRITABLE)
-    return tuple(fault for fault in faults if fault.condition is not Condition.NETWORK or networks_of(service))
+from gary.spec import Service
 
 
 class BootEpochs(Protocol):
@@ -71,9 +60,6 @@ class ClusterView:
     faults: Mapping[NodeId, tuple[HostFault, ...]] = field(default_factory=dict)
     unreachable: Mapping[NodeId, tuple[NodeId, ...]] = field(default_factory=dict)
     cannot_hold: Callable[[NodeId, Service, str], str] = field(default=lambda *_: "", compare=False, repr=False)
-
-    def faults_for(self, node: NodeId, service: Service | None) -> tuple[HostFault, ...]:
-        return faults_affecting(self.faults.get(node, ()), service)
 
     @property
     def unwritable(self) -> frozenset[NodeId]:

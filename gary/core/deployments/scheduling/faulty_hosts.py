@@ -10,7 +10,7 @@ from gary.core.deployments.data.home_nodes import HOMES_SINCE, is_stateful, slot
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.grades import Grade
-from gary.core.deployments.scheduling.suitability import fault_fitness
+from gary.core.deployments.scheduling.suitability import fault_fitness, faults_for
 from gary.core.deployments.updates.choose_settings import is_job
 from gary.host_faults import HostFault
 from gary.identity import NodeId
@@ -44,9 +44,9 @@ def writes_data(state: State, promise: Promise) -> bool:
 
 
 def has_better_node(view: ClusterView, node: NodeId, service: Service | None) -> bool:
-    severity = fault_fitness(view, node, service).grade
-    return severity > 0 and any(
-        fault_fitness(view, each, service).grade < severity for each in view.alive if each not in view.draining
+    grade = fault_fitness(view, node, service).grade
+    return grade is not Grade.ABLE and any(
+        fault_fitness(view, each, service).grade < grade for each in view.alive if each not in view.draining
     )
 
 
@@ -70,4 +70,4 @@ def cannot_update(state: State, view: ClusterView, promise: Promise) -> bool:
     """Whether the slot keeps its old container, because its host could not start or announce a new one."""
     if promise.node not in view.faults or state.is_current(promise):
         return False
-    return any(fault in _BLOCKING_UPDATES for fault in view.faults_for(promise.node, state.promised(promise)))
+    return any(fault in _BLOCKING_UPDATES for fault in faults_for(view, promise.node, state.promised(promise)))

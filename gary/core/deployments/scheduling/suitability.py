@@ -16,7 +16,7 @@ from typing import Final, Protocol
 from gary.core.deployments.data.data_mounts import share_data
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.addresses import networks_of
-from gary.core.deployments.scheduling.cluster_view import BootEpochs, faults_affecting
+from gary.core.deployments.scheduling.cluster_view import BootEpochs
 from gary.core.deployments.scheduling.grades import Fitness, Grade, worst
 from gary.core.deployments.scheduling.placement import (
     NO_NETWORKS,
@@ -28,9 +28,9 @@ from gary.core.deployments.scheduling.placement import (
     requirement,
     supports,
 )
-from gary.host_faults import HostFault
+from gary.host_faults import Condition, HostFault
 from gary.identity import NodeId, Slot, service_of
-from gary.spec import Service, needs_network
+from gary.spec import RuntimeName, Service, needs_network
 
 TOO_OLD = "the node's Gary version is too old to read the deployment"
 NOT_REPORTED = "it has not reported its resources yet"
@@ -84,11 +84,22 @@ class AssessingNode(Protocol):
     def networks(self) -> KnownNetworks: ...
 
 
+def faults_for(reports: FaultReports, node: NodeId, service: Service | None) -> tuple[HostFault, ...]:
+    """Return the faults of ``node`` in the parts of its host that ``service`` uses; all for an unknown service."""
+    faults = reports.faults.get(node, ())
+    if not faults or service is None:
+        return faults
+    needs_no_engine = service.runtime is RuntimeName.PROCESS or not service.image
+    if needs_no_engine:
+        return tuple(fault for fault in faults if fault is HostFault.STATE_UNWRITABLE)
+    return tuple(fault for fault in faults if fault.condition is not Condition.NETWORK or networks_of(service))
+
+
 def fault_fitness(reports: FaultReports, node: NodeId, *services: Service | None) -> Fitness:
-    """Return the worst fault of ``node`` that affects one of ``services``. Any fault affects an unknown service."""
-    if not (faults := reports.faults.get(node)):
+    """Return the worst fault of ``node`` that affects one of ``services``."""
+    if node not in reports.faults:
         return Fitness()
-    affecting = (fault for service in services for fault in faults_affecting(faults, service))
+    affecting = (fault for service in services for fault in faults_for(reports, node, service))
     return worst(Fitness(FAULT_GRADES[fault], fault.cause) for fault in affecting)
 
 
