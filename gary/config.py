@@ -52,7 +52,7 @@ DECLINABLE = (
     "foreign-resources",
     "addresses",
 )
-"""The values of ``gary.core.host_policy.Access``, repeated here to avoid a slow import."""
+"""The values of ``gary.core.host.host_policy.Access``, repeated here to avoid a slow import."""
 RESOURCE_TYPES = (
     "volume",
     "volume-driver",
@@ -65,7 +65,7 @@ RESOURCE_TYPES = (
     "annotation",
     "repository",
 )
-"""The types of the foreign resources that ``gary.core.host_policy`` reports, and that of backup repositories."""
+"""The types of the foreign resources that ``gary.core.host.host_policy`` reports, and that of backup repositories."""
 LISTED_MAX = 32
 """The maximum length of the lists that a node publishes: allowed directories and resources, and emulated platforms."""
 LOG_FORMATS = ("text", "json")

@@ -8,7 +8,7 @@ from __future__ import annotations
 import random
 from typing import Any
 
-from gary.core.certificate_requests import (
+from gary.core.io.certificate_requests import (
     NUMBER_SIZE_BYTES,
     CaCreated,
     CaRotated,
@@ -23,7 +23,7 @@ from gary.core.certificate_requests import (
     MakeKeys,
     RotateCa,
 )
-from gary.core.io_requests import IoRequest
+from gary.core.io.io_requests import IoRequest
 
 
 def answer(request: IoRequest[Any], rng: random.Random) -> IssuerResponse:

@@ -17,13 +17,13 @@ from gary import formats
 from gary.core.agent import Agent, Settings
 from gary.core.agent_restart_grace import WAIT_S
 from gary.core.boot import CLUSTER_ID_SIZE_BYTES, SECRET_SIZE_BYTES, boot, refused
-from gary.core.certificate_requests import CaCreated
 from gary.core.client.operator import Operator
 from gary.core.deployments.documents.document_compaction import CHANGES_PER_EPOCH
-from gary.core.effects import Effect, Reply
-from gary.core.io_requests import IoFailure
+from gary.core.io.certificate_requests import CaCreated
+from gary.core.io.effects import Effect, Reply
+from gary.core.io.io_requests import IoFailure
 from gary.core.node_profile import decode_profile
-from gary.core.stored_records import put_cluster, put_epoch, put_seed, put_settled
+from gary.core.stored.stored_records import put_cluster, put_epoch, put_seed, put_settled
 from gary.core.trust.keys import SEED_SIZE_BYTES, KeyPair, node_id_of, wireguard_public
 from gary.core.trust.state import found, founding_writes
 from gary.errors import CommandError, ErrorCode, StorageFailed, error_in

@@ -23,10 +23,8 @@ MODULES: Final = tuple(
     for package, modules in (
         ("gossip", "antientropy config digest directory dissemination effects local_health joiner layered_dict"),
         ("gossip", "member membership messages outbox rate_limit probe roll suspicion swim traffic transport view"),
-        (
-            "gary/core",
-            "agent clock cluster engines events gossip outbox node orphans rpc trust/ledger trust/state",
-        ),
+        ("gary/core", "agent clock cluster events gossip node orphans"),
+        ("gary/core", "host/engines messaging/outbox messaging/rpc trust/ledger trust/state"),
         ("simulations", "clock cluster driver host network releases/agent releases/release"),
     )
     for module in modules.split()

@@ -16,7 +16,8 @@ from typing import Any, Final
 
 from gary.core.agent import Agent
 from gary.core.commands.doctor.host import FREE_BYTES_LOW
-from gary.core.effects import (
+from gary.core.host_checks import StartCanary
+from gary.core.io.effects import (
     Alarm,
     CreateContainer,
     Effect,
@@ -33,8 +34,7 @@ from gary.core.effects import (
     StopContainer,
     StopLogs,
 )
-from gary.core.host_checks import StartCanary
-from gary.core.io_requests import (
+from gary.core.io.io_requests import (
     AddressRequest,
     AnswerNames,
     ApplyNetwork,

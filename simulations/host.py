@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 
 from gary.cluster_socket.base import Listing
 from gary.core.agent import Agent
-from gary.core.effects import Reply
-from gary.core.host_policy import Policy
+from gary.core.host.host_policy import Policy
+from gary.core.io.effects import Reply
 from gary.host_faults import HostFault
 from gary.identity import NodeId
 from gary.network.memory import MemoryNetwork

@@ -6,7 +6,7 @@ import random
 from dataclasses import dataclass
 from typing import Final
 
-from gary.core.effects import Reply
+from gary.core.io.effects import Reply
 from gary.errors import StorageFailed
 from gary.storage.base import Table
 from simulations.checkers.membership import expelled

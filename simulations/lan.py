@@ -9,8 +9,8 @@ from functools import partial
 from ipaddress import ip_address, ip_network
 from typing import Any, Final
 
-from gary.core.address_requests import CheckAddress, HoldAddress, HoldResult, ReleaseAddress
-from gary.core.io_requests import AddressRequest, IoFailure
+from gary.core.io.address_requests import CheckAddress, HoldAddress, HoldResult, ReleaseAddress
+from gary.core.io.io_requests import AddressRequest, IoFailure
 from gary.runtime.base import Container, StartRequest
 from simulations.clock import Clock
 from simulations.host import Host

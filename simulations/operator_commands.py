@@ -10,7 +10,7 @@ from typing import Any, Protocol
 
 from gary.core.client.local_artifacts import LocalArtifacts
 from gary.core.client.operator import Operator
-from gary.core.effects import Effect, Reply
+from gary.core.io.effects import Effect, Reply
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
 from gary.operations import OPERATIONS

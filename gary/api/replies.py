@@ -11,7 +11,7 @@ import asyncio
 from collections import deque
 from collections.abc import Mapping
 
-from gary.core.effects import Reply
+from gary.core.io.effects import Reply
 
 SIZE_BYTES_MAX = 4 * 1024 * 1024
 ITEM_BYTES = 100

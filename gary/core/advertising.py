@@ -7,14 +7,15 @@ from dataclasses import dataclass, field, replace
 from ipaddress import IPv4Network
 
 from gary import formats
-from gary.core.capabilities import Capabilities, capabilities_of
-from gary.core.conditions import Conditions
 from gary.core.deployments.documents.document_compaction import CHANGES_PER_EPOCH
 from gary.core.deployments.networks.addresses import SPACE
-from gary.core.deployments.scheduling.placement import AvailableResources, objection, requirement, supports
-from gary.core.effects import Alarm, SetAlarm
-from gary.core.engines import Engines
-from gary.core.host_policy import Policy
+from gary.core.deployments.scheduling.placement import objection, requirement, supports
+from gary.core.host.capabilities import Capabilities, capabilities_of
+from gary.core.host.conditions import Conditions
+from gary.core.host.engines import Engines
+from gary.core.host.host_policy import Policy
+from gary.core.host.resources import AvailableResources
+from gary.core.io.effects import Alarm, SetAlarm
 from gary.core.node_profile import Profile, encode_profile
 from gary.core.reservations import HeldDeployment, Reservations
 from gary.core.retained_data import RetainedData

@@ -34,15 +34,15 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.pending_deploy import pending_deploy_in
 from gary.core.deployments.documents.state import PromiseState, State
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.core.effects import Alarm, Effect, Event, Exit, Reply, SetAlarm
-from gary.core.engines import PendingOperation
 from gary.core.full_disk_start import FullDiskStart
 from gary.core.gossip import Gossip
+from gary.core.host.engines import PendingOperation
 from gary.core.host_shutdown import HostShutdown
+from gary.core.io.effects import Alarm, Effect, Event, Exit, Reply, SetAlarm
 from gary.core.node import Node
 from gary.core.node_profile import Profile
 from gary.core.replication.history import kept_snapshots
-from gary.core.stored_records import read_notices
+from gary.core.stored.stored_records import read_notices
 from gary.core.trust.state import TrustState
 from gary.host_faults import HostFault
 from gary.identity import DeploymentId, NodeId

@@ -18,7 +18,7 @@ from gary.core.cluster import Cluster
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import PromiseState, State
 from gary.core.events import EventLog
-from gary.core.io_requests import Dial, IoRequests
+from gary.core.io.io_requests import Dial, IoRequests
 from gary.identity import DeploymentId, NodeId
 from gossip import Swim
 from gossip.transport import REFUSED

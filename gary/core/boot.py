@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from gary.core.stored_records import (
+from gary.core.stored.stored_records import (
     drop_peer,
     has_trust_state,
     put_cluster,

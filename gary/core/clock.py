@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from gary.core.effects import Alarm, SetAlarm
+from gary.core.io.effects import Alarm, SetAlarm
 
 DEADLINE = "deadline"
 """The ``Alarm.kind`` of the timers set by ``Clock.after``."""

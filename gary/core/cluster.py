@@ -8,14 +8,15 @@ from enum import Enum, auto
 
 from gary import formats
 from gary.core.advertising import Advertising
-from gary.core.conditions import Conditions
 from gary.core.deployments.documents.state import PromiseState, State
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.core.deployments.scheduling.placement import AvailableResources, is_suitable, supports, unmet_constraint
-from gary.core.engines import Engines
-from gary.core.host_policy import Access
+from gary.core.deployments.scheduling.placement import is_suitable, supports, unmet_constraint
+from gary.core.host.conditions import Conditions
+from gary.core.host.engines import Engines
+from gary.core.host.host_policy import Access
+from gary.core.host.path_reports import NO_REPORT, PathReport
+from gary.core.host.resources import AvailableResources
 from gary.core.node_profile import Profile
-from gary.core.path_reports import NO_REPORT, PathReport
 from gary.host_faults import HostFault
 from gary.identity import DeploymentId, NodeId
 from gary.spec import Mode, Service, has_template

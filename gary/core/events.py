@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 
 from gary.core.clock import Clock
-from gary.core.effects import Event, Notify
+from gary.core.io.effects import Event, Notify
 from gary.identity import Slot
 from gary.reasons import describe
 

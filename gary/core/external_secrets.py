@@ -21,10 +21,10 @@ from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations.external_secret_values import Value
 from gary.core.deployments.generations.secret_access import SecretAccess
 from gary.core.deployments.networks.addresses import SharedEndpoint
-from gary.core.enrolment import Enrolment
 from gary.core.key_access import KeyAccess
-from gary.core.outbox import Outbox
-from gary.core.shared_networks import request_access
+from gary.core.messaging.outbox import Outbox
+from gary.core.networks.shared_networks import request_access
+from gary.core.stored.enrolment import Enrolment
 from gary.core.upgrade import Upgrade
 from gary.identity import DeploymentId, Generation, NodeId
 from gary.spec.external import PREFIX, external_files

@@ -13,11 +13,11 @@ from dataclasses import astuple, dataclass, field, replace
 from functools import partial
 from itertools import groupby
 
-from gary.core import stored_records
 from gary.core.clock import Clock
-from gary.core.effects import ReadLogs, StopLogs
-from gary.core.engines import Engines
-from gary.core.write_queue import WriteQueue
+from gary.core.host.engines import Engines
+from gary.core.io.effects import ReadLogs, StopLogs
+from gary.core.stored import stored_records
+from gary.core.stored.write_queue import WriteQueue
 from gary.identity import DeploymentId, Slot
 from gary.runtime.base import Container, ContainerState, LogWindow, health_check_output
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from gary.core.cluster import NodeChange
-from gary.core.effects import Alarm, SetAlarm
 from gary.core.inbox import Inbox
+from gary.core.io.effects import Alarm, SetAlarm
 from gary.core.node import Node
 from gary.core.node_profile import decode_profile
 from gary.core.trust.keys import node_id_of

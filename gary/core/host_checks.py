@@ -16,10 +16,10 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from gary.core.clock import Clock
-from gary.core.conditions import Conditions
-from gary.core.engines import Engines, PendingOperation
-from gary.core.io_requests import IoRequest, IoRequests
-from gary.core.write_queue import WriteQueue
+from gary.core.host.conditions import Conditions
+from gary.core.host.engines import Engines, PendingOperation
+from gary.core.io.io_requests import IoRequest, IoRequests
+from gary.core.stored.write_queue import WriteQueue
 from gary.host_faults import HostFault
 from gary.identity import DeploymentId, NodeId
 from gary.runtime.base import Container, Health

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 
 from gary.core.deployments.containers.connection_draining import DRAIN_S, Wait
 from gary.core.drain_progress import LocalSlot, is_advancing, is_stopping, unfinished_slots
-from gary.core.effects import Exit
+from gary.core.io.effects import Exit
 from gary.core.node import Node
 
 POLL_S = 0.25

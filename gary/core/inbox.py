@@ -7,7 +7,7 @@ from gary import formats
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.document import Document
 from gary.core.deployments.scheduling.suitability import TOO_OLD
-from gary.core.messages import (
+from gary.core.messaging.messages import (
     Acceptance,
     Acquaintance,
     Behind,
@@ -39,8 +39,8 @@ from gary.core.messages import (
     Without,
     decode,
 )
+from gary.core.messaging.rpc import PACED, RequestServer, arguments_of
 from gary.core.node import Node
-from gary.core.rpc import PACED, RequestServer, arguments_of
 from gary.identity import WITNESS, DeploymentId, NodeId
 
 

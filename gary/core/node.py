@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING
 
 from crdt import CorruptReplica, Replica
 from gary import formats
-from gary.core import stored_records
 from gary.core.advertising import Advertising, Settings
 from gary.core.agent_restart_grace import WAIT_S, AgentRestartGrace
 from gary.core.backups.manager import BackupManager
@@ -22,7 +21,6 @@ from gary.core.clock import Clock
 from gary.core.cluster import Cluster, NodeChange
 from gary.core.commands.dispatch import Commands
 from gary.core.commands.node_interface import LogReader
-from gary.core.conditions import Conditions
 from gary.core.content.manager import ContentManager
 from gary.core.deployments.data.retained_records import homes_to_retain
 from gary.core.deployments.deployment import Deployment
@@ -31,28 +29,31 @@ from gary.core.deployments.documents.document_entries import MAPS
 from gary.core.deployments.documents.document_write_rules import permit, permit_in
 from gary.core.deployments.documents.membership_proofs import digest, proof_of_instance
 from gary.core.deployments.documents.pending_deploy import PendingDeploy
-from gary.core.effects import Effect, Exit, Expel, Observe
-from gary.core.engines import Engines
-from gary.core.enrolment import Enrolment
 from gary.core.events import EventLog
 from gary.core.external_secrets import ExternalSecrets
 from gary.core.failure_logs import Failures
 from gary.core.floating.manager import AddressManager
+from gary.core.host.conditions import Conditions
+from gary.core.host.engines import Engines
 from gary.core.host_checks import EngineChecks, StorageChecks
-from gary.core.io_requests import IoRequests
+from gary.core.io.effects import Effect, Exit, Expel, Observe
+from gary.core.io.io_requests import IoRequests
 from gary.core.key_access import KeyAccess
-from gary.core.messages import Gone
+from gary.core.messaging.messages import Gone
+from gary.core.messaging.outbox import Outbox
+from gary.core.messaging.rpc import Requests
 from gary.core.moves.manager import MoveManager
-from gary.core.networking import Networking
+from gary.core.networks.networking import Networking
+from gary.core.networks.shared_networks import SharedNetworks
 from gary.core.orphans import Orphans
-from gary.core.outbox import Outbox
 from gary.core.replication.manager import ReplicationManager
 from gary.core.retained_data import RetainedData
-from gary.core.rpc import Requests
-from gary.core.shared_networks import SharedNetworks
-from gary.core.stored_records import put_epoch
+from gary.core.stored import stored_records
+from gary.core.stored.enrolment import Enrolment
+from gary.core.stored.stored_records import put_epoch
+from gary.core.stored.tombstones import Tombstones
+from gary.core.stored.write_queue import After, WriteQueue
 from gary.core.tasks import Future, Tasks
-from gary.core.tombstones import Tombstones
 from gary.core.trust.invitations import Invitations
 from gary.core.trust.join_request import Approval
 from gary.core.trust.rate_limit import RateLimit
@@ -60,7 +61,6 @@ from gary.core.trust.state import TrustState
 from gary.core.trust.trust import Trust
 from gary.core.upgrade import Upgrade
 from gary.core.volumes import Volumes
-from gary.core.write_queue import After, WriteQueue
 from gary.errors import CommandError, ErrorCode
 from gary.identity import DeploymentId, NodeId
 from gary.storage.base import DropDocument, Stored, StoredDocument, Table, Write

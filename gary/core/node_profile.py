@@ -13,9 +13,9 @@ from typing import Any
 import msgpack
 
 from gary import formats
-from gary.core.deployments.scheduling.placement import AvailableResources
-from gary.core.messages import decode_resources, encode_resources
-from gary.core.path_reports import NO_REPORT, PathReport, decode_report, encode_report
+from gary.core.host.path_reports import NO_REPORT, PathReport, decode_report, encode_report
+from gary.core.host.resources import AvailableResources
+from gary.core.messaging.messages import decode_resources, encode_resources
 from gary.core.trust.keys import is_key
 from gary.host_faults import HostFault
 from gary.identity import DeploymentId, NodeId

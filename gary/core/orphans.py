@@ -10,12 +10,12 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 
 from gary.core.cluster import Cluster
 from gary.core.deployments.documents.membership_proofs import digest, proof_of_instance
-from gary.core.effects import Alarm, SetAlarm
-from gary.core.engines import Engines
 from gary.core.events import EventLog
-from gary.core.messages import OrphanQuery, Released
-from gary.core.outbox import Outbox
-from gary.core.tombstones import Tombstones
+from gary.core.host.engines import Engines
+from gary.core.io.effects import Alarm, SetAlarm
+from gary.core.messaging.messages import OrphanQuery, Released
+from gary.core.messaging.outbox import Outbox
+from gary.core.stored.tombstones import Tombstones
 from gary.identity import DeploymentId, NodeId
 from gary.runtime.base import Container
 

@@ -10,8 +10,8 @@ import hashlib
 from dataclasses import dataclass
 from itertools import accumulate
 
-from gary.core.host_policy import Policy
-from gary.core.io_requests import IoRequest
+from gary.core.host.host_policy import Policy
+from gary.core.io.io_requests import IoRequest
 
 HIDDEN = "hidden"
 """Returned instead of a content hash if the host cannot tell whether the path exists."""

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
-from gary.core.deployments.scheduling.placement import Requirement
+from gary.core.host.resources import Requirement
 from gary.identity import DeploymentId
 
 

@@ -14,7 +14,7 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 
 from gary.core.deployments.documents.state import Home
-from gary.core.stored_records import drop_homes, put_homes, read_homes
+from gary.core.stored.stored_records import drop_homes, put_homes, read_homes
 from gary.identity import DeploymentId, NodeId
 from gary.storage.base import Write
 

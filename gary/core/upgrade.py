@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from gary import formats
-from gary.core import stored_records
+from gary.core.stored import stored_records
 from gary.storage.base import Need, Stored, Table, Write
 
 

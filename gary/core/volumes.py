@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 
 from gary.core.clock import Clock
-from gary.core.io_requests import ListVolumes, VolumesSeen
+from gary.core.io.io_requests import ListVolumes, VolumesSeen
 from gary.core.tasks import Future, Tasks, TimedOut
 
 COUNT_AGAIN_S = 30.0

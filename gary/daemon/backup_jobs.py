@@ -1,4 +1,4 @@
-"""Execute the requests of ``gary.core.backup_requests``. The daemon imports this module for the first of them."""
+"""Execute the requests of ``gary.core.io.backup_requests``. The daemon imports this module for the first of them."""
 
 from __future__ import annotations
 
@@ -15,7 +15,8 @@ from gary.backup.container_commands import ContainerCommand
 from gary.backup.contents import adopt_contents, link_contents
 from gary.backup.restic import Feed, Restic
 from gary.config import AgentConfig
-from gary.core.backup_requests import (
+from gary.core.host.host_policy import HostUse, Policy
+from gary.core.io.backup_requests import (
     Access,
     BackupRequest,
     CheckRepository,
@@ -36,8 +37,7 @@ from gary.core.backup_requests import (
     SaveManifest,
     Snapshot,
 )
-from gary.core.host_policy import HostUse, Policy
-from gary.core.io_requests import IoFailure
+from gary.core.io.io_requests import IoFailure
 from gary.daemon.data_host import DataHost
 from gary.daemon.data_locations import slots_of
 from gary.daemon.live_host import LiveHost

@@ -20,7 +20,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, PublicFormat
 from cryptography.x509.oid import NameOID
 
-from gary.core.certificate_requests import (
+from gary.core.io.certificate_requests import (
     BACKDATED_DAYS,
     LENGTH_SIZE_BYTES,
     NUMBER_SIZE_BYTES,

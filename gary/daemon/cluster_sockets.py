@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from gary.cluster_socket.supervisor import SOCKET_NAME, ClusterSocketServers
-from gary.core.cluster_sockets import socket_key
-from gary.core.io_requests import IoFailure, ServeSockets
+from gary.core.io.io_requests import IoFailure, ServeSockets
+from gary.core.networks.cluster_sockets import socket_key
 from gary.runtime.base import StartRequest
 from gary.spec import Mount, MountType
 

@@ -26,7 +26,7 @@ from gary.core.content.io_requests import (
     QueryRegistry,
     RevokeTickets,
 )
-from gary.core.io_requests import IoFailure
+from gary.core.io.io_requests import IoFailure
 from gary.runtime.base import ContainerRuntime
 from gary.runtime.errors import RuntimeFailure
 from gary.runtime.images import ImageHolder, ImageIdentifier, ImageRuntime

@@ -33,7 +33,8 @@ from gary.config import AgentConfig, content_ports, local_address, with_bind
 from gary.core.agent import Agent, Settings
 from gary.core.boot import Boot, boot, refused
 from gary.core.clones.location import LocationRecord, read_location
-from gary.core.effects import (
+from gary.core.host_checks import StartCanary
+from gary.core.io.effects import (
     Alarm,
     CreateContainer,
     Effect,
@@ -50,8 +51,7 @@ from gary.core.effects import (
     StopContainer,
     StopLogs,
 )
-from gary.core.host_checks import StartCanary
-from gary.core.io_requests import DataIoRequest, InstallCredentials, IoFailure, ServeSockets
+from gary.core.io.io_requests import DataIoRequest, InstallCredentials, IoFailure, ServeSockets
 from gary.core.trust.keys import SEED_SIZE_BYTES, KeyPair
 from gary.core.trust.state import TrustState, found, founding_writes
 from gary.daemon.certificate_issuer import CertificateIssuer

@@ -7,9 +7,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from gary.config import AgentConfig
-from gary.core.data_requests import CheckReplicationHost, CountCopied, DataRequest, FindData, KeepCopies
-from gary.core.host_policy import Policy
-from gary.core.io_requests import DataIoRequest
+from gary.core.host.host_policy import Policy
+from gary.core.io.data_requests import CheckReplicationHost, CountCopied, DataRequest, FindData, KeepCopies
+from gary.core.io.io_requests import DataIoRequest
 from gary.daemon.content import HostContent
 from gary.daemon.mounts import Files
 from gary.runtime.base import ContainerRuntime, StartRequest
@@ -56,7 +56,7 @@ class HostData:
         return await self.host().answer(request)
 
     async def _answer_about_snapshot_or_backup(self, request: DataIoRequest[object]) -> object:
-        from gary.core import snapshot_requests as snapshots
+        from gary.core.io import snapshot_requests as snapshots
 
         if isinstance(request, snapshots.ReserveSpace | snapshots.ImportData | snapshots.ExportData):
             return await self._live_host().answer(request)
@@ -67,7 +67,7 @@ class HostData:
             if isinstance(request, snapshots.DiscardLiveData):
                 await self._live_host().remove_helper_volumes()
             return answer
-        from gary.core.backup_requests import BackupRequest
+        from gary.core.io.backup_requests import BackupRequest
 
         assert isinstance(request, BackupRequest)
         return await self._backup_jobs().answer(request)

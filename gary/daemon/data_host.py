@@ -1,4 +1,4 @@
-"""Execute the requests of ``gary.core.data_requests``. The bytes move in the transfer worker, not in the agent.
+"""Execute the requests of ``gary.core.io.data_requests``. The bytes move in the transfer worker, not in the agent.
 
 The requests about one copy run one at a time and in order. Any of them cancels a ``CopyData`` that is still running.
 """
@@ -12,7 +12,8 @@ from contextlib import asynccontextmanager
 from weakref import WeakValueDictionary
 
 from gary.config import AgentConfig
-from gary.core.data_requests import (
+from gary.core.host.host_policy import Policy
+from gary.core.io.data_requests import (
     CheckDataHost,
     CopyData,
     CountCopied,
@@ -24,8 +25,7 @@ from gary.core.data_requests import (
     PrepareCopy,
     SwitchToCopy,
 )
-from gary.core.host_policy import Policy
-from gary.core.io_requests import IoFailure
+from gary.core.io.io_requests import IoFailure
 from gary.daemon.content import HostContent
 from gary.daemon.data_locations import DataLocator, Location, slots_of
 from gary.daemon.data_staging import Staging

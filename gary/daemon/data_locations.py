@@ -12,9 +12,9 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from posixpath import normpath
 
-from gary.core.data_requests import DataOwner
 from gary.core.deployments.data.missing_mount_directories import excluded_directories
-from gary.core.host_policy import HostUse, Policy, host_paths
+from gary.core.host.host_policy import HostUse, Policy, host_paths
+from gary.core.io.data_requests import DataOwner
 from gary.daemon.host_access import check_links
 from gary.data import paths
 from gary.data.base import DataKind, DataMount

@@ -17,7 +17,7 @@ from dataclasses import replace
 from pathlib import Path
 from posixpath import normpath
 
-from gary.core.data_requests import DataOwner, PrepareCopy
+from gary.core.io.data_requests import DataOwner, PrepareCopy
 from gary.daemon.data_locations import DataLocator
 from gary.daemon.volume_holds import VolumeHolds
 from gary.data import disk_roots, local_users, paths

@@ -15,8 +15,8 @@ from dataclasses import astuple, replace
 from math import isfinite
 from pathlib import Path
 
-from gary.core.effects import Event
 from gary.core.events import EVENTS_MAX
+from gary.core.io.effects import Event
 
 MESSAGE_LENGTH_MAX = 1000
 

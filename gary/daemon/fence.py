@@ -1,4 +1,4 @@
-"""Executes ``gary.core.fence_requests`` with nftables. ``docs/internals/failover.md`` explains the rules.
+"""Executes ``gary.core.io.fence_requests`` with nftables. ``docs/internals/failover.md`` explains the rules.
 
 Each fence is a table of the ``bridge`` family, which sees every frame to and from a container. Each timer is a set
 element with a timeout and a new random key. Traffic passes while the key in the chain ``lease`` is in that set. Adding
@@ -19,7 +19,7 @@ from ipaddress import AddressValueError, IPv4Address
 from pathlib import Path
 from typing import Final, assert_never
 
-from gary.core.fence_requests import ActivateLease, CloseFence, FenceRequest, PrepareLease, RemoveFence
+from gary.core.io.fence_requests import ActivateLease, CloseFence, FenceRequest, PrepareLease, RemoveFence
 from gary.daemon.fence_renewals import Ruleset, new_lease, new_timer
 from gary.network.base import NetworkFailed, Taken, network_at
 from gary.network.devices import taken

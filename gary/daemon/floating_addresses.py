@@ -1,4 +1,4 @@
-"""Executes ``gary.core.address_requests`` on this host."""
+"""Executes ``gary.core.io.address_requests`` on this host."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
 from typing import Any, Final
 
-from gary.core.address_requests import CheckAddress, HoldAddress, HoldResult, ReleaseAddress
-from gary.core.io_requests import AddressRequest
+from gary.core.io.address_requests import CheckAddress, HoldAddress, HoldResult, ReleaseAddress
+from gary.core.io.io_requests import AddressRequest
 from gary.network import neighbours
 from gary.network.base import NetworkFailed
 from gary.network.host_addresses import HostAddress, Ip, Link, add_floating, host_addresses, links, remove_floating

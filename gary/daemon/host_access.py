@@ -11,7 +11,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from gary.config import LISTED_MAX, AgentConfig
-from gary.core.host_policy import Access, HostUse, Policy, declined_kinds, host_paths, normalised
+from gary.core.host.host_policy import Access, HostUse, Policy, declined_kinds, host_paths, normalised
 from gary.daemon import engine_sockets
 from gary.mounts.directories import MountDirs
 from gary.runtime.base import ContainerRuntime, StartRequest, VolumeRuntime, is_helper_volume, volume_name

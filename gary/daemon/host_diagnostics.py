@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from gary.config import source_address
-from gary.core.io_requests import DiskFacts
+from gary.core.io.io_requests import DiskFacts
 from gary.host_and_port import join_address, split_address
 
 DIAL_TIMEOUT_S = 2.0

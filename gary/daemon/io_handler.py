@@ -1,4 +1,4 @@
-"""Execute the core's IO requests (``gary.core.io_requests``) for joins, certificates, networks, fences and volumes."""
+"""Execute the core's IO requests (``gary.core.io``) for joins, certificates, networks, fences and volumes."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from gary.core.fence_requests import ChangeFences, FenceRequest, PrepareLease
-from gary.core.io_requests import (
+from gary.core.io.fence_requests import ChangeFences, FenceRequest, PrepareLease
+from gary.core.io.io_requests import (
     AddressRequest,
     AnswerNames,
     ApplyNetwork,

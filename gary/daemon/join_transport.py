@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import random
 
-from gary.core.io_requests import SendJoinRequest
+from gary.core.io.io_requests import SendJoinRequest
 from gossip import GossipError, Lane, Peer, TransportConfig, TransportFactory
 from gossip.transport import NOT_TRUSTED, PEER_CLOSED
 

@@ -11,9 +11,9 @@ from pathlib import Path
 from weakref import WeakValueDictionary
 
 from gary.config import AgentConfig
-from gary.core.data_requests import FindData
-from gary.core.io_requests import IoFailure
-from gary.core.snapshot_requests import ExportData, ExportedData, FindExported, ImportData, ReserveSpace
+from gary.core.io.data_requests import FindData
+from gary.core.io.io_requests import IoFailure
+from gary.core.io.snapshot_requests import ExportData, ExportedData, FindExported, ImportData, ReserveSpace
 from gary.daemon.data_host import DataHost
 from gary.daemon.data_locations import covered_targets
 from gary.daemon.live_import import Importer, Original, check_parents, measured, size_of

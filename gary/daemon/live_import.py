@@ -18,9 +18,9 @@ from pathlib import Path
 from posixpath import normpath
 
 from gary.config import AgentConfig
-from gary.core.data_requests import DataOwner, PrepareCopy
 from gary.core.deployments.data.data_mounts import place_of
-from gary.core.snapshot_requests import ExportedData, anonymous_volumes_of
+from gary.core.io.data_requests import DataOwner, PrepareCopy
+from gary.core.io.snapshot_requests import ExportedData, anonymous_volumes_of
 from gary.daemon.data_host import DataHost
 from gary.daemon.data_locations import DataLocator, slots_of
 from gary.daemon.data_staging import COMPOSE_LABEL, Staging, check_destination, earlier_copies, new_stage

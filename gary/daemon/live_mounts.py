@@ -15,7 +15,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from posixpath import normpath
 
-from gary.core.data_requests import DataOwner
+from gary.core.io.data_requests import DataOwner
 from gary.daemon.data_locations import DataLocator
 from gary.daemon.live_import import data_mount_of, origin_of
 from gary.data import paths

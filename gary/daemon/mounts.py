@@ -13,8 +13,8 @@ from weakref import WeakValueDictionary
 
 from gary.config import AgentConfig
 from gary.core.content.io_requests import CountUnpacked, GuardFiles, KeepFiles, PrepareMounts
-from gary.core.host_policy import Policy
-from gary.core.io_requests import IoFailure
+from gary.core.host.host_policy import Policy
+from gary.core.io.io_requests import IoFailure
 from gary.core.path_search import HIDDEN, Search
 from gary.daemon.host_access import check_links
 from gary.mounts.directories import MountDirs

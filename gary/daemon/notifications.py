@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from gary.child_processes import start_module
-from gary.core.io_requests import IoFailure, NotificationRequest
+from gary.core.io.io_requests import IoFailure, NotificationRequest
 from gary.core.notifications.io_requests import SEND_TIMEOUT_S, CheckUrl, DiskSpace, SendMessage
 from gary.runtime.base import CheckedRuntime, ContainerRuntime
 

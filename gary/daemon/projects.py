@@ -1,4 +1,4 @@
-"""Execute the core's requests about containers and volumes outside Gary (``gary.core.project_requests``)."""
+"""Execute the core's requests about containers and volumes outside Gary (``gary.core.io.project_requests``)."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ import asyncio
 from collections.abc import Iterable
 from typing import Any
 
-from gary.core.io_requests import ProjectRequest
-from gary.core.project_requests import AdoptVolumes, RemoveNetworks, StopOthers
+from gary.core.io.io_requests import ProjectRequest
+from gary.core.io.project_requests import AdoptVolumes, RemoveNetworks, StopOthers
 from gary.other_containers import EngineSurvey
 from gary.runtime.base import ContainerRuntime
 from gary.runtime.projects import ProjectRuntime

@@ -1,4 +1,4 @@
-"""Execute the requests of ``gary.core.snapshot_requests``. The bytes move in the transfer worker, not in the agent."""
+"""Execute the core's requests about snapshots. The bytes move in the transfer worker, not in the agent."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ import asyncio
 from concurrent.futures import ThreadPoolExecutor
 
 from gary.config import AgentConfig
-from gary.core.io_requests import IoFailure
-from gary.core.snapshot_requests import (
+from gary.core.io.io_requests import IoFailure
+from gary.core.io.snapshot_requests import (
     CheckStore,
     CloseStore,
     DeleteSnapshots,

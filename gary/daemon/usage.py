@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import TypeVar
 
-from gary.core.io_requests import ContainerLoad, HostLoad, UsageSeen
+from gary.core.io.io_requests import ContainerLoad, HostLoad, UsageSeen
 from gary.runtime import host
 from gary.runtime.base import ContainerRuntime, Usage, UsageRuntime
 from gary.runtime.errors import RuntimeFailure

@@ -12,7 +12,7 @@ import os
 from collections.abc import Callable, Collection
 from pathlib import Path
 
-from gary.core.data_requests import ALL_SLOTS
+from gary.core.io.data_requests import ALL_SLOTS
 from gary.data.errors import DataError
 from gary.data.staging import short_hash
 from gary.runtime.errors import EngineUnavailable

@@ -11,7 +11,7 @@ from dataclasses import replace
 from itertools import islice
 from pathlib import Path
 
-from gary.core.host_policy import HostUse, Policy
+from gary.core.host.host_policy import HostUse, Policy
 from gary.core.path_search import HIDDEN, NETWORK, PROJECT, HashedPath, Search, SearchShared, salted_hash
 from gary.mounts.content_hashes import SIZE_BYTES_MAX, content_hash_of
 from gary.mounts.network_storage import is_on_network

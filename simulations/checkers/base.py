@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import ClassVar, Final
 
-from gary.core.effects import Effect
+from gary.core.io.effects import Effect
 from gary.storage.base import Write
 from simulations.cluster import Cluster
 from simulations.host import Host

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from gary.core.effects import Effect
+from gary.core.io.effects import Effect
 from gossip import Send
 from simulations.checkers.base import Checker
 from simulations.checkers.frames import FRAME_SIZE_BYTES_MAX

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv4Network
 
-from gary.core.effects import CreateContainer, Effect, StartContainer
+from gary.core.io.effects import CreateContainer, Effect, StartContainer
 from gary.network.memory import MemoryNetwork
 from gary.runtime.base import Attachment, Container, ContainerState, StartRequest
 from simulations.checkers.base import Checker

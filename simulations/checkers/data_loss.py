@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from gary.core.effects import Effect, StartContainer
+from gary.core.io.effects import Effect, StartContainer
 from gary.identity import DeploymentId, NodeId, Slot, service_of
 from gary.runtime.base import StartRequest, volume_name
 from gary.spec import Mode, Mount, MountType, Partition

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from gary.core.agent import Agent
 from gary.core.deployments.documents.state import Promise, PromiseState, State
-from gary.core.effects import Effect, Notify, Persist
+from gary.core.io.effects import Effect, Notify, Persist
 from gary.identity import Claim, DeploymentId, Slot, service_of
 from gary.runtime.base import ContainerState
 from gary.spec import Mode, MountType, Partition

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from gary.core.deployments.documents.state import PromiseState
-from gary.core.effects import CreateContainer, Effect, StartContainer
-from gary.core.messages import Invitation, LedgerStatements, Message, Snapshot, Sync
+from gary.core.io.effects import CreateContainer, Effect, StartContainer
+from gary.core.messaging.messages import Invitation, LedgerStatements, Message, Snapshot, Sync
 from gary.identity import ONE_OFF_INDEX, DeploymentId, Slot
 from gary.storage.base import Table
 from gossip import Lane, Send

@@ -8,9 +8,9 @@ from dataclasses import dataclass
 from typing import Final
 
 from gary.core.deployments.documents.state import State
-from gary.core.effects import Effect, Exit
 from gary.core.failover.records import read_snapshot
-from gary.core.snapshot_requests import ExportData, ImportData, SnapshotRequest
+from gary.core.io.effects import Effect, Exit
+from gary.core.io.snapshot_requests import ExportData, ImportData, SnapshotRequest
 from gary.data.snapshots import Store
 from gary.identity import DeploymentId, Generation, Slot, service_of
 from gary.spec import Partition

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from crdt import MessageLimits
 from crdt.messages import Push, decode_message
-from gary.core.messages import Invitation, MalformedMessage, Message, Snapshot, Sync, decode
+from gary.core.messaging.messages import Invitation, MalformedMessage, Message, Snapshot, Sync, decode
 from gossip.messages import Payload
 from gossip.messages import decode as decode_frame
 from gossip.messages import encode as encode_message

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from gary.core.effects import Effect, StartContainer
+from gary.core.io.effects import Effect, StartContainer
 from gary.identity import service_of
 from gary.runtime.base import Labels, StartRequest
 from gary.spec import Mount, Payload, Service

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from gary.core.data_requests import OfferData
-from gary.core.effects import Effect, RequestIo
+from gary.core.io.data_requests import OfferData
+from gary.core.io.effects import Effect, RequestIo
 from gary.identity import Claim, DeploymentId, Slot
 from gary.runtime.base import StartRequest
 from simulations.checkers.base import Checker

@@ -7,8 +7,8 @@ from collections.abc import Iterator, Sequence
 
 from gary.core.agent import Agent
 from gary.core.deployments.documents.state import State
+from gary.core.io.snapshot_requests import SnapshotRequest, StartFromSnapshot
 from gary.core.replication.participant import Participant
-from gary.core.snapshot_requests import SnapshotRequest, StartFromSnapshot
 from gary.data.snapshots import Store
 from gary.identity import service_of
 from gary.runtime.base import ContainerState

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from gary.core.deployments.documents.state import Promise, PromiseState, Stage, State
-from gary.core.effects import Effect, StopContainer
+from gary.core.io.effects import Effect, StopContainer
 from gary.identity import DeploymentId, Slot, service_of
 from gary.runtime.base import Container, ContainerState, Health
 from gary.spec import FailureAction, Service

@@ -6,8 +6,8 @@ import base64
 import re
 from collections.abc import Collection, Iterable, Sequence
 
-from gary.core.effects import Effect, Notify, Reply
-from gary.core.messages import Invitation, Snapshot, Sync
+from gary.core.io.effects import Effect, Notify, Reply
+from gary.core.messaging.messages import Invitation, Snapshot, Sync
 from gary.identity import DeploymentId
 from gary.spec import Spec
 from gary.storage.base import AppendChanges, DropDocument, PutRecord, PutSnapshot, Table, Write

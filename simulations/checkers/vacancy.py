@@ -8,7 +8,7 @@ from typing import Final
 from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_entries import PROMISES
 from gary.core.deployments.documents.state import Promise, PromiseState
-from gary.core.effects import Effect, Persist
+from gary.core.io.effects import Effect, Persist
 from gary.identity import Claim, DeploymentId, NodeId, Slot
 from gary.reasons import ReasonCode
 from gary.storage.base import AppendChanges, PutSnapshot

@@ -1,4 +1,4 @@
-"""Simulate restic repositories, and the requests that use them (``gary.core.backup_requests``)."""
+"""Simulate restic repositories, and the requests that use them (``gary.core.io.backup_requests``)."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from gary.core.backup_requests import (
+from gary.core.io.backup_requests import (
     Access,
     CheckRepository,
     EndJob,

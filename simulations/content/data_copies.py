@@ -1,4 +1,4 @@
-"""Simulate the requests that copy services' data between hosts (``gary.core.data_requests``)."""
+"""Simulate the requests that copy services' data between hosts (``gary.core.io.data_requests``)."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Generator, Iterable
 from typing import Any, Final, TypeVar
 
-from gary.core.data_requests import (
+from gary.core.io.data_requests import (
     CheckDataHost,
     CheckReplicationHost,
     CopyData,

@@ -1,4 +1,4 @@
-"""Simulate the requests that change a host's fences (``gary.core.fence_requests``)."""
+"""Simulate the requests that change a host's fences (``gary.core.io.fence_requests``)."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Callable
 from typing import Any, Final
 
-from gary.core.fence_requests import ActivateLease, ChangeFences, CloseFence, FenceRequest, PrepareLease, RemoveFence
+from gary.core.io.fence_requests import ActivateLease, ChangeFences, CloseFence, FenceRequest, PrepareLease, RemoveFence
 from simulations.clock import Clock
 from simulations.content.data_copies import Steps
 from simulations.content.fences import Fence

@@ -7,8 +7,8 @@ import re
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from gary.core.data_requests import OfferData, PrepareCopy
-from gary.core.snapshot_requests import OfferSnapshot
+from gary.core.io.data_requests import OfferData, PrepareCopy
+from gary.core.io.snapshot_requests import OfferSnapshot
 from gary.data.base import DataKind, DataMount
 from gary.data.snapshots import HeldSnapshot, Store, StoredSnapshot
 from gary.identity import DeploymentId, Slot

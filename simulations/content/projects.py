@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from gary.core.io_requests import IoFailure, ProjectRequest
-from gary.core.project_requests import AdoptVolumes, RemoveNetworks, StopOthers
+from gary.core.io.io_requests import IoFailure, ProjectRequest
+from gary.core.io.project_requests import AdoptVolumes, RemoveNetworks, StopOthers
 from gary.other_containers import EngineSurvey, OtherContainer, OtherVolume
 
 REQUEST_S = 0.005

@@ -1,4 +1,4 @@
-"""Simulate the requests for replicated data (``gary.core.snapshot_requests``)."""
+"""Simulate the requests for replicated data (``gary.core.io.snapshot_requests``)."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, Final
 
-from gary.core.snapshot_requests import (
+from gary.core.io.snapshot_requests import (
     CheckStore,
     CloseStore,
     DeleteSnapshots,

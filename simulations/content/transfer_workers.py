@@ -28,8 +28,8 @@ from gary.core.content.io_requests import (
     QueryRegistry,
     RevokeTickets,
 )
-from gary.core.data_requests import KeepCopies
-from gary.core.io_requests import IoFailure, IoRequest
+from gary.core.io.data_requests import KeepCopies
+from gary.core.io.io_requests import IoFailure, IoRequest
 from gary.core.path_search import NETWORK, Search, SearchShared, trail
 from gary.identity import DeploymentId
 from gary.runtime.errors import ImageMissing, RuntimeFailure

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from crdt.messages import Push, PushPurpose
-from gary.core.messages import Sync, encode
+from gary.core.messaging.messages import Sync, encode
 from gossip import Lane, Send
 from simulations.faults.base import FaultContext, Undo, no_undo
 from simulations.host import Host

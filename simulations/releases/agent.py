@@ -21,7 +21,7 @@ from gary.core.deployments.documents.document_entries import MAPS
 from gary.core.deployments.documents.document_write_rules import permit
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.core.io_requests import DiskFacts, IoFailure
+from gary.core.io.io_requests import DiskFacts, IoFailure
 from gary.core.node_profile import Profile, decode_profile
 from gary.core.trust import state as standing
 from gary.core.trust.keys import SEED_SIZE_BYTES

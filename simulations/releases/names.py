@@ -36,16 +36,26 @@ class Moves:
         return _moved(place, modules, {new: old for old, new in self.classes.items()})
 
 
-def _grouped_by_subject() -> dict[str, str]:
-    """Map the modules that were directly in ``gary.core.deployments`` to the subpackages that have them now."""
-    package = "gary.core.deployments"
+def _grouped(package: str, *subjects: str) -> dict[str, str]:
+    """Map the modules that were directly in ``package`` to the subpackages ``subjects`` that have them now."""
     return {
         f"{package}.{module.name}": f"{package}.{subject}.{module.name}"
-        for subject in ("containers", "data", "documents", "generations", "health", "jobs", "networks", "scheduling")
+        for subject in subjects
         for module in iter_modules([str(files(package) / subject)])
     }
 
 
+_DEPLOYMENT_SUBJECTS: Final = (
+    "containers",
+    "data",
+    "documents",
+    "generations",
+    "health",
+    "jobs",
+    "networks",
+    "scheduling",
+)
+_PLACEMENT: Final = "gary.core.deployments.scheduling.placement"
 _MOVES_AFTER: Final = {
     "0.1.0": Moves(
         modules={
@@ -124,7 +134,14 @@ _MOVES_AFTER: Final = {
             ("gary.core.trust.standing", "Standing"): ("gary.core.trust.state", "TrustState"),
         },
     ),
-    "0.14.0": Moves(modules=_grouped_by_subject()),
+    "0.14.0": Moves(modules=_grouped("gary.core.deployments", *_DEPLOYMENT_SUBJECTS)),
+    "0.15.0": Moves(
+        modules=_grouped("gary.core", "host", "io", "messaging", "networks", "stored")
+        | _grouped("gary.core.commands", "deploy", "replies"),
+        classes={
+            (_PLACEMENT, name): ("gary.core.host.resources", name) for name in ("AvailableResources", "Requirement")
+        },
+    ),
 }
 
 

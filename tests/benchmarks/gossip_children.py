@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import asdict
 from typing import IO, Any
 
-from gary.core.certificate_requests import CaCreated, Certified, Certify, CreateCa, Keys, MakeKeys
+from gary.core.io.certificate_requests import CaCreated, Certified, Certify, CreateCa, Keys, MakeKeys
 from gary.daemon.certificates import answer
 from gossip.transport import Credentials
 from tests.benchmarks.gossip_agents import Plan

@@ -26,8 +26,8 @@ from rich.table import Table
 from gary import operations as ops
 from gary.cli.demo.cluster import DemoAgent, DemoCluster
 from gary.cli.demo.engines import ProcessEngine
-from gary.core.certificate_requests import Keys, MakeKeys
-from gary.core.io_requests import SendJoinRequest
+from gary.core.io.certificate_requests import Keys, MakeKeys
+from gary.core.io.io_requests import SendJoinRequest
 from gary.core.trust.join_request import Approval, addressee, create_join_request, encode, open_answer
 from gary.core.trust.keys import KeyPair, node_id_of
 from gary.core.trust.tokens import read

@@ -12,7 +12,7 @@ from gary.core.deployments.documents.document_entries import MAPS
 from gary.core.deployments.documents.document_write_rules import permit
 from gary.core.deployments.documents.state import DocumentMember, Promise, PromiseState, Role, State
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.core.deployments.scheduling.placement import AvailableResources
+from gary.core.host.resources import AvailableResources
 from gary.identity import Claim, Generation, NodeId, Slot
 from gary.spec import Service, Spec
 

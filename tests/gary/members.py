@@ -14,7 +14,6 @@ from crdt import Replica
 from gary import formats
 from gary.core.advertising import Settings
 from gary.core.clock import Clock
-from gary.core.conditions import Conditions
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.document import Document, Draft
 from gary.core.deployments.documents.document_entries import MAPS
@@ -22,9 +21,10 @@ from gary.core.deployments.documents.document_write_rules import permit, permit_
 from gary.core.deployments.documents.state import Promise, State
 from gary.core.deployments.networks.addresses import SPACE
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.core.deployments.scheduling.placement import AvailableResources
-from gary.core.effects import Effect, Event, Persist
-from gary.core.messages import (
+from gary.core.host.conditions import Conditions
+from gary.core.host.resources import AvailableResources
+from gary.core.io.effects import Effect, Event, Persist
+from gary.core.messaging.messages import (
     Acceptance,
     Acquaintance,
     Behind,

@@ -17,7 +17,7 @@ from gary.core.deployments.documents.document_sync import COMPARE_S, Replication
 from gary.core.deployments.documents.membership_proofs import digest, proof_of_instance, proofs
 from gary.core.deployments.documents.state import Role
 from gary.core.deployments.scheduling.departure import FORGET_AFTER_S
-from gary.core.messages import (
+from gary.core.messaging.messages import (
     Acceptance,
     Acquaintance,
     Behind,

@@ -304,7 +304,7 @@ MUTATIONS = (
     Mutation(
         check="drain",
         bug="a node forgets at a reboot that it is drained",
-        file="gary/core/stored_records.py",
+        file="gary/core/stored/stored_records.py",
         old="return _DRAINED in records",
         new="return False",
         scenario="maintenance",
@@ -608,7 +608,7 @@ MUTATIONS = (
     Mutation(
         check="requests",
         bug="the MTU of a route is not lowered",
-        file="gary/core/networking.py",
+        file="gary/core/networks/networking.py",
         old="for route in own if route.mtu",
         new="for route in own if False",
         scenario="small-mtu",
@@ -640,7 +640,7 @@ MUTATIONS = (
     Mutation(
         check="requests",
         bug="a broken path gets no relay",
-        file="gary/core/path_repairs.py",
+        file="gary/core/networks/path_repairs.py",
         old="sorted(usable)[:1]",
         new="[]",
         scenario="pairs-cut",

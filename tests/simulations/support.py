@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from gary.core.client.local_artifacts import LocalArtifacts
-from gary.core.effects import Effect
-from gary.core.messages import Message
-from gary.core.stored_records import put_settled
+from gary.core.io.effects import Effect
+from gary.core.messaging.messages import Message
+from gary.core.stored.stored_records import put_settled
 from gary.spec import Service, Spec, to_json
 from gary.spec.external import external_files
 from gary.storage.base import Need, Write

@@ -18,8 +18,8 @@ from hypothesis import strategies as st
 
 from gary import operations as ops
 from gary.core.agent import Agent
-from gary.core.effects import Effect
 from gary.core.gossip import PEERS_S
+from gary.core.io.effects import Effect
 from gary.core.trust.envelope import sign_command
 from gary.errors import CommandError, ErrorCode, error_in
 from gary.operations import Caller

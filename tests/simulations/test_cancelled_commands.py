@@ -8,7 +8,7 @@ from itertools import count
 import pytest
 
 from gary.core.commands import dispatch
-from gary.core.rpc import OPEN_MAX
+from gary.core.messaging.rpc import OPEN_MAX
 from gary.spec import to_json
 from tests.simulations.support import app, cluster_of, is_whole, runs, settled
 

@@ -10,8 +10,8 @@ from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_entries import MAPS
 from gary.core.deployments.documents.state import Move, PromiseState
 from gary.core.deployments.scheduling import assignment
-from gary.core.effects import Effect, Event, Notify, Reply, StartContainer, StopContainer
-from gary.core.messages import Snapshot, encode
+from gary.core.io.effects import Effect, Event, Notify, Reply, StartContainer, StopContainer
+from gary.core.messaging.messages import Snapshot, encode
 from gary.core.trust.state import TrustState
 from gary.errors import CommandError, ErrorCode
 from gary.identity import Slot

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from gary import operations as ops
-from gary.core.engines import Engines
+from gary.core.host.engines import Engines
 from gary.errors import CommandError, ErrorCode
 from gary.spec import Constraint
 from simulations.cluster import Cluster

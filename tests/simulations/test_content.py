@@ -11,8 +11,8 @@ from gary import operations as ops
 from gary.core.agent import Agent
 from gary.core.content.io_requests import Fetch
 from gary.core.content.staging import QUIET_S, STAGED_S
-from gary.core.effects import Effect
-from gary.core.messages import Request
+from gary.core.io.effects import Effect
+from gary.core.messaging.messages import Request
 from gary.runtime.memory import DEFAULT_CAPACITY
 from gary.spec import Constraint, FailureAction, Mode, Order, Origin, Pin, Service, Spec, Update
 from gary.transfer.base import Image

@@ -10,7 +10,7 @@ import pytest
 
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.document_sync import COMPARE_S
-from gary.core.effects import Effect, Observe, SetAlarm
+from gary.core.io.effects import Effect, Observe, SetAlarm
 from gossip import CancelTimer, Lane, Send, SetTimer
 from simulations.host import Host
 from simulations.run import Run

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from gary.core.floating.holder import LIFETIME_S
-from gary.core.host_policy import Policy
+from gary.core.host.host_policy import Policy
 from gary.host_faults import HostFault
 from gary.runtime.base import Health
 from gary.runtime.memory import Behaviour

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from gary.core.deployments.data.data_mounts import written_in_any_spec
-from gary.core.snapshot_requests import ExportData, SnapshotRequest
+from gary.core.io.snapshot_requests import ExportData, SnapshotRequest
 from gary.spec import Mount, MountType, Partition, Service
 from simulations.host import Host
 from tests.simulations.replicated import VOLUME, Replicated, database

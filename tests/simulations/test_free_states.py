@@ -11,8 +11,8 @@ from rich.console import Console, RenderableType
 
 from gary.cli.output.nodes import nodes_table
 from gary.cli.output.status import status_page
-from gary.core.host_policy import Policy, declined_kinds
-from gary.core.messages import CallForVolunteers
+from gary.core.host.host_policy import Policy, declined_kinds
+from gary.core.messaging.messages import CallForVolunteers
 from gary.runtime.base import Capacity
 from gary.runtime.memory import DEFAULT_CAPACITY
 from gary.spec import Constraint, DeviceRequest, Mode, Mount, MountType, Order, Update

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from gary import operations as ops
-from gary.core.host_policy import ALL, Policy
+from gary.core.host.host_policy import ALL, Policy
 from gary.core.trust.keys import KeyPair
 from gary.errors import CommandError, ErrorCode
 from gary.other_containers import OtherContainer, OtherMount, OtherVolume

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from gary.core.deployments.documents.state import State
-from gary.core.effects import StartContainer
+from gary.core.io.effects import StartContainer
 from gary.identity import Slot
 from gary.runtime.base import Labels, StartRequest
 from gary.spec import Mount, MountType, Partition, Service

@@ -8,9 +8,9 @@ from typing import NamedTuple
 
 import pytest
 
-from gary.core.effects import Reply
+from gary.core.io.effects import Reply
+from gary.core.io.snapshot_requests import TakeSnapshot
 from gary.core.replication.operations import HomeOperation, Phase
-from gary.core.snapshot_requests import TakeSnapshot
 from gary.errors import CommandError
 from gary.spec import Partition
 from simulations.checkers.replicated_writes import Writes, writes_in

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 import pytest
 
 from gary import operations as ops
-from gary.core.effects import Effect
+from gary.core.io.effects import Effect
 from gary.runtime.base import LogChunk
 from gary.storage.base import Write
 from gossip import Send

@@ -12,7 +12,7 @@ import pytest
 from gary import operations as ops
 from gary.core.agent import Agent
 from gary.core.client.operator import Operator
-from gary.core.effects import Effect
+from gary.core.io.effects import Effect
 from gary.core.trust.keys import KeyPair
 from gary.errors import CommandError, ErrorCode
 from gary.operations import OPERATIONS

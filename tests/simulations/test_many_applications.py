@@ -10,12 +10,12 @@ from dataclasses import replace
 
 import pytest
 
-from gary.core import shared_networks
 from gary.core.deployments.deployment import Deployment
-from gary.core.network_cache import NetworkCache, NetworkPart, combined_networks
-from gary.core.networking import Networking
+from gary.core.messaging.outbox import Outbox
+from gary.core.networks import shared_networks
+from gary.core.networks.network_cache import NetworkCache, NetworkPart, combined_networks
+from gary.core.networks.networking import Networking
 from gary.core.node import EVALUATIONS_PER_INPUT
-from gary.core.outbox import Outbox
 from gary.runtime.memory import DEFAULT_CAPACITY, MemoryEngine
 from gary.spec import DEFAULT_NETWORK, Condition, Dependency, Network, Resources, Service, Spec
 from gossip import Lane

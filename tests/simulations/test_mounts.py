@@ -7,8 +7,8 @@ from collections.abc import Callable
 import pytest
 
 from gary.core.content.io_requests import KeepFiles
-from gary.core.effects import Reply, StartContainer
-from gary.core.io_requests import RequestIo
+from gary.core.io.effects import Reply, StartContainer
+from gary.core.io.io_requests import RequestIo
 from gary.spec import to_json
 from simulations.checkers.mounts import SecretValues
 from simulations.content.files import IN_MEMORY, ON_DISK, Files

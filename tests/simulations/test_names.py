@@ -12,8 +12,8 @@ import pytest
 
 from gary.cli.output.endpoints import dns_table
 from gary.cli.output.networks import network_containers_table
-from gary.core.effects import CreateContainer, Effect, StartContainer
-from gary.core.io_requests import ApplyNetwork, RequestIo
+from gary.core.io.effects import CreateContainer, Effect, StartContainer
+from gary.core.io.io_requests import ApplyNetwork, RequestIo
 from gary.network.base import default_host_name
 from gary.runtime.base import ContainerState, StartRequest
 from gary.runtime.memory import Behaviour

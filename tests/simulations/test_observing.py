@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from gary import operations as ops
-from gary.core.io_requests import MeasureUsage, RequestIo
+from gary.core.io.io_requests import MeasureUsage, RequestIo
 from gary.core.trust.keys import KeyPair
 from gary.errors import CommandError, ErrorCode
 from gary.operations import OPERATIONS

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from gary import operations as ops
-from gary.core.effects import ReadLogs
+from gary.core.io.effects import ReadLogs
 from gary.identity import is_one_off, service_of
 from gary.runtime.base import ContainerState
 from gary.spec import Mount, MountType, Partition, Port, Service, Spec, to_json

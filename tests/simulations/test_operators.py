@@ -11,8 +11,8 @@ import pytest
 
 from gary import operations as ops
 from gary.core.agent import Agent
-from gary.core.effects import Effect
-from gary.core.messages import Response
+from gary.core.io.effects import Effect
+from gary.core.messaging.messages import Response
 from gary.core.trust.keys import KeyPair
 from gary.core.trust.replay_guard import WINDOW_S
 from gary.errors import CommandError, ErrorCode

@@ -3,7 +3,7 @@
 import pytest
 
 from gary.core.agent import Agent
-from gary.core.effects import Effect
+from gary.core.io.effects import Effect
 from simulations.cluster import Cluster
 from simulations.host import Host
 from tests.simulations.support import SEEDS, app, cluster_of, per_host, settled

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from gary import operations as ops
-from gary.core.effects import Effect, StartContainer
+from gary.core.io.effects import Effect, StartContainer
 from gary.storage.base import Write
 from simulations.checkers import liveness
 from simulations.cluster import Cluster

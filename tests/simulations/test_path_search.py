@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from gary import operations as ops
-from gary.core.io_requests import RequestIo
+from gary.core.io.io_requests import RequestIo
 from gary.core.path_search import salted_hash, trail
 from gary.errors import CommandError
 from gary.spec.host_data import EMPTY

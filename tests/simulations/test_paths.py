@@ -8,8 +8,8 @@ from itertools import permutations
 import pytest
 
 from gary.core.agent import Agent
+from gary.core.host.path_reports import NO_REPORT
 from gary.core.node import Node
-from gary.core.path_reports import NO_REPORT
 from gary.host_faults import HostFault
 from gary.network.base import Wanted, router_of
 from gary.spec import Mode, Service, Spec

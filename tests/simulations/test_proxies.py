@@ -8,8 +8,8 @@ import pytest
 
 from gary import operations as ops
 from gary.cli.prometheus_targets import target_groups
-from gary.core.effects import StopContainer
-from gary.core.io_requests import RequestIo, ServeSockets
+from gary.core.io.effects import StopContainer
+from gary.core.io.io_requests import RequestIo, ServeSockets
 from gary.errors import CommandError
 from gary.spec import Constraint, Mode, Network, Order, Port, Service, Spec, Update, to_json
 from simulations.checkers.base import Checker

@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from gary.core.data_requests import ALL_SLOTS
-from gary.core.snapshot_requests import ExportData, ImportData, SnapshotRequest
+from gary.core.io.data_requests import ALL_SLOTS
+from gary.core.io.snapshot_requests import ExportData, ImportData, SnapshotRequest
 from gary.spec import Partition, Spec, to_json
 from simulations.cluster import Cluster
 from simulations.content.images import make_image

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from gary.core.commands.backup_json import deploy_notes
+from gary.core.commands.replies.backup_json import deploy_notes
 from gary.runtime.base import StartRequest
 from gary.spec import Service
 from gary.spec.replication import Replicate

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from gary.core.effects import Notify
+from gary.core.io.effects import Notify
 from gary.spec import Partition
 from gary.storage.base import PutRecord, Table
 from simulations.run import Run

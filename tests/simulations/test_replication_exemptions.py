@@ -9,9 +9,9 @@ import pytest
 from gary.core.agent import Agent
 from gary.core.cluster import Cluster as ClusterState
 from gary.core.deployments.documents.state import PromiseState
-from gary.core.effects import Effect
-from gary.core.snapshot_requests import DeleteSnapshots, ExportData, SnapshotRequest
-from gary.core.stored_records import put_notices, put_waiting
+from gary.core.io.effects import Effect
+from gary.core.io.snapshot_requests import DeleteSnapshots, ExportData, SnapshotRequest
+from gary.core.stored.stored_records import put_notices, put_waiting
 from gary.spec import Constraint, Partition, Spec
 from gary.spec.replication import Replicate
 from simulations.checkers.base import Checker

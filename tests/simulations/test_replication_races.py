@@ -6,10 +6,10 @@ from dataclasses import replace
 
 import pytest
 
-from gary.core.commands import deploy_replication
+from gary.core.commands.deploy import deploy_replication
 from gary.core.failover.protocol import Voter, force, learn
 from gary.core.failover.records import Kind, Report, encode_report
-from gary.core.messages import GroupReport
+from gary.core.messaging.messages import GroupReport
 from gary.spec import Partition, to_json
 from tests.simulations.replicated import OFTEN, VOLUME, Replicated, database, live_data, snapshots
 from tests.simulations.support import app, first_of

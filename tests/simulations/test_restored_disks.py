@@ -3,7 +3,7 @@
 import pytest
 
 from gary.core.deployments.documents.membership_proofs import digest
-from gary.core.messages import Gone, OrphanQuery
+from gary.core.messaging.messages import Gone, OrphanQuery
 from gary.storage.base import Table
 from gary.storage.memory import MemoryStorage
 from gossip import Lane, Send

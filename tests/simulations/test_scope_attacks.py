@@ -19,9 +19,9 @@ from gary import operations as ops
 from gary.core.client.operator import AskAgent, Operator
 from gary.core.commands.signed_commands import SignedCommands
 from gary.core.deployments.documents.document import Document
-from gary.core.deployments.scheduling.placement import AvailableResources, Requirement
-from gary.core.effects import Effect
-from gary.core.messages import (
+from gary.core.host.resources import AvailableResources, Requirement
+from gary.core.io.effects import Effect
+from gary.core.messaging.messages import (
     Acceptance,
     Acquaintance,
     Behind,

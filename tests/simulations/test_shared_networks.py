@@ -10,8 +10,8 @@ import pytest
 from gary.core.agent import Agent
 from gary.core.deployments.documents.membership_proofs import proof_of_instance
 from gary.core.deployments.networks.addresses import shared_slot
-from gary.core.effects import Effect
-from gary.core.messages import OrphanQuery
+from gary.core.io.effects import Effect
+from gary.core.messaging.messages import OrphanQuery
 from gary.spec import DEFAULT_NETWORK, Network, Service, Spec, to_json
 from simulations.cluster import Cluster
 from simulations.host import Host

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from gary.core import advertising
-from gary.core.messages import Entrusted, LedgerStatements
+from gary.core.messaging.messages import Entrusted, LedgerStatements
 from gary.core.trust.keys import KeyPair
 from gary.core.trust.ledger_entries import (
     Expulsion,

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from gary.core.content.io_requests import Fetch, Find, IssueTicket, Keep, Presence, Pull, QueryRegistry
-from gary.core.io_requests import IoFailure
+from gary.core.io.io_requests import IoFailure
 from gary.errors import CommandError
 from gary.runtime.errors import RegistryTrouble
 from gary.spec import Origin

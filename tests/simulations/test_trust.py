@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from gary.core.effects import Reply
-from gary.core.messages import Entrusted
+from gary.core.io.effects import Reply
+from gary.core.messaging.messages import Entrusted
 from gary.spec import to_json
 from gary.storage.base import DeleteRecord, PutRecord, Table
 from simulations.checkers import liveness

@@ -14,8 +14,16 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from gary.core.agent import Agent
-from gary.core.effects import Effect, Persist, Reply, RequestIo
-from gary.core.messages import CertificateExchange, CompareLedger, Entrust, Entrusted, LedgerStatements, Message, encode
+from gary.core.io.effects import Effect, Persist, Reply, RequestIo
+from gary.core.messaging.messages import (
+    CertificateExchange,
+    CompareLedger,
+    Entrust,
+    Entrusted,
+    LedgerStatements,
+    Message,
+    encode,
+)
 from gary.core.node_profile import encode_profile
 from gary.core.trust.join_request import Approval, JoinRequest, Rejection, create_join_request
 from gary.core.trust.join_request import encode as encode_entry

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from gary.cli.deploy_wait import STALL_TIMEOUT_S, DeployWatch, Progress
-from gary.core.effects import Effect, StartContainer
+from gary.core.io.effects import Effect, StartContainer
 from gary.runtime.base import ContainerState, Health, StartRequest
 from gary.runtime.memory import Behaviour
 from gary.spec import FailureAction, Healthcheck, Network, Order, Port, Service, Spec, Update

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from gary.core.agent import Agent
-from gary.core.effects import Effect
+from gary.core.io.effects import Effect
 from gary.operations import OPERATIONS
 from gary.runtime.memory import DEFAULT_CAPACITY, Behaviour
 from gary.spec import Constraint, Healthcheck, Mode, Port, Resources, RuntimeName, to_json

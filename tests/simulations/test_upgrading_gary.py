@@ -9,8 +9,8 @@ import pytest
 
 from gary import __version__, formats
 from gary.core.agent import Agent
-from gary.core.effects import Effect
-from gary.core.messages import Invitation
+from gary.core.io.effects import Effect
+from gary.core.messaging.messages import Invitation
 from gary.errors import ErrorCode, StorageFailed
 from gary.identity import Generation
 from gary.spec import to_json

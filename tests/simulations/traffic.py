@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
-from gary.core.effects import CreateContainer, Effect, StartContainer, StopContainer
+from gary.core.io.effects import CreateContainer, Effect, StartContainer, StopContainer
 from gary.runtime.base import Container, ContainerState, StartRequest
 from gary.spec import DEFAULT_NETWORK, Network, Spec
 from gary.storage.base import Write

@@ -15,7 +15,7 @@ from gary.errors import ConfigError
 
 if TYPE_CHECKING:
     from gary.core.commands.doctor.facts import HostFacts
-    from gary.core.engines import EngineFacts
+    from gary.core.host.engines import EngineFacts
 
 ENGINE_TIMEOUT_S = 2.0
 
@@ -78,7 +78,7 @@ def _facts_without_agent(error: AgentUnreachable, environment: Mapping[str, str]
     """Inspect the settings, disk and container engines that an agent would use if it were started without flags."""
     from gary.config import resolve
     from gary.core.commands.doctor.facts import HostFacts, SocketFacts
-    from gary.core.engines import EngineFacts
+    from gary.core.host.engines import EngineFacts
     from gary.daemon.host_diagnostics import inspect_disk
 
     socket = SocketFacts(False, error.message, error.hint)
@@ -96,7 +96,7 @@ def _facts_without_agent(error: AgentUnreachable, environment: Mapping[str, str]
 
 def _ping_docker(address: str) -> "EngineFacts | None":
     """Check whether Docker responds at ``address``. Return None if the address is not a local Unix socket."""
-    from gary.core.engines import EngineFacts
+    from gary.core.host.engines import EngineFacts
     from gary.engine.client import EngineApi, EngineError
 
     scheme, _, path = address.partition("://")

@@ -7,8 +7,9 @@ from collections.abc import Sequence
 from gary.cli.client import Answer
 from gary.cli.images.build_plans import build_error
 from gary.compose import Build
-from gary.core.capabilities import Capabilities
-from gary.core.deployments.scheduling.placement import AvailableResources, unmet_constraint
+from gary.core.deployments.scheduling.placement import unmet_constraint
+from gary.core.host.capabilities import Capabilities
+from gary.core.host.resources import AvailableResources
 from gary.spec import Spec
 
 

@@ -22,7 +22,7 @@ from gary.cli.images.docker import Docker
 from gary.cli.terminal import print_stderr, stderr_is_terminal
 from gary.compose import Build
 from gary.compose.builds import SERVICE_CONTEXT_PREFIX
-from gary.core.capabilities import Capabilities
+from gary.core.host.capabilities import Capabilities
 from gary.errors import CommandError, ErrorCode
 from gary.spec import Spec, Variant
 

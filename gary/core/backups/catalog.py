@@ -14,7 +14,7 @@ from dataclasses import asdict, dataclass, field
 from enum import StrEnum
 
 from gary import spec as specs
-from gary.core.backup_requests import Snapshot
+from gary.core.io.backup_requests import Snapshot
 from gary.identity import DeploymentId, Slot
 from gary.spec import BackupPart, PartKind, Retention, Spec, SpecError
 from gary.spec.codec import part_from_json, part_to_json

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from gary.core.backup_requests import Access, CheckRepository
 from gary.core.backups.job import Job
 from gary.core.deployments.data.backup_records import RepositoryCheck
+from gary.core.io.backup_requests import Access, CheckRepository
 
 INTERVAL_S = 20 * 3600
 """Less than a day, so that each daily backup is checked."""

@@ -7,15 +7,6 @@ from dataclasses import replace
 from typing import Any
 
 from gary import operations as ops
-from gary.core.backup_requests import (
-    Access,
-    ForgetSnapshots,
-    HasRepository,
-    ListSnapshots,
-    SaveContent,
-    SaveManifest,
-    Snapshot,
-)
 from gary.core.backups import catalog
 from gary.core.backups.catalog import BackupName, Manifest, Role
 from gary.core.backups.checking import check_repository, damage_message, is_check_due
@@ -30,6 +21,15 @@ from gary.core.content.peer_requests import PeerRequests
 from gary.core.deployments.data.backup_history import last_record, repository_hash
 from gary.core.deployments.data.backup_records import REASON_LENGTH_MAX, BackupRecord, RepositoryCheck
 from gary.core.deployments.deployment import Deployment
+from gary.core.io.backup_requests import (
+    Access,
+    ForgetSnapshots,
+    HasRepository,
+    ListSnapshots,
+    SaveContent,
+    SaveManifest,
+    Snapshot,
+)
 from gary.core.tasks import Cancelled, Future, TaskFailed
 from gary.identity import NodeId, Slot
 from gary.spec import Backup, BackupPart, Origin, Spec, SpecError

@@ -9,9 +9,9 @@ from __future__ import annotations
 from contextlib import suppress
 
 from gary import operations as ops
-from gary.core.backup_requests import Access, ListSnapshots
 from gary.core.backups.job import Job
 from gary.core.backups.node_interface import POLL_S, BackupNode, Json
+from gary.core.io.backup_requests import Access, ListSnapshots
 from gary.core.moves.node_interface import REQUEST_TIMEOUT_S
 from gary.core.tasks import TaskFailed
 from gary.identity import NodeId

@@ -6,11 +6,11 @@ import contextlib
 from collections.abc import Awaitable, Callable, Iterator
 from typing import Protocol
 
-from gary.core.backup_requests import Access, EndJob, MeasureJob
 from gary.core.backups.node_interface import Json
 from gary.core.backups.planning import repository_of
 from gary.core.cluster import Cluster
 from gary.core.deployments.deployment import Deployment
+from gary.core.io.backup_requests import Access, EndJob, MeasureJob
 from gary.core.moves.node_interface import REQUEST_TIMEOUT_S
 from gary.core.tasks import Cancelled, Future, TaskFailed, Tasks
 from gary.errors import CommandError

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from gary.core.backup_requests import Reading
 from gary.core.deployments.data.data_mounts import data_mounts, uses_mount
 from gary.core.deployments.data.data_places import data_on, stored_data
 from gary.core.deployments.data.home_nodes import home_of
@@ -13,6 +12,7 @@ from gary.core.deployments.data.restores import unfinished
 from gary.core.deployments.documents.state import PromiseState, State
 from gary.core.deployments.scheduling.assignment import assignment_of, live_members, live_promises
 from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.core.io.backup_requests import Reading
 from gary.core.tasks import TaskFailed
 from gary.data.base import DataKind, DataMount, FoundData
 from gary.data.snapshots import HeldSnapshot

@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING
 
 from gary.core.backups.job import Job
 from gary.core.backups.node_interface import STOP_POLL_S, BackupNode
-from gary.core.data_requests import DataOwner
 from gary.core.deployments.data.replicated_groups import is_replicating
 from gary.core.deployments.deployment import Deployment
 from gary.core.failover.records import Stage, name_of
+from gary.core.io.data_requests import DataOwner
 from gary.core.replication.operations import SnapshotHold
 from gary.core.tasks import TaskFailed
 from gary.data.base import DataMount

@@ -6,22 +6,22 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 
-from gary.core.backup_requests import LoadDump, RestoreData
 from gary.core.backups.catalog import path_of
 from gary.core.backups.job import Job
 from gary.core.backups.node_interface import STOP_POLL_S, BackupNode
 from gary.core.backups.planning import data_of, method_of, replaceable_data
 from gary.core.backups.replicated_data import are_settled, groups_with, import_restored
-from gary.core.data_requests import PrepareCopy, SwitchToCopy
 from gary.core.deployments.containers.reconciler import promised_container
 from gary.core.deployments.data import restores
 from gary.core.deployments.data.backup_records import REASON_LENGTH_MAX, RestoreRecord
 from gary.core.deployments.data.data_places import data_on
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import PromiseState
+from gary.core.io.backup_requests import LoadDump, RestoreData
+from gary.core.io.data_requests import PrepareCopy, SwitchToCopy
 from gary.core.moves.node_interface import owner_of
+from gary.core.stored.write_queue import After
 from gary.core.tasks import Cancelled, TaskFailed, wait_for
-from gary.core.write_queue import After
 from gary.identity import Slot
 from gary.runtime.base import ContainerState, Health
 from gary.spec import Backup, BackupPart, PartKind

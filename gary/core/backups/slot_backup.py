@@ -10,17 +10,17 @@ import math
 from collections.abc import Sequence
 from dataclasses import replace
 
-from gary.core.backup_requests import Access, Reading, Saved, SaveData, SaveDump
 from gary.core.backups.catalog import BackupName, Role, path_of
 from gary.core.backups.job import Job
 from gary.core.backups.node_interface import STOP_POLL_S, BackupNode, Json
 from gary.core.backups.planning import PlannedPart, method_of, obstacle, plan_parts
 from gary.core.backups.replicated_data import groups_with, hold_snapshot
-from gary.core.data_requests import DataOwner, FindData
 from gary.core.deployments.data.backup_history import backup_of
 from gary.core.deployments.data.data_mounts import data_mounts
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import PromiseState
+from gary.core.io.backup_requests import Access, Reading, Saved, SaveData, SaveDump
+from gary.core.io.data_requests import DataOwner, FindData
 from gary.core.moves.node_interface import owner_of
 from gary.core.replication.operations import SnapshotHold
 from gary.core.tasks import TaskFailed

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from gary import operations as ops
 from gary.core.client.missing_access import MissingAccess, MissingGrant
-from gary.core.stream_batches import BATCHES, unpacked
+from gary.core.messaging.stream_batches import BATCHES, unpacked
 from gary.errors import CommandError, ErrorCode, error_in
 from gary.formats import FIRST, PINS
 from gary.identity import NodeId, pseudonym

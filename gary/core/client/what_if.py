@@ -10,17 +10,10 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Any
 
-from gary.core.capabilities import Capabilities
 from gary.core.deployments.scheduling.grades import Fitness, Grade
-from gary.core.deployments.scheduling.placement import (
-    ZONE,
-    AvailableResources,
-    NodeSize,
-    Vacancy,
-    after,
-    distribute,
-    requirement,
-)
+from gary.core.deployments.scheduling.placement import NodeSize, Vacancy, after, distribute, requirement
+from gary.core.host.capabilities import Capabilities
+from gary.core.host.resources import ZONE, AvailableResources
 from gary.identity import NodeId, Slot, service_of, slot_order
 from gary.spec import Partition, Port, Resources, RuntimeName, Service
 

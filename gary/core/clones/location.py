@@ -7,7 +7,7 @@ from typing import Final
 
 import msgpack
 
-from gary.core.stored_records import unpack
+from gary.core.stored.stored_records import unpack
 from gary.storage.base import PutRecord, Stored, Table, Write
 
 WAITING: Final = "waiting"

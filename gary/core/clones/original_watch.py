@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import Final
 
 from gary.core.clones.location import WAITING, LocationRecord, put_location
-from gary.core.effects import Exit
+from gary.core.io.effects import Exit
 from gary.core.node import Node
 from gossip import Lane, Peer, Send
 from gossip.inquiry import IN_USE, Answered, inquiry, read

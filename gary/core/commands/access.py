@@ -14,7 +14,7 @@ from typing import Protocol
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.preconditions import is_peer
 from gary.core.deployments.deployment import Deployment
-from gary.core.rpc import RemoteResponder, Responder
+from gary.core.messaging.rpc import RemoteResponder, Responder
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
 from gary.roles import Role

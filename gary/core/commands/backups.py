@@ -13,7 +13,6 @@ from dataclasses import replace
 from gary import formats
 from gary import operations as ops
 from gary import spec as specs
-from gary.core.backup_requests import Access, ListSnapshots, ReadManifest, RestoreContent, Snapshot
 from gary.core.backups import catalog
 from gary.core.backups.catalog import CompleteBackup, Manifest
 from gary.core.backups.coordination import describe_part, saved_contents
@@ -30,6 +29,7 @@ from gary.core.commands.preconditions import check_not_expelled
 from gary.core.commands.restored_specs import check_backup_secret, lost_slots
 from gary.core.deployments.data.backup_history import backup_of
 from gary.core.deployments.deployment import Deployment
+from gary.core.io.backup_requests import Access, ListSnapshots, ReadManifest, RestoreContent, Snapshot
 from gary.core.tasks import TaskFailed
 from gary.errors import CommandError, ErrorCode
 from gary.shell_commands import shell_command

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from gary.core.certificate_requests import CertifyGuest
 from gary.core.commands.command import Command, Json, failing_as
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
+from gary.core.io.certificate_requests import CertifyGuest
 from gary.core.trust.ledger_entries import root_name
 from gary.core.trust.state import RootSecret
 from gary.errors import CommandError, ErrorCode

@@ -17,7 +17,7 @@ from gary.core.commands.deployment_lookup import held
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
-from gary.core.host_policy import ALL, Access, Policy, host_use
+from gary.core.host.host_policy import ALL, Access, Policy, host_use
 from gary.core.trust.ledger_entries import ClusterGrant
 from gary.errors import CommandError, ErrorCode
 from gary.operations import Caller

@@ -19,7 +19,7 @@ from gary.core.content.io_requests import OfferContainer
 from gary.core.content.tickets import TicketOwner
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import Promise, PromiseState
-from gary.core.host_policy import Access
+from gary.core.host.host_policy import Access
 from gary.errors import CommandError, ErrorCode
 from gary.identity import Slot, service_of, slot_order
 from gary.runtime.base import Container, ContainerState

@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING
 from gary import formats
 from gary import operations as ops
 from gary import spec as specs
-from gary.core.commands import deploy_replication, deploy_warnings, networks, restored_specs, status_json, updates
-from gary.core.commands.backup_json import deploy_notes
+from gary.core.commands import networks, restored_specs, updates
 from gary.core.commands.command import Command, Json, save
 from gary.core.commands.confinement import check_change
-from gary.core.commands.deploy_data_check import check_data_stays_reachable
-from gary.core.commands.deploy_disk_estimate import disk_notes
-from gary.core.commands.deploy_host_check import host_warnings
+from gary.core.commands.deploy import deploy_replication, deploy_warnings
+from gary.core.commands.deploy.deploy_data_check import check_data_stays_reachable
+from gary.core.commands.deploy.deploy_disk_estimate import disk_notes
+from gary.core.commands.deploy.deploy_host_check import host_warnings
 from gary.core.commands.deployment_lookup import still_to_deploy, to_deploy
 from gary.core.commands.mounts.carry_over import (
     former_sources,
@@ -41,6 +41,8 @@ from gary.core.commands.node_names import counted, listed
 from gary.core.commands.operators import parse_credential
 from gary.core.commands.preconditions import check_not_expelled
 from gary.core.commands.release_data import unshared_data_notes
+from gary.core.commands.replies import status_json
+from gary.core.commands.replies.backup_json import deploy_notes
 from gary.core.commands.secrets import with_external_secrets
 from gary.core.deployments.containers.hostnames import set_hostnames
 from gary.core.deployments.data.data_places import stored_data, with_retained
@@ -55,7 +57,7 @@ from gary.core.deployments.documents.state import Promise, State
 from gary.core.deployments.generations.history import add_generation
 from gary.core.deployments.generations.history_records import Cause
 from gary.core.deployments.scheduling.assignment import resilience
-from gary.core.deployments.scheduling.placement import AvailableResources
+from gary.core.host.resources import AvailableResources
 from gary.core.tasks import TimedOut, wait_for
 from gary.core.trust.credentials import Credential
 from gary.errors import CommandError, ErrorCode
@@ -74,8 +76,8 @@ from gary.spec.replication_faults import with_groups
 from gary.spec.revisions import with_versions_of
 
 if TYPE_CHECKING:
+    from gary.core.commands.deploy.take_over_plan import TakeOverPlan
     from gary.core.commands.mounts.project_search import ProjectSearch
-    from gary.core.commands.take_over_plan import TakeOverPlan
 
 DURABLE_WAIT_S = 20.0
 MEMBERS_MAX = 128
@@ -93,7 +95,7 @@ async def deploy(here: CommandedNode, command: Command, granted: Deployment | No
     id, spec = here.enrolment.id_of(spec.name), without_hostnames(spec)
     # A restore is not refused. While the original still has the address, the restored application waits for it.
     if not is_restore and any(each.floating_addresses for each in spec.services):
-        from gary.core.commands.deploy_address_check import check_addresses
+        from gary.core.commands.deploy.deploy_address_check import check_addresses
 
         still_to_deploy(here, spec.name, granted)  # Only a member knows which addresses the application already has.
         await check_addresses(here, id, spec)
@@ -131,7 +133,7 @@ async def _plan_data(
     deployment, hosts = still_to_deploy(here, spec.name, granted), _hosts(here, id, command)
     state = State() if deployment is None else deployment.state
     if command.has_flag("take_over"):
-        from gary.core.commands.take_over_plan import plan_take_over
+        from gary.core.commands.deploy.take_over_plan import plan_take_over
 
         spec, take_over = plan_take_over(state, spec, search, hosts, seeding)
     stopping = {container.id for container in take_over.containers} if take_over else ()
@@ -230,7 +232,7 @@ def _grouped(
     """Return ``spec`` with its replicated groups, and notes about them."""
     if not any(service.replicate for service in spec.services):
         return spec, []
-    from gary.core.commands.deploy_groups import Surroundings, plan_groups
+    from gary.core.commands.deploy.deploy_groups import Surroundings, plan_groups
 
     cluster, id = here.cluster, here.enrolment.id_of(spec.name)
     readable = [max(state.format, here.upgrade.settled), *map(cluster.reads, (*cluster.alive, *cluster.away()))]

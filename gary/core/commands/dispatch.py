@@ -15,7 +15,7 @@ from gary.core.commands.deployment_lookup import ADVERTISEMENT_WAIT_S, find_depl
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.preconditions import is_peer, not_held
 from gary.core.deployments.deployment import Deployment
-from gary.core.rpc import RemoteResponder, Responder
+from gary.core.messaging.rpc import RemoteResponder, Responder
 from gary.core.tasks import TASKS_MAX, Future
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId

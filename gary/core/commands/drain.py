@@ -16,13 +16,13 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import counted, find_node, listed
 from gary.core.commands.preconditions import check_not_expelled, is_peer, may_view
 from gary.core.commands.replication.node_removal import groups_without
-from gary.core.commands.status_json import validate_report
+from gary.core.commands.replies.status_json import validate_report
 from gary.core.commands.stuck_handovers import explain_stuck
 from gary.core.commands.trust import require_ca_key
 from gary.core.deployments.containers.connection_draining import HEARING_S_MAX, Wait
 from gary.core.deployments.deployment import Deployment
 from gary.core.drain_progress import LocalSlot, needs_another_node, staying_slots, unfinished_slots
-from gary.core.stored_records import put_drained
+from gary.core.stored.stored_records import put_drained
 from gary.core.tasks import TimedOut, wait_for
 from gary.core.trust.keys import is_signed
 from gary.errors import CommandError, ErrorCode

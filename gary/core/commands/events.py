@@ -16,8 +16,8 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.peers import ask_all, read_items
 from gary.core.commands.preconditions import is_peer
 from gary.core.deployments.deployment import Deployment
-from gary.core.effects import Event
-from gary.core.rpc import Responder, TooManyRequests
+from gary.core.io.effects import Event
+from gary.core.messaging.rpc import Responder, TooManyRequests
 from gary.core.tasks import Future
 from gary.errors import CommandError
 from gary.identity import NodeId

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from gary.core.commands import restored_specs, status_json
+from gary.core.commands import restored_specs
 from gary.core.commands.command import Command, Json
 from gary.core.commands.deployments import change
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.preconditions import check_is_application
+from gary.core.commands.replies import status_json
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations import history

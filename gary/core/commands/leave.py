@@ -16,8 +16,8 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import Promise
 from gary.core.deployments.scheduling.grades import Grade
 from gary.core.failover.records import Stage
+from gary.core.messaging.rpc import Responder
 from gary.core.replication.successors import best_holder
-from gary.core.rpc import Responder
 from gary.core.tasks import Cancelled, TimedOut, wait_for
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, Slot

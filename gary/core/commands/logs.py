@@ -20,9 +20,9 @@ from gary.core.commands.one_off_names import nodes_with
 from gary.core.commands.peers import read_items
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import Role, State
-from gary.core.effects import ReadLogs, StopLogs
-from gary.core.rpc import WINDOW, RemoteResponder, TooManyRequests
-from gary.core.stream_batches import BATCHES, Packer
+from gary.core.io.effects import ReadLogs, StopLogs
+from gary.core.messaging.rpc import WINDOW, RemoteResponder, TooManyRequests
+from gary.core.messaging.stream_batches import BATCHES, Packer
 from gary.core.tasks import Future
 from gary.errors import CommandError, ErrorCode
 from gary.identity import DeploymentId, NodeId, Slot, is_one_off, is_one_off_name

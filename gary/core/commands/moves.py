@@ -12,7 +12,6 @@ from typing import Any
 
 from gary import operations as ops
 from gary.core.commands.command import Command, Json
-from gary.core.commands.move_json import move_row
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import find_node, listed
 from gary.core.commands.peers import ask_all, forward
@@ -20,14 +19,15 @@ from gary.core.commands.preconditions import check_not_expelled
 from gary.core.commands.replication.group_json import GroupJson
 from gary.core.commands.replication.handovers import begin_handover, cancel_handover, handover_rows, replicated_group
 from gary.core.commands.replication.survey import survey
+from gary.core.commands.replies.move_json import move_row
 from gary.core.content.tickets import TicketOwner
-from gary.core.data_requests import CheckDataHost, CountCopied
 from gary.core.deployments.data.home_nodes import home_of
 from gary.core.deployments.data.move_records import DataMove
 from gary.core.deployments.data.replicated_groups import replicated_slots
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.assignment import assignment_of
+from gary.core.io.data_requests import CheckDataHost, CountCopied
 from gary.core.moves.planning import reason_not_to_begin
 from gary.core.tasks import Future, wait_for
 from gary.errors import CommandError, ErrorCode

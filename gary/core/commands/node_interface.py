@@ -11,32 +11,32 @@ from gary.core.advertising import Advertising, Settings
 from gary.core.backups.manager import BackupManager
 from gary.core.clock import Clock
 from gary.core.cluster import Cluster
-from gary.core.conditions import Conditions
 from gary.core.content.manager import ContentManager
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.document import Document
-from gary.core.effects import Effect
-from gary.core.engines import Engines
-from gary.core.enrolment import Enrolment
 from gary.core.events import EventLog
 from gary.core.external_secrets import ExternalSecrets
 from gary.core.failure_logs import Failures
 from gary.core.floating.manager import AddressManager
+from gary.core.host.conditions import Conditions
+from gary.core.host.engines import Engines
+from gary.core.io.effects import Effect
 from gary.core.key_access import KeyAccess
+from gary.core.messaging.rpc import Requests
 from gary.core.moves.manager import MoveManager
-from gary.core.networking import Networking
+from gary.core.networks.networking import Networking
 from gary.core.replication.manager import ReplicationManager
 from gary.core.retained_data import RetainedData
-from gary.core.rpc import Requests
+from gary.core.stored.enrolment import Enrolment
+from gary.core.stored.tombstones import Tombstones
+from gary.core.stored.write_queue import After, WriteQueue
 from gary.core.tasks import Future, Tasks
-from gary.core.tombstones import Tombstones
 from gary.core.trust.invitations import Invitations
 from gary.core.trust.keys import KeyPair
 from gary.core.trust.state import TrustState
 from gary.core.trust.trust import Trust
 from gary.core.upgrade import Upgrade
 from gary.core.volumes import Volumes
-from gary.core.write_queue import After, WriteQueue
 from gary.errors import CommandError
 from gary.identity import DeploymentId, NodeId
 from gary.storage.base import Write

@@ -6,7 +6,7 @@ from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.problem_json import host_problem_rows
 from gary.core.deployments.scheduling.faulty_hosts import FAULTS_SINCE
-from gary.core.deployments.scheduling.placement import AvailableResources
+from gary.core.host.resources import AvailableResources
 from gary.core.node_profile import PROTOCOL, Amounts
 from gary.host_faults import Condition
 from gary.problem_codes import ProblemCode

@@ -5,7 +5,7 @@ from __future__ import annotations
 from gary import operations as ops
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.peers import ask_all
-from gary.core.commands.status_json import validate_report
+from gary.core.commands.replies.status_json import validate_report
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.scheduling.assignment import live_members
 from gary.errors import CommandError, ErrorCode

@@ -9,9 +9,9 @@ from typing import Any
 from gary.core.commands.command import Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.deployments.deployment import Deployment
+from gary.core.messaging.rpc import TooManyRequests
+from gary.core.messaging.stream_batches import Unpacker
 from gary.core.moves.node_interface import REQUEST_TIMEOUT_S
-from gary.core.rpc import TooManyRequests
-from gary.core.stream_batches import Unpacker
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
 from gary.operations import Operation

@@ -10,12 +10,12 @@ import sys
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
-from gary.core.commands.address_json import could_use_address
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.preconditions import check_is_application
 from gary.core.commands.replication.group_json import GroupJson
 from gary.core.commands.replication.survey import Survey, survey_held
+from gary.core.commands.replies.address_json import could_use_address
 from gary.core.deployments.data.data_mounts import data_left_behind
 from gary.core.deployments.data.home_nodes import group_of, network_owner
 from gary.core.deployments.deployment import Deployment

@@ -7,7 +7,6 @@ from contextlib import suppress
 from typing import Any
 
 from gary import operations as ops
-from gary.core.commands import status_json
 from gary.core.commands.command import Command, Json
 from gary.core.commands.log_selection import (
     LogSelection,
@@ -16,6 +15,7 @@ from gary.core.commands.log_selection import (
 )
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.peers import read_items
+from gary.core.commands.replies import status_json
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import PromiseState, Role, State
 from gary.core.failure_logs import LINES_MAX, Failure

@@ -9,7 +9,7 @@ from gary.core.commands.command import Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.replication.group_json import GroupJson
 from gary.core.commands.replication.survey import Survey
-from gary.core.commands.status_json import is_converged, with_last_known_names
+from gary.core.commands.replies.status_json import is_converged, with_last_known_names
 from gary.core.deployments.data.replicated_groups import is_replicating, replicated_groups
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State

@@ -9,7 +9,7 @@ from gary import operations as ops
 from gary.core.commands.access import node_expelled, this_node_expelled
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
-from gary.core.rpc import WINDOW
+from gary.core.messaging.rpc import WINDOW
 from gary.core.trust.envelope import ENVELOPE_SIZE_BYTES_MAX
 from gary.errors import CommandError, ErrorCode
 

@@ -14,7 +14,7 @@ from gary.core.commands.dispatch import Commands
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.preconditions import not_held
 from gary.core.deployments.deployment import Deployment
-from gary.core.rpc import RemoteResponder
+from gary.core.messaging.rpc import RemoteResponder
 from gary.core.trust.envelope import AnswerSealer, BadEnvelope, SignedCommand, open_command
 from gary.core.trust.replay_guard import ReplayGuard
 from gary.errors import CommandError, ErrorCode

@@ -14,9 +14,9 @@ from gary import operations as ops
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.peers import older_version
-from gary.core.commands.status_json import validate_report, with_last_known_names
+from gary.core.commands.replies.status_json import validate_report, with_last_known_names
 from gary.core.deployments.deployment import Deployment
-from gary.core.io_requests import MeasureUsage, UsageSeen
+from gary.core.io.io_requests import MeasureUsage, UsageSeen
 from gary.core.tasks import Future
 from gary.errors import CommandError
 from gary.identity import NodeId, Slot, service_of, slot_order

@@ -7,12 +7,9 @@ from collections.abc import Sequence
 from gary import formats
 from gary import operations as ops
 from gary import spec as specs
-from gary.core.commands import content, networks, previous_logs, status_json
-from gary.core.commands.backup_json import backup_status
+from gary.core.commands import content, networks, previous_logs
 from gary.core.commands.command import Command, Json
 from gary.core.commands.deployment_lookup import locate_others
-from gary.core.commands.grant_json import grant_row
-from gary.core.commands.move_json import move_row
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.peers import ask_all
 from gary.core.commands.problem_json import verdict
@@ -20,7 +17,11 @@ from gary.core.commands.rebalance import violation_rows
 from gary.core.commands.replica_addresses import all_replicas, local_replicas
 from gary.core.commands.replication.group_json import GroupJson
 from gary.core.commands.replication.survey import Survey, survey, survey_all, survey_held
-from gary.core.commands.schedule_json import schedules
+from gary.core.commands.replies import status_json
+from gary.core.commands.replies.backup_json import backup_status
+from gary.core.commands.replies.grant_json import grant_row
+from gary.core.commands.replies.move_json import move_row
+from gary.core.commands.replies.schedule_json import schedules
 from gary.core.commands.volume_names import sizes_of
 from gary.core.deployments.data.data_places import data_on
 from gary.core.deployments.deployment import Deployment

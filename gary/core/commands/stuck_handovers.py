@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from gary import operations as ops
-from gary.core.commands import status_json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import NAMED_MAX
 from gary.core.commands.peers import ask_all
+from gary.core.commands.replies import status_json
 from gary.core.deployments.deployment import Deployment
 from gary.identity import Slot
 

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from gary.core.commands.command import Command, Json, failing_as
 from gary.core.commands.deployment_lookup import command_recipients
-from gary.core.commands.grant_json import grant_row
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import find_node, listed
 from gary.core.commands.replication.node_removal import expulsion_warnings
+from gary.core.commands.replies.grant_json import grant_row
 from gary.core.tasks import wait_for
 from gary.core.trust import ca_rotation, tokens
 from gary.core.trust.invitations import USES_MAX, ClusterInvitation, TooManyInvitations

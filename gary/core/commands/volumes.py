@@ -10,7 +10,7 @@ from gary.core.commands.replication.stores import is_store_name, list_stores, re
 from gary.core.commands.volume_names import names_of
 from gary.core.deployments.data.data_places import all_copies, stored_data, where
 from gary.core.deployments.documents.state import State
-from gary.core.io_requests import RemoveVolume, VolumesSeen
+from gary.core.io.io_requests import RemoveVolume, VolumesSeen
 from gary.errors import CommandError, ErrorCode
 from gary.identity import DeploymentId, NodeId, Slot
 from gary.runtime.base import Volume

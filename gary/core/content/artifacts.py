@@ -6,7 +6,6 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from itertools import islice
 
-from gary.core.capabilities import Capabilities
 from gary.core.content.blobs import blobs_of
 from gary.core.deployments.data.data_moves import incoming_services
 from gary.core.deployments.data.replicated_groups import held_services, replicated_groups
@@ -14,6 +13,7 @@ from gary.core.deployments.documents.state import Stage, State
 from gary.core.deployments.generations.history import rollback_targets
 from gary.core.deployments.scheduling.assignment import is_dispensable, resilience, staying_members
 from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.core.host.capabilities import Capabilities
 from gary.identity import NodeId, rendezvous, service_of
 from gary.spec import Service, Spec
 from gary.spec.pins import Origin, Pin, Variant

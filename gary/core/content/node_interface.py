@@ -9,9 +9,9 @@ from gary.core.advertising import Advertising
 from gary.core.clock import Clock
 from gary.core.cluster import Cluster
 from gary.core.deployments.deployment import Deployment
-from gary.core.engines import Engines
 from gary.core.events import EventLog
-from gary.core.io_requests import IoRequests
+from gary.core.host.engines import Engines
+from gary.core.io.io_requests import IoRequests
 from gary.core.key_access import KeyAccess
 from gary.core.tasks import Tasks
 from gary.identity import DeploymentId, NodeId

@@ -45,11 +45,12 @@ from gary.core.deployments.scheduling.assignment import (
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.departure import Departure
 from gary.core.deployments.scheduling.inviter import Inviter
-from gary.core.deployments.scheduling.placement import Requirement, requirement
+from gary.core.deployments.scheduling.placement import requirement
 from gary.core.deployments.scheduling.volunteer_search import Recruitment
-from gary.core.effects import Alarm, SetAlarm
-from gary.core.messages import Acceptance, Dismissed, Gone, Invitation, Snapshot, Sync, Without
-from gary.core.write_queue import After
+from gary.core.host.resources import Requirement
+from gary.core.io.effects import Alarm, SetAlarm
+from gary.core.messaging.messages import Acceptance, Dismissed, Gone, Invitation, Snapshot, Sync, Without
+from gary.core.stored.write_queue import After
 from gary.formats import BACKUPS
 from gary.identity import DeploymentId, NodeId, Slot
 from gary.runtime.base import Container

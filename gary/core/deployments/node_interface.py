@@ -12,7 +12,6 @@ from typing import Protocol
 from gary.core.advertising import Advertising, Settings
 from gary.core.clock import Clock
 from gary.core.cluster import Cluster
-from gary.core.conditions import Conditions
 from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations.external_secret_values import Value
@@ -20,14 +19,15 @@ from gary.core.deployments.generations.secret_access import SecretAccess
 from gary.core.deployments.health.group_health import GroupHealth
 from gary.core.deployments.networks.addresses import SharedEndpoint
 from gary.core.deployments.networks.network_shares import Shared
-from gary.core.effects import Effect
-from gary.core.engines import Engines
-from gary.core.enrolment import Enrolment
 from gary.core.events import EventLog
 from gary.core.failure_logs import Failures
-from gary.core.io_requests import IoFailure, IoRequests
-from gary.core.outbox import Outbox
+from gary.core.host.conditions import Conditions
+from gary.core.host.engines import Engines
+from gary.core.io.effects import Effect
+from gary.core.io.io_requests import IoFailure, IoRequests
+from gary.core.messaging.outbox import Outbox
 from gary.core.retained_data import RetainedData
+from gary.core.stored.enrolment import Enrolment
 from gary.core.upgrade import Upgrade
 from gary.data.snapshots import ReplicatedMounts
 from gary.identity import DeploymentId, NodeId, Slot

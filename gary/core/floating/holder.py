@@ -13,7 +13,6 @@ from dataclasses import replace
 from functools import partial
 from itertools import takewhile
 
-from gary.core.address_requests import HoldAddress, HoldResult, ReleaseAddress
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.address_holders import (
@@ -28,6 +27,7 @@ from gary.core.deployments.networks.address_holds import PROBLEM_LENGTH_MAX, Add
 from gary.core.deployments.scheduling.assignment import live_members
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.floating.claim_command import ClaimCommand
+from gary.core.io.address_requests import HoldAddress, HoldResult, ReleaseAddress
 from gary.core.moves.node_interface import MovingNode
 from gary.identity import DeploymentId, NodeId, service_of
 from gary.spec.floating_addresses import ip_of, needs_local_replica

@@ -6,10 +6,10 @@ from collections.abc import Callable
 from functools import cached_property
 from typing import TYPE_CHECKING
 
-from gary.core.data_requests import ALL_SLOTS, KeepCopies
 from gary.core.deployments.data.data_places import data_on
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.jobs.scheduled_runs import is_scheduled
+from gary.core.io.data_requests import ALL_SLOTS, KeepCopies
 from gary.core.moves.node_interface import MovingNode
 from gary.identity import DeploymentId, Slot
 from gary.runtime.base import ContainerState

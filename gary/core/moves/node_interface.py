@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Protocol
 
-from gary.core.data_requests import DataOwner
 from gary.core.deployments.data.data_moves import services_of
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.node_interface import MemberNode
-from gary.core.io_requests import IoRequests
+from gary.core.io.data_requests import DataOwner
+from gary.core.io.io_requests import IoRequests
 from gary.core.tasks import Tasks
 from gary.identity import DeploymentId, Slot
 from gossip import Swim

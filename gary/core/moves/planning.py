@@ -7,7 +7,6 @@ from functools import partial
 
 from gary import formats
 from gary import operations as ops
-from gary.core.data_requests import FindData
 from gary.core.deployments.data.data_mounts import data_group, data_mounts, data_without_writer, omitted_mounts
 from gary.core.deployments.data.data_moves import digest_of, obstacle
 from gary.core.deployments.data.home_nodes import HOMES_SINCE
@@ -15,6 +14,7 @@ from gary.core.deployments.data.move_records import DataMove
 from gary.core.deployments.data.replicated_groups import group_with, replicated_slots
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.scheduling.suitability import assess
+from gary.core.io.data_requests import FindData
 from gary.core.moves.node_interface import REQUEST_TIMEOUT_S, MovingNode, owner_of
 from gary.core.moves.target_choice import move_targets, reason_for_no_target
 from gary.core.tasks import Future, TaskFailed, TimedOut

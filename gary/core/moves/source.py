@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 
-from gary.core.data_requests import OfferData
 from gary.core.deployments.data.data_moves import (
     PEER_DOWN_S_MAX,
     STOPPED_FOR_MOVE,
@@ -18,8 +17,9 @@ from gary.core.deployments.data.data_moves import (
 from gary.core.deployments.data.home_records import take_back
 from gary.core.deployments.data.move_records import ID_SIZE_BYTES, DataMove, MoveResult, MoveStage
 from gary.core.deployments.deployment import Deployment
+from gary.core.io.data_requests import OfferData
 from gary.core.moves.node_interface import MovingNode, owner_of
-from gary.core.write_queue import After
+from gary.core.stored.write_queue import After
 from gary.runtime.base import ContainerState
 from gary.transfer.base import Ticket
 

@@ -9,7 +9,6 @@ from typing import Any
 
 from gary import operations as ops
 from gary.core.content.peer_requests import source_in
-from gary.core.data_requests import CopyData, PrepareCopy, SwitchToCopy
 from gary.core.deployments.containers.final_exits import inherit_completion
 from gary.core.deployments.containers.outages import ENGINE_FAILOVER_S
 from gary.core.deployments.data.data_moves import (
@@ -27,6 +26,7 @@ from gary.core.deployments.documents.document import Draft
 from gary.core.deployments.documents.state import PromiseState
 from gary.core.deployments.networks.attachments import reason_to_decline
 from gary.core.deployments.scheduling.suitability import refusal_to_receive
+from gary.core.io.data_requests import CopyData, PrepareCopy, SwitchToCopy
 from gary.core.moves.node_interface import REQUEST_TIMEOUT_S, MovingNode, owner_of
 from gary.spec import Service
 

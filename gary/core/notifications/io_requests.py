@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from gary.core.io_requests import NotificationRequest
+from gary.core.io.io_requests import NotificationRequest
 
 SEND_TIMEOUT_S = 20.0
 

@@ -27,7 +27,7 @@ from gary.core.notifications.notices import (
     message_of,
     notice_of,
 )
-from gary.core.stored_records import put_notices, unpack
+from gary.core.stored.stored_records import put_notices, unpack
 from gary.core.tasks import TaskFailed
 from gary.core.trust.ledger_entries import Receiver
 from gary.errors import CommandError

@@ -9,13 +9,13 @@ from typing import Protocol
 from gary.core.clock import Clock
 from gary.core.cluster import Cluster
 from gary.core.deployments.deployment import Deployment
-from gary.core.enrolment import Enrolment
 from gary.core.events import EventLog
-from gary.core.networking import Networking
+from gary.core.networks.networking import Networking
 from gary.core.replication.manager import ReplicationManager
+from gary.core.stored.enrolment import Enrolment
+from gary.core.stored.tombstones import Tombstones
+from gary.core.stored.write_queue import After
 from gary.core.tasks import Tasks
-from gary.core.tombstones import Tombstones
-from gary.core.write_queue import After
 from gary.identity import DeploymentId, NodeId
 from gary.storage.base import Write
 from gossip import Swim

@@ -9,8 +9,8 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from gary.core.failover.records import BATCHES_SINCE
-from gary.core.fence_requests import ChangeFences, FenceRequest
-from gary.core.messages import GroupReport, GroupReports
+from gary.core.io.fence_requests import ChangeFences, FenceRequest
+from gary.core.messaging.messages import GroupReport, GroupReports
 from gary.core.replication.node_interface import ReplicatingNode
 from gary.identity import NodeId
 

@@ -35,12 +35,12 @@ from gary.core.failover.protocol import (
     win,
 )
 from gary.core.failover.records import Intent, Kind, Stage, Takeover, name_of
+from gary.core.io.snapshot_requests import PullSnapshot, ReserveSpace, StartFromSnapshot
 from gary.core.replication.document_entry import publish
 from gary.core.replication.lease import Lease
 from gary.core.replication.operations import Promotion
 from gary.core.replication.participant import Participant
 from gary.core.replication.transfers import Transfers
-from gary.core.snapshot_requests import PullSnapshot, ReserveSpace, StartFromSnapshot
 from gary.identity import NodeId, rendezvous, service_of
 from gary.runtime.base import ContainerState
 from gary.spec import Partition

@@ -10,7 +10,6 @@ import math
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 
-from gary.core.data_requests import DataOwner
 from gary.core.deployments.data.group_homes import is_placed_by
 from gary.core.deployments.data.home_nodes import home_of
 from gary.core.deployments.data.replicated_groups import belongs_elsewhere, is_replicating
@@ -32,6 +31,18 @@ from gary.core.failover.protocol import (
     vote,
 )
 from gary.core.failover.records import Intent, Kind, Report, SavedGroup, Snapshot, Stage, decode_report, repeat_report
+from gary.core.io.data_requests import DataOwner
+from gary.core.io.snapshot_requests import (
+    CloseStore,
+    DeleteSnapshots,
+    DiscardLiveData,
+    ImportData,
+    OpenStore,
+    PullSnapshot,
+    RemoveStore,
+    ReserveSpace,
+    TakeSnapshot,
+)
 from gary.core.replication.batches import Batches
 from gary.core.replication.candidacy import Candidacy
 from gary.core.replication.document_entry import publish
@@ -48,17 +59,6 @@ from gary.core.replication.restores import RestoredImport, SnapshotRestore
 from gary.core.replication.scrubs import Scrubs
 from gary.core.replication.transfers import Transfers
 from gary.core.replication.versions import needed_for_rollbacks
-from gary.core.snapshot_requests import (
-    CloseStore,
-    DeleteSnapshots,
-    DiscardLiveData,
-    ImportData,
-    OpenStore,
-    PullSnapshot,
-    RemoveStore,
-    ReserveSpace,
-    TakeSnapshot,
-)
 from gary.data.base import DataMount
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, Slot, service_of

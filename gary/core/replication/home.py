@@ -11,6 +11,7 @@ from gary.core.deployments.data.group_homes import has_started_since_removal
 from gary.core.deployments.data.replicated_groups import is_replicating, replica_with_same_paths
 from gary.core.failover.protocol import RENEW_S, Position, Record, reaches_minimum, revise, step_down
 from gary.core.failover.records import Kind, Stage, name_of
+from gary.core.io.snapshot_requests import ExportData, ImportData, OpenStore, StartFromSnapshot, TakeSnapshot
 from gary.core.replication.document_entry import publish
 from gary.core.replication.flushes import Flush
 from gary.core.replication.handover import LAST_WRITES_S, SHUTTING_DOWN, Handover, Move, Shutdown
@@ -24,7 +25,6 @@ from gary.core.replication.snapshot_schedule import SnapshotSchedule
 from gary.core.replication.transfers import Transfers
 from gary.core.replication.versions import Versions
 from gary.core.replication.write_checks import CHECK_S, IDLE_CHECK_S
-from gary.core.snapshot_requests import ExportData, ImportData, OpenStore, StartFromSnapshot, TakeSnapshot
 from gary.host_faults import HostFault
 from gary.identity import NodeId, Slot
 from gary.spec import Partition

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field, replace
 from gary.core.deployments.networks.host_networks import attachments
 from gary.core.failover.protocol import LEASE_S, RENEW_S, Record, grant, holds_lease, upholds_minimum
 from gary.core.failover.records import Kind, Report
-from gary.core.fence_requests import ActivateLease, CloseFence, FenceRequest, PrepareLease, RemoveFence
+from gary.core.io.fence_requests import ActivateLease, CloseFence, FenceRequest, PrepareLease, RemoveFence
 from gary.core.replication.participant import EARLY_S, Participant
 from gary.identity import NodeId, Slot
 from gary.spec import Partition

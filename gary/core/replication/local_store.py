@@ -8,9 +8,9 @@ from typing import NamedTuple, TypeVar
 
 from gary.core.failover.protocol import NO_TERM, Position, Record, first_term
 from gary.core.failover.records import Snapshot, name_of, read_snapshot
-from gary.core.io_requests import IoRequest
+from gary.core.io.io_requests import IoRequest
+from gary.core.io.snapshot_requests import ImportData, OpenStore
 from gary.core.replication.node_interface import ReplicatingNode
-from gary.core.snapshot_requests import ImportData, OpenStore
 from gary.data.snapshots import LIVE, Store, StoreContents
 from gossip.backoff import Backoff
 

@@ -9,7 +9,6 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
-from gary.core import stored_records
 from gary.core.deployments.data.replicated_groups import group_with, is_replicating, replicated_groups
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
@@ -17,9 +16,10 @@ from gary.core.deployments.health.group_health import GroupHealth
 from gary.core.deployments.node_interface import MissingContent, UncopiedResult
 from gary.core.failover.protocol import Voter, step_down
 from gary.core.failover.records import SavedGroup, Stage, decode_saved, encode_saved
-from gary.core.messages import GroupReport
+from gary.core.messaging.messages import GroupReport
 from gary.core.replication.node_interface import ReplicatingNode
-from gary.core.write_queue import After
+from gary.core.stored import stored_records
+from gary.core.stored.write_queue import After
 from gary.data.snapshots import ReplicatedMounts, Store
 from gary.identity import DeploymentId, NodeId, Slot
 from gary.runtime.base import Container

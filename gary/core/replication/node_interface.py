@@ -7,7 +7,7 @@ from typing import Protocol
 
 from gary.core.host_checks import EngineChecks
 from gary.core.moves.node_interface import MovingNode
-from gary.core.write_queue import After, WriteQueue
+from gary.core.stored.write_queue import After, WriteQueue
 from gary.storage.base import Write
 
 

@@ -6,8 +6,6 @@ import math
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 
-from gary.core import stored_records
-from gary.core.data_requests import DataOwner
 from gary.core.deployments.data.data_mounts import data_left_behind, data_mounts, written_in_any_spec
 from gary.core.deployments.data.data_moves import services_of
 from gary.core.deployments.data.data_places import all_copies
@@ -40,15 +38,8 @@ from gary.core.failover.records import (
     encode_saved,
     note_of,
 )
-from gary.core.messages import GroupReport
-from gary.core.moves.node_interface import owner_of
-from gary.core.replication.batches import Batches
-from gary.core.replication.fitness import SelfReport, fitness_of
-from gary.core.replication.local_store import LocalStore
-from gary.core.replication.node_interface import ReplicatingNode
-from gary.core.replication.start_failures import StartFailures
-from gary.core.replication.write_checks import WriteChecks
-from gary.core.snapshot_requests import (
+from gary.core.io.data_requests import DataOwner
+from gary.core.io.snapshot_requests import (
     ExportData,
     OpenStore,
     PullSnapshot,
@@ -56,6 +47,15 @@ from gary.core.snapshot_requests import (
     TakeSnapshot,
     anonymous_volumes_of,
 )
+from gary.core.messaging.messages import GroupReport
+from gary.core.moves.node_interface import owner_of
+from gary.core.replication.batches import Batches
+from gary.core.replication.fitness import SelfReport, fitness_of
+from gary.core.replication.local_store import LocalStore
+from gary.core.replication.node_interface import ReplicatingNode
+from gary.core.replication.start_failures import StartFailures
+from gary.core.replication.write_checks import WriteChecks
+from gary.core.stored import stored_records
 from gary.data.base import DataMount
 from gary.host_faults import HostFault
 from gary.identity import NodeId, Slot

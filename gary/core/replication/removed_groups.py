@@ -9,14 +9,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from gary.core.data_requests import DataOwner
 from gary.core.deployments.documents.state import Home
 from gary.core.failover.protocol import Position, force, revise, step_down
 from gary.core.failover.records import SavedGroup, Snapshot, Stage, name_of, note_of
-from gary.core.replication.local_store import readable_snapshots
-from gary.core.replication.manager import ReplicationManager
-from gary.core.replication.node_interface import ReplicatingNode
-from gary.core.snapshot_requests import (
+from gary.core.io.data_requests import DataOwner
+from gary.core.io.snapshot_requests import (
     DiscardLiveData,
     ExportData,
     ExportedData,
@@ -26,6 +23,9 @@ from gary.core.snapshot_requests import (
     TakeSnapshot,
     anonymous_volumes_of,
 )
+from gary.core.replication.local_store import readable_snapshots
+from gary.core.replication.manager import ReplicationManager
+from gary.core.replication.node_interface import ReplicatingNode
 from gary.core.tasks import Future, TaskFailed
 from gary.data.snapshots import StoreContents
 from gary.identity import Slot

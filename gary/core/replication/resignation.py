@@ -15,6 +15,7 @@ from typing import Protocol
 from gary.core.deployments.scheduling.grades import Fitness, Grade
 from gary.core.failover.protocol import RENEW_S, WAIT_S, Position
 from gary.core.failover.records import RESIGNS_SINCE, Intent, Kind, Stage
+from gary.core.io.snapshot_requests import StartFromSnapshot
 from gary.core.replication.fitness import SelfReport, fitness_of, is_worth_moving
 from gary.core.replication.handover import (
     RESIGN_AFTER_FAILED_START,
@@ -27,7 +28,6 @@ from gary.core.replication.lease import Lease
 from gary.core.replication.operations import HomeOperation, Phase, SnapshotHold
 from gary.core.replication.participant import Participant
 from gary.core.replication.successors import ranked_holders
-from gary.core.snapshot_requests import StartFromSnapshot
 from gary.identity import NodeId
 from gary.spec import Partition
 from gossip.backoff import Backoff

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from gary.core.snapshot_requests import DeleteSnapshots, DiscardLiveData, OpenStore, RemoveStore
+from gary.core.io.snapshot_requests import DeleteSnapshots, DiscardLiveData, OpenStore, RemoveStore
 from gary.core.tasks import Tasks
 from gary.data.snapshots import Store
 

@@ -9,9 +9,9 @@ from gary import operations as ops
 from gary.core.content.peer_requests import source_in
 from gary.core.failover.protocol import Position
 from gary.core.failover.records import Kind, name_of
+from gary.core.io.snapshot_requests import OfferSnapshot, PullSnapshot
 from gary.core.moves.node_interface import REQUEST_TIMEOUT_S
 from gary.core.replication.participant import Participant
-from gary.core.snapshot_requests import OfferSnapshot, PullSnapshot
 from gary.data.snapshots import PulledSnapshot
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId

@@ -5,8 +5,8 @@ from __future__ import annotations
 import math
 
 from gary.core.failover.protocol import RENEW_S
+from gary.core.io.snapshot_requests import CheckStore, CloseStore
 from gary.core.replication.group_interface import CheckedGroup
-from gary.core.snapshot_requests import CheckStore, CloseStore
 from gary.data.snapshots import WriteCheck
 from gary.host_faults import HostFault
 

@@ -14,8 +14,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from gary.core.certificate_requests import RotateCa
-from gary.core.messages import Entrust, Entrusted, LedgerStatements
+from gary.core.io.certificate_requests import RotateCa
+from gary.core.messaging.messages import Entrust, Entrusted, LedgerStatements
 from gary.core.tasks import Future, TimedOut, wait_for
 from gary.core.trust.callbacks import OnDone
 from gary.core.trust.keys import PUBLIC_SIZE_BYTES, BadSeal, KeyPair, is_key, is_signed, seal

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 
-from gary.core.stored_records import drop_invitation, put_invitation, read_invitations
+from gary.core.stored.stored_records import drop_invitation, put_invitation, read_invitations
 from gary.errors import GaryError
 from gary.identity import NodeId
 from gary.storage.base import Write

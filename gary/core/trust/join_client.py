@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from gary.core.certificate_requests import MakeKeys
-from gary.core.io_requests import SendJoinRequest
+from gary.core.io.certificate_requests import MakeKeys
+from gary.core.io.io_requests import SendJoinRequest
 from gary.core.tasks import Future, TaskFailed
 from gary.core.trust.join_request import (
     Approval,

@@ -2,7 +2,7 @@
 
 Each node, root CA and operator has one Ed25519 key pair (Bernstein et al., 2012), used both to sign and to decrypt.
 Sealing is NaCl's box (X25519 with XSalsa20-Poly1305) with a single-use sender key. TLS keys and certificates are
-created elsewhere: see ``gary.core.certificate_requests``.
+created elsewhere: see ``gary.core.io.certificate_requests``.
 
 A node's WireGuard keys are derived from the same pair, so no further key has to be distributed. Ed25519 and X25519 are
 two forms of one curve (RFC 7748, section 4.1), and libsodium converts keys from the first to the second.

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from gary.core.messages import CompareLedger, LedgerStatements
+from gary.core.messaging.messages import CompareLedger, LedgerStatements
 from gary.core.trust.callbacks import OnDone
 from gary.core.trust.ledger import Ledger
 from gary.core.trust.ledger_entries import BadStatement, Signed, Statement

@@ -10,17 +10,17 @@ from typing import Protocol
 from gary.core.advertising import Settings
 from gary.core.clock import Clock
 from gary.core.cluster import Cluster
-from gary.core.enrolment import Enrolment
 from gary.core.events import EventLog
-from gary.core.io_requests import IoRequests
-from gary.core.outbox import Outbox
+from gary.core.io.io_requests import IoRequests
+from gary.core.messaging.outbox import Outbox
+from gary.core.stored.enrolment import Enrolment
+from gary.core.stored.write_queue import After
 from gary.core.tasks import Tasks
 from gary.core.trust.callbacks import OnDone, OnFailure
 from gary.core.trust.invitations import Invitations
 from gary.core.trust.join_request import Approval
 from gary.core.trust.keys import KeyPair
 from gary.core.trust.state import TrustState
-from gary.core.write_queue import After
 from gary.identity import NodeId
 from gary.storage.base import Write
 from gossip import Peer, Swim

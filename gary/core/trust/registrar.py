@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 
-from gary.core.certificate_requests import Certified, Certify
+from gary.core.io.certificate_requests import Certified, Certify
 from gary.core.trust.ca_rotation import URGENT_OVERLAP_S
 from gary.core.trust.invitations import ClusterInvitation
 from gary.core.trust.join_request import Approval, Decision, JoinRequest, Rejection

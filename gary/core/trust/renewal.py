@@ -11,9 +11,9 @@ number of nodes that have it doubles with each round.
 
 from __future__ import annotations
 
-from gary.core.certificate_requests import Certified, Certify, Examine, Keys, MakeKeys
-from gary.core.io_requests import InstallCredentials
-from gary.core.messages import CertificateExchange
+from gary.core.io.certificate_requests import Certified, Certify, Examine, Keys, MakeKeys
+from gary.core.io.io_requests import InstallCredentials
+from gary.core.messaging.messages import CertificateExchange
 from gary.core.trust.callbacks import OnDone
 from gary.core.trust.join_request import Approval, Decision, Rejection, create_join_request, encode
 from gary.core.trust.ledger_entries import BadStatement

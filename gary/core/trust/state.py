@@ -1,7 +1,7 @@
 """This node's trust state: its trust ledger, its TLS certificate, and the CA keys that it holds. No IO.
 
 Methods change the state and return the disk writes that save the change. All of it is stored in the table ``trust``;
-see ``gary.core.stored_records``.
+see ``gary.core.stored.stored_records``.
 """
 
 from __future__ import annotations
@@ -11,8 +11,8 @@ from dataclasses import dataclass, field
 
 import msgpack
 
-from gary.core.certificate_requests import CaCreated, CreateCa
-from gary.core.stored_records import (
+from gary.core.io.certificate_requests import CaCreated, CreateCa
+from gary.core.stored.stored_records import (
     drop_root_secret,
     drop_statement,
     drop_trust_state,

@@ -15,7 +15,7 @@ from typing import Any
 
 import msgpack
 
-from gary.core.certificate_requests import NUMBER_SIZE_BYTES
+from gary.core.io.certificate_requests import NUMBER_SIZE_BYTES
 from gary.core.trust.ledger_entries import CERTIFICATE_LENGTH_MAX
 from gary.errors import GaryError
 from gary.identity import NodeId, is_node_id

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from gary.core.certificate_requests import BACKDATED_DAYS, CertifyGuest
-from gary.core.io_requests import InstallCredentials
-from gary.core.messages import CertificateExchange, CompareLedger, Entrust, Entrusted, LedgerStatements
-from gary.core.stored_records import put_peer
+from gary.core.io.certificate_requests import BACKDATED_DAYS, CertifyGuest
+from gary.core.io.io_requests import InstallCredentials
+from gary.core.messaging.messages import CertificateExchange, CompareLedger, Entrust, Entrusted, LedgerStatements
+from gary.core.stored.stored_records import put_peer
 from gary.core.tasks import wait_for
 from gary.core.trust.ca_rotation import CaRotation
 from gary.core.trust.callbacks import OnDone, OnFailure

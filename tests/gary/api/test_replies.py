@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from gary.api.replies import ITEM_BYTES, Replies
-from gary.core.effects import Reply
+from gary.core.io.effects import Reply
 
 TEN_ITEMS_BYTES = 10 * (ITEM_BYTES + 10)
 

@@ -21,7 +21,8 @@ import pytest
 from gary.backup import restic as restic_module
 from gary.backup.contents import adopt_contents
 from gary.backup.restic import Locked, Restic
-from gary.core.backup_requests import (
+from gary.core.backups.catalog import BackupName, kept_backups
+from gary.core.io.backup_requests import (
     Access,
     CheckRepository,
     EndJob,
@@ -33,7 +34,6 @@ from gary.core.backup_requests import (
     RestoreData,
     SaveData,
 )
-from gary.core.backups.catalog import BackupName, kept_backups
 from gary.data.base import DataMount
 from gary.data.errors import DataError
 from gary.spec import Retention

@@ -25,7 +25,7 @@ from gary.cli.output.what_if import loss_page, losses_table
 from gary.cli.what_if import cluster_facts
 from gary.core.commands.doctor.conditions import application_findings
 from gary.core.commands.doctor.findings import Severity
-from gary.core.host_policy import Policy
+from gary.core.host.host_policy import Policy
 from gary.spec import Constraint, Mode, Partition, Port, Service, Spec, to_json
 from simulations.cluster import Cluster
 from tests.simulations.replicated import VOLUME, database

@@ -10,7 +10,7 @@ import pytest
 from rich.console import Console
 
 from gary.cli.output.deploy_progress import progress_page
-from gary.core.commands.deploy_replication import HostLoss
+from gary.core.commands.deploy.deploy_replication import HostLoss
 from gary.errors import CommandError, ErrorCode
 from tests.gary.agent_double import AgentDouble, PreparedCommands
 from tests.gary.cli.support import DEPLOYED, WHOLE, a_slot, a_status, gary

@@ -8,7 +8,7 @@ import pytest
 
 from gary import formats
 from gary.compose import ComposeErrors, load
-from gary.core.host_policy import host_use
+from gary.core.host.host_policy import host_use
 from gary.spec import decode, encode, fingerprint, needed_format
 from gary.spec.routing_labels import SIZE_MAX, label_remarks, routing_labels
 

@@ -7,9 +7,9 @@ from itertools import count
 import msgpack
 
 from gary.core.clock import Clock
-from gary.core.io_requests import IoRequests
-from gary.core.messages import Response
-from gary.core.rpc import Requests
+from gary.core.io.io_requests import IoRequests
+from gary.core.messaging.messages import Response
+from gary.core.messaging.rpc import Requests
 from gary.core.tasks import Tasks
 
 

@@ -11,7 +11,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.backup_requests import Snapshot
 from gary.core.backups import catalog
 from gary.core.backups.catalog import BackupName, Manifest, Role
 from gary.core.deployments.data.backup_history import due_at_s
@@ -22,6 +21,7 @@ from gary.core.deployments.data.backup_records import (
     decode_restore,
     encode_backup,
 )
+from gary.core.io.backup_requests import Snapshot
 from gary.spec import Backup, BackupPart, PartKind, Retention, Service, Spec
 from gary.spec.repositories import secret_file
 from gary.spec.schedules import CATCH_UP_S

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary.core.boot import boot, peer_writes
-from gary.core.stored_records import put_cluster, put_ids
+from gary.core.stored.stored_records import put_cluster, put_ids
 from gary.identity import is_node_id
 from gary.storage.base import PutRecord, Stored, Table
 from gary.storage.memory import MemoryStorage

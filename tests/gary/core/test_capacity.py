@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from gary.core.commands.doctor.capacity import Limit, capacity, shortages
 from gary.core.commands.doctor.facts import CapacityFacts, HostFacts
 from gary.core.commands.doctor.findings import Severity
-from gary.core.deployments.scheduling.placement import AvailableResources
+from gary.core.host.resources import AvailableResources
 from gary.core.node_profile import MEMORY_STEP_BYTES, Amounts, Profile, decode_profile, encode_profile
 from gary.core.trust.keys import KeyPair
 

@@ -9,8 +9,8 @@ import pytest
 from gary.core.advertising import Advertising, Settings
 from gary.core.clock import Clock
 from gary.core.cluster import Cluster, NodeChange
-from gary.core.conditions import Conditions
-from gary.core.engines import Engines
+from gary.core.host.conditions import Conditions
+from gary.core.host.engines import Engines
 from gary.core.node_profile import Profile
 from gary.core.retained_data import RetainedData
 from gary.core.trust.keys import KeyPair

@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary.core.clock import Clock
-from gary.core.conditions import (
+from gary.core.host.conditions import (
     FLAPPING_S,
     HOLD,
     LASTING_S,

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from gary.core.cluster import NodeChange
 from gary.core.deployments.scheduling.failover_delay import OBSERVERS_MIN, SINGLE_OBSERVER_S, FailureEvidence
-from gary.core.messages import CallForVolunteers, ContactAnswer, ContactQuery
+from gary.core.messaging.messages import CallForVolunteers, ContactAnswer, ContactQuery
 from tests.gary.facts import NODES
 from tests.gary.members import Member, group
 

@@ -15,7 +15,7 @@ from gary.core.commands.mounts.path_owners import PathOwners
 from gary.core.commands.mounts.path_search import PathSearchResult
 from gary.core.deployments.data.data_mounts import is_replicated_path
 from gary.core.deployments.documents.state import State
-from gary.core.host_policy import Policy
+from gary.core.host.host_policy import Policy
 from gary.core.path_search import PROJECT, HashedPath, SearchShared, trail
 from gary.errors import CommandError
 from gary.identity import Generation

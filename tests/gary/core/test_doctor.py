@@ -35,8 +35,8 @@ from gary.core.commands.doctor.facts import (
 from gary.core.commands.doctor.findings import Finding, Severity, finding_from, worst
 from gary.core.commands.doctor.host import FREE_BYTES_LOW, FREE_BYTES_MIN, FREE_FILES_LOW, FREE_FILES_MIN, privacy
 from gary.core.commands.doctor.requests import DIALS_MAX, Dials
-from gary.core.engines import EngineFacts
-from gary.core.io_requests import Dial, DiskFacts
+from gary.core.host.engines import EngineFacts
+from gary.core.io.io_requests import Dial, DiskFacts
 from gary.daemon.host_diagnostics import dial, inspect_disk, resolved
 from gary.errors import CommandError
 from gary.host_faults import Condition

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from gary.core.effects import StopContainer
-from gary.core.engines import START_ENGINE, Engines
+from gary.core.host.engines import START_ENGINE, Engines
+from gary.core.io.effects import StopContainer
 from gary.runtime.base import Capacity, Container, ContainerState, Labels, StartRequest
 from gary.spec import RuntimeName
 from tests.gary.facts import A, service

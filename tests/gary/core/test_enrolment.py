@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from gary.core.boot import Boot
-from gary.core.enrolment import Enrolment
+from gary.core.stored.enrolment import Enrolment
 from gary.core.trust.keys import KeyPair
 from gary.storage.base import DeleteRecord, PutRecord, Table
 from gossip import Peer

@@ -8,8 +8,8 @@ import pytest
 
 from gary import reasons
 from gary.core.clock import Clock
-from gary.core.effects import Event, Notify
 from gary.core.events import EventLog
+from gary.core.io.effects import Event, Notify
 
 
 @pytest.mark.parametrize(

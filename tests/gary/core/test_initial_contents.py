@@ -6,13 +6,13 @@ from dataclasses import replace
 
 import pytest
 
-from gary.core.commands.deploy_warnings import failover_warnings
+from gary.core.commands.deploy.deploy_warnings import failover_warnings
 from gary.core.commands.mounts.carry_over import former_sources, with_host_paths
 from gary.core.commands.mounts.initial_contents import Hosts, MountPlan, plan_initial_contents
 from gary.core.commands.mounts.path_search import PathSearchResult
 from gary.core.deployments.data.initial_contents import with_versions
 from gary.core.deployments.documents.state import Home, Promise, PromiseState, State
-from gary.core.deployments.scheduling.placement import AvailableResources
+from gary.core.host.resources import AvailableResources
 from gary.errors import CommandError
 from gary.identity import Claim, Generation
 from gary.spec import Mount, MountType, Partition, Payload, Service, Spec

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from gary.core.commands.deploy_warnings import capacity_warnings
+from gary.core.commands.deploy.deploy_warnings import capacity_warnings
 from gary.spec import Constraint, Service, Spec
 from tests.gary.facts import A, B, room
 

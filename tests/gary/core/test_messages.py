@@ -7,8 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.deployments.scheduling.placement import AvailableResources, Requirement
-from gary.core.messages import (
+from gary.core.host.resources import AvailableResources, Requirement
+from gary.core.messaging.messages import (
     Acceptance,
     Acquaintance,
     Behind,

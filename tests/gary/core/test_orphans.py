@@ -6,9 +6,9 @@ from collections import Counter
 from types import SimpleNamespace
 from typing import Any
 
-from gary.core.messages import OrphanQuery
+from gary.core.messaging.messages import OrphanQuery
 from gary.core.orphans import Orphans
-from gary.core.tombstones import Tombstones
+from gary.core.stored.tombstones import Tombstones
 from gary.runtime.base import Container, ContainerState, Labels
 from tests.gary.facts import A, B
 

@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.messages import Message, More, Response, decode, encode
-from gary.core.rpc import WINDOW, RemoteResponder, Requests
-from gary.core.stream_batches import Item, Packer, unpacked
+from gary.core.messaging.messages import Message, More, Response, decode, encode
+from gary.core.messaging.rpc import WINDOW, RemoteResponder, Requests
+from gary.core.messaging.stream_batches import Item, Packer, unpacked
 
 BATCHES, ITEMS = 50, 3
 

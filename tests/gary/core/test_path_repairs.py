@@ -6,8 +6,8 @@ import msgpack
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.path_repairs import Reports, routes
-from gary.core.path_reports import PathReport, decode_report, encode_report
+from gary.core.host.path_reports import PathReport, decode_report, encode_report
+from gary.core.networks.path_repairs import Reports, routes
 
 NODES = [f"{number:032x}" for number in range(5)]
 nodes = st.sampled_from(NODES)

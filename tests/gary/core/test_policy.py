@@ -11,17 +11,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary import config
-from gary.core.capabilities import Capabilities
-from gary.core.deployments.scheduling.placement import (
-    AvailableResources,
-    Vacancy,
-    distribute,
-    is_suitable,
-    refusal,
-    requirement,
-)
-from gary.core.host_policy import Access, HostUse, Policy, declined_kinds, host_use
-from gary.core.messages import Offer, decode, encode
+from gary.core.deployments.scheduling.placement import Vacancy, distribute, is_suitable, refusal, requirement
+from gary.core.host.capabilities import Capabilities
+from gary.core.host.host_policy import Access, HostUse, Policy, declined_kinds, host_use
+from gary.core.host.resources import AvailableResources
+from gary.core.messaging.messages import Offer, decode, encode
 from gary.daemon.host_access import check_links, policy_of
 from gary.errors import ConfigError
 from gary.runtime.errors import StartRefused

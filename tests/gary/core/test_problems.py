@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.commands import status_json
+from gary.core.commands.replies import status_json
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.health.problems import problems
 from gary.host_faults import HostFault

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.stored_records import (
+from gary.core.stored.stored_records import (
     put_cluster,
     put_epoch,
     put_ids,

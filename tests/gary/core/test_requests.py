@@ -13,8 +13,15 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.messages import Cancel, MalformedMessage, More, Request, Response
-from gary.core.rpc import ANSWERS_REMEMBERED_MAX, OPEN_MAX, RemoteResponder, Requests, RequestServer, arguments_of
+from gary.core.messaging.messages import Cancel, MalformedMessage, More, Request, Response
+from gary.core.messaging.rpc import (
+    ANSWERS_REMEMBERED_MAX,
+    OPEN_MAX,
+    RemoteResponder,
+    Requests,
+    RequestServer,
+    arguments_of,
+)
 from gary.errors import CommandError, ErrorCode, error_in
 from gary.identity import NodeId
 from tests.gary.facts import A, B

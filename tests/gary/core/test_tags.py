@@ -9,9 +9,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.capabilities import Capabilities
 from gary.core.commands.images.tags import ImageRequest, ImageSources, NextQuery, ResolvedImage, resolve_image
-from gary.core.io_requests import IoFailure
+from gary.core.host.capabilities import Capabilities
+from gary.core.io.io_requests import IoFailure
 from gary.errors import CommandError
 from gary.runtime.base import RegistryTrouble
 from gary.spec import Origin, Pin, PullPolicy, Service

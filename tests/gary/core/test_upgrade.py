@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from gary import formats
-from gary.core.stored_records import put_settled
+from gary.core.stored.stored_records import put_settled
 from gary.core.upgrade import Upgrade
 from gary.storage.base import Need, Stored
 from gary.storage.memory import MemoryStorage

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from gary.core.commands import status_json
+from gary.core.commands.replies import status_json
 from gary.core.deployments.containers.restart_backoff import RestartState
 from gary.core.deployments.documents.state import DocumentMember, Home, PromiseState, Role
 from gary.core.deployments.health.problems import problems

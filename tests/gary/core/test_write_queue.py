@@ -9,8 +9,8 @@ from collections.abc import Callable
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.effects import Persist
-from gary.core.write_queue import WriteQueue
+from gary.core.io.effects import Persist
+from gary.core.stored.write_queue import WriteQueue
 from gary.errors import StorageFailed
 from gary.storage.base import PutRecord, Table
 from gary.storage.memory import MemoryStorage

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from cryptography import x509
 
-from gary.core.certificate_requests import (
+from gary.core.io.certificate_requests import (
     CaCreated,
     CaRotated,
     Certified,

@@ -21,7 +21,7 @@ from gary.api.connections import Limits
 from gary.api.server import Api
 from gary.config import AgentConfig, ControlSocket, content_ports
 from gary.core.content.io_requests import Fetch, Find, IssueTicket, Keep, Presence, Pull, RevokeTickets
-from gary.core.io_requests import IoFailure
+from gary.core.io.io_requests import IoFailure
 from gary.daemon.content import HostContent
 from gary.errors import CommandError
 from gary.runtime.images import ImageHolder, ImageRuntime

@@ -18,7 +18,7 @@ import pytest
 from gary.cli.demo.cluster import free_ports
 from gary.config import AgentConfig
 from gary.core.agent import Agent
-from gary.core.effects import Effect
+from gary.core.io.effects import Effect
 from gary.daemon.daemon import Daemon
 from gary.network.memory import MemoryNetwork, MemoryWire
 from gary.runtime import linux_processes

@@ -7,8 +7,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from gary.core.effects import Event
 from gary.core.events import EVENTS_MAX
+from gary.core.io.effects import Event
 from gary.daemon.event_file import EventFile
 
 LOSS = Event(1.5, "member", "n1 is unreachable \udcff", "shop", "", "lost", "n1", ("web/1",))

@@ -13,7 +13,7 @@ import pytest
 
 from gary.config import AgentConfig
 from gary.core.content.io_requests import GuardFiles, PrepareMounts
-from gary.core.host_policy import Policy
+from gary.core.host.host_policy import Policy
 from gary.daemon import mounted_file_watch
 from gary.daemon.mounts import Files
 from gary.mounts.archives import remove

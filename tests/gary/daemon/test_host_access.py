@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from gary.config import AgentConfig
-from gary.core.host_policy import HostUse, Policy
+from gary.core.host.host_policy import HostUse, Policy
 from gary.daemon import engine_sockets
 from gary.daemon.host_access import StartGuard, check_links, policy_of
 from gary.mounts.directories import MountDirs

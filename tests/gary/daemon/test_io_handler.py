@@ -6,7 +6,7 @@ import asyncio
 from pathlib import Path
 from unittest.mock import Mock
 
-from gary.core.io_requests import ApplyNetwork, IoFailure, WatchPaths
+from gary.core.io.io_requests import ApplyNetwork, IoFailure, WatchPaths
 from gary.daemon.io_handler import IoHandler
 from gary.daemon.peer_addresses import Endpoints
 from gary.network.base import HostNetwork, Peer, Wanted

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from gary.core.io_requests import IoFailure
+from gary.core.io.io_requests import IoFailure
 from gary.core.notifications.io_requests import CheckUrl, MeasureDisks, Message, SendMessage
 from gary.daemon import notifier
 from gary.daemon.notifications import Notifications

@@ -9,8 +9,8 @@ from collections.abc import Callable, Coroutine
 from pathlib import Path
 from typing import Any
 
-from gary.core.backup_requests import Access, ListSnapshots, Reading, RestoreData, SaveData
-from gary.core.data_requests import CheckDataHost, CheckReplicationHost
+from gary.core.io.backup_requests import Access, ListSnapshots, Reading, RestoreData, SaveData
+from gary.core.io.data_requests import CheckDataHost, CheckReplicationHost
 from gary.data.store_directory import DATA
 from gary.spec.repositories import repository
 from tests.gary.data.hosts import COPY, VOLUME, described, host, shell

@@ -16,9 +16,9 @@ from typing import Any
 from aiohttp import web
 
 from gary.config import AgentConfig
-from gary.core.data_requests import CopyData, DataOwner, DataRequest, FindData, OfferData, PrepareCopy, SwitchToCopy
-from gary.core.io_requests import IoFailure
-from gary.core.snapshot_requests import SnapshotRequest
+from gary.core.io.data_requests import CopyData, DataOwner, DataRequest, FindData, OfferData, PrepareCopy, SwitchToCopy
+from gary.core.io.io_requests import IoFailure
+from gary.core.io.snapshot_requests import SnapshotRequest
 from gary.daemon.content import HostContent
 from gary.daemon.data import HostData
 from gary.daemon.host_access import policy_of

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from gary.core.snapshot_requests import ExportData, ImportData, anonymous_volumes_of
+from gary.core.io.snapshot_requests import ExportData, ImportData, anonymous_volumes_of
 from gary.data import paths
 from gary.data.base import DataMount
 from gary.data.live_data import LiveData

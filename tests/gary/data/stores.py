@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Any
 
 from gary.config import AgentConfig
-from gary.core.io_requests import IoFailure
-from gary.core.snapshot_requests import (
+from gary.core.io.io_requests import IoFailure
+from gary.core.io.snapshot_requests import (
     ListStores,
     OfferSnapshot,
     OpenStore,

@@ -8,7 +8,7 @@ import os
 
 import pytest
 
-from gary.core.snapshot_requests import CheckStore, DeleteSnapshots, StartFromSnapshot, WatchStore
+from gary.core.io.snapshot_requests import CheckStore, DeleteSnapshots, StartFromSnapshot, WatchStore
 from gary.data.store_directory import DATA
 from tests.gary.data.hosts import shell
 from tests.gary.data.stores import STORE, StoreHost

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from gary.core.content.io_requests import Keep, RevokeTickets
-from gary.core.data_requests import CopyData, CountCopied, KeepCopies, SwitchToCopy
+from gary.core.io.data_requests import CopyData, CountCopied, KeepCopies, SwitchToCopy
 from gary.data import paths, rsync
 from gary.data.base import FoundData
 from gary.data.rsync import Comparison, Speedup

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from gary.core.data_requests import CheckDataHost, CheckReplicationHost, FindData, OfferData
+from gary.core.io.data_requests import CheckDataHost, CheckReplicationHost, FindData, OfferData
 from gary.data.base import FoundData
 from gary.spec import Mount, MountType
 from tests.engines.requirement import require_btrfs

@@ -15,9 +15,9 @@ from pathlib import Path
 import pytest
 
 from gary.core.content.io_requests import PrepareMounts
-from gary.core.data_requests import ALL_SLOTS, FindData, KeepCopies
-from gary.core.io_requests import IoFailure
-from gary.core.snapshot_requests import DiscardLiveData, OpenStore, ReserveSpace, TakeSnapshot
+from gary.core.io.data_requests import ALL_SLOTS, FindData, KeepCopies
+from gary.core.io.io_requests import IoFailure
+from gary.core.io.snapshot_requests import DiscardLiveData, OpenStore, ReserveSpace, TakeSnapshot
 from gary.data import paths
 from gary.data.base import DataMount, FoundData
 from gary.data.live_data import covers

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from gary.core.data_requests import KeepCopies
-from gary.core.snapshot_requests import TakeSnapshot
+from gary.core.io.data_requests import KeepCopies
+from gary.core.io.snapshot_requests import TakeSnapshot
 from gary.data.base import FoundData
 from gary.data.errors import DataError
 from tests.gary.data.hosts import COPY, VOLUME, Host, described, path_mount, shell, small_disk, write

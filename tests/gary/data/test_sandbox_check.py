@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from gary.core.backup_requests import Access, ListSnapshots
-from gary.core.data_requests import CheckDataHost, CheckReplicationHost, FindData
-from gary.core.snapshot_requests import OpenStore, ReserveSpace
+from gary.core.io.backup_requests import Access, ListSnapshots
+from gary.core.io.data_requests import CheckDataHost, CheckReplicationHost, FindData
+from gary.core.io.snapshot_requests import OpenStore, ReserveSpace
 from gary.data.errors import DataError
 from gary.data.sandbox import Sandbox, find_program
 from gary.data.sandbox_check import check_copying, check_receiving

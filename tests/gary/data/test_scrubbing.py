@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from gary.core.snapshot_requests import (
+from gary.core.io.snapshot_requests import (
     DeleteSnapshots,
     DiscardLiveData,
     ListStores,

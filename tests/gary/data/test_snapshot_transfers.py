@@ -16,8 +16,8 @@ from pathlib import Path
 
 import pytest
 
-from gary.core.io_requests import IoFailure
-from gary.core.snapshot_requests import DeleteSnapshots, OpenStore, PullSnapshot, StartFromSnapshot
+from gary.core.io.io_requests import IoFailure
+from gary.core.io.snapshot_requests import DeleteSnapshots, OpenStore, PullSnapshot, StartFromSnapshot
 from gary.data import btrfs
 from gary.data.read_ahead import read_changes_ahead
 from gary.data.store_directory import DATA, SnapshotRecord, copy_for_sending

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from gary.cli.demo.cluster import free_ports
-from gary.core.snapshot_requests import DeleteSnapshots, PullSnapshot, StartFromSnapshot
+from gary.core.io.snapshot_requests import DeleteSnapshots, PullSnapshot, StartFromSnapshot
 from tests.engines.requirement import require_packages
 from tests.gary.data import guest_store
 from tests.gary.data.guest_store import GuestStore, change_live_data, describe, open_store

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from gary.core.data_requests import KeepCopies, SwitchToCopy
+from gary.core.io.data_requests import KeepCopies, SwitchToCopy
 from gary.data import paths
 from gary.data.base import FoundData
 from gary.data.errors import DataError

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from gary.core.snapshot_requests import OpenStore, TakeSnapshot
+from gary.core.io.snapshot_requests import OpenStore, TakeSnapshot
 from gary.data.sandbox import find_program
 from gary.data.store_directory import DATA
 from gary.data.store_disks import IMAGE, MIB, free_bytes, sector_bytes

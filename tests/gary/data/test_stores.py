@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from gary.core.snapshot_requests import (
+from gary.core.io.snapshot_requests import (
     CheckStore,
     CloseStore,
     DeleteSnapshots,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from gary.core.data_requests import OfferData
+from gary.core.io.data_requests import OfferData
 from tests.engines.requirement import require_copying
 from tests.gary.data.hosts import COPY, VOLUME, host, small_disk
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from gary.core.snapshot_requests import DeleteSnapshots, OpenStore
+from gary.core.io.snapshot_requests import DeleteSnapshots, OpenStore
 from gary.data import paths, store_disks
 from gary.data.store_directory import DATA
 from tests.gary.data.hosts import shell

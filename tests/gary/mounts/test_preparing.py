@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from gary.core.host_policy import Policy
+from gary.core.host.host_policy import Policy
 from gary.daemon.host_access import check_links
 from gary.mounts.archives import remove
 from gary.mounts.content_hashes import content_hash_of

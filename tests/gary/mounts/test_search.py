@@ -6,7 +6,7 @@ import os
 import shutil
 from pathlib import Path
 
-from gary.core.host_policy import Policy
+from gary.core.host.host_policy import Policy
 from gary.core.path_search import HIDDEN, HashedPath, Search, trail
 from gary.mounts.content_hashes import content_hash_of
 from gary.mounts.search import search

@@ -13,8 +13,6 @@ import sys
 from pathlib import Path
 from typing import Any, cast
 
-from gary.core.fence_requests import ChangeFences, FenceRequest
-from gary.core.io_requests import IoFailure
 from gary.network.base import NetworkFailed, NetworkSettings, Taken
 from gary.network.linux import LinuxNetwork
 
@@ -32,6 +30,10 @@ def io_handler(settings: NetworkSettings, network: LinuxNetwork) -> Any:
 
 
 async def error_of(handler, request) -> str:
+    # Released versions, which run the rest of this file too, have these elsewhere.
+    from gary.core.io.fence_requests import ChangeFences, FenceRequest
+    from gary.core.io.io_requests import IoFailure
+
     answer = await handler.answer(ChangeFences((request,)) if isinstance(request, FenceRequest) else request)
     return answer.reason if isinstance(answer, IoFailure) else "".join(answer or ())
 

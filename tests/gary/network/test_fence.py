@@ -15,8 +15,8 @@ from pathlib import Path
 
 import pytest
 
-from gary.core.fence_requests import ActivateLease, CloseFence, PrepareLease, RemoveFence
-from gary.core.io_requests import ApplyNetwork
+from gary.core.io.fence_requests import ActivateLease, CloseFence, PrepareLease, RemoveFence
+from gary.core.io.io_requests import ApplyNetwork
 from gary.network.base import NetworkSettings, Wanted, bridge
 from gary.network.firewall_watch import FirewallWatch
 from gary.network.testing import SHOP, container, network

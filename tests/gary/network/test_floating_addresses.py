@@ -14,7 +14,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary.config import AgentConfig
-from gary.core.address_requests import CheckAddress, HoldAddress, HoldResult, ReleaseAddress
+from gary.core.io.address_requests import CheckAddress, HoldAddress, HoldResult, ReleaseAddress
 from gary.daemon.floating_addresses import execute
 from gary.daemon.host_location import locate
 from gary.errors import ConfigError

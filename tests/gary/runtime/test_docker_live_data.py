@@ -10,7 +10,7 @@ from urllib.parse import urlencode
 
 import pytest
 
-from gary.core.snapshot_requests import DiscardLiveData
+from gary.core.io.snapshot_requests import DiscardLiveData
 from gary.data.base import DataKind, DataMount, FoundData
 from gary.runtime.base import ContainerState, StartRequest, is_helper_volume
 from gary.runtime.errors import StartRefused

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from gary.core.data_requests import FindData, KeepCopies
+from gary.core.io.data_requests import FindData, KeepCopies
 from gary.data.base import FoundData
 from gary.runtime.base import StartRequest
 from gary.spec import Mount, MountType, Service

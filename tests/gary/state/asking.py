@@ -16,9 +16,9 @@ from typing import TYPE_CHECKING, Any
 from gary.core.agent import Agent, Settings
 from gary.core.boot import boot
 from gary.core.deployments.documents.state import State
-from gary.core.effects import Reply
-from gary.core.enrolment import Enrolment
-from gary.core.tombstones import Tombstones
+from gary.core.io.effects import Reply
+from gary.core.stored.enrolment import Enrolment
+from gary.core.stored.tombstones import Tombstones
 from gary.formats import READS
 from gary.spec import Spec, to_json
 from gary.storage.base import Table

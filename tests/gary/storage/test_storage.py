@@ -18,7 +18,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from gary.core.boot import Boot, boot
-from gary.core.certificate_requests import CaCreated
+from gary.core.io.certificate_requests import CaCreated
 from gary.core.trust.keys import SEED_SIZE_BYTES
 from gary.core.trust.state import TrustState, found, founding_writes
 from gary.daemon.certificates import answer

@@ -13,7 +13,7 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import cast
 
-from gary.core.certificate_requests import CaCreated, CreateCa
+from gary.core.io.certificate_requests import CaCreated, CreateCa
 from gary.daemon.certificates import answer
 from gary.engine.client import EngineError
 from gary.spec import Origin, Pin, Variant

@@ -11,7 +11,6 @@ from typing import Any
 
 from gary import formats
 from gary import operations as ops
-from gary.core.certificate_requests import YEARS
 from gary.core.commands.command import Command, Json
 from gary.core.commands.deployment_lookup import locate_others
 from gary.core.commands.doctor.checks import examine
@@ -40,7 +39,8 @@ from gary.core.commands.replication.survey import survey_all
 from gary.core.commands.upgrade import formats_by_node
 from gary.core.deployments.data import backup_history
 from gary.core.deployments.health.problems import of_backups, of_fault, of_group
-from gary.core.io_requests import DiskFacts, InspectDisk, ListRoutes, MeasureLogs, ProbePort, ProbeTunnel
+from gary.core.io.certificate_requests import YEARS
+from gary.core.io.io_requests import DiskFacts, InspectDisk, ListRoutes, MeasureLogs, ProbePort, ProbeTunnel
 from gary.core.node_profile import PROTOCOL
 from gary.core.tasks import TaskFailed, TimedOut
 from gary.errors import CommandError

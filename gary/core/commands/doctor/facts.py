@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from ipaddress import IPv4Network
 from typing import Any
 
-from gary.core.engines import EngineFacts
-from gary.core.io_requests import DiskFacts
+from gary.core.host.engines import EngineFacts
+from gary.core.io.io_requests import DiskFacts
 from gary.core.node_profile import Amounts
 from gary.host_faults import Condition
 

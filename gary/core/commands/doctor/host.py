@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from gary.core.commands.doctor.facts import HostFacts
 from gary.core.commands.doctor.findings import Finding, Severity, format_bytes, severity_of, worst
 from gary.core.commands.node_names import counted, listed
-from gary.core.engines import START_ENGINE
+from gary.core.host.engines import START_ENGINE
 from gary.shell_commands import shell_command
 
 FREE_BYTES_LOW = 1024**3

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
-from gary.core.io_requests import Dial
+from gary.core.io.io_requests import Dial
 from gary.errors import CommandError, ErrorCode
 from gossip import Status
 

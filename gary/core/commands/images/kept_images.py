@@ -14,7 +14,7 @@ from gary.core.commands.images.tags import ImageRequest, ResolvedImage, missing_
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.content.io_requests import IdentifyImage
 from gary.core.deployments.documents.state import State
-from gary.core.io_requests import IoFailure
+from gary.core.io.io_requests import IoFailure
 from gary.errors import CommandError, ErrorCode
 from gary.spec import Pin, Service, limits
 from gary.spec.pinning import has_same_image_name

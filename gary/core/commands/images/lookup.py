@@ -19,8 +19,8 @@ from gary.core.commands.images.tags import (
 )
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.content.io_requests import InspectImage, Pull, QueryRegistry
-from gary.core.io_requests import IoFailure
-from gary.core.rpc import Responder
+from gary.core.io.io_requests import IoFailure
+from gary.core.messaging.rpc import Responder
 from gary.identity import DeploymentId, NodeId
 from gary.spec import Pin
 from gary.transfer.base import Image, RegistryCredentials

@@ -15,9 +15,9 @@ from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.content.io_requests import InspectImage, Pull, QueryRegistry
 from gary.core.deployments.deployment import Deployment
-from gary.core.host_policy import HostUse
-from gary.core.io_requests import IoFailure
-from gary.core.rpc import TooManyRequests
+from gary.core.host.host_policy import HostUse
+from gary.core.io.io_requests import IoFailure
+from gary.core.messaging.rpc import TooManyRequests
 from gary.core.tasks import TaskFailed
 from gary.errors import CommandError, ErrorCode
 from gary.identity import DeploymentId, NodeId

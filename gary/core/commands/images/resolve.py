@@ -12,7 +12,6 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, replace
 
-from gary.core.capabilities import Capabilities
 from gary.core.client.local_artifacts import KeptImages, blob_in, content_out, kept_in, not_upgraded
 from gary.core.commands.command import Command, Json, failing_as
 from gary.core.commands.deployment_lookup import to_deploy
@@ -34,6 +33,7 @@ from gary.core.content.io_requests import Find, IssueTicket
 from gary.core.content.tickets import TicketOwner
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
+from gary.core.host.capabilities import Capabilities
 from gary.errors import ErrorCode
 from gary.formats import PINS
 from gary.identity import service_of

@@ -18,9 +18,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from enum import Enum, auto
 
-from gary.core.capabilities import Capabilities
 from gary.core.content.artifacts import variant_for
-from gary.core.io_requests import IoFailure
+from gary.core.host.capabilities import Capabilities
+from gary.core.io.io_requests import IoFailure
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
 from gary.runtime.base import RegistryTrouble

@@ -19,7 +19,8 @@ from gary.core.deployments.data.data_mounts import is_replicated_path
 from gary.core.deployments.data.data_places import all_copies, assigned_node, stored_data
 from gary.core.deployments.data.home_nodes import group_of, home_of, slots_on_same_host
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.scheduling.placement import AvailableResources, after, is_suitable, refusal, requirement
+from gary.core.deployments.scheduling.placement import after, is_suitable, refusal, requirement
+from gary.core.host.resources import AvailableResources
 from gary.errors import CommandError, ErrorCode
 from gary.frozen_text import IN_PLACE, ORIGINAL_AT
 from gary.identity import Generation, NodeId, Slot, service_of

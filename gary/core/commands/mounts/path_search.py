@@ -18,7 +18,7 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.peers import ask_each
 from gary.core.commands.preconditions import is_peer
 from gary.core.deployments.documents.state import Home
-from gary.core.host_policy import normalised
+from gary.core.host.host_policy import normalised
 from gary.core.path_search import HIDDEN, HashedPath, Search, SearchShared, salted_hash, trail
 from gary.errors import CommandError, ErrorCode
 from gary.identity import DeploymentId, NodeId, service_of

@@ -13,9 +13,9 @@ from gary import operations as ops
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.peers import ask_each, older_version
-from gary.core.host_policy import Access
+from gary.core.host.host_policy import Access
+from gary.core.io.project_requests import SurveyEngine
 from gary.core.path_search import salted_hash
-from gary.core.project_requests import SurveyEngine
 from gary.errors import CommandError
 from gary.identity import DeploymentId, NodeId
 from gary.other_containers import EngineSurvey, OtherContainer, OtherMount, OtherVolume

@@ -12,7 +12,7 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import find_node, listed
 from gary.core.commands.peers import older_version
 from gary.core.commands.replication.export_plan import Export, LeftCopy, Undecided, decode_copy, plan_export
-from gary.core.rpc import WINDOW
+from gary.core.messaging.rpc import WINDOW
 from gary.errors import CommandError, ErrorCode
 from gary.identity import DeploymentId, NodeId, index_of
 from gary.shell_commands import shell_command

@@ -19,9 +19,9 @@ from gary.core.deployments.data.retained_records import hostname_in
 from gary.core.deployments.documents.state import Home
 from gary.core.failover.protocol import Voter
 from gary.core.failover.records import SavedGroup, Stage
+from gary.core.io.snapshot_requests import ListStores
 from gary.core.replication.node_interface import ReplicatingNode
 from gary.core.replication.removed_groups import RemovedGroup
-from gary.core.snapshot_requests import ListStores
 from gary.core.tasks import TaskFailed
 from gary.data.base import DataKind
 from gary.errors import CommandError, ErrorCode

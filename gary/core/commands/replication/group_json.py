@@ -10,7 +10,7 @@ from gary.core.commands.node_names import listed
 from gary.core.commands.replication.member_reports import MOVE, ListedSnapshot, MemberReport, OperationProgress
 from gary.core.commands.replication.survey import Survey
 from gary.core.commands.replication.update_advice import update_advice
-from gary.core.commands.status_json import with_last_known_names
+from gary.core.commands.replies.status_json import with_last_known_names
 from gary.core.commands.volume_names import store_name
 from gary.core.deployments.data.data_mounts import data_left_behind
 from gary.core.deployments.data.home_nodes import home_of

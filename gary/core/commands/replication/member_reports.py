@@ -8,7 +8,7 @@ from dataclasses import asdict, dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from gary.core.commands.command import Json
-from gary.core.commands.status_json import validate_report
+from gary.core.commands.replies.status_json import validate_report
 from gary.core.deployments.documents.state import PromiseState
 from gary.core.failover.protocol import Position, Record, first_term
 from gary.core.failover.records import Stage, decode_position, decode_record, encode_record, name_of

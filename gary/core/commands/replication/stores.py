@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from gary.core.commands.command import Json, failing_as
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.volume_names import store_name
-from gary.core.snapshot_requests import ListStores, RemoveStore
+from gary.core.io.snapshot_requests import ListStores, RemoveStore
 from gary.core.tasks import Future, TaskFailed
 from gary.data.snapshots import ListedStore, Store
 from gary.errors import CommandError, ErrorCode

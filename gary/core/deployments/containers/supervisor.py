@@ -83,18 +83,12 @@ from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.faulty_hosts import cannot_update
 from gary.core.deployments.scheduling.grades import Grade
 from gary.core.deployments.scheduling.handover import Handover
-from gary.core.deployments.scheduling.placement import (
-    DATA_ELSEWHERE,
-    AvailableResources,
-    after,
-    per_node_max,
-    refusal,
-    requirement,
-)
+from gary.core.deployments.scheduling.placement import DATA_ELSEWHERE, after, per_node_max, refusal, requirement
 from gary.core.deployments.scheduling.suitability import fault_fitness
 from gary.core.deployments.updates.choose_settings import is_job, restart_policy
 from gary.core.deployments.updates.replacements import wanted_fingerprint
 from gary.core.deployments.updates.slot_updater import SlotUpdater, is_replacement, with_update_delay
+from gary.core.host.resources import AvailableResources
 from gary.host_faults import HostFault
 from gary.identity import Claim, DeploymentId, Generation, NodeId, Slot, is_one_off, service_of
 from gary.reasons import waiting_for

@@ -26,9 +26,9 @@ from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.assignment import is_wanted, reason_to_withdraw
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.core.host_policy import Access
-from gary.core.io_requests import IoRequest
-from gary.core.project_requests import AdoptVolumes, RemoveNetworks, StopOthers, SurveyEngine
+from gary.core.host.host_policy import Access
+from gary.core.io.io_requests import IoRequest
+from gary.core.io.project_requests import AdoptVolumes, RemoveNetworks, StopOthers, SurveyEngine
 from gary.identity import DeploymentId, NodeId, Slot
 from gary.other_containers import EngineSurvey, OtherContainer
 from gary.runtime.base import VolumeLabels

@@ -26,10 +26,10 @@ from gary.core.deployments.documents.membership_proofs import is_proven, knows_a
 from gary.core.deployments.documents.state import GONE, Role, State
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
-from gary.core.effects import Alarm, SetAlarm
-from gary.core.messages import Acceptance, Acquaintance, Behind, Dismissed, Snapshot, Sync, TooOld
+from gary.core.io.effects import Alarm, SetAlarm
+from gary.core.messaging.messages import Acceptance, Acquaintance, Behind, Dismissed, Snapshot, Sync, TooOld
+from gary.core.stored.write_queue import After, WriteQueue
 from gary.core.tasks import Future
-from gary.core.write_queue import After, WriteQueue
 from gary.identity import DeploymentId, NodeId, Slot
 from gary.storage.base import AppendChanges, PutSnapshot, Write
 

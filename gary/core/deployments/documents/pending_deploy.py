@@ -14,12 +14,12 @@ from typing import Final
 
 from gary import formats
 from gary import spec as specs
-from gary.core import stored_records
 from gary.core.deployments.documents.document import Draft
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.assignment import live_members
 from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.core.stored import stored_records
 from gary.identity import DeploymentId, Generation, NodeId, rendezvous
 from gary.spec import Spec, SpecError
 from gary.storage.base import Write

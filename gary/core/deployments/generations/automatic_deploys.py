@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from gary.core import stored_records
 from gary.core.deployments.data.missing_mount_directories import without_used_directories
 from gary.core.deployments.documents.document_sync import Replication
 from gary.core.deployments.documents.pending_deploy import PendingDeploy, unable_to_read
@@ -17,6 +16,7 @@ from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.assignment import live_members
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.updates.rollbacks import rollback_plan
+from gary.core.stored import stored_records
 from gary.identity import DeploymentId, Generation, rendezvous
 from gary.spec import Spec, SpecError, needed_format
 from gary.spec.external import external_files

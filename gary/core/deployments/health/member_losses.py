@@ -5,7 +5,7 @@ from __future__ import annotations
 from gary.core.cluster import NodeChange
 from gary.core.deployments.documents.state import PromiseState, State
 from gary.core.deployments.node_interface import MemberNode
-from gary.core.effects import Event
+from gary.core.io.effects import Event
 from gary.identity import NodeId, Slot
 
 SLOTS_NAMED_MAX = 5

@@ -28,7 +28,7 @@ from gary.core.deployments.scheduling.assignment import (
 )
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.suitability import faults_for
-from gary.core.path_reports import PathReport
+from gary.core.host.path_reports import PathReport
 from gary.host_faults import Condition, HostFault
 from gary.identity import NodeId, service_of
 from gary.problem_codes import ProblemCode, kind_of

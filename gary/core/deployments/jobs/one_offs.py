@@ -23,7 +23,7 @@ from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.networks.attachments import NetworkAttachments, network_attachments, reason_to_decline
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode, MissingContent
-from gary.core.io_requests import RemoveVolume
+from gary.core.io.io_requests import RemoveVolume
 from gary.identity import ONE_OFF_INDEX, ONE_OFF_SUFFIX, Claim, DeploymentId, Slot, index_of, is_one_off, service_of
 from gary.runtime.base import Container, ContainerState, StartRequest
 from gary.spec import EndpointMode, Network, Service

@@ -19,7 +19,7 @@ from gary.core.deployments.networks.dns_records import short_names
 from gary.core.deployments.networks.host_networks import attachments, network_id
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.placement import NO_NETWORKS, is_suitable
-from gary.core.io_requests import IoFailure
+from gary.core.io.io_requests import IoFailure
 from gary.identity import DeploymentId, Slot
 from gary.reasons import waiting_for
 from gary.runtime.base import NO_FILES, Attachment, Container, ContainerState, StartRequest

@@ -20,7 +20,7 @@ from gary.core.deployments.scheduling.assignment import (
     live_members,
 )
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.core.messages import ContactAnswer, ContactQuery
+from gary.core.messaging.messages import ContactAnswer, ContactQuery
 from gary.identity import NodeId
 
 NON_MEMBERS_QUERIED_MAX = 3

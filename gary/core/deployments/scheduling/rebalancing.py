@@ -18,7 +18,6 @@ from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.handover import recorded_anonymous
 from gary.core.deployments.scheduling.placement import (
     NO_NETWORKS,
-    AvailableResources,
     Vacancy,
     after,
     distribute,
@@ -28,6 +27,7 @@ from gary.core.deployments.scheduling.placement import (
 from gary.core.deployments.scheduling.replica_counts import ReplicaCounts
 from gary.core.deployments.scheduling.suitability import fault_fitness
 from gary.core.deployments.updates.choose_settings import is_job
+from gary.core.host.resources import AvailableResources
 from gary.identity import NodeId, Slot, service_of
 from gary.spec import Service, needs_network
 

@@ -14,13 +14,13 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final, Protocol
 
 from gary.core.deployments.data.data_mounts import share_data
+from gary.core.deployments.data.data_places import data_on
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.addresses import networks_of
 from gary.core.deployments.scheduling.cluster_view import BootEpochs
 from gary.core.deployments.scheduling.grades import Fitness, Grade, worst
 from gary.core.deployments.scheduling.placement import (
     NO_NETWORKS,
-    AvailableResources,
     after,
     objection,
     per_node_max,
@@ -28,6 +28,7 @@ from gary.core.deployments.scheduling.placement import (
     requirement,
     supports,
 )
+from gary.core.host.resources import AvailableResources
 from gary.host_faults import Condition, HostFault
 from gary.identity import NodeId, Slot, service_of
 from gary.spec import RuntimeName, Service, needs_network
@@ -121,7 +122,7 @@ def refusal_to_take(here: AssessingNode, state: State, slots: Sequence[Slot], no
 def refusal_to_receive(state: State, slots: Sequence[Slot], room: AvailableResources) -> str:
     """Return why the node with the free resources ``room`` cannot take ``slots``, or an empty string if it can."""
     promised = [promise.slot for promise in state.promises_of(room.node)]
-    stored = [slot for slot in state.data_at(room.node) if slot not in slots]
+    stored = [slot for slot in data_on(state, room.node) if slot not in slots]
     for other in sorted({*promised, *stored}):
         if any(slot == other or share_data(state, slot, other) for slot in slots):
             return f"{other} uses the same volumes or paths there"

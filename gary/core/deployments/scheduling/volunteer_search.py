@@ -41,10 +41,8 @@ from gary.core.deployments.scheduling.grades import Grade
 from gary.core.deployments.scheduling.handover import recorded_anonymous
 from gary.core.deployments.scheduling.placement import (
     NO_NETWORKS,
-    AvailableResources,
     Call,
     NodeSize,
-    Requirement,
     Vacancy,
     choose_witnesses,
     distribute,
@@ -54,7 +52,8 @@ from gary.core.deployments.scheduling.placement import (
     unsuitable,
 )
 from gary.core.deployments.scheduling.suitability import TOO_OLD, fault_fitness
-from gary.core.messages import Acceptance, CallForVolunteers, ContactAnswer, Offer
+from gary.core.host.resources import AvailableResources, Requirement
+from gary.core.messaging.messages import Acceptance, CallForVolunteers, ContactAnswer, Offer
 from gary.core.node_profile import MEMORY_STEP_BYTES
 from gary.identity import WITNESS, DeploymentId, Generation, NodeId, Slot, rendezvous, service_of
 from gary.spec import Service, needs_network

@@ -17,10 +17,11 @@ from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.scheduling.assignment import current_slots, live_promises
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.faulty_hosts import cannot_update
-from gary.core.deployments.scheduling.placement import AvailableResources, refusal, requirement
+from gary.core.deployments.scheduling.placement import refusal, requirement
 from gary.core.deployments.scheduling.view_cache import cached_per_view
 from gary.core.deployments.updates.choose_settings import parallelism, plan
 from gary.core.deployments.updates.slot_status import failed_updates, is_halted
+from gary.core.host.resources import AvailableResources
 from gary.identity import Slot, service_of
 from gary.spec import Service
 

@@ -7,7 +7,8 @@ from dataclasses import replace
 
 import pytest
 
-from gary.core.deployments.scheduling.placement import AvailableResources, Vacancy, distribute
+from gary.core.deployments.scheduling.placement import Vacancy, distribute
+from gary.core.host.resources import AvailableResources
 from gary.identity import NodeId
 from gary.spec import Constraint, Mount, MountType, Partition, Service
 

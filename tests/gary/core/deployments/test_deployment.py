@@ -16,7 +16,16 @@ from gary.core.deployments.documents.membership_proofs import digest, proofs
 from gary.core.deployments.documents.state import Home, PromiseState
 from gary.core.deployments.scheduling.failover_delay import Timeouts
 from gary.core.deployments.scheduling.inviter import NEWS_TIMEOUT_S, RESEND_INTERVAL_S
-from gary.core.messages import CallForVolunteers, Gone, Invitation, Offer, OrphanQuery, Released, Snapshot, Without
+from gary.core.messaging.messages import (
+    CallForVolunteers,
+    Gone,
+    Invitation,
+    Offer,
+    OrphanQuery,
+    Released,
+    Snapshot,
+    Without,
+)
 from gary.identity import Generation, NodeId, Slot
 from gary.runtime.base import Container, ContainerState, Labels, StartRequest
 from gary.spec import Mode, Mount, MountType, Partition, fingerprint

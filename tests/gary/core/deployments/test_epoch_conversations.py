@@ -13,7 +13,7 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.document_compaction import EPOCHS_AHEAD_MAX, facts_to_copy
 from gary.core.deployments.documents.document_sync import ASK_AGAIN_S
 from gary.core.deployments.documents.state import PromiseState, Role
-from gary.core.messages import Acquaintance, Behind, Invitation, Message, Snapshot, Sync
+from gary.core.messaging.messages import Acquaintance, Behind, Invitation, Message, Snapshot, Sync
 from gary.identity import NodeId
 from gary.storage.base import AppendChanges, PutSnapshot
 from tests.gary.facts import G1, A, B, C, D

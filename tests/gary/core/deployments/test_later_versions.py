@@ -18,7 +18,7 @@ from gary.core.deployments.documents.document_entries import MAPS, Place, regist
 from gary.core.deployments.documents.document_write_rules import permit, permit_in
 from gary.core.deployments.documents.state import PromiseState, Role
 from gary.core.deployments.scheduling.assignment import assignments, reason_to_withdraw
-from gary.core.messages import Acceptance, Behind, CallForVolunteers, Invitation, Snapshot, Sync, TooOld
+from gary.core.messaging.messages import Acceptance, Behind, CallForVolunteers, Invitation, Snapshot, Sync, TooOld
 from gary.identity import NodeId
 from gary.runtime.base import Container, ContainerState, Labels
 from tests.gary.facts import G1, G2, INSTANCE, A, B, C, Copy, promise, service, spec, view

@@ -30,7 +30,7 @@ from gary.core.deployments.networks.addresses import (
     VirtualClaim,
 )
 from gary.core.deployments.networks.host_networks import private_networks
-from gary.core.messages import Acceptance, Invitation
+from gary.core.messaging.messages import Acceptance, Invitation
 from gary.identity import Generation, NodeId
 from gary.spec import RuntimeName
 from tests.gary.core.deployments.hosts import NET, Host, address_of, application, assert_sound, settle

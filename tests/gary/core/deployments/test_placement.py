@@ -13,9 +13,7 @@ from hypothesis import strategies as st
 
 from gary.core.deployments.scheduling.placement import (
     DEFAULT_MEMORY_BYTES,
-    AvailableResources,
     Call,
-    Requirement,
     Vacancy,
     after,
     choose_witnesses,
@@ -26,7 +24,8 @@ from gary.core.deployments.scheduling.placement import (
     sample,
     unmet_constraint,
 )
-from gary.core.messages import CallForVolunteers, encode
+from gary.core.host.resources import AvailableResources, Requirement
+from gary.core.messaging.messages import CallForVolunteers, encode
 from gary.spec import Constraint, Healthcheck, Mode, Mount, MountType, Port, Resources, RuntimeName, Service
 from tests.gary.facts import NODES, A, B, C, room, service
 

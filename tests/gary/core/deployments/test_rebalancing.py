@@ -7,8 +7,8 @@ from hypothesis import strategies as st
 
 from gary.core.deployments.documents.state import Promise, PromiseState, State
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.core.deployments.scheduling.placement import AvailableResources
 from gary.core.deployments.scheduling.rebalancing import Relocation, relocations
+from gary.core.host.resources import AvailableResources
 from gary.identity import Claim, NodeId, Slot
 from gary.spec import Service, Spec
 from tests.gary.facts import G1

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 
-from gary.core.certificate_requests import CaCreated
+from gary.core.io.certificate_requests import CaCreated
 from gary.core.trust.keys import KeyPair, node_id_of
 from gary.core.trust.state import TrustState, found, founding_writes
 from gary.storage.base import Table, Write

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgpack
 
-from gary.core.stored_records import put_statement
+from gary.core.stored.stored_records import put_statement
 from gary.core.trust.ledger_entries import read
 from simulations.cluster import Cluster
 

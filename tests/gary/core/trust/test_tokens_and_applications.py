@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.certificate_requests import CaCreated, CertifyGuest, CreateCa, GuestCertified
+from gary.core.io.certificate_requests import CaCreated, CertifyGuest, CreateCa, GuestCertified
 from gary.core.trust.join_request import (
     Approval,
     Decision,

@@ -1,0 +1,1 @@
+"""The checks and plans of ``gary deploy``."""

@@ -1,0 +1,60 @@
+"""Warns at the end of ``gary deploy`` about hosts that lack what replication needs, such as btrfs-progs."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Final
+
+from gary import formats
+from gary import operations as ops
+from gary.core.commands.command import Command, Json
+from gary.core.commands.node_interface import CommandedNode
+from gary.core.commands.node_names import listed
+from gary.core.commands.peers import ask_all
+from gary.core.deployments.scheduling.placement import is_suitable
+from gary.core.io.data_requests import CheckReplicationHost
+from gary.core.messaging.rpc import TooManyRequests
+from gary.identity import DeploymentId, NodeId
+from gary.printable import printable
+from gary.spec import Spec
+from gary.spec.replication_faults import replicated_groups
+
+ASKED_MAX: Final = 64
+_PROBLEMS_MAX, _PROBLEM_LENGTH_MAX = 8, 200
+
+
+async def host_warnings(here: CommandedNode, spec: Spec, id: DeploymentId) -> list[str]:
+    """Return a warning for each problem of a host that may get the data of ``spec``, and replies within a second."""
+    hosts: dict[str, list[str]] = {}
+    with suppress(TooManyRequests):  # The deploy has still succeeded.
+        replies = await ask_all(here, _candidates(here, spec, id), ops.CHECK_REPLICATION, {})
+        for node in sorted(replies, key=here.cluster.display_name):
+            for problem in _problems(replies[node]):
+                hosts.setdefault(problem, []).append(here.cluster.display_name(node))
+    return [f"{listed(names)} cannot keep replicated data: {problem}" for problem, names in hosts.items()]
+
+
+async def answer_check(here: CommandedNode, command: Command) -> Json:
+    """Tell a node why this host cannot keep replicated data."""
+    return {"problems": list(await here.tasks.io(CheckReplicationHost()))}
+
+
+def _candidates(here: CommandedNode, spec: Spec, id: DeploymentId) -> list[NodeId]:
+    """Return the live nodes that could run a replicated group of ``spec``. The deployment's members come first."""
+    cluster, groups = here.cluster, replicated_groups(spec)
+    members = cluster.responsible(id)
+
+    def could_run(node: NodeId) -> bool:
+        room = cluster.room(node)
+        if room is None or cluster.reads(node) < formats.REPLICATION or not (room.accepting or node in members):
+            return False
+        return any(all(is_suitable(service, room, is_running_there=False) for service in group) for group in groups)
+
+    nodes = sorted(cluster.alive, key=lambda node: (node not in members, node)) if groups else ()
+    return list(filter(could_run, nodes))[:ASKED_MAX]
+
+
+def _problems(reply: Json) -> list[str]:
+    problems = reply.get("problems")
+    valid = problems[:_PROBLEMS_MAX] if isinstance(problems, list | tuple) else ()
+    return [printable(problem[:_PROBLEM_LENGTH_MAX]) for problem in valid if isinstance(problem, str)]

@@ -1,0 +1,1 @@
+"""The JSON of replies that several commands share."""

@@ -1,0 +1,1 @@
+"""What this host runs, can run and forbids, and its faults."""

@@ -1,0 +1,1 @@
+"""The effects and requests with which the core asks its driver for IO."""

@@ -1,0 +1,205 @@
+"""IO requests that read and write a restic repository. Each may take hours, or fail with a reason for users.
+
+Requests belong to a *job*, which ``EndJob`` ends. A job's programs also end with the agent.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from enum import Enum, auto
+
+from gary.core.io.data_requests import DataOwner
+from gary.core.io.io_requests import DataIoRequest
+from gary.data.base import DataMount, FoundData
+from gary.data.snapshots import HeldSnapshot
+from gary.identity import DeploymentId
+from gary.spec.repositories import Repository
+from gary.transfer.base import Content
+
+
+@dataclass(frozen=True, slots=True)
+class Access:
+    """The job of a request, and the application for which it uses ``repository``."""
+
+    job: str
+    deployment: DeploymentId
+    application: str
+    repository: Repository
+
+
+@dataclass(frozen=True, slots=True)
+class Snapshot:
+    """A restic snapshot, with its full ID."""
+
+    id: str
+    tags: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Saved:
+    """A new snapshot. Before restic 0.15, ``snapshot`` is only the beginning of its ID."""
+
+    snapshot: str
+    size_bytes: int = 0
+
+
+class Reading(Enum):
+    """How data is read. All but ``FIRST`` read every file, because size and time do not reveal every change."""
+
+    FIRST = auto()
+    """Services write meanwhile. The snapshot only serves to shorten a later one, so files may vanish."""
+    LIVE = auto()
+    """No service is stopped. Unless the data is read from a snapshot, a file that vanishes is no error."""
+    STOPPED = auto()
+    """It is an error if a running container can write to the data, unless its service allows live copies."""
+    ROOT = auto()
+    """Only the directory itself is saved, with its owner and mode."""
+
+
+@dataclass(frozen=True, slots=True)
+class ListSnapshots(DataIoRequest[tuple[Snapshot, ...]]):
+    """Request to list Gary's snapshots. With ``may_create``, the repository is created if restic finds none."""
+
+    access: Access
+    may_create: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class HasRepository(DataIoRequest[bool]):
+    """Request to open the repository. The result is False only if the backend answers that there is none."""
+
+    access: Access
+
+
+@dataclass(frozen=True, slots=True)
+class CheckRepository(DataIoRequest[str]):
+    """Request to check the repository's structure, and to read one of ``subsets`` parts of its data, counted from 1.
+
+    The result describes the damage, and is empty if there is none.
+    """
+
+    access: Access
+    subset: int = 1
+    subsets: int = 1
+
+
+@dataclass(frozen=True, slots=True)
+class SaveData(DataIoRequest[Saved]):
+    """Request to save a volume, directory or file. ``path`` is its path in the snapshot, and ends with ``/data``.
+
+    It waits for a locked repository, but only briefly if services are stopped. Replicated data is read from
+    ``snapshot``.
+    """
+
+    access: Access
+    tags: tuple[str, ...]
+    path: str
+    owner: DataOwner
+    data: FoundData
+    reading: Reading
+    snapshot: HeldSnapshot | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class SaveDump(DataIoRequest[Saved]):
+    """Request to save the output of ``command`` in a container. It fails unless the command prints and succeeds."""
+
+    access: Access
+    tags: tuple[str, ...]
+    path: str
+    container: str
+    command: tuple[str, ...] = field(repr=False)
+
+
+@dataclass(frozen=True, slots=True)
+class SaveContent(DataIoRequest[Saved]):
+    """Request to save images and uploaded files. It fails unless the content store has all of them."""
+
+    access: Access
+    tags: tuple[str, ...]
+    contents: tuple[Content, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class SaveManifest(DataIoRequest[Saved]):
+    access: Access
+    tags: tuple[str, ...]
+    manifest: bytes = field(repr=False)
+
+
+@dataclass(frozen=True, slots=True)
+class ForgetSnapshots(DataIoRequest[None]):
+    """Request to remove the snapshots with these full IDs, and the data that only they use."""
+
+    access: Access
+    snapshots: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class ReadManifest(DataIoRequest[bytes]):
+    access: Access
+    snapshot: str
+
+
+@dataclass(frozen=True, slots=True)
+class RestoreContent(DataIoRequest[None]):
+    """Request to put ``contents`` into the content store, durably, from the snapshot of a ``SaveContent``."""
+
+    access: Access
+    snapshot: str
+    contents: tuple[Content, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class RestoreData(DataIoRequest[None]):
+    """Request to fill the staging area that a ``PrepareCopy`` with the job's ID has created, and to flush it to disk.
+
+    ``sources`` has the snapshot of each mount, and the path in it.
+    """
+
+    access: Access
+    sources: Mapping[DataMount, tuple[str, str]]
+
+
+@dataclass(frozen=True, slots=True)
+class LoadDump(DataIoRequest[None]):
+    """Request to feed ``path`` in a snapshot to ``command`` in a container, which must read all of it and succeed."""
+
+    access: Access
+    snapshot: str
+    path: str
+    container: str
+    command: tuple[str, ...] = field(repr=False)
+
+
+@dataclass(frozen=True, slots=True)
+class MeasureJob(DataIoRequest[int]):
+    """Request for the percentage that the job's running requests have done, or 0. It is quick and never fails."""
+
+    job: str
+
+
+@dataclass(frozen=True, slots=True)
+class EndJob(DataIoRequest[None]):
+    """Request to make the job's running requests fail, and to delete its temporary files. It never fails."""
+
+    job: str
+
+
+BackupRequest = (
+    ListSnapshots
+    | HasRepository
+    | CheckRepository
+    | SaveData
+    | SaveDump
+    | SaveContent
+    | SaveManifest
+    | ForgetSnapshots
+    | ReadManifest
+    | RestoreContent
+    | RestoreData
+    | LoadDump
+    | MeasureJob
+    | EndJob
+)

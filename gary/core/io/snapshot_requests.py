@@ -1,0 +1,232 @@
+"""IO requests for replicated data. Each may fail, with a reason that can be shown to users.
+
+A request that changes a store answers once the change is durable, with the store's new contents. Every request may be
+repeated, also after the agent or the host has crashed. The core sends one at a time for each store, except for
+``OfferSnapshot``, ``CheckStore`` and ``WatchStore``, and begins with ``OpenStore`` after each start of the agent.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from gary.core.io.data_requests import DataOwner
+from gary.core.io.io_requests import DataIoRequest
+from gary.data.base import DataMount
+from gary.data.snapshots import ListedStore, PulledSnapshot, ScrubCursor, ScrubStep, Store, StoreContents, WriteCheck
+from gary.transfer.base import Source, Ticket
+
+
+@dataclass(frozen=True, slots=True)
+class ListStores(DataIoRequest[tuple[ListedStore, ...]]):
+    """Request to list all stores of this host, without mounting or changing any."""
+
+
+@dataclass(frozen=True, slots=True)
+class OpenStore(DataIoRequest[StoreContents]):
+    """Request to create and mount the store if necessary, to grow it if it is getting full, and to list it.
+
+    It fails, and names the cause, if this host cannot keep snapshots. The home node repeats it every few seconds while
+    the data changes, so it starts no program when there is nothing to do. ``size_bytes``: the space to reserve while
+    it has live data.
+    """
+
+    store: Store
+    size_bytes: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class CheckStore(DataIoRequest[WriteCheck]):
+    """Request to write a block through to the store's disk. ``OpenStore`` reports a store that is full or missing."""
+
+    store: Store
+
+
+@dataclass(frozen=True, slots=True)
+class WatchStore(DataIoRequest[bool]):
+    """Request to answer True as soon as the live data may differ from the snapshot ``name``.
+
+    False means that it was still the same at least ``duration_s`` after the request.
+    """
+
+    store: Store
+    name: str
+    duration_s: float
+
+
+@dataclass(frozen=True, slots=True)
+class CloseStore(DataIoRequest[None]):
+    """Request to unmount the store's image if it has failed. After an IO error, btrfs needs a new mount to write."""
+
+    store: Store
+
+
+@dataclass(frozen=True, slots=True)
+class ReserveSpace(DataIoRequest[StoreContents]):
+    """Request to check, while the services still run, that ``ImportData`` can work, and to make room for it."""
+
+    store: Store
+    owner: DataOwner
+    mounts: tuple[DataMount, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class ImportData(DataIoRequest[StoreContents]):
+    """Request to create the live data from this host's ordinary volumes and paths, and to set those aside.
+
+    It covers ``mounts`` and the anonymous volumes of the owner's slots. A mount that this host lacks is left out. A
+    mount that the live data already has is replaced if the host also has an ordinary one. No container uses the data.
+    """
+
+    store: Store
+    owner: DataOwner
+    mounts: tuple[DataMount, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class ExportData(DataIoRequest[StoreContents]):
+    """Request to copy each mount of the live data to its ordinary volume or path. No container uses the data.
+
+    What is there is set aside. The live data stays as it is. ``owner`` lacks the services that were removed.
+
+    The live data may come from another host, so its records are not trusted. ``owned`` names what the export may
+    replace: volumes, paths, and ``anonymous_volumes_of`` slots. It fails if the live data has any other mount,
+    unless that becomes a new volume of the application.
+    """
+
+    store: Store
+    owner: DataOwner
+    owned: frozenset[str] = frozenset()
+
+
+@dataclass(frozen=True, slots=True)
+class ExportedData:
+    """The ordinary volume or path of ``mount``. ``volume`` is the engine's name, and ``beside`` that of ``Mount``.
+
+    ``earlier``: the volumes or paths that keep what an import or export has found in its place.
+    """
+
+    mount: DataMount
+    volume: str = ""
+    beside: str = ""
+    earlier: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class FindExported(DataIoRequest[tuple[ExportedData, ...]]):
+    """Request for the ordinary volumes and paths that this host has for the mounts in the snapshot ``name``."""
+
+    store: Store
+    owner: DataOwner
+    name: str
+
+
+def anonymous_volumes_of(slot: str) -> str:
+    """Return a name for all of them that no volume or path can have."""
+    return f"anonymous:{slot}"
+
+
+@dataclass(frozen=True, slots=True)
+class TakeSnapshot(DataIoRequest[StoreContents]):
+    """Request for a crash-consistent snapshot of the live data, unless one with this name exists.
+
+    It fails if the snapshot would be incomplete.
+    """
+
+    store: Store
+    name: str
+    note: str
+
+
+@dataclass(frozen=True, slots=True)
+class StartFromSnapshot(DataIoRequest[StoreContents]):
+    """Request to replace the live data, if any, with a writable copy of a snapshot. No container uses the data."""
+
+    store: Store
+    name: str
+
+
+@dataclass(frozen=True, slots=True)
+class DiscardLiveData(DataIoRequest[StoreContents]):
+    """Request to delete the live data, of which the core has taken a snapshot. No container uses the data."""
+
+    store: Store
+
+
+@dataclass(frozen=True, slots=True)
+class DeleteSnapshots(DataIoRequest[StoreContents]):
+    """Request to delete snapshots. One that is being sent stays, and that is no failure."""
+
+    store: Store
+    names: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class RemoveStore(DataIoRequest[None]):
+    """Request to remove a store and free its disk space. It fails if the store has snapshots or live data."""
+
+    store: Store
+
+
+@dataclass(frozen=True, slots=True)
+class OfferSnapshot(DataIoRequest[Ticket]):
+    """Request for a ticket with which a member may read the snapshot ``name``, and nothing else.
+
+    ``parent``: a snapshot that both hosts have, so that only the differences are sent, or an empty string.
+    ``ticket_owner`` names the ticket in ``RevokeTickets``.
+    """
+
+    store: Store
+    name: str
+    parent: str
+    ticket_owner: str
+
+
+@dataclass(frozen=True, slots=True)
+class PullSnapshot(DataIoRequest[PulledSnapshot]):
+    """Request to receive the snapshot that ``source`` has offered. A failure leaves the store as it was.
+
+    ``size_bytes``: the approximate space that it needs. The request fails within seconds if the source stops answering.
+    ``shared_bytes``: what it may need in addition, because ``btrfs send`` does not keep every reflink.
+    A damaged snapshot with the same name is replaced.
+    """
+
+    store: Store
+    name: str
+    parent: str
+    source: Source
+    size_bytes: int
+    shared_bytes: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class ScrubSnapshot(DataIoRequest[ScrubStep]):
+    """Request to verify a small part of a snapshot on the disk, and to record a result in the store's ``Integrity``.
+
+    ``now_s``: the Unix time to record.
+    ``is_newest``: the result also applies to the live data, and damage also to all other snapshots.
+    """
+
+    store: Store
+    name: str
+    cursor: ScrubCursor
+    now_s: float
+    is_newest: bool = True
+
+
+SnapshotRequest = (
+    OpenStore
+    | CheckStore
+    | WatchStore
+    | CloseStore
+    | ReserveSpace
+    | ImportData
+    | ExportData
+    | TakeSnapshot
+    | StartFromSnapshot
+    | DiscardLiveData
+    | DeleteSnapshots
+    | RemoveStore
+    | OfferSnapshot
+    | PullSnapshot
+    | ScrubSnapshot
+)

@@ -1,0 +1,1 @@
+"""The messages between agents, and how they are sent."""

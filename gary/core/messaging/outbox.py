@@ -1,0 +1,33 @@
+"""Send a message to one node, or broadcast to all nodes through gossip."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Sequence
+
+from gary.core.clock import Clock
+from gary.core.messaging.messages import Cancel, Message, More, Request, Response, encode
+from gary.identity import NodeId
+from gossip import Effect, Lane, Swim
+
+
+class Outbox:
+    """The sender of messages to other nodes. ``perform`` handles the effects that the gossip layer returns."""
+
+    def __init__(self, swim: Swim, clock: Clock, perform: Callable[[Sequence[Effect]], None]) -> None:
+        self._swim = swim
+        self._clock = clock
+        self._perform = perform
+        self.looped: deque[bytes] = deque()
+        """Requests of this node to itself, and their responses. The agent delivers them before its input ends."""
+
+    def send(self, node: NodeId, message: Message) -> None:
+        """Send ``message`` to ``node``. It may be lost, so a caller that needs a response must retry."""
+        if node == self._swim.node and isinstance(message, Request | Response | More | Cancel):
+            self.looped.append(encode(message))
+        else:
+            self._perform(self._swim.send(node, encode(message), Lane.BULK))
+
+    def broadcast(self, key: str, body: bytes) -> None:
+        """Broadcast ``body`` to every node in the cluster through gossip."""
+        self._perform(self._swim.broadcast(key, body, self._clock.now))

@@ -1,0 +1,1 @@
+"""This host's private networks, its tunnel and its sockets for proxies."""

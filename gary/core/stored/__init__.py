@@ -1,0 +1,1 @@
+"""The node's own stored state, and the queue of its writes."""
