@@ -309,9 +309,9 @@ REBALANCE = Operation("rebalance", {_DEPLOY: "rebalance:rebalance"}, f"{_POST}/r
 OFFER_SLOTS = Operation("offer_slots", {_MEMBER: "rebalance:offer_slots"}, "", _SLOTS)
 
 _SALTED = (Field("salt", text(512)), Field("except", text(512)), Field("digests", array))
-CHECK_ADDRESSES = Operation("check_addresses", {_NODE: "deploy_address_check:answer_check"}, "", *_SALTED)
-CHECK_REPLICATION = Operation("check_replication", {_NODE: "deploy_host_check:answer_check"})
-MEASURE_DATA = Operation("measure_data", {_MEMBER: "deploy_disk_estimate:measure"}, "", _SLOTS)
+CHECK_ADDRESSES = Operation("check_addresses", {_NODE: "deploy.deploy_address_check:answer_check"}, "", *_SALTED)
+CHECK_REPLICATION = Operation("check_replication", {_NODE: "deploy.deploy_host_check:answer_check"})
+MEASURE_DATA = Operation("measure_data", {_MEMBER: "deploy.deploy_disk_estimate:measure"}, "", _SLOTS)
 SEARCH_PATHS = Operation("search_paths", {_NODE: "mounts.path_search:Searches.answer"})
 _PROJECT = (*_SALTED[:2], Field("project", text(512)), Field("words", strings))
 SEARCH_PROJECT = Operation("search_project", {_NODE: "mounts.project_search:answer"}, "", *_PROJECT)
