@@ -44,7 +44,7 @@ class Scene(World):
         self._snapshot()
 
     def _snapshot(self) -> str:
-        group(self.home).hold_snapshot()
+        group(self.home).home.hold_snapshot()
         self.cluster.run(2.0)
         return max(self.ask("snapshots").item["snapshots"], key=lambda row: row["taken_at"])["id"]
 
@@ -114,7 +114,7 @@ def snapshot_restore(it: Scene) -> None:
 def restored_import(it: Scene) -> None:
     local = group(it.home).local
     it.home.data.contents[local.mounts[0].name] = (FROM_BACKUP,)
-    group(it.home).import_restored(local.owner, local.mounts)
+    group(it.home).home.import_restored(local.owner, local.mounts)
 
 
 # Interruptions, besides ``shutdown``
@@ -132,7 +132,7 @@ def cancel_command(it: Scene) -> None:
 
 def other_operation(it: Scene) -> None:
     with pytest.raises(CommandError):
-        group(it.home).hand_over(it.bystander.node)
+        group(it.home).home.hand_over(it.bystander.node)
 
 
 def agent_restart(it: Scene) -> None:

@@ -241,7 +241,7 @@ def test_a_new_home_removes_a_fence_that_its_restored_state_does_not_know():
     world.cluster.start(old)
     world.cluster.deploy(new, database(Partition.HOLD))
     world.cluster.run(30.0)
-    group_on(new).hand_over(old.node)
+    group_on(new).home.hand_over(old.node)
     assert world.until_served(but=new) is old
 
 

@@ -35,7 +35,7 @@ async def hold_snapshot(job: Job, group: Group, holds: list[SnapshotHold]) -> He
     """Take a snapshot of the group. Its hold is added to ``holds``, and the caller must end it."""
     store = group.local.saved.store
     try:
-        holds.append(hold := group.hold_snapshot())
+        holds.append(hold := group.home.hold_snapshot())
     except CommandError as error:
         raise TaskFailed(f"cannot take a snapshot of {store.name}: {error.message}") from error
     while hold.position is None:
@@ -58,7 +58,7 @@ def are_settled(here: BackupNode, deployment: Deployment, slots: Collection[Slot
 async def import_restored(job: Job, group: Group, owner: DataOwner, mounts: tuple[DataMount, ...]) -> None:
     """Replace the group's data with the ordinary volumes and paths that a restore has put in place."""
     try:
-        operation = group.import_restored(owner, mounts)
+        operation = group.home.import_restored(owner, mounts)
     except CommandError as error:
         raise TaskFailed(error.message) from error
     try:

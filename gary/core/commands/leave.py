@@ -110,7 +110,7 @@ def _release_data(here: CommandedNode, command: Command) -> dict[Group, Move | N
     check_may_leave(here, abandons_data=True)
     for group in here.replicator.all_groups():
         if group.local.voter.is_home and group.local.spec is not None and (holder := _holder_for(group)):
-            handovers[group] = group.hand_over(holder) if group.local.saved.stage is Stage.READY else None
+            handovers[group] = group.home.hand_over(holder) if group.local.saved.stage is Stage.READY else None
     for deployment in here.deployments.values():
         moving = {slot for g in handovers if g.local.deployment is deployment for slot in g.local.slots}
         _abandon(here, deployment, set(slots_with_data_on(deployment, here.node)) - moving)

@@ -7,14 +7,12 @@ copies, and decides what the group's containers on this node may do.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable
 from dataclasses import replace
 
 from gary.core.deployments.data.group_homes import is_placed_by
 from gary.core.deployments.data.home_nodes import home_of
 from gary.core.deployments.data.replicated_groups import belongs_elsewhere, is_replicating
 from gary.core.deployments.data.restores import unfinished
-from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.node_interface import MissingContent
 from gary.core.failover.protocol import (
     LEASE_S,
@@ -30,36 +28,29 @@ from gary.core.failover.protocol import (
     step_down,
     vote,
 )
-from gary.core.failover.records import Intent, Kind, Report, SavedGroup, Snapshot, Stage, decode_report, repeat_report
-from gary.core.io.data_requests import DataOwner
+from gary.core.failover.records import Intent, Kind, Report, Snapshot, Stage, decode_report, repeat_report
 from gary.core.io.snapshot_requests import (
     CloseStore,
     DeleteSnapshots,
     DiscardLiveData,
-    ImportData,
     OpenStore,
     PullSnapshot,
     RemoveStore,
     ReserveSpace,
     TakeSnapshot,
 )
-from gary.core.replication.batches import Batches
 from gary.core.replication.candidacy import Candidacy
 from gary.core.replication.document_entry import publish
-from gary.core.replication.handover import SHUTTING_DOWN, Move
 from gary.core.replication.history import kept_snapshots, replaced, surplus
 from gary.core.replication.home import Home
 from gary.core.replication.job_results import JobResults
 from gary.core.replication.late_copies import LateCopies
 from gary.core.replication.lease import Lease
-from gary.core.replication.node_interface import ReplicatingNode
-from gary.core.replication.operations import DATA_MISSING, Promotion, SnapshotHold
+from gary.core.replication.operations import DATA_MISSING, Promotion
 from gary.core.replication.participant import Participant
-from gary.core.replication.restores import RestoredImport, SnapshotRestore
 from gary.core.replication.scrubs import Scrubs
 from gary.core.replication.transfers import Transfers
 from gary.core.replication.versions import needed_for_rollbacks
-from gary.data.base import DataMount
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, Slot, service_of
 from gary.spec.replication import Replicate
@@ -71,16 +62,8 @@ ADVANCE_S_MAX = 30.0
 
 
 class Group:
-    def __init__(
-        self,
-        here: ReplicatingNode,
-        deployment: Deployment,
-        saved: SavedGroup,
-        look_soon: Callable[[], None],
-        all_groups: Callable[[], Iterable[Participant]],
-        batches: Batches,
-    ) -> None:
-        self.local = Participant(here, deployment, saved, look_soon, all_groups, batches)
+    def __init__(self, local: Participant) -> None:
+        self.local = local
         self.lease = Lease(self.local)
         self.transfers = Transfers(self.local)
         self.home = Home(self.local, self.lease, self.transfers)
@@ -90,7 +73,7 @@ class Group:
         self._scrubs = Scrubs(self.local)
         self._thinned: tuple[tuple[str, ...], float] = (), 0.0
         self._reminded_at = self._asked_at = self._checked_at = self._advanced_at = -math.inf
-        self._started_at = here.clock.now
+        self._started_at = local.now
         self._reported = ""
         self._encoded: dict[NodeId, list[object]] = {}
         """Each peer's last report as it has arrived."""
@@ -368,12 +351,8 @@ class Group:
 
     def _needed(self) -> set[Position]:
         """Return the snapshots that increments, backups and restores need."""
-        local, home, nodes = self.local, self.home, self.local.record.nodes
-        restoring = (
-            None if home.snapshot_restore is None or home.snapshot_restore.is_over else home.snapshot_restore.position
-        )
-        needed = {local.saved.start_from, restoring, *(hold.position for hold in home.holds if not hold.is_over)}
-        needed.update((local.store.newest, *self._scrubs.needed()))
+        local, nodes = self.local, self.local.record.nodes
+        needed = {local.store.newest, *self.home.positions_in_use(), *self._scrubs.needed()}
         # The other holders may be one snapshot behind when they have to copy from each other.
         needed.update(snapshot.position for snapshot in local.store.snapshots[-2:])
         needed.update(local.record.ancestors[-1:] if local.store.newest and local.store.newest.sequence < 2 else ())
@@ -468,32 +447,7 @@ class Group:
         is_first = local.store.contents is not None and leads_to_home and not has_home
         return None if is_first or is_postponed else MissingContent("preparing its replicated storage")
 
-    # Commands. Each returns an operation that the caller can watch, or raises ``CommandError``.
-
-    def hand_over(self, target: NodeId) -> Move:
-        """Move the group to ``target`` without losing a write. The operation is over once the target may take over."""
-        if isinstance(current := self.home.operation, Move) and current.target == target:
-            return current
-        self._check_idle_home()
-        return self.home.begin_move(target)
-
-    def restore(self, position: Position, source: NodeId) -> SnapshotRestore:
-        """Go back to the snapshot at ``position``, which ``source`` has. The present state is kept as a snapshot."""
-        self._check_idle_home()
-        self.local.store.forget_failure(PullSnapshot)
-        return self.home.begin_restore(position, source)
-
-    def import_restored(self, owner: DataOwner, mounts: tuple[DataMount, ...]) -> RestoredImport:
-        """Import the ordinary ``mounts`` and the owner's anonymous volumes. The present state is kept as a snapshot."""
-        self._check_idle_home()
-        self.local.store.forget_failure(ImportData)
-        return self.home.begin_import(ImportData(self.local.saved.store, owner, mounts))
-
-    def hold_snapshot(self) -> SnapshotHold:
-        """Take a snapshot, and keep it until the caller ends the hold. Its ``position`` is set once it exists."""
-        self._check_idle_home()
-        self.home.holds.append(SnapshotHold(began_at=self.local.now))
-        return self.home.holds[-1]
+    # Commands
 
     def promote(self, *, is_forced: bool) -> Promotion:
         """Make this node the home. Without ``is_forced`` it must be a voter, and a majority must vote for it."""
@@ -529,16 +483,3 @@ class Group:
             return not local.is_durable and not local.here.write_queue.failure
         is_pending = local.record.home == local.here.node and local.record.successor in local.here.cluster.alive
         return not handover.is_over or is_pending or not local.is_durable
-
-    def _check_idle_home(self) -> None:
-        local, home = self.local, self.home
-        if not local.voter.is_home or local.spec is None or local.saved.stage is not Stage.READY:
-            raise CommandError(ErrorCode.CONFLICT, "the replicated data is not ready on this node", "see 'gary status'")
-        if home.shutdown is not None:
-            raise CommandError(ErrorCode.CONFLICT, SHUTTING_DOWN, "see 'gary status'")
-        if home.is_operating:
-            raise CommandError(ErrorCode.CONFLICT, "a move or a restore of the service is running")
-        if reason := local.deployment.slot_supervisor.one_offs.reason_to_wait(local.data_slots):
-            raise CommandError(ErrorCode.CONFLICT, reason, "try again when it has ended")
-        local.store.forget_failure(TakeSnapshot)
-        local.wake(local.now)

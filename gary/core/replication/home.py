@@ -11,7 +11,15 @@ from gary.core.deployments.data.group_homes import has_started_since_removal
 from gary.core.deployments.data.replicated_groups import is_replicating, replica_with_same_paths
 from gary.core.failover.protocol import RENEW_S, Position, Record, reaches_minimum, revise, step_down
 from gary.core.failover.records import Kind, Stage, name_of
-from gary.core.io.snapshot_requests import ExportData, ImportData, OpenStore, StartFromSnapshot, TakeSnapshot
+from gary.core.io.data_requests import DataOwner
+from gary.core.io.snapshot_requests import (
+    ExportData,
+    ImportData,
+    OpenStore,
+    PullSnapshot,
+    StartFromSnapshot,
+    TakeSnapshot,
+)
 from gary.core.replication.document_entry import publish
 from gary.core.replication.flushes import Flush
 from gary.core.replication.handover import LAST_WRITES_S, SHUTTING_DOWN, Handover, Move, Shutdown
@@ -25,6 +33,8 @@ from gary.core.replication.snapshot_schedule import SnapshotSchedule
 from gary.core.replication.transfers import Transfers
 from gary.core.replication.versions import Versions
 from gary.core.replication.write_checks import CHECK_S, IDLE_CHECK_S
+from gary.data.base import DataMount
+from gary.errors import CommandError, ErrorCode
 from gary.host_faults import HostFault
 from gary.identity import NodeId, Slot
 from gary.spec import Partition
@@ -140,20 +150,56 @@ class Home:
     def is_operating(self) -> bool:
         return self.operation is not None
 
-    def begin_move(self, target: NodeId) -> Move:
+    def hand_over(self, target: NodeId) -> Move:
+        """Move the group to ``target`` without losing a write. The operation is over once the target may take over."""
+        if isinstance(current := self.operation, Move) and current.target == target:
+            return current
+        self._check_idle()
         self.recruiting.declined.forget(target)
         self.move = Move(self._group, self.holds, target)
         self._operations.append(self.move)
         return self.move
 
-    def begin_restore(self, position: Position, source: NodeId) -> SnapshotRestore:
+    def restore(self, position: Position, source: NodeId) -> SnapshotRestore:
+        """Go back to the snapshot at ``position``, which ``source`` has. The present state is kept as a snapshot."""
+        self._check_idle()
+        self._group.store.forget_failure(PullSnapshot)
         self.snapshot_restore = SnapshotRestore(self._group, self._transfers, position, source)
         self._operations.append(self.snapshot_restore)
         return self.snapshot_restore
 
-    def begin_import(self, request: ImportData) -> RestoredImport:
+    def import_restored(self, owner: DataOwner, mounts: tuple[DataMount, ...]) -> RestoredImport:
+        """Import the ordinary ``mounts`` and the owner's anonymous volumes. The present state is kept as a snapshot."""
+        self._check_idle()
+        self._group.store.forget_failure(ImportData)
+        request = ImportData(self._group.saved.store, owner, mounts)
         self._operations.append(operation := RestoredImport(self._group, request, self._schedule.note_replaced))
         return operation
+
+    def hold_snapshot(self) -> SnapshotHold:
+        """Take a snapshot, and keep it until the caller ends the hold. Its ``position`` is set once it exists."""
+        self._check_idle()
+        self.holds.append(SnapshotHold(began_at=self._group.now))
+        return self.holds[-1]
+
+    def _check_idle(self) -> None:
+        """Raise ``CommandError`` unless a command may begin an operation or a hold now."""
+        group = self._group
+        if not group.voter.is_home or group.spec is None or group.saved.stage is not Stage.READY:
+            raise CommandError(ErrorCode.CONFLICT, "the replicated data is not ready on this node", "see 'gary status'")
+        if self.shutdown is not None:
+            raise CommandError(ErrorCode.CONFLICT, SHUTTING_DOWN, "see 'gary status'")
+        if self.is_operating:
+            raise CommandError(ErrorCode.CONFLICT, "a move or a restore of the service is running")
+        if reason := group.deployment.slot_supervisor.one_offs.reason_to_wait(group.data_slots):
+            raise CommandError(ErrorCode.CONFLICT, reason, "try again when it has ended")
+        group.store.forget_failure(TakeSnapshot)
+        group.wake(group.now)
+
+    def positions_in_use(self) -> set[Position]:
+        """Return the snapshots that a start, a restore or a backup is using."""
+        running = (each for each in (self.snapshot_restore, *self.holds) if each is not None and not each.is_over)
+        return set(filter(None, (self._group.saved.start_from, *(each.position for each in running))))
 
     def begin_shutdown(self) -> None:
         """Cancel the current operation, or wait for it if it is committed, and then hand over."""

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -14,8 +13,8 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.health.group_health import GroupHealth
 from gary.core.deployments.node_interface import MissingContent, UncopiedResult
-from gary.core.failover.protocol import Voter, step_down
-from gary.core.failover.records import SavedGroup, Stage, decode_saved, encode_saved
+from gary.core.failover.protocol import Voter
+from gary.core.failover.records import SavedGroup, decode_saved, encode_saved
 from gary.core.messaging.messages import GroupReport
 from gary.core.replication.node_interface import ReplicatingNode
 from gary.core.stored import stored_records
@@ -28,6 +27,7 @@ from gary.spec.host_data import is_within
 if TYPE_CHECKING:
     from gary.core.replication.batches import Batches
     from gary.core.replication.group import Group
+    from gary.core.replication.participant import Participant
 
 
 class ReplicationManager:
@@ -74,17 +74,12 @@ class ReplicationManager:
         for id, saved in found.items():
             from gary.core.replication.batches import Batches  # An agent without replicated data never loads these.
             from gary.core.replication.group import Group
+            from gary.core.replication.participant import Participant
 
             self._batches = self._batches or Batches(here)
             known = self._groups.setdefault(deployment, known)
-            known[id] = Group(
-                here,
-                held,
-                saved,
-                partial(self._touched.setdefault, deployment),
-                lambda: (each.local for each in self.all_groups()),
-                self._batches,
-            )
+            look_soon = partial(self._touched.setdefault, deployment)
+            known[id] = Group(Participant(here, held, saved, look_soon, self.participants, self._batches))
         return known
 
     def left_behind(self, deployment: DeploymentId) -> set[str]:
@@ -120,10 +115,13 @@ class ReplicationManager:
 
     def converting(self) -> set[DeploymentId]:
         """Return the deployments whose data may be moving into or out of replicated storage."""
-        return {*self._changing, *(g.local.deployment.id for g in self.all_groups() if g.local.is_converting)}
+        return {*self._changing, *(each.deployment.id for each in self.participants() if each.is_converting)}
 
     def all_groups(self) -> Iterator[Group]:
         return (group for groups in self._groups.values() for group in groups.values())
+
+    def participants(self) -> Iterator[Participant]:
+        return (group.local for group in self.all_groups())
 
     def _drop(self, deployment: DeploymentId) -> None:
         """Keep the state and the data of a deployment that this node no longer has, for its next deploy."""
@@ -139,32 +137,6 @@ class ReplicationManager:
             has_stopped = group.local.engine_away_since() is None and not self._node.engines.containers(deployment)
             if group.local.saved.is_fenced and has_stopped:
                 group.lease.remove_for_good()
-
-    def remove_store(self, store: Store, done: Callable[[str], None]) -> tuple[Slot, ...]:
-        """Delete the store of a deployment that this node no longer has. Return the slots whose home it was.
-
-        ``done`` gets the reason for a failure, or an empty string. The terms stay, so that none is used twice.
-        """
-        from gary.core.replication.store_removal import delete_store
-
-        here, id = self._node, store.deployment
-        assert id not in here.deployments
-
-        def ended(reason: str) -> None:
-            self._changing -= Counter((id,))
-            self.look_soon(id)
-            done(reason)
-
-        def delete(now: float = 0.0) -> None:
-            here.tasks.start(delete_store(here.tasks, store)).then(lambda _: ended(""), ended)
-
-        self._changing[id] += 1
-        if (saved := self.removed_groups(id).get(store.group)) is None:
-            delete()
-            return ()
-        cleared = replace(saved, voter=step_down(saved.voter), stage=Stage.NONE, start_from=None, has_store=False)
-        self.save_removed(cleared, delete)
-        return () if saved.voter.live is None else saved.slots
 
     def look_soon(self, deployment: DeploymentId) -> None:
         if self.groups(deployment):

@@ -49,7 +49,7 @@ def begin_handover(here: CommandedNode, group: Group, to: NodeId, *, is_dry_run:
     if not targets:
         raise _refused(group, reason_for_no_target(local.here, refusals))
     target = min(targets, key=partial(_rank, group))
-    return _row(group, target, None if is_dry_run else group.hand_over(target))
+    return _row(group, target, None if is_dry_run else group.home.hand_over(target))
 
 
 def cancel_handover(group: Group) -> Json:

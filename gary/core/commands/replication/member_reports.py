@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import hashlib
 import math
-from dataclasses import asdict, dataclass, field
-from typing import TYPE_CHECKING, Any
+from dataclasses import asdict, dataclass, field, is_dataclass
+from typing import TYPE_CHECKING, Any, get_args, get_origin, get_type_hints
 
 from gary.core.commands.command import Json
 from gary.core.commands.replies.status_json import validate_report
@@ -112,33 +112,20 @@ class MemberReport:
         return self.is_home and not self.failure
 
 
-_PROGRESS: Json = {
-    **dict.fromkeys(("id", "kind", "target", "step", "error", "kept"), str),
-    **dict.fromkeys(("is_over", "has_stopped"), bool),
-}
-_SNAPSHOT: Json = {
-    **dict.fromkeys(("taken_s", "current_s"), float),
-    "position": object,
-    "size_bytes": int,
-    "kept_for": str,
-    "is_damaged": bool,
-    "before_update": {...: str},
-}
-_REPORT: Json = {
-    "record": object,
-    "snapshots": [_SNAPSHOT],
-    "operations": [_PROGRESS],
-    **dict.fromkeys(("is_home", "is_data_missing", "lacks_only_lease", "is_running", "awaits_home"), bool),
-    **dict.fromkeys(("failure", "failing", "obstacle", "waiting", "damage", "unordered_remedy"), str),
-    **dict.fromkeys(("pulled_bytes", "unplaced", "verified_at"), int),
-    **dict.fromkeys(("has_failed_to_start", "is_unreadable"), bool),
-    "errors": [str],
-    "late": [str],
-    "damaged_images": [str],
-    "ages_s": {...: int},
-    "declined": {...: str},
-    "versions": {...: str},
-}
+def _schema(kind: Any) -> Any:
+    """Describe the type ``kind`` for ``validate_report``. Records and positions have decoders of their own."""
+    if kind in (Record, Position):
+        return object
+    if is_dataclass(kind):
+        return {name: _schema(field_type) for name, field_type in get_type_hints(kind).items()}
+    if get_origin(kind) is list:
+        return [_schema(get_args(kind)[0])]
+    if get_origin(kind) is dict:
+        return {...: _schema(get_args(kind)[1])}
+    return kind
+
+
+_REPORT: Json = _schema(MemberReport)
 
 
 def short_id(position: Position) -> str:

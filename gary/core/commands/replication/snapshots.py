@@ -106,7 +106,7 @@ async def go_back(here: CommandedNode, command: Command, deployment: Deployment)
     if unfinished(deployment.state) or here.backups.is_saving(deployment.id):
         message = "a backup of the application is being made or restored"
         raise CommandError(ErrorCode.CONFLICT, message, "try again when that has ended")
-    restoration = group.restore(position, command["source"])
+    restoration = group.home.restore(position, command["source"])
     group.local.tell("an operator has asked to go back to a snapshot")
     return {**command["reply"], "id": operation_id(group, RESTORE, restoration), "step": "running"}
 
@@ -155,11 +155,10 @@ def _doomed(group: Group, snapshot: Snapshot) -> tuple[str, ...]:
 
     Raises ``CommandError`` if it must stay.
     """
-    local, home, node = group.local, group.home, group.local.here.node
-    operations = (o for o in (home.snapshot_restore, *home.holds) if o is not None and not o.is_over)
+    local, node = group.local, group.local.here.node
     if snapshot not in kept_snapshots(local.store.snapshots, local.record, node):
         raise _not_removable("it is part of the history")
-    if snapshot.position in (local.saved.start_from, *(operation.position for operation in operations)):
+    if snapshot.position in group.home.positions_in_use():
         raise _not_removable("a restore or a backup is using it")
     if snapshot.position == local.store.newest and node in local.record.nodes and not local.record.is_ended:
         raise _not_removable("it is the newest copy on its host, and may be needed for a takeover")

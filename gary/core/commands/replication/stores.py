@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from dataclasses import replace
 
 from gary.core.commands.command import Json, failing_as
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.volume_names import store_name
-from gary.core.io.snapshot_requests import ListStores, RemoveStore
-from gary.core.tasks import Future, TaskFailed
+from gary.core.failover.protocol import step_down
+from gary.core.failover.records import Stage
+from gary.core.io.snapshot_requests import DeleteSnapshots, DiscardLiveData, ListStores, OpenStore, RemoveStore
+from gary.core.tasks import TaskFailed, wait_for
 from gary.data.snapshots import ListedStore, Store
 from gary.errors import CommandError, ErrorCode
 from gary.shell_commands import shell_command
@@ -45,10 +48,23 @@ async def remove_store(here: CommandedNode, name: str) -> None:
             remove = shell_command("gary remove {}", store.application)
             hint = f"if the data is no longer needed, remove the application first: '{remove}'"
             raise CommandError(ErrorCode.CONFLICT, f"{prefix}it has the data of {store.application}/{store.name}", hint)
-        removed = Future[str]()
-        _forget_home(here, store, here.replicator.remove_store(store, removed.set))
-        if reason := await removed:
-            raise TaskFailed(reason)
+        await here.tasks.shield(_delete(here, store))
+
+
+async def _delete(here: CommandedNode, store: Store) -> None:
+    """Delete the store of a deployment that this node no longer has. The terms stay, so that none is used twice."""
+    tasks, replicator = here.tasks, here.replicator
+    with replicator.changing(store.deployment):
+        if (saved := replicator.removed_groups(store.deployment).get(store.group)) is not None:
+            cleared = replace(saved, voter=step_down(saved.voter), stage=Stage.NONE, start_from=None, has_store=False)
+            written = wait_for(replicator.save_removed, cleared)
+            if saved.voter.live is not None:
+                _forget_home(here, store, saved.slots)
+            await written
+        await tasks.io(OpenStore(store))
+        contents = await tasks.io(DiscardLiveData(store))
+        await tasks.io(DeleteSnapshots(store, tuple(snapshot.name for snapshot in contents.snapshots)))
+        await tasks.io(RemoveStore(store))
 
 
 def _forget_home(here: CommandedNode, store: Store, slots: Sequence[str]) -> None:
