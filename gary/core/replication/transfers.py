@@ -26,13 +26,13 @@ class Transfers:
     """``offered``: the last snapshot that each peer has requested, and its parent. Later increments build on them.
 
     ``increment_since``: when each peer whose last request was for an increment has made it.
-    ``last_bytes`` and ``total_bytes``: the traffic of this node's last pull, and of all since the agent started.
+    ``last_bytes``: the traffic of this node's last pull.
     """
 
     def __init__(self, group: Participant) -> None:
         self.offered: dict[NodeId, tuple[Position, ...]] = {}
         self.increment_since: dict[NodeId, float] = {}
-        self.last_bytes = self.total_bytes = 0
+        self.last_bytes = 0
         self._group = group
         self._failures = 0
 
@@ -57,7 +57,6 @@ class Transfers:
         def pulled(result: PulledSnapshot) -> None:
             store.running, self._failures = None, 0
             self.last_bytes = result.transferred_bytes
-            self.total_bytes += result.transferred_bytes
             here.counters["snapshot_bytes_pulled"] += result.transferred_bytes
             store.forget_failure(PullSnapshot)
             store.update(result.contents)
